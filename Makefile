@@ -19,7 +19,7 @@ define environment
 	@$(1)/bin/python $(PIP) check || { echo "packaging/$(2) is older than pyproject.toml: make lock"; exit 1; }
 endef
 
-.PHONY: help env demo test test-lowest check lock bench corpus fuzz soak-raft chaos-raft chaos attack soak mutants release-record clean
+.PHONY: help env demo test test-lowest check lock enter bench corpus fuzz soak-raft chaos-raft chaos churn attack soak commits mutants release-record clean
 
 help:            ## list the targets
 	@grep -hE '^[a-z-]+:.*##' $(MAKEFILE_LIST) | sed -E 's/:[^#]*##/\t/' | expand -t 16
@@ -50,6 +50,13 @@ test-lowest:     ## the oldest releases that pyproject.toml allows: unit tests a
 	$(call environment,build/lowest,requirements-lowest.txt)
 	build/lowest/bin/pytest -q -p no:cacheprovider tests/unit $(DEPLOY)
 
+enter:           ## build the program that containers begin with, for each processor, with Zig's compiler from PyPI
+	$(PYTHON) -m venv build/zig
+	build/zig/bin/python -m pip install -q ziglang
+	cd stackd/agent/executor/docker/entrance && for cpu in x86_64 aarch64; do $(CURDIR)/build/zig/bin/python -m ziglang cc \
+	  -target $$cpu-linux-none -Os -nostdlib -static -ffreestanding -fno-stack-protector -fno-asynchronous-unwind-tables \
+	  -Wl,--build-id=none -s enter.c -o enter-$$cpu || exit 1; done
+
 lock:            ## write packaging/requirements*.txt anew: the newest releases that pyproject.toml allows, and the oldest
 	$(PYTHON) -m venv build/lock
 	build/lock/bin/python $(PIP) install uv
@@ -75,11 +82,18 @@ chaos-raft: $(STAMP)  ## SEED=7 DURATION=120: kill, cut off and starve a real cl
 chaos: $(STAMP)  ## SEED=7 DURATION=120: the same for a whole cluster that is worked with; needs root, and dockerd for one node
 	$(BIN)/python -m benchmarks.chaos --seed $(or $(SEED),1) --duration $(or $(DURATION),60) $(ARGS)
 
+churn: $(STAMP)  ## CYCLES=500 SEED=7: tasks on networks come and go while daemons are killed; nothing may be left; needs root
+	@place=$$(mktemp -d) && unshare --net $(BIN)/python tests/integration/process/network_churn.py $$place/state $(or $(CYCLES),500) $(or $(SEED),7); \
+	  code=$$?; rm -r $$place; exit $$code
+
 attack: $(STAMP) ## CONNECTIONS=10000: silent connections against a manager's ports; needs root
 	$(BIN)/python -m benchmarks.attack --connections $(or $(CONNECTIONS),10000)
 
 soak: $(STAMP)   ## SEED=1 COUNT=1000: random histories of a simulated cluster, on all cores; prints the seeds that fail
 	$(BIN)/python -m stackd.simulation --seed $(or $(SEED),1) --count $(or $(COUNT),1000) $(ARGS)
+
+commits: $(STAMP) ## SEED=1 COUNT=10: histories of 200 commits with faults; the cluster is the last one, and what is said of each is true
+	$(BIN)/python -m stackd.simulation.commits --seed $(or $(SEED),1) --count $(or $(COUNT),10) $(ARGS)
 
 mutants: $(STAMP) ## SEED=1 COUNT=60: plant bugs, by hand (each has to be found) and by program
 	$(BIN)/python tests/mutants/planted.py $(ARGS)

@@ -5,3 +5,7 @@ import sys
 from pathlib import Path
 
 sys.path.append(str(Path(__file__).parents[1] / "tests"))
+
+from own_registries import ask_none_but_own  # found by the path above
+
+ask_none_but_own()

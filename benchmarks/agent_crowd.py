@@ -18,7 +18,7 @@ import sys
 import time
 
 from stackd.agent.session import Agent
-from stackd.api.dispatch import FromAgent, FromManager, Standing
+from stackd.api.dispatch import FromAgent, FromManager, Goodbye, Standing
 from stackd.api.join import JoinRequest, join
 from stackd.api.nodes import open_node_stream
 from stackd.api.secure import TlsMaterial
@@ -55,8 +55,8 @@ class Member:
         self.welcomed = True
         self._managers = standing.managers or self._managers
 
-    def redirect(self, leader: str) -> None:
-        self._leader = leader
+    def dismissed(self, goodbye: Goodbye) -> None:
+        self._leader = goodbye.leader
 
     async def connect(self) -> Stream[FromManager, FromAgent]:
         self.welcomed = False
@@ -94,7 +94,7 @@ async def live(member: Member, host: FakeHost) -> None:
         random.Random(member.node_id),
         certificate=member.certificate,
         heed=member.heed,
-        redirect=member.redirect,
+        dismissed=member.dismissed,
     ).run()
 
 

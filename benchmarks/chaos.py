@@ -12,6 +12,7 @@ time the leader, now and then all managers), paused, cut off; disks fill up, clo
     a database finds every row that it has written, wherever and whenever it starts, and nobody writes beside it
     a service never has fewer tasks than its updates leave running, but for what has to leave a node: no daemon's trouble is the
     tasks' trouble
+    after each heal networks are as they are to be on every node, as `stackd doctor` says, and lead to services on all nodes
     no command crashes: it answers, or says why it doesn't; no daemon ends by itself or logs a bug
     when the faults are over, everything comes to be exactly what was asked for last, on record and on the machine
 
@@ -41,6 +42,7 @@ from benchmarks.chaos_data import Database
 from benchmarks.chaos_deployers import STEADY, STEADY_REPLICAS, Deployer, Release, watch_the_floor
 from benchmarks.chaos_faults import Faults
 from benchmarks.chaos_ground import MANAGERS, Ground, prepared
+from benchmarks.chaos_networks import Networks
 from benchmarks.chaos_operators import Operator
 from benchmarks.chaos_recorder import Asked, Recorder, Violation, check_log, check_starts, processes_of, release_in
 from needs import lack_of
@@ -51,6 +53,9 @@ STEADY_STACK = "steady"
 SETTLE_SECONDS = 90.0
 """In which everything has to be right once the faults are over: a node that was cut off is down after 15 seconds, a paused
 deploy goes on with the next one. On a slow machine it is more."""
+HEAL_SECONDS = 80.0
+"""So long faults and people go on before everything has to come right."""
+
 TOLD_LAST = 40
 LAST = Release(replicas=3, parallelism=2)
 """What every stack is deployed with in the end."""
@@ -63,6 +68,7 @@ class People:
     deployers: dict[str, Deployer]
     operators: dict[str, Operator]
     database: Database
+    networks: Networks
 
     @classmethod
     def of(cls, ground: Ground, recorder: Recorder, seed: int) -> People:
@@ -71,6 +77,7 @@ class People:
             {stack: Deployer(ground, recorder, stack, seed, goes_back=stack == MISTAKEN) for stack in stacks},
             {what: Operator(ground, recorder, seed, what) for what in ("drains", "roles", "looks")},
             Database(ground, recorder, seed),
+            Networks(ground, recorder),
         )
 
     def work(self) -> list[Coroutine[Any, Any, None]]:
@@ -123,31 +130,47 @@ async def run(
 
 
 async def _chaos(ground: Ground, recorder: Recorder, people: People, seed: int, seconds: float) -> None:
-    """Faults and people side by side; the first thing that breaks ends both."""
+    """Troubled times, and after each of them a moment in which everything has to come right."""
     faults, steady = Faults(ground, recorder, random.Random(seed)), people.deployers[STEADY_STACK]
     await until(ground, partial(steady.deploy, STEADY), "the first deploy is accepted")
     await until(ground, partial(_runs, ground, STEADY_STACK), "the steady service runs")
+    await until(ground, people.networks.deploy, "a service for all nodes is accepted")
+    end = time.monotonic() + seconds
+    while time.monotonic() < end:
+        await _trouble(ground, recorder, people, faults, min(end, time.monotonic() + HEAL_SECONDS))
+        await _heal(ground, recorder, people)
+
+
+async def _trouble(ground: Ground, recorder: Recorder, people: People, faults: Faults, until_time: float) -> None:
+    """Faults and people side by side; the first thing that breaks ends both."""
     try:
         async with asyncio.TaskGroup() as group:
             working = [group.create_task(work) for work in people.work()]
             records = ground.records / STEADY_STACK
             working.append(group.create_task(watch_the_floor(recorder, STEADY_STACK, records)))
-            await faults.run(time.monotonic() + seconds)
+            await faults.run(until_time)
             for task in working:
                 task.cancel()
     except* Violation as violations:
         raise violations.exceptions[0] from None
 
 
-async def _settle(ground: Ground, recorder: Recorder, people: People) -> float:
-    """The faults are over: all nodes are active, there is a last release of each stack, and everything has to come to be just
-    that. Returns how long it took."""
-    began = time.monotonic()
+async def _heal(ground: Ground, recorder: Recorder, people: People, but: str = MISTAKEN) -> None:
+    """The faults are over and all nodes active: networks have to be as they are to be on each of them, and lead everywhere."""
     recorder.tell("the faults are over")
     await asyncio.to_thread(ground.heal)
-    for node, asked in recorder.availability.items():
+    for name, asked in recorder.availability.items():
         if asked.possible != {"active"}:
-            await until(ground, partial(people.operators["drains"].activate, node), f"{node} is active again")
+            await until(ground, partial(people.operators["drains"].activate, name), f"{name} is active again")
+    await until(ground, people.networks.lead_everywhere, "every node reaches a service by its name")
+    for node in ground.nodes:
+        clean = partial(people.networks.are_clean, node.name, but)
+        await until(ground, clean, f"the networks of {node.name} are as they are to be")
+
+
+async def _settle(ground: Ground, recorder: Recorder, people: People) -> float:
+    """There is a last release of each stack, and everything has to come to be just that. Returns how long it took."""
+    began = time.monotonic()
     for stack in recorder.releases:
         await until(ground, partial(people.deployers[stack].deploy, LAST), f"a deploy of {stack} is accepted")
     for stack in recorder.releases:
@@ -155,6 +178,7 @@ async def _settle(ground: Ground, recorder: Recorder, people: People) -> float:
     await until(ground, people.database.deploy, f"a deploy of {DATABASE} is accepted")
     await until(ground, people.database.writes, f"{DATABASE} writes to its volume")
     await until(ground, partial(_roles_are_right, ground, recorder), "all nodes have the roles that were asked for")
+    await _heal(ground, recorder, people, but="")
     return time.monotonic() - began
 
 

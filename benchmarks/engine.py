@@ -22,9 +22,10 @@ from dataclasses import dataclass
 from types import FrameType
 
 from stackd.base.ids import NodeId
+from stackd.base.levels import FEATURE_LEVEL
 from stackd.base.records import encode
 from stackd.base.time import SECOND, Instant
-from stackd.engine.admit.inputs import DeployRevision, FullPass, Input, ReportTasks, StageContent
+from stackd.engine.admit.inputs import DeployRevision, FullPass, Input, RaiseLevel, ReportTasks, StageContent
 from stackd.engine.state.manifest import ServiceManifest, StackManifest
 from stackd.engine.state.model import Node, SpecRow, Task
 from stackd.engine.state.status import NodeStatus, TaskStatus
@@ -101,6 +102,7 @@ class Bench:
         self.longest = 0.0
         self._entropy = random.Random(1)
         self.decide([FullPass()])
+        self.decide([RaiseLevel(level=FEATURE_LEVEL)])
         for begin in range(0, nodes, 500):
             rows = [row for number in range(begin, min(nodes, begin + 500)) for row in _node(number)]
             self._apply(Transaction(now=NOW, puts=tuple(rows)))

@@ -20,7 +20,7 @@ from contextlib import contextmanager
 from pathlib import Path
 
 from stackd.api.client import Client
-from stackd.api.control import STATUS, SYNC, SyncRequest
+from stackd.api.control import HISTORY, STATUS, SYNC, HistoryRequest, SyncRequest
 from stackd.api.local import INIT_CLUSTER, InitRequest
 from stackd.api.method import Empty
 from stackd.api.revisions import GO_BACK, GoBackRequest
@@ -30,6 +30,7 @@ from stackd.api.sources import (
     PutSourceRequest,
     SuspendSourceRequest,
 )
+from stackd.api.views import SourceView
 from stackd.base.time import SECOND
 from stackd.gitops.credentials import Credentials
 from tests.dockerd import wait_until
@@ -64,6 +65,7 @@ class Manager:
             PUT_SOURCE, PutSourceRequest(name="main", new=True, git=url, interval_ns=3600 * SECOND, credentials=credentials)
         )
         self.client.call(SYNC, SyncRequest(source="main"))
+        wait_until(lambda: self.source().standing == "converged", 60, "the stacks did not converge")
 
     def close(self) -> None:
         self.client.close()
@@ -83,9 +85,9 @@ class Manager:
         assert answer.status == 200, answer.read()
         connection.close()
 
-    def deployed(self) -> str:
+    def source(self) -> SourceView:
         (source,) = self.client.call(STATUS, Empty()).sources
-        return source.label
+        return source
 
     def processor_seconds(self) -> float:
         """What the daemon and all that it has started have used."""
@@ -119,8 +121,21 @@ def measure_pushes(node: Manager) -> None:
     for number in range(1, PUSHES + 1):
         commit = node.push(number)
         times.append(_milliseconds(node.tell))
-        assert node.deployed() == commit
+        assert node.source().label == commit
     figure("push_to_stored_ms", statistics.median(times), "ms", worst=max(times), stacks=STACKS)
+
+
+def measure_one_of_many(node: Manager) -> None:
+    """From the fetch until it is stored: a look that finds a commit, less one that finds nothing new."""
+    times = []
+    for number in range(100, 100 + PUSHES):
+        sync = lambda: node.client.call(SYNC, SyncRequest(source="main", only_news=True))  # noqa: E731
+        nothing = _milliseconds(sync)
+        node.push(number)
+        times.append(_milliseconds(sync) - nothing)
+    newest = node.client.call(HISTORY, HistoryRequest()).items[0]
+    assert {change.service for change in newest.changes} == {"stack7_web"}, "only that stack is touched"
+    figure("one_of_500_stacks_changed_ms", statistics.median(times), "ms", worst=max(times), stacks=STACKS)
 
 
 def measure_rollbacks(node: Manager) -> None:
@@ -156,6 +171,7 @@ def main(arguments: Sequence[str] = ()) -> int:
     parser.parse_args(arguments)
     with manager() as node:
         measure_pushes(node)
+        measure_one_of_many(node)
         measure_rollbacks(node)
         measure_polls(node)
     return 0

@@ -4,6 +4,8 @@ attach_p50_ms      from a task's bare namespace to its interface with address, a
 attach_per_s       the same, one task after the other
 fan_out_100_ms     one service has changed: until 100 namespaces lead to its tasks as they are now
 cold_program_s     1,000 services of 10 tasks each, into one namespace
+vip_throughput_ratio, vip_connections_ratio
+                   bytes and connections per second through a virtual address, over those without it
 
 Namespaces stand for tasks, so no other part of a start is measured.
 """
@@ -14,10 +16,12 @@ import argparse
 import json
 import statistics
 import subprocess
+import sys
 import tempfile
 import time
 from collections.abc import Iterator, Sequence
 from contextlib import ExitStack, contextmanager
+from ipaddress import IPv4Network
 from pathlib import Path
 
 from stackd.base.ids import NetworkId, NodeId, ServiceId, TaskId
@@ -26,10 +30,14 @@ from stackd.net.intent import Member, NetworkIntent, NetworkService, NodeNetwork
 from stackd.net.wiring import wiring
 from stackd.net.wiring.balance import Balance
 from stackd.net.wiring.endpoint import Endpoint
-from stackd.net.wiring.wiring import Wiring, plugs_of
+from stackd.net.wiring.gate import Gate
+from stackd.net.wiring.plan import plugs_of
+from stackd.net.wiring.wiring import Wiring
 
 FRONT = NetworkId("front")
 TASKS = 100
+OWN = IPv4Network("10.213.0.0/20")
+"""As the node's own network."""
 
 
 @contextmanager
@@ -64,11 +72,25 @@ def attach(networks: Wiring, namespaces: Sequence[str]) -> list[float]:
     for number, file in enumerate(namespaces):
         name = f"sdbench{number}"
         plugs = plugs_of(name, [Attachment(network=FRONT, v4=f"{address(number)}/16")])
-        member = wiring.Member(TaskId(f"t{number}"), name, plugs, "", lambda: True)
+        gate = Gate(str(OWN[number + 2]), OWN)
+        member = wiring.Member(TaskId(f"t{number}"), name, plugs, gate.address, lambda: True, gate=gate)
         began = time.perf_counter()
         networks.attach(member, file)
         took.append(time.perf_counter() - began)
     return took
+
+
+def through_virtual_address(server: str, client: str) -> tuple[list[float], list[float]]:
+    """Seconds for a connection, and bytes per second: directly to the first task, and through the address of its service. It is
+    alone there."""
+    program = (sys.executable, str(Path(__file__).with_name("virtual_address.py")))
+    with subprocess.Popen(("nsenter", f"--net={server}", *program, address(0)), stdout=subprocess.PIPE) as serving:
+        assert serving.stdout is not None
+        serving.stdout.readline()
+        asked = ("nsenter", f"--net={client}", *program, address(0), address(5_000))
+        measured = json.loads(subprocess.run(asked, check=True, stdout=subprocess.PIPE).stdout)
+        serving.kill()
+    return measured["took"], measured["sent"]
 
 
 def measure() -> dict[str, float]:
@@ -80,7 +102,7 @@ def measure() -> dict[str, float]:
         stack.callback(networks.close)
         stack.callback(lambda: [networks.detach(TaskId(f"t{number}")) for number in range(TASKS)])
         networks.heed(news([a_service(0, range(5))]))
-        took = attach(networks, namespaces)
+        attached = attach(networks, namespaces)
         changes: list[float] = []
         for number in range(5):
             began = time.perf_counter()
@@ -91,11 +113,17 @@ def measure() -> dict[str, float]:
         many: Balance = {address(5_000 + one): tuple(address(10 * one + two) for two in range(10)) for one in range(1_000)}
         began = time.perf_counter()
         cold.balance(many)
+        cold_seconds = time.perf_counter() - began
+        for number in range(1, 5):
+            networks.serve(TaskId(f"t{number}"), serves=False)
+        took, sent = through_virtual_address(namespaces[0], namespaces[TASKS - 1])
         return {
-            "attach_p50_ms": round(statistics.median(took) * 1e3, 2),
-            "attach_per_s": round(len(took) / sum(took)),
+            "attach_p50_ms": round(statistics.median(attached) * 1e3, 2),
+            "attach_per_s": round(len(attached) / sum(attached)),
             "fan_out_100_ms": round(statistics.median(changes) * 1e3, 1),
-            "cold_program_s": round(time.perf_counter() - began, 2),
+            "cold_program_s": round(cold_seconds, 2),
+            "vip_throughput_ratio": round(sent[1] / sent[0], 3),
+            "vip_connections_ratio": round(took[0] / took[1], 3),
         }
 
 

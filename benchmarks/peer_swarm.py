@@ -49,14 +49,29 @@ def measure_floor(url: str, image: str, parallel: Iterable[int] = (1, 4, 8)) -> 
     return figures
 
 
-def measure_swarm(url: str, image: str) -> Figures:
-    """Create a service of TASKS, update it in three ways, kill single tasks, remove it. The engine becomes a swarm."""
+def measure_floor_roll(url: str, image: str) -> Figures:
+    """Replace TASKS containers through the bare API, one after the other: stop, remove, create, start."""
+    client = APIClient(base_url=url, timeout=CALL_SECONDS)
+    containers = [_run_container(client, image) for _ in range(TASKS)]
+    began = time.monotonic()
+    replaced = [_replace_container(client, image, container) for container in containers]
+    figures = {f"floor_roll_{TASKS}": time.monotonic() - began}
+    for container in replaced:
+        client.remove_container(container, force=True)
+    return figures
+
+
+def measure_swarm(url: str, image: str, *, briefly: bool = False) -> Figures:
+    """Create a service of TASKS, update it in three ways, kill single tasks, remove it; `briefly`: only create it and update it
+    one by one. The engine becomes a swarm."""
     client = APIClient(base_url=url, timeout=CALL_SECONDS)
     client.init_swarm(advertise_addr="127.0.0.1", listen_addr="127.0.0.1")
     service = SwarmService(client, image)
     figures: Figures = {}
     figures[f"swarm_create_{TASKS}"] = service.create()
     figures[f"swarm_roll_{TASKS}_par1_stop_first"] = service.roll(parallelism=1, order="stop-first")
+    if briefly:
+        return figures
     figures[f"swarm_roll_{TASKS}_par4_stop_first"] = service.roll(parallelism=4, order="stop-first")
     figures[f"swarm_roll_{TASKS}_par1_start_first"] = service.roll(parallelism=1, order="start-first")
     figures["swarm_kill_to_running"] = statistics.median(service.kill_one() for _ in range(KILLS))
@@ -135,6 +150,13 @@ def _run_container(client: APIClient, image: str) -> str:
     return container
 
 
+def _replace_container(client: APIClient, image: str, container: str) -> str:
+    client.kill(container, "SIGTERM")
+    client.wait(container)
+    client.remove_container(container)
+    return _run_container(client, image)
+
+
 def _until(done: Callable[[], bool], began: float) -> float:
     while not done():
         if time.monotonic() - began > LIMIT_SECONDS:
@@ -147,7 +169,7 @@ def main(arguments: list[str] | None = None) -> int:
     """Measure the floor and Swarm on an engine of their own and print the figures."""
     with private_dockerd(isolated=True) as dockerd:
         image = prepare_image(dockerd)
-        for measure in (measure_floor, measure_swarm):
+        for measure in (measure_floor, measure_floor_roll, measure_swarm):
             for name, seconds in measure(dockerd.url, image).items():
                 figure(name, seconds, "s")
     return 0

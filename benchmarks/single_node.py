@@ -1,7 +1,8 @@
 """One node against the engine's floor and against Docker Swarm on an engine of its own, in the same run.
 
 Twenty tasks of one image (by id), restart delay 0, monitor 1 ns, no ports, bridge network, on both sides. The floor is
-the same create and start calls by a bare client, four at a time. Needs root, dockerd and a static busybox.
+the same create and start calls by a bare client, four at a time; for updates, the calls that replace one container after
+the other. Needs root, dockerd and a static busybox.
 """
 
 from __future__ import annotations
@@ -27,7 +28,15 @@ from stackd.spec.surroundings import Surroundings
 from tests.dockerd import PrivateDockerd, private_dockerd, wait_until
 
 from benchmarks.figures import figure, ratio
-from benchmarks.peer_swarm import COMMAND, POLL_SECONDS, TASKS, measure_floor, measure_swarm, prepare_image
+from benchmarks.peer_swarm import (
+    COMMAND,
+    POLL_SECONDS,
+    TASKS,
+    measure_floor,
+    measure_floor_roll,
+    measure_swarm,
+    prepare_image,
+)
 
 WAIT_SECONDS = 180.0
 IDLE_SECONDS = 20.0
@@ -37,9 +46,16 @@ STACKD = (sys.executable, "-m", "stackd.cli")
 SERVICE = "bench_web"
 
 
-def stack_text(image: str, name: str = "bench", replicas: int = TASKS, executor: str = "docker") -> str:
+IN_THE_ENGINES_NETWORK = """networks:
+  default: {name: bridge, external: true}
+"""
+
+
+def stack_text(
+    image: str, name: str = "bench", replicas: int = TASKS, executor: str = "docker", networks: str = IN_THE_ENGINES_NETWORK
+) -> str:
     """The stack under test: the same settings as the peer's service, which is in the engine's own network and in no other.
-    (A network of the stack's own costs about 100 ms per start, whoever asks the engine for it.)"""
+    Without `networks` it is on one of its own."""
     command = ", ".join(f'"{word}"' for word in COMMAND)
     return f"""name: {name}
 x-stackd: {{executor: {executor}}}
@@ -52,9 +68,7 @@ services:
       replicas: {replicas}
       restart_policy: {{condition: any, delay: 0s}}
       update_config: {{parallelism: 1, delay: 0s, monitor: 1ns, order: stop-first}}
-networks:
-  default: {{name: bridge, external: true}}
-"""
+{networks}"""
 
 
 class OurNode:
@@ -146,9 +160,9 @@ def seconds(action: Callable[[], None]) -> float:
     return time.monotonic() - start
 
 
-def create(node: OurNode) -> float:
+def create(node: OurNode, networks: str = IN_THE_ENGINES_NETWORK) -> float:
     def action() -> None:
-        node.apply(stack_text(node.image, executor=node.executor))
+        node.apply(stack_text(node.image, executor=node.executor, networks=networks))
         node.until(lambda service: service.running == TASKS)
 
     return seconds(action)
@@ -267,11 +281,12 @@ def commands(node: OurNode) -> None:
     figure("service_ls_s", wall("service", "ls", "--host", host), "s")
 
 
-def measure_peer() -> dict[str, float]:
-    """The floor and Swarm, on an engine in a namespace of its own."""
+def measure_peer(*, briefly: bool) -> dict[str, float]:
+    """The floor and Swarm, on an engine in a namespace of its own; `briefly`: what our own images are compared with."""
     with private_dockerd(isolated=True) as engine:
         image = prepare_image(engine)
-        return {**measure_floor(engine.url, image, parallel=(4,)), **measure_swarm(engine.url, image)}
+        floor = {**measure_floor(engine.url, image, parallel=(4,)), **measure_floor_roll(engine.url, image)}
+        return {**floor, **measure_swarm(engine.url, image, briefly=briefly)}
 
 
 def main(arguments: Sequence[str] = ()) -> int:
@@ -279,8 +294,11 @@ def main(arguments: Sequence[str] = ()) -> int:
     parser = argparse.ArgumentParser(prog="single-node", description=__doc__)
     parser.add_argument("--ours-only", action="store_true", help="skip the peer: print our seconds without ratios")
     parser.add_argument("--images-only", action="store_true", help="measure us without an engine only")
+    parser.add_argument(
+        "--briefly", action="store_true", help="on an engine only, and there only to create and to update one by one"
+    )
     options = parser.parse_args(arguments)
-    peer = {} if options.ours_only else measure_peer()
+    peer = {} if options.ours_only else measure_peer(briefly=options.images_only or options.briefly)
 
     def compare(name: str, base: str, ours: float) -> None:
         if peer:
@@ -288,6 +306,9 @@ def main(arguments: Sequence[str] = ()) -> int:
         else:
             figure(name.partition("_over_")[0], ours, "s")
 
+    if options.briefly:
+        briefly_on_engine(compare)
+        return 0
     with tempfile.TemporaryDirectory(prefix="stackd-bench-") as place:
         archive = Path(place) / "image.tar"
         if not options.images_only:
@@ -307,12 +328,32 @@ def on_engine(compare: Callable[[str, str, float], None]) -> None:
         compare("create_20_over_floor", "floor_create_20_par4", create(node))
         idle(node)
         commands(node)
-        compare("roll_20_par1_stop_first_over_swarm", "swarm_roll_20_par1_stop_first", roll(node, 1, "stop-first"))
+        roll_one_by_one(compare, node, "")
         compare("roll_20_par4_stop_first_over_swarm", "swarm_roll_20_par4_stop_first", roll(node, 4, "stop-first"))
         compare("roll_20_par1_start_first_over_swarm", "swarm_roll_20_par1_start_first", roll(node, 1, "start-first"))
         compare("kill_to_running_over_swarm", "swarm_kill_to_running", kill_to_running(node))
         compare("remove_20_over_swarm", "swarm_remove_20", remove(node))
         figure("save_to_create", save_to_create(node), "s")
+    create_and_roll(compare, "networks_", "")
+
+
+def briefly_on_engine(compare: Callable[[str, str, float], None]) -> None:
+    """The first figures of the two kinds of networks."""
+    create_and_roll(compare, "", IN_THE_ENGINES_NETWORK)
+    create_and_roll(compare, "networks_", "")
+
+
+def create_and_roll(compare: Callable[[str, str, float], None], prefix: str, networks: str) -> None:
+    with our_node() as node:
+        compare(f"{prefix}create_20_over_floor", "floor_create_20_par4", create(node, networks=networks))
+        node.until(lambda service: service.converged)
+        roll_one_by_one(compare, node, prefix)
+
+
+def roll_one_by_one(compare: Callable[[str, str, float], None], node: EngineNode, prefix: str) -> None:
+    took = roll(node, 1, "stop-first")
+    compare(f"{prefix}roll_20_par1_stop_first_over_swarm", "swarm_roll_20_par1_stop_first", took)
+    compare(f"{prefix}roll_20_par1_stop_first_over_floor", "floor_roll_20", took)
 
 
 if __name__ == "__main__":

@@ -4,27 +4,27 @@
 deployed again from the imported files. Then the swarm has to hold the same services, networks and configs as before.
 
 *In place*: a web server that Compose runs is taken over, and given back, while requests go on. Then the same with a file that
-says something else, so that the container is replaced, and comes back. And the same from a swarm.
+says something else, so that the container is replaced, and comes back.
+
+*Hosts*: see `take_over_hosts.py`.
 
     make bench NAME=take-over ARGS='--corpus FOLDER --only NAME --show'
     make bench NAME=take-over ARGS=--in-place
+    make bench NAME=take-over ARGS=--hosts
 """
 
 from __future__ import annotations
 
 import argparse
-import contextlib
 import json
-import subprocess
 import sys
 import time
-from collections.abc import Iterator
 from pathlib import Path
 
-import steady_requests
 from benchmarks.figures import figure
+from benchmarks.take_over_hosts import measure_hosts
 from compose_project import ComposeProject
-from dockerd import PrivateDockerd, private_dockerd, wait_until
+from dockerd import private_dockerd
 from images import busybox_archive
 from node import free_port, running_node
 from steady_requests import Requests
@@ -32,7 +32,6 @@ from swarm import NotDeployableError, Swarm, compare
 
 IMAGE = "busybox:1"
 SERVE = ("sh", "-c", "trap 'exit 0' TERM; echo hello > /index.html; httpd -f -p 80 -h / & wait")
-IN_PLACE = ("--in-place", "--yes")
 CORPUS = Path(__file__).parents[1].parent / "shared" / "corpus" / "dev"
 TARGET = 0.98
 
@@ -61,50 +60,6 @@ def measure_in_place() -> None:
                 project.down()
 
 
-def measure_from_swarm() -> None:
-    """The same server as a service of a swarm, on its way to stackd and back."""
-    with private_dockerd(isolated=True) as dockerd, running_node("docker", dockerd) as node:
-        dockerd.import_image(IMAGE, busybox_archive())
-        dockerd.docker("swarm", "init", "--advertise-addr", "127.0.0.1", "--listen-addr", "127.0.0.1")
-        port = {"target": 80, "published": 8090, "mode": "host"}
-        file = node.home / "shop.yaml"
-        file.write_text(
-            json.dumps({"version": "3.9", "services": {"web": {"image": IMAGE, "command": SERVE, "ports": [port]}}})
-        )
-        dockerd.docker("stack", "deploy", "--detach", "--resolve-image=never", "-c", str(file), "shop")
-        with asking(dockerd, 8090) as told:
-            wait_until(lambda: dockerd.docker("ps", "--quiet"), 60, "Swarm runs the service")
-            time.sleep(2)
-        assert told["answered"], told
-        stacks = node.home / "stacks"
-        for name, *commands in (
-            (
-                "to_stackd",
-                ("import", "swarm", "--docker-host", dockerd.url, "--to", stacks),
-                ("apply", "-f", stacks, *IN_PLACE),
-            ),
-            ("to_swarm", ("release", "shop")),
-        ):
-            with asking(dockerd, 8090) as told:
-                for command in commands:
-                    done = node.cli(*command)
-                    assert done.code == 0, done.err
-                wait_until(lambda: dockerd.docker("ps", "--quiet"), 60, "it runs again")
-                time.sleep(2)
-            figure(f"{name}_gap_s", told["gap_seconds"], "s", answered=told["answered"])
-        dockerd.docker("stack", "rm", "shop")
-
-
-@contextlib.contextmanager
-def asking(dockerd: PrivateDockerd, port: int) -> Iterator[dict[str, float]]:
-    """Requests from the engine's own network, as long as the block lasts; their figures are there afterwards."""
-    enter = ["nsenter", "--target", str(dockerd.pid), "--net", sys.executable, steady_requests.__file__, str(port)]
-    told: dict[str, float] = {}
-    with subprocess.Popen(enter, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as process:
-        yield told
-        told.update(json.loads(process.communicate()[0]))
-
-
 def main(arguments: list[str]) -> int:
     """Compare all stacks of the corpus; exit code 1 if too few come back equal."""
     options = argparse.ArgumentParser(prog="take-over")
@@ -114,10 +69,13 @@ def main(arguments: list[str]) -> int:
     )
     options.add_argument("--show", action="store_true", help="tell each stack that is refused")
     options.add_argument("--in-place", action="store_true", help="only the second part, which needs no corpus")
+    options.add_argument("--hosts", action="store_true", help="only the third part, on three hosts in namespaces")
     given = options.parse_args(arguments)
-    measure_in_place()
-    measure_from_swarm()
-    if given.in_place:
+    if not given.in_place:
+        measure_hosts()
+    if not given.hosts:
+        measure_in_place()
+    if given.in_place or given.hosts:
         return 0
     files = [file for file in sorted(given.corpus.glob("*/stack.yml")) if not given.only or file.parent.name in given.only]
     if not files:

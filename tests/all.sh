@@ -1,33 +1,41 @@
 #!/usr/bin/env bash
-# All tests, in three groups at once, since most of them wait for daemons and engines: `tests/all.sh PYTEST`. What needs hosts of
-# its own and what only computes run in the background; their reports come last. Ctrl-C lets all of them tidy up.
-set -uo pipefail -m # with job control, Ctrl-C is for the group in the foreground, and the others can be interrupted
-computing=(tests/unit tests/property tests/simulation)
-with_hosts=(tests/released tests/integration/{api,cluster,daemon,manager,raft})
-reports=$(mktemp -d)
-running=()
-
-background() { # NAME COMMAND...
-  "${@:2}" >"$reports/$1" 2>&1 </dev/null &
-  running+=("$!")
-}
+# All tests: `tests/all.sh PYTEST`. First come those that only compute, since they would keep the others from the processor. Then
+# come those with daemons and engines, which mostly wait. Each time two groups run at once; the report of the one in the background
+# is shown when both are done. Ctrl-C lets both tidy up.
+set -uo pipefail -m # with job control, Ctrl-C is for the group in the foreground, and the other one can be interrupted
+pytest=$1
+with_hosts=(tests/released tests/integration/{api,cli,cluster,daemon,first_hour,manager,raft})
+others=(tests/unit tests/property tests/simulation "${with_hosts[@]}")
+report=$(mktemp)
+background=
+failed=0
 
 tidy_up() {
-  kill -INT "${running[@]}" 2>/dev/null
+  [ -z "$background" ] || kill -INT "$background" 2>/dev/null
   wait
-  rm -r "$reports"
+  rm "$report"
+}
+
+beside() { # TEST...: start these in the background
+  "$pytest" "$@" >"$report" 2>&1 </dev/null &
+  background=$!
+}
+
+run() { # TEST...: run these now, and return when both groups are done
+  "$pytest" "$@"
+  local code=$?
+  [ "$code" -ne 2 ] || exit 2 # interrupted
+  [ "$code" -eq 0 ] || failed=$code
+  echo "Waiting for the tests in the background"
+  wait "$background" || failed=$?
+  background=
+  cat "$report"
 }
 
 trap tidy_up EXIT
 trap 'exit 143' TERM
-background computing nice "$1" --timeout=600 "${computing[@]}" # they get what the others leave
-background with-hosts "$1" "${with_hosts[@]}"
-"$1" tests "${computing[@]/#/--ignore=}" "${with_hosts[@]/#/--ignore=}"
-failed=$?
-[ "$failed" -ne 2 ] || exit 2 # interrupted
-echo "Waiting for ${with_hosts[*]} ${computing[*]}"
-for one in "${running[@]}"; do
-  wait "$one" || failed=$?
-done
-cat "$reports"/*
+beside --timeout=600 tests/simulation
+run --timeout=600 tests/unit tests/property
+beside "${with_hosts[@]}"
+run tests "${others[@]/#/--ignore=}"
 exit "$failed"

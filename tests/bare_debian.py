@@ -52,7 +52,7 @@ class BareDebian:
 
     root: Path
 
-    def run(self, script: str, *, user: int = USER, seconds: float = 120) -> subprocess.CompletedProcess[str]:
+    def run(self, script: str, *, user: int = USER, seconds: float = 300) -> subprocess.CompletedProcess[str]:
         """Type these lines into a shell, in the checkout."""
         home = HOME if user else "/root"
         variables = [f"HOME={home}", f"PATH={'/usr/sbin:/sbin:' if not user else ''}/usr/bin:/bin", "LANG=C.UTF-8"]

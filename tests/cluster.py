@@ -14,11 +14,11 @@ import shutil
 import signal
 import subprocess
 import tempfile
-import time
 from collections.abc import Callable, Iterator, Sequence
 from pathlib import Path
 from typing import Any
 
+from stackd.agent.executor.process.proxynetwork import OWNER, PLACE, forget
 from stackd.api.cluster import JOIN_TOKEN, JoinTokenRequest
 from stackd.api.control import NODES, TASKS, ListRequest
 from stackd.api.local import INIT_CLUSTER, JOIN_CLUSTER, LOCAL_NODE, InitRequest, JoinClusterRequest
@@ -26,13 +26,13 @@ from stackd.api.method import Empty
 from stackd.api.views import NodeView, TaskView
 from stackd.base.errors import StackdError
 from stackd.engine.state.values import Role
+from stackd.entry.proxy import end_proxy
 
 from dockerd import NAMED, PrivateDockerd
 from hosts import Host, Network, network_of_hosts
-from node import LOOK_AGAIN_SECONDS, WAIT_SECONDS, RunningNode, alive
+from node import WAIT_SECONDS, RunningNode, alive, looked_for
 
 PORT = 2377
-JOIN_PORT = PORT + 2
 
 
 class ClusterNode(RunningNode):
@@ -43,17 +43,18 @@ class ClusterNode(RunningNode):
         self.host_of = host
         self.where = host.enter
         self.name = name
+        self.port = PORT
         self.command: tuple[str, ...] = ("daemon",)
         self.options: tuple[str, ...] = ()
         self.environment: dict[str, str] = {}
 
     @property
     def address(self) -> str:
-        return f"{self.host_of.address}:{PORT}"
+        return f"{self.host_of.address}:{self.port}"
 
     @property
     def join_address(self) -> str:
-        return f"{self.host_of.address}:{JOIN_PORT}"
+        return f"{self.host_of.address}:{self.port + 2}"
 
     @property
     def log(self) -> Path:
@@ -115,6 +116,14 @@ class ClusterNode(RunningNode):
         return ""
 
     @property
+    def lacks(self) -> str:
+        """What it waits for, as the node itself says: "" once it has its role and a manager serves it. The others may still say
+        how it was before its daemon started."""
+        with contextlib.suppress(StackdError), self.client() as client:
+            return client.call(LOCAL_NODE, Empty()).message
+        return "an answer"
+
+    @property
     def id(self) -> str:
         with self.client() as client:
             return client.call(LOCAL_NODE, Empty()).node_id
@@ -146,11 +155,19 @@ class ClusterNode(RunningNode):
             with contextlib.suppress(ProcessLookupError):
                 self._process.kill()
             self._process.wait()
-        self.eventually(self._is_killed, "no process is left", 20)
+        self.eventually(self._is_killed, "no process is left")
         if self.engine is not None and (containers := self.containers()):
             self.engine.docker("rm", "--force", "--volumes", *containers)
+        self._end_proxy()
         self._unmount()
         self._remove_groups()
+
+    def _end_proxy(self) -> None:
+        """An entry node's proxy isn't the daemon's child, and has no file of the node's on its command line."""
+        for path in PLACE.glob(f"*/{OWNER}"):
+            if path.read_text() == str((self.data / self.executor).resolve()):
+                end_proxy(path.parent)
+                forget(path.parent)
 
     def _is_killed(self) -> bool:
         """Whether no process is left; those that are get killed."""
@@ -232,6 +249,7 @@ class Cluster:
                 and all(node.state == "ready" for node in nodes)
                 and len(statuses) == managers
                 and set(statuses) <= {"leader", "reachable"}
+                and not any(node.lacks for node in self.nodes)
             )
 
         self.eventually(ready, "all nodes are ready")
@@ -256,16 +274,7 @@ class Cluster:
 
     def eventually(self, look: Callable[[], Any], what: str, seconds: float = WAIT_SECONDS) -> Any:
         """Look until the result is true; who can't be asked meanwhile is asked again."""
-        deadline, trouble = time.monotonic() + seconds, ""
-        while True:
-            try:
-                if found := look():
-                    return found
-            except (StackdError, IndexError, KeyError) as error:
-                trouble = f" ({error!r})"
-            if time.monotonic() > deadline:
-                raise AssertionError(f"not within {seconds} s: {what}{trouble}\n{self.report()}")
-            time.sleep(LOOK_AGAIN_SECONDS)
+        return looked_for(look, what, seconds, self.report)
 
     def report(self) -> str:
         return "\n".join(f"===== {node.name} ({node.state or 'silent'})\n{node.report()}" for node in self.nodes)
@@ -279,14 +288,19 @@ class Cluster:
 
 @contextlib.contextmanager
 def cluster_of(
-    number: int, *, engines: Sequence[PrivateDockerd | None] = (), home: Path | None = None, started: bool = True
+    number: int,
+    *,
+    engines: Sequence[PrivateDockerd | None] = (),
+    home: Path | None = None,
+    started: bool = True,
+    network: Network | None = None,
 ) -> Iterator[Cluster]:
     """`number` hosts with a daemon on each; all of it is gone at the end. `engines` are for the first nodes; the others run
-    tasks as processes."""
+    tasks as processes. `network` has the hosts, if they are there already."""
     place = home or Path(tempfile.mkdtemp(prefix="stackd-cluster-"))
     try:
-        with network_of_hosts(number) as network:
-            cluster = Cluster(place, network, [*engines, *[None] * (number - len(engines))])
+        with contextlib.nullcontext(network) if network else network_of_hosts(number) as hosts:
+            cluster = Cluster(place, hosts, [*engines, *[None] * (number - len(engines))])
             try:
                 if started:
                     cluster.start()

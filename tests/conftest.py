@@ -12,6 +12,7 @@ import hypothesis
 import pytest
 
 from needs import lack_of
+from own_registries import ask_none_but_own
 
 # In CI the same examples every time: a red build has to be about the change. New ones are looked for everywhere else.
 hypothesis.settings.register_profile("ci", derandomize=True, deadline=None)
@@ -22,9 +23,17 @@ hypothesis.settings.register_profile(
 )
 hypothesis.settings.load_profile("ci" if os.environ.get("CI") else "search")
 
+ask_none_but_own()
+
+# Programs that run as another user are forked from here. gRPC would go on with its threads there, and end the program before it
+# has begun, once their files are closed.
+os.environ.setdefault("GRPC_ENABLE_FORK_SUPPORT", "0")
+
 # What a script starts in the background ignores Ctrl-C, and so would all that is started here.
 if signal.getsignal(signal.SIGINT) is signal.SIG_IGN:
     signal.signal(signal.SIGINT, signal.default_int_handler)
+# Whoever ends a run, as `timeout` does, has it take down what it has started.
+signal.signal(signal.SIGTERM, signal.default_int_handler)
 
 
 def pytest_runtest_setup(item: pytest.Item) -> None:

@@ -7,12 +7,12 @@ import asyncio
 import random
 from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Sequence
 from contextlib import aclosing, asynccontextmanager
-from typing import TypeVar
+from typing import Any, TypeVar
 
 import msgspec
 from stackd.api.calls import Calls
 from stackd.api.control import APPLY, PLAN, ApplyRequest, ApplyResponse, PlanRequest
-from stackd.api.dispatch import LogLine
+from stackd.api.dispatch import OPENS_TASKS, RUNS_COMMANDS, LogLine
 from stackd.api.method import Caller
 from stackd.api.views import PlanView
 from stackd.base.ids import NodeId
@@ -26,12 +26,15 @@ from stackd.engine.state.taskstate import Step, TaskState, next_step
 from stackd.engine.state.values import NodeDescription, Owner, Principal, PrincipalKind
 from stackd.engine.state.view import View
 from stackd.manager.access import Access
+from stackd.manager.commands import Commands
 from stackd.manager.control import Control, Identity
 from stackd.manager.intake import deploy, prepare
+from stackd.manager.tags import Tags
+from stackd.manager.volumework import VolumeWorks
 from stackd.manager.writer import Writer
 from stackd.security.keys import KEY_BYTES, RootKey
 from stackd.simulation.loop import VirtualClock, run
-from stackd.spec.stack import Resources, StackSpec
+from stackd.spec.stack import CONTAINER, Resources, StackSpec
 
 from engine_builders import a_node
 from memory_consensus import MemoryConsensus, MemoryLog
@@ -85,11 +88,23 @@ class MemoryLogs:
         self.lines: dict[str, Sequence[LogLine | Exception]] = {}
         self.endless = False
         self.open = 0
+        self.commands: Commands | None = None
+        """Those that people run in tasks of the node."""
+        self.volumes: Any = None
+        """What does the work on the node's volumes; its `works` are the session's."""
         self._finished = asyncio.Event()
 
     def finish(self) -> None:
         """End all streams: their tasks have ended."""
         self._finished.set()
+
+    def commands_of(self, node_id: NodeId) -> Commands:
+        assert self.commands is not None
+        return self.commands
+
+    def works_of(self, node_id: NodeId) -> VolumeWorks:
+        works: VolumeWorks = self.volumes.works
+        return works
 
     async def tail_logs(
         self, task: Task, *, follow: bool, tail: int, since: Instant
@@ -142,6 +157,8 @@ class LiveManager:
         self.logs = MemoryLogs()
         self.node_works = True
         self.stops = 0
+        self.registry: dict[str, str] = {}
+        """What tags of images stand for."""
         self._threads = threads
         self.writer: Writer
         self.calls: Calls
@@ -162,6 +179,7 @@ class LiveManager:
             node_idle=self._idle,
             stop=self._stop,
             off_loop=asyncio.to_thread if self._threads else _at_once,
+            tags=Tags(lambda: self.view, self._ask),
         )
         self.handlers = control.handlers
         self.calls = Calls(self.handlers, access=Access(lambda: self.view))
@@ -180,9 +198,15 @@ class LiveManager:
     @staticmethod
     def registration() -> RegisterNode:
         description = NodeDescription(
-            hostname="host1", executors=("fake",), features=("ports-map",), resources=Resources(nano_cpus=8 * 10**9)
+            hostname="host1",
+            executors=("fake", CONTAINER),
+            features=("ports-map", RUNS_COMMANDS, OPENS_TASKS),
+            resources=Resources(nano_cpus=8 * 10**9),
         )
         return RegisterNode(id=NODE, description=description, node=a_node(1))
+
+    async def _ask(self, image: str) -> str:
+        return self.registry.get(image, "")
 
     async def _idle(self) -> None:
         """The fake node holds nothing once its tasks are gone."""

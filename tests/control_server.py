@@ -14,7 +14,7 @@ from stackd.api.method import Caller
 from stackd.api.server import serve_unix
 from stackd.engine.state.values import Principal, PrincipalKind
 
-WAIT_SECONDS = 10.0
+WAIT_SECONDS = 30.0
 
 
 def local(uid: int) -> Caller:

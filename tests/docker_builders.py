@@ -2,12 +2,15 @@
 
 from __future__ import annotations
 
+import asyncio
 import itertools
+import signal
 from collections.abc import Mapping
+from pathlib import Path
 from typing import Any
 
 import msgspec
-from stackd.agent.executor.base import TaskContext
+from stackd.agent.executor.base import Controller, TaskContext
 from stackd.api.dispatch import Assignment
 from stackd.base.ids import BlobDigest, NodeId, RevisionId, ServiceId, SpecDigest, TaskId
 from stackd.base.time import Instant
@@ -20,6 +23,14 @@ SERVING = ("sh", "-c", "trap 'exit 0' TERM; sleep 1000000 & wait")
 """A command that runs until it is asked to end, and then ends at once with 0."""
 
 _numbers = itertools.count(1)
+
+
+async def until_it_heeds(task: Controller, number: signal.Signals = signal.SIGTERM) -> None:
+    """Return when the task's program has a handler for the signal. Before that the first program of a container ignores it."""
+    async with asyncio.timeout(30):
+        status = Path(f"/proc/{await task.pid()}/status")
+        while not int(status.read_text().partition("SigCgt:")[2].split()[0], 16) & 1 << number - 1:
+            await asyncio.sleep(0.005)
 
 
 def shell(line: str) -> tuple[str, ...]:
@@ -35,7 +46,7 @@ def a_context(
 ) -> TaskContext:
     """A task of service `shop_web`; `container` and `task` are further settings of its spec."""
     number = next(_numbers)
-    task_id = TaskId(f"{number:025d}")
+    task_id = TaskId(f"{number:013d}{0:012d}")  # interfaces are named after its first 13 characters
     spec = ContainerSpec(**{"image": IMAGE, "command": command} | container)
     return TaskContext(
         assignment=Assignment(

@@ -28,7 +28,7 @@ PATH = os.environ.get("PATH", "") + ":/usr/sbin:/sbin"
 NAMED = ("unshare", "--uts", "sh", "-c", 'hostname "$0" && exec "$@"')
 """Runs a command on a host of the name that comes next: namespaces of the network have none."""
 
-START_SECONDS = 30.0
+START_SECONDS = 60.0
 """It takes under a second on a quiet machine."""
 STOP_SECONDS = 20.0
 
@@ -199,7 +199,8 @@ class PrivateDockerd:
             _run("ip", "netns", "add", self._name)
             self._ip("link", "set", "lo", "up")
         subnet = ipaddress.IPv4Network("172.31.0.0/24") if self._namespace else _free_subnet()
-        self._ip("link", "add", self._name, "type", "bridge")
+        # With an address of its own, as an engine does it: else it changes with the containers, and they lose the way to it.
+        self._ip("link", "add", self._name, "address", f"02:42:{secrets.token_bytes(4).hex(':')}", "type", "bridge")
         self._ip("address", "add", f"{subnet[1]}/24", "dev", self._name)
         self._ip("link", "set", self._name, "up")
 

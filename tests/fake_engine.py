@@ -35,6 +35,7 @@ class FakeEngine:
     refuses: dict[str, Any] | None = None
     logins: list[dict[str, str]] = field(default_factory=list)
     """What was sent to log in with, one for each pull."""
+    loads: int = 0
 
     def answer(self, method: str, path: str, login: str) -> tuple[int, Any]:
         path, _, query = path.removeprefix("/v1.44").partition("?")
@@ -48,6 +49,12 @@ class FakeEngine:
                 if self.refuses is None:
                     self.images.add(query.partition("fromImage=")[2].partition("&")[0])
                 return 200, self.refuses or {"status": "Pull complete"}
+            case "POST", "/images/load":
+                self.loads += 1
+                self.images.add("shop/web:1")
+                return 200, {"stream": "Loaded image: shop/web:1"}
+            case "GET", "/images/shop/web:1/json":
+                return (200, {"Id": "sha256:another"}) if "shop/web:1" in self.images else (404, {"message": "No such image"})
             case "POST", "/containers/create":
                 return (201, {"Id": "c1"}) if self.images else (404, {"message": self.missing})
             case _:

@@ -79,10 +79,12 @@ def serve_https(port: int, folder: str, certificate: str, key: str, token: str) 
 
 
 @contextlib.contextmanager
-def https_server(enter: Sequence[str], folder: Path, pair: tuple[Path, Path], token: str) -> Iterator[None]:
+def https_server(
+    enter: Sequence[str], folder: Path, pair: tuple[Path, Path], token: str, port: int = HTTPS_PORT
+) -> Iterator[None]:
     """Serve the repositories in `folder` on the host that `enter` leads to."""
-    command = [sys.executable, __file__, str(HTTPS_PORT), str(folder), *map(str, pair), token]
-    with _running([*enter, *command], [*enter, "ss", "-Hltn"], HTTPS_PORT):
+    command = [sys.executable, __file__, str(port), str(folder), *map(str, pair), token]
+    with _running([*enter, *command], [*enter, "ss", "-Hltn"], port):
         yield
 
 
@@ -96,6 +98,7 @@ def ssh_server(enter: Sequence[str], home: Path) -> Iterator[None]:
     (home / "sshd_config").write_text(
         f"Port {SSH_PORT}\nHostKey {home}/host\nAuthorizedKeysFile {home}/deploy.pub\nStrictModes no\nUsePAM no\n"
         "PidFile none\nPasswordAuthentication no\nKbdInteractiveAuthentication no\nPermitRootLogin prohibit-password\n"
+        "Subsystem sftp internal-sftp\n"
     )
     Path("/run/sshd").mkdir(exist_ok=True)
     with _running([*enter, "/usr/sbin/sshd", "-D", "-f", str(home / "sshd_config")], [*enter, "ss", "-Hltn"], SSH_PORT):

@@ -78,6 +78,10 @@ class Network:
         """Pull the host's cable."""
         _ip(self._switch, "link", "set", self._port(host), "down")
 
+    def narrow(self, host: Host, mtu: int) -> None:
+        """Larger packets from and to the host are lost, and nobody says so."""
+        _ip(self._switch, "link", "set", self._port(host), "mtu", str(mtu))
+
     def plug(self, host: Host) -> None:
         _ip(self._switch, "link", "set", self._port(host), "up")
 

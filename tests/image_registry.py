@@ -8,12 +8,12 @@ import ssl
 import threading
 import urllib.parse
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
 from typing import Any
 
-from image_archives import Blobs
+from image_archives import Blobs, digest_of
 
 TOKEN = "a-token"
 
@@ -45,6 +45,9 @@ class Registry:
             protocol_version = "HTTP/1.1"
 
             def do_GET(self) -> None:
+                registry.answer(self)
+
+            def do_HEAD(self) -> None:
                 registry.answer(self)
 
             def do_POST(self) -> None:
@@ -83,6 +86,8 @@ class Registry:
         if self.login and authorization != (f"Bearer {TOKEN}" if self.tokens else basic):
             realm = f'Bearer realm="{self.scheme}://{self.address}/token",service="here",scope="repository:shop/web:pull"'
             return _say(request, 401, b"", {"WWW-Authenticate": realm if self.tokens else 'Basic realm="here"'})
+        if path == "/v2/":
+            return _say(request, 200, b"{}")
         _, kind, wanted = path.removeprefix("/v2/shop/web").split("/", 2)
         if kind == "blobs" and self.moved_to:
             return _say(request, 307, b"", {"Location": f"{self.moved_to}{path}"})
@@ -94,14 +99,18 @@ class Registry:
     def _give(self, request: BaseHTTPRequestHandler, data: bytes, *, is_layer: bool) -> None:
         start = int(request.headers.get("Range", "bytes=0-")[6:-1]) if self.resumes else 0
         request.send_response(206 if start else 200)
+        request.send_header("Docker-Content-Digest", digest_of(data))
         request.send_header("Content-Length", str(len(data) - start))
         request.end_headers()
+        if request.command == "HEAD":
+            return
         end = len(data)
         if is_layer and self.cut:
             self.cut -= 1
             end = start + (len(data) - start) // 2
             request.close_connection = True
-        request.wfile.write(data[start:end])
+        with suppress(ConnectionError):  # whoever asked may have had enough
+            request.wfile.write(data[start:end])
 
 
 def _say(request: BaseHTTPRequestHandler, code: int, data: bytes, headers: dict[str, str] | None = None) -> None:

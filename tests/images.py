@@ -1,7 +1,7 @@
 """Root file systems for images, made of what the host has: no registry is reachable in tests.
 
 `busybox_archive()` holds a static busybox with its applets. `python_archive()` adds the interpreter that
-runs the tests, with its library and the shared libraries it needs.
+runs the tests, with its library and the shared libraries it needs. `postgres_archive()` has the PostgreSQL server of the host.
 """
 
 from __future__ import annotations
@@ -16,6 +16,10 @@ import sysconfig
 import tarfile
 from collections.abc import Callable
 from pathlib import Path
+
+from needs import POSTGRES
+
+NOBODY = 65534
 
 _LEFT_OUT = {"test", "tests", "idlelib", "tkinter", "_tkinter", "turtledemo", "ensurepip", "lib2to3", "pydoc_data"}
 _LEFT_OUT |= {"_sqlite3", "unittest", "site-packages", "dist-packages", "__pycache__"}
@@ -32,6 +36,12 @@ def busybox_archive() -> bytes:
 def python_archive() -> bytes:
     """The busybox root plus `python3` (with http.server) on the PATH; about 60 MB."""
     return _archive(_add_busybox, _add_python)
+
+
+@functools.cache
+def postgres_archive() -> bytes:
+    """The busybox root plus Debian's PostgreSQL at the same paths as on the host, and /data, which belongs to nobody."""
+    return _archive(_add_busybox, _add_postgres)
 
 
 def _archive(*parts: Callable[[tarfile.TarFile], None]) -> bytes:
@@ -69,6 +79,20 @@ def _add_python(archive: tarfile.TarFile) -> None:
         _add_link(archive, link, str(binary))
 
 
+def _add_postgres(archive: tarfile.TarFile) -> None:
+    assert POSTGRES is not None
+    release = POSTGRES.parent
+    files = [*POSTGRES.iterdir(), *(release / "lib").glob("*.so"), *Path("/usr/share/postgresql", release.name).rglob("*")]
+    files = [file for file in files if file.is_file() and "llvm" not in file.name]
+    found = {*files, *_shared_libraries([file for file in files if file.is_relative_to(release)])}
+    folders = {str(folder).lstrip("/") for file in found for folder in file.parents} - {"", *archive.getnames()}
+    for folder in sorted(folders):
+        _add_directory(archive, folder, 0o755)  # else Docker makes them for root alone
+    _add_directory(archive, "data", 0o755, NOBODY)
+    for file in found:
+        _add_file(archive, str(file).lstrip("/"), file)
+
+
 def _left_out(path: Path) -> bool:
     return path.suffix == ".a" or any(part.split(".")[0] in _LEFT_OUT for part in path.parts)
 
@@ -79,8 +103,9 @@ def _shared_libraries(binaries: list[Path]) -> set[Path]:
     return {Path(found) for found in re.findall(r"(?:=> |\t)(/\S+) \(0x", done.stdout)}
 
 
-def _add_directory(archive: tarfile.TarFile, name: str, mode: int) -> None:
+def _add_directory(archive: tarfile.TarFile, name: str, mode: int, owner: int = 0) -> None:
     entry = tarfile.TarInfo(name)
+    entry.uid = entry.gid = owner
     entry.type, entry.mode = tarfile.DIRTYPE, mode
     archive.addfile(entry)
 

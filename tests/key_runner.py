@@ -61,6 +61,8 @@ def a_task_of(keys: Sequence[Key], executor: str) -> TaskContext:
     command = (_script([probe.command if isinstance(probe, Probe) else ":" for probe in probes]), "word-of-the-command")
     context = a_context(command, files=CONTENTS, task=task, **container)
     generic = (GenericResource(kind="gpu", names=("gpu-7",)),)
+    if executor == "docker":
+        network = {"driver": "bridge"} | network  # the engine makes these; on others containers are as processes are
     spec = NetworkSpec(name="shop_front", **network)
     v6 = "fd00:117::9/64" if spec.ipv6 else ""
     given = Attachment(network=NetworkId("front"), v4="10.117.3.9/24", v6=v6)  # as managers do it

@@ -6,8 +6,6 @@ Pure data. `tests/integration/keys` deploys the fragments, all of one `group` in
 
 from __future__ import annotations
 
-import re
-import textwrap
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 from pathlib import Path
@@ -34,11 +32,6 @@ from stackd.spec.stack import (
 )
 
 
-def _items(path: str) -> str:
-    """A path without which items it leads through."""
-    return re.sub(r"\.(=[^.]*|\d+)(?=\.)", "[]", path)
-
-
 @dataclass(frozen=True)
 class Probe:
     """A command run inside the task, and what its output is."""
@@ -50,16 +43,10 @@ class Probe:
 
 @dataclass(frozen=True)
 class Inspect:
-    """What `docker inspect` shows of the container at a path, dots between its parts; `general` is the part of the path that
-    isn't this example's own."""
+    """What `docker inspect` shows of the container at a path, dots between its parts."""
 
     path: str
     value: Any
-    general: str = ""
-
-    @property
-    def said(self) -> str:
-        return f"`{self.general or _items(self.path)}`"
 
 
 @dataclass(frozen=True)
@@ -68,11 +55,6 @@ class Network:
 
     path: str
     value: Any
-    general: str = ""
-
-    @property
-    def said(self) -> str:
-        return f"the bridge's `{self.general or _items(self.path)}`"
 
 
 @dataclass(frozen=True)
@@ -93,10 +75,6 @@ class Limit:
     value: str
     value_v2: str
 
-    @property
-    def said(self) -> str:
-        return f"control group, `{self.file_v2}`"
-
 
 @dataclass(frozen=True)
 class Refused:
@@ -104,10 +82,6 @@ class Refused:
 
     code: str
     why: str
-
-    @property
-    def said(self) -> str:
-        return f"refused: {self.why} (`{self.code}`)"
 
 
 @dataclass(frozen=True)
@@ -117,10 +91,6 @@ class Since:
     api: tuple[int, int]
     then: Inspect
     before: Refused
-
-    @property
-    def said(self) -> str:
-        return f"{self.then.said}; {self.before.said} before API {self.api[0]}.{self.api[1]}"
 
 
 @dataclass(frozen=True)
@@ -293,7 +263,7 @@ def _program() -> tuple[Key, ...]:
             "ContainerSpec.init",
             "init",
             Inspect("HostConfig.Init", False),
-            Refused("agent.process.unsupported", "`false`; there always is one"),
+            Refused("agent.process.unsupported", "`false`, because there always is one"),
             container={"init": False},
         ),
     )
@@ -319,7 +289,7 @@ def _identity() -> tuple[Key, ...]:
         Key(
             "ContainerSpec.labels",
             "labels",
-            Inspect("Config.Labels.team", "shop", "Config.Labels"),
+            Inspect("Config.Labels.team", "shop"),
             AsDocker("kept in the task's record"),
             container={"labels": (("team", "shop"),)},
         ),
@@ -441,8 +411,8 @@ def _rights(architecture: str) -> tuple[Key, ...]:
         Key(
             "ContainerSpec.pull_policy",
             "pull_policy",
-            Refused("agent.docker.image", "when the image is missing and may `never` be pulled"),
-            Note("of containers; for others there is nothing to pull, so only `missing` and `never` are taken"),
+            Refused("agent.docker.image", "`never`, if the node doesn't have the image"),
+            Note("`always` is for images only"),
             container={"image": "absent:1", "pull_policy": "never"},
             group="pull",
         ),
@@ -484,6 +454,7 @@ def _mounts(host: Path) -> tuple[Key, ...]:
     memory = Mount(type=MountType.TMPFS, target="/m/memory", size_bytes=1 << 20, tmpfs_mode=0o750)
     slave = Mount(type=MountType.BIND, source=str(host), target="/m/slave", propagation="rslave")
     cached = Mount(type=MountType.BIND, source=str(host), target="/m/cached", consistency="cached")
+    brought = Mount(type=MountType.BIND, source=str(host), target="/m/brought", read_only=True, content="a1" * 32)
     made = Mount(type=MountType.BIND, source=str(host / "made"), target="/m/made", create_host_path=True)
     driven = Mount(
         type=MountType.VOLUME,
@@ -539,6 +510,12 @@ def _mounts(host: Path) -> tuple[Key, ...]:
             "volumes.read_only",
             **both(Probe("touch /m/fixed/x 2>/dev/null || echo refused", "refused", "can't be written")),
             container={"mounts": (fixed,)},
+        ),
+        Key(
+            "Mount.content",
+            "volumes: ./FOLDER in git",
+            **both(Probe("cat /m/brought/given", "given", "fetched from a manager, mounted")),
+            container={"mounts": (brought,)},
         ),
         Key(
             "Mount.labels",
@@ -719,6 +696,7 @@ def _task() -> tuple[Key, ...]:
         Key("TaskSpec.restart", "deploy.restart_policy", **ENGINE),
         Key("TaskSpec.placement", "deploy.placement", **ENGINE),
         Key("TaskSpec.force", "(forced updates)", **ENGINE),
+        Key("TaskSpec.drain_time_ns", "x-stackd.drain_time", **both(Note("how long open connections put off the stop signal"))),
         Key("TaskSpec.fence", "x-stackd.fence", **both(Note("ended when the node is cut off for longer than its lease"))),
         Key(
             "TaskSpec.executor",
@@ -730,32 +708,32 @@ def _task() -> tuple[Key, ...]:
         Key(
             "TaskSpec.ports",
             "ports",
-            Inspect("HostConfig.PortBindings.80/tcp", [binding], "HostConfig.PortBindings"),
+            Inspect("HostConfig.PortBindings.80/tcp", [binding]),
             forwarded,
             task={"ports": (port,)},
         ),
         Key(
             "Port.target",
             "ports.target",
-            Inspect("HostConfig.PortBindings.80/tcp", [binding], "HostConfig.PortBindings"),
+            Inspect("HostConfig.PortBindings.80/tcp", [binding]),
             forwarded,
         ),
         Key(
             "Port.published",
             "ports.published",
-            Inspect("HostConfig.PortBindings.80/tcp", [binding], "HostConfig.PortBindings"),
+            Inspect("HostConfig.PortBindings.80/tcp", [binding]),
             forwarded,
         ),
         Key(
             "Port.protocol",
             "ports.protocol",
-            Inspect("HostConfig.PortBindings.80/tcp", [binding], "HostConfig.PortBindings"),
+            Inspect("HostConfig.PortBindings.80/tcp", [binding]),
             Planned("ports.0.protocol", "tcp", "which of both"),
         ),
         Key(
             "Port.host_ip",
             "ports.host_ip",
-            Inspect("HostConfig.PortBindings.80/tcp", [binding], "HostConfig.PortBindings"),
+            Inspect("HostConfig.PortBindings.80/tcp", [binding]),
             Planned("ports.0.host_ip", "127.87.65.43", "on this address only"),
         ),
         Key(
@@ -790,7 +768,7 @@ def _networks() -> tuple[Key, ...]:
     task = {"networks": (front,)}
     fixed = NetworkAttachment(network="shop_front", addresses=("10.117.3.9",))
     options = NetworkAttachment(network="shop_front", driver_options=(("a", "b"),))
-    refused = Refused("agent.process.network", "the process executor makes its networks in one way")
+    refused = Refused("agent.process.network", "in a service")
     given = Probe("ip -o -4 address show eth1 | awk '{print $4}'", "10.117.3.9/24", "the address of `eth1`")
     here = {"task": task, "group": "network"}
     alone = NetworkSpec(
@@ -838,7 +816,7 @@ def _networks() -> tuple[Key, ...]:
         Key(
             "NetworkSpec.name",
             "networks.name",
-            Network("Labels.stackd.network", "shop_front", "Name"),
+            Network("Labels.stackd.network", "shop_front"),
             AsDocker("who is found by name"),
             **here,
         ),
@@ -853,7 +831,7 @@ def _networks() -> tuple[Key, ...]:
             "NetworkSpec.driver_options",
             "networks.driver_opts",
             Network("Options", {"com.docker.network.driver.mtu": "1400"}),
-            Note("nothing that concerns one node's bridge"),
+            Note("at the top level, those of a bridge have no effect"),
             network={"driver_options": (("com.docker.network.driver.mtu", "1400"), ("encrypted", "true"))},
             **here,
         ),
@@ -893,7 +871,7 @@ def _networks() -> tuple[Key, ...]:
                 f"Pool.{name}",
                 f"networks.ipam.config.{name}",
                 Network(f"IPAM.Config.0.{told}", pool[name]),
-                given if name == "subnet" else Note("managers see to it when they give out addresses"),
+                given if name == "subnet" else AsDocker("managers see to it when they give out addresses"),
                 network={"pools": alone.pools},
                 task=task,
                 group="pools",
@@ -903,31 +881,38 @@ def _networks() -> tuple[Key, ...]:
         Key(
             "NetworkSpec.labels",
             "networks.labels",
-            Network("Labels.team", "shop", "Labels"),
-            Note("not kept on the node"),
+            Network("Labels.team", "shop"),
+            Note("no effect"),
             network={"labels": (("team", "shop"),)},
             **here,
         ),
     )
 
 
-_DONE = (Probe, Inspect, Network, Planned, Limit, AsDocker)
-"""Effects that are there, wherever they are seen."""
-
-
 def page(table: tuple[Key, ...]) -> str:
-    """The table as docs/executors.md has it: keys that do the same on both executors by name, the others with a line each."""
-    same: list[str] = []
-    lines = ["| key | Docker | process |", "|---|---|---|"]
+    """What docs/executors.md says of the table: the keys that don't do the same on both, those that are alike on one line."""
+    alike: dict[tuple[str, str], list[str]] = {}
     for written in dict.fromkeys(key.written for key in table):
         rows = [key for key in table if key.written == written]
-        docker, process = ("; ".join(dict.fromkeys(key.effect(name).said for key in rows)) for name in ("docker", "process"))
-        if docker == process or all(isinstance(key.docker, _DONE) and isinstance(key.process, _DONE) for key in rows):
-            same.append(_code(written))
-        else:
-            lines.append(f"| {_code(written)} | {docker} | {process} |")
-    return textwrap.fill(", ".join(same) + ".", 130, break_on_hyphens=False) + "\n\n" + "\n".join(lines) + "\n"
+        docker, process = ("; ".join(dict.fromkeys(_told(key.effect(name)) for key in rows)) for name in ("docker", "process"))
+        if (docker, process) != ("yes", "yes") and any(key.docker != key.process for key in rows):
+            alike.setdefault((docker, process), []).append(written)
+    lines = (f"| {_codes(keys)} | {docker} | {process} |" for (docker, process), keys in alike.items())
+    return "\n".join(("| key | Docker | process |", "|---|---|---|", *lines)) + "\n"
 
 
-def _code(written: str) -> str:
-    return written if written.startswith("(") else f"`{written}`"
+def _told(effect: Effect) -> str:
+    match effect:
+        case Refused():
+            return f"refused: {effect.why}"
+        case Since():
+            return f"from API {effect.api[0]}.{effect.api[1]} on"
+        case Note():
+            return effect.said
+        case _:
+            return "yes"
+
+
+def _codes(keys: list[str]) -> str:
+    """The keys, without those that lie below another one of them."""
+    return ", ".join(f"`{key}`" for key in keys if key.rpartition(".")[0] not in keys)

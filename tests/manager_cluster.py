@@ -40,7 +40,7 @@ T = TypeVar("T")
 
 CLUSTER = "cluster1"
 ANN = Caller(principal=Principal(kind=PrincipalKind.LOCAL_USER, name="ann"))
-WAIT_SECONDS = 15.0
+WAIT_SECONDS = 30.0
 
 
 class HostClock(SystemClock):
@@ -218,6 +218,14 @@ class Hosts:
         await self.until(lambda: len(leading()) == 1)
         return leading()[0]
 
+    async def hand_over(self) -> Host:
+        """Let another manager lead; returns it once the former leader has laid down its role."""
+        former = await self.leader()
+        assert former.member is not None
+        await former.member.transfer_leadership()
+        await self.until(lambda: former.manager.role.dispatcher is None)
+        return await self.leader()
+
     async def until(self, is_so: Callable[[], bool]) -> None:
         async with asyncio.timeout(WAIT_SECONDS):
             while not is_so():
@@ -252,7 +260,7 @@ async def some_hosts() -> AsyncIterator[Hosts]:
 
 def play(story: Callable[[Hosts], Awaitable[None]]) -> None:
     async def main() -> None:
-        async with asyncio.timeout(60), some_hosts() as hosts:
+        async with asyncio.timeout(100), some_hosts() as hosts:
             await story(hosts)
 
     asyncio.run(main())

@@ -4,7 +4,13 @@ from __future__ import annotations
 
 import os
 import shutil
+import subprocess
 import sys
+from pathlib import Path
+
+CHROMIUM = shutil.which("chromium") or shutil.which("chromium-browser") or shutil.which("google-chrome")
+POSTGRES = next((path.parent for path in sorted(Path("/usr/lib/postgresql").glob("*/bin/initdb"), reverse=True)), None)
+"""The folder with the programs of Debian's server, which are not on the PATH."""
 
 
 def _search_path() -> str:
@@ -32,6 +38,10 @@ def _git() -> str | None:
     return None if shutil.which("git") else "no git"
 
 
+def _gpg() -> str | None:
+    return None if shutil.which("gpg") else "no gpg"
+
+
 def _sshd() -> str | None:
     return None if shutil.which("sshd", path=_search_path()) else "no sshd"
 
@@ -50,15 +60,61 @@ def _registry() -> str | None:
     return None if shutil.which("docker-registry") else "no docker-registry"
 
 
+def _wireguard() -> str | None:
+    missing = [tool for tool in ("wg", "wireguard-go") if not shutil.which(tool, path=_search_path())]
+    return f"missing: {', '.join(missing)}" if missing else None
+
+
+def _restic() -> str | None:
+    return None if shutil.which("restic") else "no restic"
+
+
+def _s3() -> str | None:
+    """Debian's rclone serves other things."""
+    if not shutil.which("rclone"):
+        return "no rclone"
+    done = subprocess.run(["rclone", "serve", "s3", "--help"], capture_output=True, text=True, check=False)
+    return None if "--auth-key" in done.stdout else "this rclone serves no S3"
+
+
+def _postgres() -> str | None:
+    return None if POSTGRES else "no PostgreSQL server"
+
+
+def _haproxy() -> str | None:
+    return None if shutil.which("haproxy", path=_search_path()) else "no haproxy"
+
+
+def _pebble() -> str | None:
+    return None if shutil.which("pebble") else "no pebble"
+
+
+def _traefik() -> str | None:
+    return None if shutil.which("traefik") else "no traefik"
+
+
+def _chromium() -> str | None:
+    return None if CHROMIUM else "no Chromium"
+
+
 _CHECKS = {
     "root": _root,
     "docker": _docker,
     "net": _net,
     "git": _git,
+    "gpg": _gpg,
     "sshd": _sshd,
     "systemd": _systemd,
     "debootstrap": _debootstrap,
     "registry": _registry,
+    "wireguard": _wireguard,
+    "chromium": _chromium,
+    "restic": _restic,
+    "postgres": _postgres,
+    "s3": _s3,
+    "haproxy": _haproxy,
+    "pebble": _pebble,
+    "traefik": _traefik,
 }
 
 

@@ -11,6 +11,7 @@ import contextlib
 import hashlib
 import json
 import os
+import random
 import shutil
 import signal
 import socket
@@ -33,9 +34,12 @@ from stackd.base.errors import StackdError
 
 from dockerd import PrivateDockerd
 from other_user import as_user, program_for
+from own_registries import ask_none_but_own
 
 T = TypeVar("T")
 Services = dict[str, ServiceView]
+
+ask_none_but_own()
 
 STACKD = (str(Path(sys.executable).with_name("stackd")),)
 """The console script of the environment that runs the tests."""
@@ -43,6 +47,8 @@ STACKD = (str(Path(sys.executable).with_name("stackd")),)
 WAIT_SECONDS = 60.0
 """For whatever is waited for: some hundred times what it takes on a quiet machine."""
 LOOK_AGAIN_SECONDS = 0.03
+NOT_YET = (StackdError, OSError, LookupError, StopIteration, ValueError, subprocess.SubprocessError)
+"""How a look fails at what isn't there yet, or at somebody who can't be asked for a moment."""
 NOBODY = 65534
 """The user and group for nodes without root."""
 
@@ -231,21 +237,25 @@ class RunningNode:
     # Waiting
 
     def until(self, true: Callable[[Services], object], what: str, seconds: float = WAIT_SECONDS) -> Services:
-        """Follow the services until `true` of them; returns them. A service that isn't there doesn't fulfil anything."""
-        with self.client() as client:
-            overdue = threading.Timer(seconds, client.close)
-            overdue.start()
-            try:
-                for snapshot in client.stream(WATCH, ListRequest()):
-                    services = by_name(snapshot.items)
-                    with contextlib.suppress(KeyError):
-                        if true(services):
-                            return services
-            except StackdError as error:
-                what = f"{what} ({error})"
-            finally:
-                overdue.cancel()
-        raise AssertionError(f"not within {seconds} s: {what}\n{self.report()}")
+        """Follow the services until `true` of them; returns them. A service that isn't there doesn't fulfil anything. While the
+        daemon lives, a stream that breaks off (another manager leads) is opened again."""
+        deadline, trouble = time.monotonic() + seconds, ""
+        while (left := deadline - time.monotonic()) > 0 and (self._process is None or self._process.poll() is None):
+            with self.client() as client:
+                overdue = threading.Timer(left, client.close)
+                overdue.start()
+                try:
+                    for snapshot in client.stream(WATCH, ListRequest()):
+                        services = by_name(snapshot.items)
+                        with contextlib.suppress(KeyError):
+                            if true(services):
+                                return services
+                except StackdError as error:
+                    trouble = f" ({error})"
+                finally:
+                    overdue.cancel()
+            time.sleep(LOOK_AGAIN_SECONDS)
+        raise AssertionError(f"not within {seconds} s: {what}{trouble}\n{self.report()}")
 
     def converged(self, *names: str) -> Services:
         """Wait until these services have converged."""
@@ -253,12 +263,7 @@ class RunningNode:
 
     def eventually(self, look: Callable[[], T], what: str, seconds: float = WAIT_SECONDS) -> T:
         """Look until the result is true; returns it."""
-        deadline = time.monotonic() + seconds
-        while not (found := look()):
-            if time.monotonic() > deadline:
-                raise AssertionError(f"not within {seconds} s: {what}\n{self.report()}")
-            time.sleep(LOOK_AGAIN_SECONDS)
-        return found
+        return looked_for(look, what, seconds, self.report)
 
     @contextlib.contextmanager
     def watching(self) -> Iterator[list[Services]]:
@@ -303,7 +308,7 @@ class RunningNode:
                 assert done.code == 0, f"stackd down: {done.err}\n{self.report()}"
             if self._process is not None:
                 assert self.ended() == 0
-            self.eventually(lambda: not self.leftovers(), f"nothing is left: {self.leftovers()}", 10)
+            self.eventually(lambda: not self.leftovers(), f"nothing is left: {self.leftovers()}")
         finally:
             self._clear()
 
@@ -388,12 +393,30 @@ def by_name(services: Sequence[ServiceView]) -> Services:
     return {service.name: service for service in services}
 
 
-def free_port() -> int:
-    """A port that nobody listens on now."""
-    with socket.socket() as probe:
-        probe.bind(("", 0))
-        port: int = probe.getsockname()[1]
-        return port
+def looked_for(look: Callable[[], T], what: str, seconds: float, report: Callable[[], str]) -> T:
+    """What `look` gives as soon as that is true; a look that comes too early is made again."""
+    deadline = time.monotonic() + seconds
+    while True:
+        trouble = ""
+        try:
+            if found := look():
+                return found
+        except NOT_YET as error:
+            trouble = f" ({error!r})"
+        if time.monotonic() > deadline:
+            raise AssertionError(f"not within {seconds} s: {what}{trouble}\n{report()}")
+        time.sleep(LOOK_AGAIN_SECONDS)
+
+
+def free_port(row: int = 1) -> int:
+    """A port that nobody listens on now, the first of so many in a row. It is below those that the kernel gives away: one of
+    these may be somebody's before it is used."""
+    while True:
+        first = random.SystemRandom().randrange(10_000, 30_000)
+        with contextlib.ExitStack() as stack, contextlib.suppress(OSError):
+            for port in range(first, first + row):
+                stack.enter_context(socket.socket()).bind(("", port))
+            return first
 
 
 def http(port: int) -> str:

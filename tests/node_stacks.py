@@ -2,6 +2,13 @@
 
 from __future__ import annotations
 
+import signal
+from pathlib import Path
+
+from stackd.api.views import TaskView
+
+from node import RunningNode
+
 _SERVER = """
 import os, signal, sys
 from http.server import BaseHTTPRequestHandler, HTTPServer
@@ -50,7 +57,8 @@ def behind_one_port(port: int, greeting: str, order: str, *, checked: bool) -> s
     """Three of these web servers behind one port, updated one after the other; they end at once when they are told to."""
     deploy = "    deploy:\n      replicas: 3\n"
     text = web(port, greeting).replace("    deploy:\n", _CHECK + deploy if checked else deploy)
-    return text.replace("{monitor: 200ms}", f"{{monitor: 200ms, order: {order}}}")
+    text = text.replace("{monitor: 200ms}", f"{{monitor: 200ms, order: {order}}}")
+    return f"x-stackd: {{drain_time: 10s}}  # a busy machine may take longer than the usual second for an answer\n{text}"
 
 
 def workers(
@@ -81,3 +89,19 @@ services:
       update_config: {{{update}}}
       rollback_config: {{monitor: 200ms, parallelism: 0}}
 {extra}"""
+
+
+def at_work(node: RunningNode, service: str = "work_job") -> list[TaskView]:
+    """The tasks of such workers, once each does with signals what is said above: a shell that has just begun doesn't yet."""
+
+    def found() -> list[TaskView]:
+        tasks = node.tasks(service)
+        return tasks if all(_catches(task.pid, signal.SIGUSR1) for task in tasks) else []
+
+    return node.eventually(found, f"the tasks of {service} are at work")
+
+
+def _catches(pid: int, number: signal.Signals) -> bool:
+    """Whether a process has a handler for the signal (proc(5): `SigCgt`)."""
+    status = dict(line.split(":\t", 1) for line in Path(f"/proc/{pid}/status").read_text().splitlines())
+    return bool(int(status["SigCgt"], 16) >> (number - 1) & 1)

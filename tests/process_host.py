@@ -27,6 +27,12 @@ from stackd.engine.state.values import Attachment
 from stackd.net.wiring import kernel
 from stackd.spec.stack import ContainerSpec, NetworkAttachment, NetworkSpec, Port, Resources, TaskSpec
 
+SECONDS = 30.0
+"""For whatever is waited for: some hundred times what it takes on a quiet machine."""
+
+PATIENCE = Duration(20 * SECOND)
+"""What tasks are given to end, and to finish what they do for their clients, where a test isn't about that."""
+
 _numbers = itertools.count(time.time_ns())
 
 
@@ -46,7 +52,7 @@ def a_task(
         number, digit = divmod(number, 36)
         name += digits[digit]
     id = TaskId(id or name.ljust(25, "0"))
-    container.setdefault("stop_grace_ns", Duration(2 * SECOND))
+    container.setdefault("stop_grace_ns", PATIENCE)
     assignment = Assignment(
         id=id,
         service_id=ServiceId("service"),
@@ -62,6 +68,7 @@ def a_task(
         container=ContainerSpec(image="example:1", command=command or None, **container),
         ports=ports,
         limits=limits or Resources(),
+        drain_time_ns=PATIENCE,
     )
     return TaskContext(assignment, spec, {BlobDigest(digest): data for digest, data in (files or {}).items()})
 
@@ -84,12 +91,34 @@ def joined(context: TaskContext, addresses: dict[str, str]) -> TaskContext:
 
 
 class Bench:
-    """An executor and the controllers made on it."""
+    """An executor and the controllers made on it. After `a_later_daemon` that is the later one."""
 
     def __init__(self, state_dir: Path) -> None:
         self.state_dir = state_dir
         self.executor = ProcessExecutor(state_dir)
+        self.executors = [self.executor]
         self.controllers: list[ProcessController] = []
+
+    async def a_later_daemon(self) -> ProcessExecutor:
+        """Another one on the same directory, after the first has ended: that one keeps no networks any more."""
+        await self.executor.close()
+        self.executor = ProcessExecutor(self.state_dir)
+        self.executors.append(self.executor)
+        await self.executor.start()
+        return self.executor
+
+    async def clear(self) -> None:
+        """Remove every task and close every executor, whatever goes wrong with one of them. The latest one has the networks."""
+        faults = []
+        for made in self.controllers:
+            try:
+                await self.executor.controller(made._context).remove()
+            except Exception as fault:
+                faults.append(fault)
+        for executor in self.executors:
+            await executor.close()  # or its network goes on to be mended, beside those of other tests
+        if faults:
+            raise ExceptionGroup("tasks are left", faults)
 
     def controller(self, context: TaskContext) -> ProcessController:
         made = self.executor.controller(context)
@@ -117,11 +146,10 @@ def drive(state_dir: Path, script: Callable[[Bench], Awaitable[None]]) -> None:
         bench = Bench(state_dir)
         await bench.executor.start()
         try:
-            async with asyncio.timeout(60):
+            async with asyncio.timeout(3 * SECONDS):
                 await script(bench)
         finally:
-            for controller in bench.controllers:
-                await controller.remove()
+            await bench.clear()
 
     asyncio.run(main())
 
@@ -134,7 +162,7 @@ async def output_of(controller: ProcessController) -> str:
     return "\n".join(line.line.decode() for line in await lines_of(controller))
 
 
-async def until(true: Callable[[], object], what: str, seconds: float = 10.0) -> None:
+async def until(true: Callable[[], object], what: str, seconds: float = SECONDS) -> None:
     """Wait for a predicate, at most `seconds`."""
     deadline = time.monotonic() + seconds
     while not true():
@@ -142,7 +170,7 @@ async def until(true: Callable[[], object], what: str, seconds: float = 10.0) ->
         await asyncio.sleep(0.02)
 
 
-async def until_logged(controller: ProcessController, text: str, seconds: float = 10.0) -> str:
+async def until_logged(controller: ProcessController, text: str, seconds: float = SECONDS) -> str:
     deadline = time.monotonic() + seconds
     while text not in (output := await output_of(controller)):
         assert time.monotonic() < deadline, f"{text!r} not within {seconds} s in {output!r}"
@@ -172,7 +200,7 @@ def no_traces(state_dir: Path) -> Iterator[None]:
     """Within it a test may do what it likes; afterwards the host is as before."""
     before = traces(state_dir)
     yield
-    deadline = time.monotonic() + 5
+    deadline = time.monotonic() + SECONDS
     while (after := traces(state_dir)) != before and time.monotonic() < deadline:
         time.sleep(0.05)  # the kernel takes namespaces down in the background
     assert after == before

@@ -9,7 +9,10 @@ from collections.abc import Callable
 from pathlib import Path
 
 from stackd.base.ids import RevisionId
-from stackd.engine.admit.inputs import Applied, Rejected, Reply, ReportSource
+from stackd.base.time import Instant
+from stackd.engine.admit.inputs import Applied, Rejected, ReportSource
+from stackd.engine.state.values import Wait
+from stackd.gitops.runner import Deployed
 from stackd.gitops.snapshot import SourceSnapshot
 from stackd.spec.files import DictFiles
 from stackd.spec.load import LoadedStack, load_stack
@@ -35,7 +38,7 @@ def write(root: Path, files: dict[str, str]) -> None:
         (root / path).write_text(text)
 
 
-async def until(condition: Callable[[], bool], seconds: float = 10.0) -> None:
+async def until(condition: Callable[[], bool], seconds: float = 30.0) -> None:
     """Returns as soon as `condition` holds; fails after `seconds`."""
     async with asyncio.timeout(seconds):
         while not condition():
@@ -52,6 +55,7 @@ class MemoryCluster:
         self.pruned: list[tuple[str, ...]] = []
         self.reports: list[ReportSource] = []
         self.refuse: Rejected | None = None
+        self.waits: tuple[Wait, ...] = ()
         self.moved = False
 
     def owned_stacks(self, source: str) -> dict[str, str]:
@@ -60,14 +64,19 @@ class MemoryCluster:
     def has_moved(self, source: str) -> bool:
         return self.moved
 
-    async def deploy(self, source: str, snapshot: SourceSnapshot, prune: tuple[str, ...], *, adopt: bool = False) -> Reply:
+    async def deploy(
+        self, source: str, snapshot: SourceSnapshot, prune: tuple[str, ...], now: Instant, *, adopt: bool = False
+    ) -> Deployed:
         if self.refuse is not None:
-            return self.refuse
+            return Deployed(self.refuse, self.waits)
         self.deployed.append(snapshot)
         self.pruned.append(prune)
         self.files |= {stack.spec.name: stack.file for stack in snapshot.stacks}
         self.stacks = (self.stacks | snapshot.stack_names()) - set(prune)
-        return Applied(changed=True, revision=RevisionId(f"r{len(self.deployed)}"))
+        return Deployed(Applied(changed=True, revision=RevisionId(f"r{len(self.deployed)}")), self.waits)
+
+    def last_seen(self, source: str) -> str:
+        return self.reports[-1].seen if self.reports else ""
 
     async def report(self, report: ReportSource) -> None:
         self.reports.append(report)

@@ -149,7 +149,12 @@ services:
       - {type: tmpfs, target: /scratch, tmpfs: {size: 1m, mode: 01777}}
       - {type: cluster, source: data, target: /cluster}
       - {type: image, source: tools, target: /tools}
-    x-stackd: {drain: start-first, executor: process, update: {progress_deadline: 1h}}
+    x-stackd:
+      drain: start-first
+      executor: process
+      update: {progress_deadline: 1h}
+      backup: {to: nas, schedule: 0 3 * * *, time_zone: Europe/Berlin, keep: {daily: 7}, before: dump, hold: pause}
+      route: 'shop.example.com:8080'
   db:
     extends: {service: base}
     credential_spec: {config: text}

@@ -16,7 +16,7 @@ from stackd.base.time import SECOND
 Pair = tuple[Stream[FromManager, FromAgent], Stream[FromAgent, FromManager]]
 """The agent's end and the manager's end."""
 
-WAIT_SECONDS = 5.0
+WAIT_SECONDS = 30.0
 
 
 class StreamContract:

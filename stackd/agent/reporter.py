@@ -6,13 +6,12 @@ when a session opens, `compare` finds out what the manager doesn't know yet.
 
 from __future__ import annotations
 
-import asyncio
 from collections.abc import Iterable, Mapping
-from itertools import islice
 
 import msgspec
 
 from stackd.api.dispatch import FromAgent, FromManager, TaskReports
+from stackd.api.gathering import Newest
 from stackd.api.stream import Stream
 from stackd.base.ids import TaskId
 from stackd.base.time import Instant
@@ -26,13 +25,11 @@ class Reporter:
     """What the manager has not been told yet."""
 
     def __init__(self) -> None:
-        self._waiting: dict[TaskId, TaskStatus] = {}
-        self._arrived = asyncio.Event()
+        self._waiting = Newest[TaskId, TaskStatus]()
 
     def put(self, status: TaskStatus) -> None:
         """Report `status` soon; an older one of the same task that still waits is dropped."""
-        self._waiting[status.id] = status
-        self._arrived.set()
+        self._waiting.put(status.id, status)
 
     def compare(self, known: Iterable[TaskStatus], ours: Mapping[TaskId, TaskStatus]) -> None:
         """A session has opened: report exactly what differs from what the manager said it knows."""
@@ -45,13 +42,7 @@ class Reporter:
     async def run(self, stream: Stream[FromManager, FromAgent]) -> None:
         """Send what gathers until the stream ends."""
         while True:
-            await self._arrived.wait()
-            batch = tuple(islice(self._waiting.values(), STATUSES_PER_MESSAGE))
-            for status in batch:
-                del self._waiting[status.id]
-            if not self._waiting:
-                self._arrived.clear()
-            if batch:
+            if batch := await self._waiting.take(STATUSES_PER_MESSAGE):
                 await stream.send(TaskReports(statuses=batch))
 
 

@@ -11,35 +11,58 @@ import asyncio
 import logging
 import zlib
 from collections.abc import Awaitable, Callable
+from pathlib import Path
 from typing import assert_never
 
+import msgspec
+
 from stackd import __version__
+from stackd.agent.commands import Commands
+from stackd.agent.entrynode import EntryNode
 from stackd.agent.executor.base import Executor
 from stackd.agent.fitness import Fitness
+from stackd.agent.holding import Holding
 from stackd.agent.lease import Lease, LeaseNote
 from stackd.agent.logs import LogStreams
+from stackd.agent.portmesh import PortMesh, report_networks, say_settled
 from stackd.agent.reporter import Reporter
+from stackd.agent.sidefiles import SideFiles
+from stackd.agent.swarmsteps import take_step
 from stackd.agent.taskfiles import TaskStateStore
+from stackd.agent.volumekeeper import VolumeKeeper
 from stackd.agent.volumes import remove_volumes
+from stackd.agent.volumework import VolumeWorks
 from stackd.agent.workforce import OutOfStep, Workforce
 from stackd.api.dispatch import (
+    OPENS_TASKS,
+    RUNS_COMMANDS,
     Assignments,
+    CommandInput,
+    CommandRequest,
     FromAgent,
     FromManager,
     Goodbye,
     Heartbeat,
     Hello,
     LogRequest,
+    NetworkQuestion,
     RemoveVolumes,
     Renewal,
+    Settle,
     Standing,
+    SwarmQuestion,
     Welcome,
 )
 from stackd.api.stream import Stream, StreamClosed
+from stackd.api.volumework import MAKES_BACKUPS, VolumeRequest
+from stackd.backup.restic import is_installed
 from stackd.base.errors import StackdError, Unavailable
 from stackd.base.ids import Entropy, NodeId
 from stackd.base.time import SECOND, Duration, SteadyClock
+from stackd.engine.schedule.filters import FETCHES_FILES
 from stackd.engine.state.values import NodeCertificate, NodeDescription, NodeTrouble
+from stackd.entry.intent import NodeEntry
+from stackd.net.entrances import NodeEntrances
 from stackd.net.intent import NodeNetworks
 
 log = logging.getLogger(__name__)
@@ -88,9 +111,13 @@ class Agent:
         certificate: Callable[[], NodeCertificate | None] = lambda: None,
         heed: Callable[[Standing], None] = lambda _standing: None,
         dismissed: Callable[[Goodbye], None] = lambda _goodbye: None,
+        files: SideFiles | None = None,
+        mesh: PortMesh | None = None,
+        cache: Path | None = None,
     ) -> None:
         """`certificate` says which one the node uses, `heed` is told how the node stands in the cluster, `dismissed` what a
-        manager says that serves it no longer; a node that is a cluster of its own has none of them."""
+        manager says that serves it no longer; a node that is a cluster of its own has none of them. `files` are those of stacks
+        from git. `cache` is a folder for what can be had again; without it the node makes no backups."""
         self._node_id = node_id
         self._executor = executor
         self._connect = connect
@@ -100,6 +127,10 @@ class Agent:
         self._certificate = certificate
         self._heed = heed
         self._dismissed = dismissed
+        self._files = files
+        self._mesh = mesh or PortMesh()
+        self._cache = cache
+        self._entry = EntryNode(executor)
         self._redirected = False
         self._shown: NodeCertificate | None = None
         self._reporter = Reporter()
@@ -109,6 +140,7 @@ class Agent:
         self._described = False
         self._welcomed = False
         self._workforce: Workforce | None = None
+        self._keeper: VolumeKeeper | None = None
         self._lease = Lease(clock.boot)
         self._noted: LeaseNote | None = None
         self._renewed = asyncio.Event()
@@ -127,6 +159,15 @@ class Agent:
         told = f"no manager serves this node: {self._trouble}"
         return f"{told}; tasks that wait: {len(waiting)}, the first for {waiting[0]}" if waiting else told
 
+    @property
+    def mended(self) -> int:
+        """How often a part of the networks had to be put back on this host, as somebody else had changed it."""
+        return self._executor.mended + self._mesh.mended
+
+    def names_seconds(self, share: float) -> float:
+        """Within which time this share of the last changes of host names was served here."""
+        return self._entry.seconds(share)
+
     def tell(self) -> None:
         """The node has another certificate: say so at once, not with the next heartbeat."""
         self._news.set()
@@ -140,6 +181,9 @@ class Agent:
         if self._workforce is not None:
             self._workforce.apply(Assignments(sequence=0, complete=True))
             await self._workforce.wait_idle()
+        self._executor.heed_networks(NodeNetworks(generation=0, complete=True, peers=(), guests=()))
+        await self._entry.remove()
+        await self._mesh.remove()
 
     async def wait_idle(self) -> None:
         """Returns once no task is left on this host. Records may be gone before the last container is."""
@@ -148,20 +192,29 @@ class Agent:
 
     async def run(self) -> None:
         """Take up what was running, then serve managers until cancelled. The tasks go on without the agent."""
+        self._executor.tell_of_guests(self._reporter.put)
         await self._executor.start()
+        await self._mesh.open(self._executor.stands_in_for)
         self._lease = Lease(self._clock.boot, self._state.load_lease())
         try:
             async with asyncio.TaskGroup() as group:
-                workforce = Workforce(self._node_id, self._executor, self._state, self._reporter.put, self._clock, group)
+                workforce = Workforce(
+                    self._node_id, self._executor, self._state, self._reporter.put, self._clock, group, files=self._files
+                )
                 self._workforce = workforce
                 if not self._lease_left():
                     workforce.fence()
                 group.create_task(self._keep_lease(workforce), name="lease")
                 await workforce.restore()
+                holding = Holding(self._state, workforce.worker)
+                self._keeper = VolumeKeeper(self._executor, workforce, holding, lambda: self._description.hostname)
+                group.create_task(holding.run(), name="paused tasks")
                 await self._look_for_trouble()
                 group.create_task(self._keep_fit(), name="fitness")
                 self._contact = group.create_task(self._keep_in_touch(workforce), name="contact")
         finally:
+            await self._entry.close()
+            await self._mesh.close()
             await self._executor.close()
 
     async def _keep_fit(self) -> None:
@@ -239,7 +292,22 @@ class Agent:
                 return answer
             case Goodbye():
                 raise self._dismissal(answer)
-            case Assignments() | LogRequest() | Renewal() | Standing() | RemoveVolumes() | NodeNetworks():
+            case (
+                Assignments()
+                | LogRequest()
+                | Renewal()
+                | Standing()
+                | RemoveVolumes()
+                | NodeNetworks()
+                | NodeEntrances()
+                | NodeEntry()
+                | Settle()
+                | NetworkQuestion()
+                | CommandRequest()
+                | CommandInput()
+                | VolumeRequest()
+                | SwarmQuestion()
+            ):
                 raise OutOfStep("the manager's first message was no welcome")
             case unknown:
                 assert_never(unknown)
@@ -252,17 +320,26 @@ class Agent:
                 group.create_task(self._reporter.run(stream))
                 group.create_task(self._beat(stream, welcome.heartbeat_ns))
                 silence_seconds = SILENT_HEARTBEATS * welcome.heartbeat_ns / SECOND
-                await self._listen(stream, workforce, LogStreams(workforce.worker, stream, group), silence_seconds, group)
+                logs, commands = LogStreams(workforce.worker, stream, group), Commands(workforce.worker, stream, group)
+                volumes = self._volume_works(stream, group)
+                await self._listen(stream, workforce, logs, commands, volumes, silence_seconds, group)
         except* StackdError as errors:
             why = _first(errors)
         _pass_on_cancellation()
         return why
+
+    def _volume_works(self, stream: Stream[FromManager, FromAgent], group: asyncio.TaskGroup) -> VolumeWorks | None:
+        if self._keeper is None or self._cache is None:
+            return None
+        return VolumeWorks(self._keeper, self._cache, stream, group)
 
     async def _listen(
         self,
         stream: Stream[FromManager, FromAgent],
         workforce: Workforce,
         logs: LogStreams,
+        commands: Commands,
+        volumes: VolumeWorks | None,
         silence_seconds: float,
         group: asyncio.TaskGroup,
     ) -> None:
@@ -275,10 +352,29 @@ class Agent:
                         self._reporter.compare((task.status for task in message.tasks), workforce.statuses())
                 case LogRequest():
                     logs.handle(message)
+                case CommandRequest():
+                    commands.begin(message)
+                case CommandInput():
+                    commands.handle(message)
+                case VolumeRequest():
+                    if volumes is not None:
+                        volumes.handle(message)
                 case RemoveVolumes():
                     group.create_task(remove_volumes(self._executor, message, stream))
-                case NodeNetworks():
+                case NodeNetworks(peers=peers):
                     self._executor.heed_networks(message)
+                    if peers:
+                        group.create_task(self._tell_of_keys())
+                case Settle(number=number):
+                    group.create_task(say_settled(self._executor, self._mesh, self._entry, number, stream))
+                case NetworkQuestion(request=request):
+                    group.create_task(report_networks(self._executor, request, stream))
+                case SwarmQuestion():
+                    group.create_task(take_step(self._executor, self._mesh, message, stream))
+                case NodeEntrances():
+                    self._mesh.heed(message)
+                case NodeEntry():
+                    self._entry.heed(message)
                 case Renewal(number=number):
                     self._grant(number, workforce)
                 case Standing():
@@ -289,6 +385,12 @@ class Agent:
                     raise OutOfStep("the manager welcomed the agent twice")
                 case unknown:
                     assert_never(unknown)
+
+    async def _tell_of_keys(self) -> None:
+        """Others wait to hear what the node makes of their keys, and which one is its own now."""
+        await self._executor.settle_networks()
+        self._described = False
+        self._news.set()
 
     def _dismissal(self, goodbye: Goodbye) -> StreamClosed:
         """The end of a session that the manager has ended. Where the leader is, it is known to lead: no pause is due."""
@@ -365,9 +467,15 @@ class Agent:
 
     async def _look_at_host(self) -> NodeDescription | None:
         """The host's description if it has changed. An engine that doesn't answer leaves the last one standing."""
-        self._remark = await self._executor.strangers()
+        self._remark = "; ".join(filter(None, (await self._executor.strangers(), self._mesh.remark, self._entry.remark)))
         try:
             description = await self._executor.describe()
+            description = msgspec.structs.replace(description, features=(*description.features, RUNS_COMMANDS, OPENS_TASKS))
+            if self._files is not None:
+                description = msgspec.structs.replace(description, features=(*description.features, FETCHES_FILES))
+            if self._cache is not None and is_installed():
+                description = msgspec.structs.replace(description, features=(*description.features, MAKES_BACKUPS))
+            description = self._entry.described(self._mesh.described(description))
             self._described = True
         except StackdError as error:
             self._described = False

@@ -1,4 +1,5 @@
-"""What an agent remembers across its own death: one small file per task, and one for its lease.
+"""What an agent remembers across its own death: one small file per task, one for its lease, one for the tasks it has paused and
+one for the volumes that were to leave the node.
 
 Not a database: nobody queries it. The invariant is that a status is on file before anyone is told of it, so a restarted
 agent never says less than it said before and never starts a task twice. Secrets are not in here; a spec only names them.
@@ -30,6 +31,8 @@ log = logging.getLogger(__name__)
 _SUFFIX = ".task"
 _DAMAGED = ".damaged"
 _LEASE = "lease"
+_PAUSED = "paused"
+_LEAVING = "leaving"
 _TRIAL = "trial"
 
 PLENTY_BYTES = 1024**2
@@ -72,6 +75,22 @@ class TaskStateStore(Protocol):
 
     def save_lease(self, note: LeaseNote) -> None:
         """Replace what is noted; raises OSError when it can't be written."""
+        ...
+
+    def load_paused(self) -> tuple[TaskId, ...]:
+        """The tasks that were noted last as paused."""
+        ...
+
+    def save_paused(self, tasks: tuple[TaskId, ...]) -> None:
+        """Replace what is noted; raises OSError when it can't be written. To note none always works."""
+        ...
+
+    def load_leaving(self) -> tuple[str, ...]:
+        """The volumes that were noted last as leaving the node."""
+        ...
+
+    def save_leaving(self, volumes: tuple[str, ...]) -> None:
+        """As `save_paused`."""
         ...
 
 
@@ -133,6 +152,33 @@ class TaskFiles:
             os.pwrite(file, line.encode("ascii"), 0)
         finally:
             os.close(file)
+
+    def load_paused(self) -> tuple[TaskId, ...]:
+        return tuple(map(TaskId, self._load_names(_PAUSED)))
+
+    def save_paused(self, tasks: tuple[TaskId, ...]) -> None:
+        self._save_names(_PAUSED, tasks)
+
+    def load_leaving(self) -> tuple[str, ...]:
+        return self._load_names(_LEAVING)
+
+    def save_leaving(self, volumes: tuple[str, ...]) -> None:
+        self._save_names(_LEAVING, volumes)
+
+    def _load_names(self, file: str) -> tuple[str, ...]:
+        try:
+            return tuple((self._directory / file).read_text("utf-8").split())
+        except FileNotFoundError:
+            return ()
+
+    def _save_names(self, file: str, names: tuple[str, ...]) -> None:
+        path = self._directory / file
+        if not names:
+            path.unlink(missing_ok=True)
+            return
+        fresh = path.with_suffix(".new")
+        fresh.write_text(" ".join(names), "utf-8")
+        os.replace(fresh, path)
 
     def _path(self, task_id: TaskId) -> Path:
         return self._directory / f"{task_id}{_SUFFIX}"

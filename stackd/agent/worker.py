@@ -24,12 +24,13 @@ from stackd.agent.executor.processes import is_out_of_processes
 from stackd.agent.ports import Listener
 from stackd.agent.taskfiles import StoredTask, TaskStateStore
 from stackd.api.dispatch import Assignment
-from stackd.base.errors import Retry, TaskFault
+from stackd.base.errors import Retry, StackdError, TaskFault
 from stackd.base.texts import both_ends
 from stackd.base.time import Clock, Instant
 from stackd.engine.allocate.networks import PREDEFINED
 from stackd.engine.state.status import TaskStatus
 from stackd.engine.state.taskstate import Step, TaskState, fault_state, is_terminal, may_move, next_step
+from stackd.spec.stack import TaskSpec
 
 log = logging.getLogger(__name__)
 
@@ -70,6 +71,10 @@ class Worker:
         """Set once the host was asked what exists of the task, or could not be asked for the moment."""
         self.has_to_wait: Callable[[], bool] = lambda: False
         """Whether another task of this slot is still stopping here."""
+        self.is_withheld: Callable[[], bool] = lambda: False
+        """Whether a volume that the task needs is not to be used now."""
+        self.fetch_files: Operation = _nothing
+        """Brings to this node what the task mounts of its stack's files."""
         self._task = task
         self._context = context
         self._store = store
@@ -88,6 +93,10 @@ class Worker:
     @property
     def assignment(self) -> Assignment:
         return self._task.assignment
+
+    @property
+    def spec(self) -> TaskSpec:
+        return self._task.spec
 
     @property
     def status(self) -> TaskStatus:
@@ -160,14 +169,18 @@ class Worker:
         match next_step(self.status.state, self.assignment.desired):
             case Step.ACCEPT:
                 return self._accept
+            case Step.PREPARE if self.is_withheld():
+                return self._await_volume
             case Step.PREPARE:
                 return self._once_supplied(self._prepare)
             case Step.HOLD_READY:
-                return self._once_supplied(self._restore_ready) if self._prepare_again else self._rest
+                return self._once_supplied(self._restore_ready) if self._prepare_again else self._hold
             case Step.START if self._fenced:
                 return self._await_lease
             case Step.START if self.status.state < TaskState.STARTING and self.has_to_wait():
                 return self._await_end_before
+            case Step.START if self.status.state < TaskState.STARTING and self.is_withheld():
+                return self._await_volume
             case Step.START:
                 return self._once_supplied(self._restore_ready) if self._prepare_again else self._start
             case Step.WAIT:
@@ -270,17 +283,27 @@ class Worker:
         self._say("waiting until the task before it has stopped here")
         await self._rest()
 
+    async def _await_volume(self) -> None:
+        self._say("waiting until its volume is backed up or restored")
+        await self._rest()
+
     async def _prepare(self) -> None:
         if self.status.state < TaskState.PREPARING:
             self._move(TaskState.PREPARING, "preparing")
+        await self.fetch_files()
         handle = await self.controller.prepare()
         self._move(TaskState.READY, "prepared", handle=handle)
 
     async def _restore_ready(self) -> None:
         """What was prepared before the agent's restart is no longer there; the state stays READY meanwhile."""
+        await self.fetch_files()
         handle = await self.controller.prepare()
         self._prepare_again = False
         self._say("prepared", handle=handle)
+
+    async def _hold(self) -> None:
+        await self.controller.stand_by()
+        await self._rest()
 
     async def _start(self) -> None:
         if self.status.state < TaskState.STARTING:
@@ -414,8 +437,15 @@ class Worker:
         self._report(status)
 
 
+async def _nothing() -> None:
+    """Most tasks mount no files of their stack."""
+
+
 def _fault_of(error: Exception) -> TaskFault:
-    """What an executor lets out: a host without room or processes, which passes, or an error of its own."""
+    """What an executor lets out: a host without room or processes, which passes, or an error of its own. Fetching files says
+    itself what is wrong."""
+    if isinstance(error, StackdError):
+        return TaskFault(error.code, error.message, hint=error.hint, retry=error.retry)
     if is_full(error):
         return TaskFault("agent.host.no_room", f"no room on the host's disk: {error}", retry=Retry.LATER)
     if isinstance(error, BlockingIOError) or is_out_of_processes(error):

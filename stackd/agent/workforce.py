@@ -8,21 +8,27 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Callable
+from collections import Counter
+from collections.abc import AsyncIterator, Callable
+from contextlib import asynccontextmanager
 from functools import partial
 
 import msgspec
 
 from stackd.agent.executor.base import Executor, TaskContext
+from stackd.agent.executor.pulls import named_exactly
 from stackd.agent.ports import IsFree, Listener, choose_ports, listens_nobody
+from stackd.agent.sidefiles import NoFiles, SideFiles
 from stackd.agent.taskfiles import StoredTask, TaskStateStore
 from stackd.agent.worker import RETRY_FIRST_SECONDS, RETRY_MAX_SECONDS, Worker
 from stackd.api.dispatch import Assignment, Assignments
 from stackd.base.errors import StackdError
 from stackd.base.ids import BlobDigest, NodeId, ServiceId, SpecDigest, TaskId
 from stackd.base.time import Clock, Instant
+from stackd.engine.slots.volumes import kept_volumes
 from stackd.engine.state.status import TaskStatus
 from stackd.engine.state.taskstate import TaskState, is_terminal
+from stackd.engine.state.values import PushedImage
 from stackd.spec.stack import ContainerSpec, NetworkSpec, TaskSpec
 
 log = logging.getLogger(__name__)
@@ -50,6 +56,7 @@ class Workforce:
         clock: Clock,
         group: asyncio.TaskGroup,
         is_free: IsFree = listens_nobody,
+        files: SideFiles | None = None,
     ) -> None:
         self._node_id = node_id
         self._executor = executor
@@ -58,10 +65,17 @@ class Workforce:
         self._clock = clock
         self._group = group
         self._is_free = is_free
+        self._files = files or NoFiles()
         self._workers: dict[TaskId, Worker] = {}
         self._specs: dict[SpecDigest, TaskSpec] = {}
         self._contents: dict[BlobDigest, bytes] = {}
         self._networks: dict[str, NetworkSpec] = {}
+        self._withheld: Counter[str] = Counter()
+        self._leaving: list[str] = []
+        self._untold: list[str] = []
+        """Volumes that were to leave: a manager has yet to say whether they have."""
+        self._moved = asyncio.Event()
+        """Some task has another state."""
         self._sequence = 0
         self._fenced = False
         self._swept = False
@@ -82,6 +96,54 @@ class Workforce:
         """What each task waits for that can't go on without a manager."""
         return [what for worker in self._workers.values() if (what := worker.waits_for)]
 
+    def users_of(self, volume: str) -> list[Worker]:
+        """The tasks that are made to use a volume, and have yet to end."""
+        return [
+            worker
+            for worker in self._workers.values()
+            if TaskState.PREPARING <= worker.status.state <= TaskState.RUNNING and volume in kept_volumes(worker.spec)
+        ]
+
+    @asynccontextmanager
+    async def withheld(self, volume: str) -> AsyncIterator[None]:
+        """No task begins to use the volume inside the block."""
+        self._withheld[volume] += 1
+        self._supply()
+        try:
+            yield
+        finally:
+            self._withheld[volume] -= 1
+            self._supply()
+
+    @asynccontextmanager
+    async def leaving(self, volume: str) -> AsyncIterator[None]:
+        """As `withheld`, for a volume that goes to another node. Where the session ends in the block, or the agent, nobody here
+        knows whether it has gone: then this lasts until a manager has said again what runs here. Raises OSError."""
+        self._note_leaving(volume)
+        async with self.withheld(volume):
+            try:
+                yield
+            except asyncio.CancelledError:
+                self._withhold_until_told(volume)
+                raise
+            finally:
+                self._leaving.remove(volume)
+        self._note_leaving()
+
+    def _withhold_until_told(self, volume: str) -> None:
+        self._withheld[volume] += 1
+        self._untold.append(volume)
+
+    def _note_leaving(self, *volumes: str) -> None:
+        self._store.save_leaving((*self._untold, *self._leaving, *volumes))
+        self._leaving.extend(volumes)
+
+    async def until_unused(self, volume: str) -> None:
+        """Return once no task uses the volume."""
+        while self.users_of(volume):
+            self._moved.clear()
+            await self._moved.wait()
+
     @property
     def has_tasks_to_fence(self) -> bool:
         """Whether any task here has to end when the node's lease does."""
@@ -101,6 +163,8 @@ class Workforce:
 
     async def restore(self) -> None:
         """Take up the tasks of an earlier life; returns once each was looked for on the host."""
+        for volume in self._store.load_leaving():
+            self._withhold_until_told(volume)
         for stored in self._store.load():
             self._employ(stored)
         try:
@@ -119,6 +183,12 @@ class Workforce:
         elif message.sequence != self._sequence + 1:
             raise OutOfStep(f"assignments {message.sequence} after {self._sequence}")
         self._sequence = message.sequence
+        if message.complete or message.logins is not None:
+            self._executor.logins.heed(message.logins or ())
+        if message.complete or message.images is not None:
+            news = self._executor.pushed.heed(message.images or ())
+            for image in () if message.complete else news:  # else it has been there for a while: tasks will ask for it
+                self._group.create_task(self._take(image), name=f"image {image.name}")
         self._specs.update((content.digest, content.spec) for content in message.specs)
         self._contents.update((content.digest, content.data) for content in message.files)
         self._networks.update((network.name, network) for network in message.networks)
@@ -133,9 +203,20 @@ class Workforce:
             self._networks.pop(name, None)
         if message.files or message.networks:
             self._supply()
+        if message.complete and self._untold:
+            self._withheld.subtract(self._untold)
+            self._untold.clear()
+            self._note_leaving()
+            self._supply()
         if message.complete and not self._swept:
             self._swept = True
             self._group.create_task(self._sweep(), name="sweep")
+
+    async def _take(self, image: PushedImage) -> None:
+        try:
+            await self._executor.take(image)
+        except (StackdError, OSError) as error:
+            log.info("a pushed image isn't here yet: image=%s error=%s", image.name, error)
 
     def _assign(self, assignment: Assignment) -> None:
         if worker := self._workers.get(assignment.id):
@@ -173,10 +254,12 @@ class Workforce:
             worker.reconsider()
 
     def _employ(self, stored: StoredTask) -> Worker:
-        context = TaskContext(stored.assignment, stored.spec, self._contents, self._networks)
+        context = TaskContext(stored.assignment, self._files.placed(named_exactly(stored.spec)), self._contents, self._networks)
         controller = self._executor.controller(context)
         worker = Worker(stored, controller, context, self._store, self._hear, self._clock)
         worker.has_to_wait = partial(self._is_awaited, stored.assignment)
+        worker.is_withheld = partial(self._needs_withheld, stored.spec)
+        worker.fetch_files = partial(self._files.lay_out, stored.spec)
         self._workers[stored.assignment.id] = worker
         if self._fenced:
             worker.fence()
@@ -195,7 +278,11 @@ class Workforce:
         )
         return any((other.stack, other.service, other.slot) == slot for other in stopping)
 
+    def _needs_withheld(self, spec: TaskSpec) -> bool:
+        return self._withheld.total() > 0 and any(self._withheld[volume] for volume in kept_volumes(spec))
+
     def _hear(self, status: TaskStatus) -> None:
+        self._moved.set()
         self._report(status)
         if is_terminal(status.state):
             self._supply()  # one of its slot may have waited for its end
@@ -203,6 +290,7 @@ class Workforce:
     async def _run(self, worker: Worker) -> None:
         await worker.run()
         del self._workers[worker.assignment.id]
+        await self._files.keep(lambda: [one.spec for one in self._workers.values()])
         if not self._workers:
             self._idle.set()
 

@@ -11,7 +11,7 @@ from collections.abc import Iterable
 import msgspec
 
 from stackd.api.method import Empty, Message, Streaming, Unary, methods_in
-from stackd.api.views import ClusterInfoView, NodeView, UserView
+from stackd.api.views import AttachmentView, ClusterInfoView, NodeView, UserView
 from stackd.base.errors import Refused
 from stackd.engine.state.values import Availability, Role, UserRole
 
@@ -160,6 +160,23 @@ class LeaveRequest(Message, frozen=True, kw_only=True):
     """A node asks to be let go for good. A manager only if the others can go on without it."""
 
 
+class AttachContainerRequest(Message, frozen=True, kw_only=True):
+    """A node asks for a place on a network for a container of its engine. `container` is its whole id, `node` the node's."""
+
+    network: str
+    container: str
+    name: str
+    node: str
+
+
+class DetachContainerRequest(Message, frozen=True, kw_only=True):
+    """Take a container off a network, or off all (""). `container` is its name or its id, or how that begins."""
+
+    network: str
+    container: str
+    node: str
+
+
 class BackupPiece(Message, frozen=True, kw_only=True):
     """The next bytes of a backup (`raft.backup`)."""
 
@@ -186,6 +203,8 @@ RENEW = Unary("Cluster.Renew", RenewRequest, RenewResponse, nodes=Role.WORKER)
 BECOME_MANAGER = Unary("Cluster.BecomeManager", BecomeManagerRequest, BecomeManagerResponse, nodes=Role.MANAGER)
 MOVE_MANAGER = Unary("Cluster.MoveManager", MoveManagerRequest, Empty, nodes=Role.MANAGER)
 NAME_SOURCE = Unary("Cluster.NameSource", NameSourceRequest, Empty, nodes=Role.MANAGER)
+ATTACH_CONTAINER = Unary("Cluster.AttachContainer", AttachContainerRequest, AttachmentView, nodes=Role.WORKER)
+DETACH_CONTAINER = Unary("Cluster.DetachContainer", DetachContainerRequest, Empty, nodes=Role.WORKER)
 LEAVE = Unary("Cluster.Leave", LeaveRequest, Empty, nodes=Role.WORKER)
 
 CLUSTER_METHODS = methods_in(globals())

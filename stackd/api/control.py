@@ -7,15 +7,26 @@ from typing import Any, cast
 
 import msgspec
 
+from stackd.api.backups import BACKUP_METHODS
+from stackd.api.docker import DOCKER_METHODS
+from stackd.api.exec import EXEC_METHODS
 from stackd.api.method import Empty, Message, Streaming, Unary, methods_in
+from stackd.api.names import NAME_METHODS
+from stackd.api.picture import PICTURE_METHODS
+from stackd.api.pushing import PUSHING_METHODS
+from stackd.api.registries import REGISTRY_METHODS
 from stackd.api.revisions import REVISION_METHODS, RevisionView
 from stackd.api.sources import SOURCE_METHODS
+from stackd.api.swarm import SWARM_METHODS
 from stackd.api.views import (
+    CallerView,
     ClusterView,
     ConfigView,
     EventView,
     FileKeyView,
     LogLineView,
+    NetworkKeysView,
+    NetworkNodeView,
     NetworkView,
     NodeView,
     PlanView,
@@ -26,14 +37,17 @@ from stackd.api.views import (
     TaskView,
     VolumeView,
 )
-from stackd.engine.state.values import UserRole
+from stackd.api.why import WHY_METHODS
+from stackd.engine.state.values import UserRole, VolumeHome
 from stackd.spec.places import Place
 from stackd.spec.stack import ExternalKind, NetworkSpec, StackSpec
 
 
 class ApplyRequest(Message, frozen=True, kw_only=True):
     """Deploy these stacks. `files` names the file each stack came from, in the same order. `base_version`: refuse if the
-    state has moved since the plan that was shown (0: don't care). `places` are where the files say things."""
+    state has moved since the plan that was shown (0: don't care). `places` are where the files say things. `reverts`: if it
+    fails, go back to what had converged before. `alone`: make new stacks of one service each, which is called as its stack.
+    `as_written`: no registry is asked what tags stand for. `homes`: where their data is already."""
 
     stacks: tuple[StackSpec, ...]
     files: tuple[str, ...]
@@ -41,6 +55,10 @@ class ApplyRequest(Message, frozen=True, kw_only=True):
     override: bool = False
     base_version: int = 0
     places: tuple[Place, ...] = ()
+    reverts: bool = False
+    alone: bool = False
+    as_written: bool = False
+    homes: tuple[VolumeHome, ...] = ()
 
 
 class ApplyResponse(Message, frozen=True, kw_only=True):
@@ -83,10 +101,12 @@ class EventsRequest(Message, frozen=True, kw_only=True):
 
 
 class HistoryRequest(Message, frozen=True, kw_only=True):
-    """The latest `limit` revisions (0: all on record), of one `source` or, with "", of all."""
+    """The latest `limit` revisions (0: all on record), of one `source` or, with "", of all. `passed`: also the commits of which
+    nothing was deployed; those that a newer one has overtaken follow it and don't count."""
 
     source: str = ""
     limit: int = 0
+    passed: bool = False
 
 
 class Revisions(Message, frozen=True, kw_only=True):
@@ -128,7 +148,10 @@ class Nodes(Message, frozen=True, kw_only=True):
 class ClusterRequest(Message, frozen=True, kw_only=True):
     """Change the cluster's settings; None leaves one as it is. `address_pools` (CIDR, IPv4) and the mask length `subnet_bits`
     count for networks that get their subnets from now on. `allow` is added to what stack files may ask of hosts, after
-    `disallow` was taken away: absolute paths, or "host" for everything."""
+    `disallow` was taken away: absolute paths, or "host" for everything. With `acme_email` ("": none any more) certificates of
+    public names come from the authority at `acme_directory` ("" is the usual one); `acme_roots` (PEM) are trusted for it. By
+    `acme_challenge` it sees that names are ours; for dns-01 the program `acme_hook` on the managers changes DNS, "" for none.
+    `backup_to` is the target for the state itself, "" for none. `docker_settings` are for Docker's clients alone."""
 
     history: int | None = None
     rebalance: int | None = None
@@ -136,10 +159,22 @@ class ClusterRequest(Message, frozen=True, kw_only=True):
     subnet_bits: int | None = None
     allow: tuple[str, ...] = ()
     disallow: tuple[str, ...] = ()
+    acme_email: str | None = None
+    acme_directory: str = ""
+    acme_roots: bytes = b""
+    backup_to: str | None = None
+    backup_schedule: str | None = None
+    docker_settings: str | None = None
+    acme_challenge: str | None = None
+    acme_hook: str | None = None
 
 
 class Networks(Message, frozen=True, kw_only=True):
     items: tuple[NetworkView, ...]
+
+
+class NetworkNodes(Message, frozen=True, kw_only=True):
+    items: tuple[NetworkNodeView, ...]
 
 
 class Volumes(Message, frozen=True, kw_only=True):
@@ -219,6 +254,7 @@ class FileRequest(Message, frozen=True, kw_only=True):
     data: bytes
     labels: dict[str, str] = msgspec.field(default_factory=dict)
     template: str = ""
+    stack: str = ""
 
     def __repr__(self) -> str:
         return f"FileRequest(name={self.name!r}, data=<{len(self.data)} bytes>)"
@@ -248,6 +284,13 @@ class NameRequest(Message, frozen=True, kw_only=True):
     override: bool = False
 
 
+class PauseRequest(Message, frozen=True, kw_only=True):
+    """Stop the rollout of a service, or `resume` it."""
+
+    name: str
+    resume: bool = False
+
+
 class ServiceDetail(Message, frozen=True, kw_only=True):
     """A service with its whole spec as JSON (secrets appear by name and digest only)."""
 
@@ -263,7 +306,8 @@ class ScaleRequest(Message, frozen=True, kw_only=True):
 
 
 class UpdateRequest(Message, frozen=True, kw_only=True):
-    """Imperative change of one service. None leaves a setting as it is; `force` replaces tasks even without a change."""
+    """Imperative change of one service. None leaves a setting as it is; `force` replaces tasks even without a change.
+    `as_written`: no registry is asked what the image's tag stands for."""
 
     name: str
     image: str | None = None
@@ -273,6 +317,7 @@ class UpdateRequest(Message, frozen=True, kw_only=True):
     order: str | None = None
     force: bool = False
     override: bool = False
+    as_written: bool = False
 
 
 LogLines = LogLineView | tuple[LogLineView, ...]
@@ -281,13 +326,14 @@ LogLines = LogLineView | tuple[LogLineView, ...]
 
 class LogsRequest(Message, frozen=True, kw_only=True):
     """Lines of a service's or one task's log, merged over nodes. `tail` is per task, -1 everything. With `blocks` each message
-    is a list of lines, else one line."""
+    is a list of lines, else one line. `by_id`: they name tasks and nodes by their ids."""
 
     name: str
     follow: bool = False
     tail: int = -1
     since_ns: int = 0
     blocks: bool = False
+    by_id: bool = False
 
 
 class DownRequest(Message, frozen=True, kw_only=True):
@@ -314,6 +360,7 @@ class VersionResponse(Message, frozen=True, kw_only=True):
 VIEWER, DEPLOYER = UserRole.VIEWER, UserRole.DEPLOYER
 
 VERSION = Unary("Control.Version", Empty, VersionResponse, local=True, needs=VIEWER)
+WHO = Unary("Control.Who", Empty, CallerView, needs=VIEWER)
 STATUS = Unary("Control.Status", Empty, StatusView, needs=VIEWER)
 APPLY = Unary("Control.Apply", ApplyRequest, ApplyResponse, needs=DEPLOYER)
 PLAN = Unary("Control.Plan", PlanRequest, PlanView, needs=VIEWER)
@@ -327,12 +374,16 @@ TASKS = Unary("Control.Tasks", ListRequest, Tasks, needs=VIEWER)
 INSPECT = Unary("Control.Inspect", NameRequest, ServiceDetail, needs=VIEWER)
 SCALE = Unary("Control.Scale", ScaleRequest, ServiceView, needs=DEPLOYER)
 UPDATE = Unary("Control.Update", UpdateRequest, ServiceView, needs=DEPLOYER)
+PAUSE = Unary("Control.Pause", PauseRequest, ServiceView, needs=DEPLOYER)
 ROLLBACK = Unary("Control.Rollback", NameRequest, ServiceView, needs=DEPLOYER)
 REMOVE_SERVICE = Unary("Control.RemoveService", NameRequest, Empty, needs=DEPLOYER)
 REMOVE_STACK = Unary("Control.RemoveStack", NameRequest, Empty, needs=DEPLOYER)
 NODES = Unary("Control.Nodes", Empty, Nodes, needs=VIEWER)
 UPDATE_CLUSTER = Unary("Control.UpdateCluster", ClusterRequest, ClusterView)
 NETWORKS = Unary("Control.Networks", Empty, Networks, needs=VIEWER)
+NETWORK_NODES = Unary("Control.NetworkNodes", NameRequest, NetworkNodes, needs=VIEWER)
+NETWORK_KEYS = Unary("Control.NetworkKeys", Empty, NetworkKeysView, needs=VIEWER)
+RENEW_NETWORK_KEYS = Unary("Control.RenewNetworkKeys", Empty, NetworkKeysView)
 VOLUMES = Unary("Control.Volumes", Empty, Volumes, needs=VIEWER)
 RELEASE_VOLUME = Unary("Control.ReleaseVolume", ReleaseVolumeRequest, Empty, needs=DEPLOYER)
 REMOVE_VOLUME = Unary("Control.RemoveVolume", RemoveVolumeRequest, Empty, needs=DEPLOYER)
@@ -350,4 +401,17 @@ REMOVE_OBJECT = Unary("Control.RemoveObject", RemoveRequest, Empty, needs=DEPLOY
 LOGS: Streaming[LogsRequest, LogLines] = Streaming("Control.Logs", LogsRequest, cast(Any, LogLines), needs=VIEWER)
 DOWN = Streaming("Control.Down", DownRequest, DownProgress, local=True)
 
-METHODS = (*methods_in(globals()), *SOURCE_METHODS, *REVISION_METHODS)
+METHODS = (
+    *methods_in(globals()),
+    *SOURCE_METHODS,
+    *REVISION_METHODS,
+    *REGISTRY_METHODS,
+    *NAME_METHODS,
+    *PUSHING_METHODS,
+    *DOCKER_METHODS,
+    *EXEC_METHODS,
+    *WHY_METHODS,
+    *PICTURE_METHODS,
+    *BACKUP_METHODS,
+    *SWARM_METHODS,
+)

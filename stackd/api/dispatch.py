@@ -8,14 +8,19 @@ agent's memory.
 
 from __future__ import annotations
 
+from stackd.api.swarm import SwarmRequest, SwarmView
+from stackd.api.volumework import VolumeReport, VolumeRequest
 from stackd.base.ids import BlobDigest, NodeId, RevisionId, ServiceId, SpecDigest, TaskId
 from stackd.base.records import Pairs, Record
 from stackd.base.time import Duration, Instant
 from stackd.engine.state.policy import EVERYTHING
 from stackd.engine.state.status import TaskStatus
 from stackd.engine.state.taskstate import TaskState
-from stackd.engine.state.values import Attachment, NodeCertificate, NodeDescription, NodeTrouble
-from stackd.net.intent import NodeNetworks
+from stackd.engine.state.values import Attachment, NodeCertificate, NodeDescription, NodeTrouble, PushedImage
+from stackd.entry.intent import NodeEntry
+from stackd.images.logins import RegistryLogin
+from stackd.net.entrances import NodeEntrances
+from stackd.net.intent import NetworkSight, NodeNetworks
 from stackd.spec.stack import GenericResource, NetworkSpec, Port, TaskSpec
 
 
@@ -95,7 +100,8 @@ class Heartbeat(Record, tag="heartbeat"):
 class Assignments(Record, tag="assignments"):
     """`complete`: all there is; else changes on top of the message before. `specs`, `files` and `networks` are sent once,
     ahead of the first task that needs them; `dropped` and `dropped_networks` name those that no task on the node needs any
-    more."""
+    more. `logins`: all of the cluster's that tasks on the node pull with, None if these are the same as before.
+    So also `images`, those that the cluster has itself."""
 
     sequence: int
     complete: bool
@@ -106,6 +112,8 @@ class Assignments(Record, tag="assignments"):
     dropped: tuple[str, ...] = ()
     networks: tuple[NetworkSpec, ...] = ()
     dropped_networks: tuple[str, ...] = ()
+    logins: tuple[RegistryLogin, ...] | None = None
+    images: tuple[PushedImage, ...] | None = None
 
 
 class Standing(Record, tag="standing"):
@@ -207,6 +215,155 @@ KNOWS_NETWORKS = "cluster-networks"
 """The word among a node's features that says that its agent knows `NodeNetworks`. It hears of a network before it gets tasks
 there."""
 
+SPANS_NETWORKS = "networks-span-nodes"
+"""The word among a node's features that says that its networks lead to other nodes that say so, too."""
 
-FromAgent = Hello | TaskReports | Heartbeat | LogChunk | LogBlock | VolumesRemoved
-FromManager = Welcome | Assignments | Goodbye | LogRequest | Renewal | Standing | RemoveVolumes | NodeNetworks
+ENCRYPTS = "network:encrypted"
+"""The word among a node's features that says that it can encrypt what its networks send to other nodes. Its public key is in
+another one (`engine.state.nodekeys`)."""
+
+LEADS_PORTS_ON = "ports-span-nodes"
+"""The word among a node's features that says that it answers the published ports of the whole cluster, and that its agent knows
+`NodeEntrances`."""
+
+
+TAKES_NAMES = "takes-names"
+"""The word among a node's features that says that it can be an entry node, and that its agent knows `NodeEntry`."""
+
+TAKES_NO_NAMES = "it takes no requests for host names"
+"""How an entry node begins to say what keeps it from its work."""
+
+
+class Settle(Record, tag="settle"):
+    """Say it when all that was said of networks and published ports before this is so. Only for agents that hear of them in the
+    whole cluster."""
+
+    number: int
+
+
+class Settled(Record, tag="settled"):
+    """It is so."""
+
+    number: int
+
+
+class NetworkQuestion(Record, tag="network-question"):
+    """How are the networks of the node?"""
+
+    request: int
+
+
+class NetworkReport(Record, tag="network-report"):
+    """So they are."""
+
+    request: int
+    networks: tuple[NetworkSight, ...]
+
+
+RUNS_COMMANDS = "runs-commands"
+"""The word among a node's features that says that its agent knows `CommandRequest`."""
+
+OPENS_TASKS = "opens-tasks"
+"""The word among a node's features that says that its agent knows `request` and `detached` of a `CommandRequest`."""
+
+COMMAND_WINDOW = 256 * 1024
+"""Bytes of a command's output, and of its input, that may be under way ahead of whoever reads them."""
+
+
+class CommandRequest(Record, tag="command"):
+    """Run a command beside a task. `user` and `working_dir` "" are the task's own; `rows` and `columns` are the size of the
+    `terminal`, if it gets one. A `detached` one goes on when nobody wants it any more. In place of a command there may be a
+    `request` (`api.taskrequest`): its output is the answer."""
+
+    task_id: TaskId
+    argv: tuple[str, ...]
+    number: int = 0
+    env: tuple[str, ...] = ()
+    user: str = ""
+    working_dir: str = ""
+    terminal: bool = False
+    rows: int = 0
+    columns: int = 0
+    detached: bool = False
+    request: str = ""
+
+    def __repr__(self) -> str:
+        return f"CommandRequest(task_id={self.task_id!r}, argv={self.argv[:1]!r})"
+
+
+class CommandInput(Record, tag="command-input"):
+    """Input for a command, and its `end`; another size of its terminal; `more` bytes of output that it may send; or the end of
+    it all."""
+
+    number: int = 0
+    data: bytes = b""
+    end: bool = False
+    rows: int = 0
+    columns: int = 0
+    more: int = 0
+    cancel: bool = False
+
+    def __repr__(self) -> str:
+        return f"CommandInput(number={self.number}, data=<{len(self.data)} bytes>)"
+
+
+class CommandOutput(Record, tag="command-output"):
+    """What a command writes, or how much of its input it has `taken`. The last one `is_over`: with its exit code, None if it
+    has none, and why it couldn't run."""
+
+    number: int
+    stream: str = ""
+    data: bytes = b""
+    taken: int = 0
+    is_over: bool = False
+    exit_code: int | None = None
+    error: str = ""
+
+
+class SwarmQuestion(Record, tag="swarm-question"):
+    """A step of a move from a swarm. Only for agents that know it (`MOVES_STACKS`)."""
+
+    request: int
+    asked: SwarmRequest
+
+
+class SwarmAnswer(Record, tag="swarm-answer"):
+    """How things are after it, or why it can't be done."""
+
+    request: int
+    view: SwarmView = SwarmView()
+    code: str = ""
+    error: str = ""
+
+
+FromAgent = (
+    Hello
+    | TaskReports
+    | Heartbeat
+    | LogChunk
+    | LogBlock
+    | VolumesRemoved
+    | Settled
+    | NetworkReport
+    | CommandOutput
+    | VolumeReport
+    | SwarmAnswer
+)
+FromManager = (
+    Welcome
+    | Assignments
+    | Goodbye
+    | LogRequest
+    | Renewal
+    | Standing
+    | RemoveVolumes
+    | NodeNetworks
+    | NodeEntrances
+    | NodeEntry
+    | Settle
+    | NetworkQuestion
+    | CommandRequest
+    | CommandInput
+    | VolumeRequest
+    | SwarmQuestion
+)

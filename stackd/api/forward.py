@@ -32,6 +32,9 @@ CALLER_KEY = "stackd-caller-bin"
 FORWARD_SECONDS = 60.0
 """How long a call may take on the other manager; streams have no limit."""
 
+_NOT_SENT = "failed to connect"
+"""How gRPC begins to say that there was no connection: the leader has heard nothing of the call."""
+
 _decode_caller = decoder(Caller).decode
 
 
@@ -104,4 +107,6 @@ def _error(exc: grpc.aio.AioRpcError) -> StackdError:
     if (said := codec.error_in(exc.trailing_metadata())) is not None:
         return said
     why = exc.details() or exc.code().name.lower()
+    if why.startswith(_NOT_SENT):
+        return Unavailable("manager.no_leader", f"the leader can't be reached: {why}", hint="try again in a moment")
     return Unavailable("manager.leader_lost", f"the leader did not answer: {why}", hint="look at the state, then try again")

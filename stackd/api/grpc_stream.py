@@ -53,16 +53,26 @@ class _CallStream(Generic[In, Out]):
         return message
 
     async def send(self, message: Out) -> None:
+        """Whoever is cancelled meanwhile leaves a message that goes out all the same: gRPC would end the call with the sender,
+        and that is everybody's."""
+        writing = asyncio.ensure_future(self._write(codec.encode(message)))
+        writing.add_done_callback(_hear)
+        await asyncio.shield(writing)
+
+    async def _write(self, payload: bytes) -> None:
         async with self._writing:
             if self._closed:
                 raise StreamClosed
             try:
-                await self._call.write(codec.encode(message))
+                await self._call.write(payload)
             except (grpc.RpcError, grpc.aio.InternalError, asyncio.InvalidStateError) as exc:
                 raise StreamClosed(f"the connection broke: {_why(exc)}") from exc
-            except asyncio.CancelledError:
-                self._closed = True  # the message is under way for gRPC, which takes no other one before it has gone out
-                raise
+
+
+def _hear(writing: asyncio.Future[None]) -> None:
+    """Look how it went, also if whoever wanted it has left: else asyncio logs it as a bug."""
+    if not writing.cancelled():
+        writing.exception()
 
 
 class ServerStream(_CallStream[FromAgent, FromManager]):

@@ -21,6 +21,13 @@ class PullImageRequest(Message, frozen=True, kw_only=True):
     image: str
 
 
+class SaveImageRequest(Message, frozen=True, kw_only=True):
+    """Write an image to an archive. `file` is a path that the daemon can open."""
+
+    image: str
+    file: str
+
+
 class RemoveImageRequest(Message, frozen=True, kw_only=True):
     """Forget an image, given by its name or the beginning of its id."""
 
@@ -34,7 +41,8 @@ class PruneImagesRequest(Message, frozen=True, kw_only=True):
 
 
 class ImageView(Message, frozen=True, kw_only=True):
-    """An image on this node. `digest` is that of its manifest, "" if it was never in a registry; `used_by` are tasks."""
+    """An image on this node. `digest` is that of its manifest, "" if it was never in a registry; `used_by` are tasks,
+    `ended` those that have used it and are still on record."""
 
     name: str
     id: str
@@ -44,6 +52,7 @@ class ImageView(Message, frozen=True, kw_only=True):
     loaded: bool = False
     used_by: tuple[str, ...] = ()
     used_at: str | None = None
+    ended: tuple[str, ...] = ()
 
 
 class Images(Message, frozen=True, kw_only=True):
@@ -65,6 +74,7 @@ class PrunedImages(Message, frozen=True, kw_only=True):
 LIST_IMAGES = Unary("Image.List", Empty, Images, local=True)
 LOAD_IMAGE = Streaming("Image.Load", LoadImageRequest, ImageProgress, local=True)
 PULL_IMAGE = Streaming("Image.Pull", PullImageRequest, ImageProgress, local=True)
+SAVE_IMAGE = Streaming("Image.Save", SaveImageRequest, ImageProgress, local=True)
 REMOVE_IMAGE = Unary("Image.Remove", RemoveImageRequest, ImageView, local=True)
 PRUNE_IMAGES = Unary("Image.Prune", PruneImagesRequest, PrunedImages, local=True)
 

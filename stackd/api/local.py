@@ -7,6 +7,7 @@ node, and none of it is carried on to another one.
 from __future__ import annotations
 
 from stackd.api.method import Empty, Message, Unary, methods_in
+from stackd.api.views import AttachmentView
 from stackd.spec.stack import StackSpec
 
 CHANGE_SECONDS = 300.0
@@ -79,9 +80,10 @@ class InPlaceRequest(Message, frozen=True, kw_only=True):
 
 
 class ContainerView(Message, frozen=True, kw_only=True):
-    """A container that runs without stackd. `fate` is adopted (a task gets it, and its processes go on) | replaced (it is
-    stopped, and stays; `differences` are the keys in which it isn't what the file says, none for a swarm's) | left (no task
-    needs it)."""
+    """A container that runs without stackd. `fate` is adopted (a task gets it, and its processes go on) | followed (a
+    task starts beside it, and it ends when that has its clients) | replaced (it is stopped before the task starts;
+    `differences` are the keys in which it isn't what the file says, none for a swarm's) | left (no task needs it). `node` is
+    that of a swarm's."""
 
     service: str
     slot: int
@@ -90,6 +92,7 @@ class ContainerView(Message, frozen=True, kw_only=True):
     started_at: str
     fate: str
     differences: tuple[str, ...] = ()
+    node: str = ""
 
 
 class InPlaceView(Message, frozen=True, kw_only=True):
@@ -113,6 +116,31 @@ class ReleaseView(Message, frozen=True, kw_only=True):
     waiting: tuple[str, ...] = ()
 
 
+class InviteRequest(Message, frozen=True, kw_only=True):
+    """Let a browser see the page as this user of the cluster, for so long after it has used the link."""
+
+    user: str
+    stay_seconds: float
+
+
+class Invitation(Message, frozen=True, kw_only=True):
+    """A link that works once. Its repr doesn't show it."""
+
+    url: str
+    role: str
+
+    def __repr__(self) -> str:
+        return f"Invitation(role={self.role!r})"
+
+
+class AttachRequest(Message, frozen=True, kw_only=True):
+    """Have a container of this node's engine on a network of the cluster; `container` is its name, its id or how that begins.
+    For the way back `network` "" is all."""
+
+    network: str
+    container: str
+
+
 LOCAL_NODE = Unary("Node.Info", Empty, LocalNodeView, local=True)
 INIT_CLUSTER = Unary("Node.Init", InitRequest, LocalNodeView, local=True, timeout_seconds=CHANGE_SECONDS)
 JOIN_CLUSTER = Unary("Node.Join", JoinClusterRequest, LocalNodeView, local=True, timeout_seconds=CHANGE_SECONDS)
@@ -120,5 +148,8 @@ LEAVE_CLUSTER = Unary("Node.Leave", LeaveClusterRequest, LocalNodeView, local=Tr
 UNLOCK = Unary("Node.Unlock", UnlockRequest, LocalNodeView, local=True, timeout_seconds=CHANGE_SECONDS)
 TAKE_IN_PLACE = Unary("Node.TakeInPlace", InPlaceRequest, InPlaceView, local=True)
 RELEASE = Unary("Node.Release", ReleaseRequest, ReleaseView, local=True)
+INVITE = Unary("Node.Invite", InviteRequest, Invitation, local=True)
+ATTACH = Unary("Node.Attach", AttachRequest, AttachmentView, local=True)
+DETACH = Unary("Node.Detach", AttachRequest, Empty, local=True)
 
 NODE_METHODS = methods_in(globals())

@@ -7,6 +7,7 @@ from collections.abc import Mapping
 from pathlib import Path
 
 SOCKET_NAME = "stackd.sock"
+DOCKER_SOCKET_NAME = "docker.sock"
 
 
 def default_data_dir(environment: Mapping[str, str] | None = None) -> Path:
@@ -23,3 +24,8 @@ def default_data_dir(environment: Mapping[str, str] | None = None) -> Path:
 def socket_path(data_dir: Path) -> Path:
     """The local API's socket of the daemon on `data_dir`."""
     return data_dir / SOCKET_NAME
+
+
+def docker_socket_path(data_dir: Path) -> Path:
+    """Where the same daemon answers Docker's clients."""
+    return data_dir / DOCKER_SOCKET_NAME

@@ -7,6 +7,7 @@ is used from the next call on, and what is under way goes on with the one before
 from __future__ import annotations
 
 import asyncio
+from collections.abc import AsyncGenerator
 
 import grpc
 import grpc.aio
@@ -14,7 +15,7 @@ import grpc.aio
 from stackd.api import codec
 from stackd.api.dispatch import FromAgent, FromManager
 from stackd.api.grpc_stream import ClientStream, open_session
-from stackd.api.method import A, Q, Unary
+from stackd.api.method import A, Q, Streaming, Unary
 from stackd.api.secure import TlsMaterial, secure_channel, unreachable
 from stackd.base.errors import Unavailable
 
@@ -22,7 +23,7 @@ CONNECT_SECONDS = 3.0
 """How long an agent tries one manager before it goes on to the next: longer than any handshake, shorter than anyone's grace."""
 
 ASK_SECONDS = 30.0
-"""How long a manager may take for an answer."""
+"""How long a manager may take for an answer, or for the next of many."""
 
 
 class NodeStream:
@@ -67,3 +68,30 @@ async def ask(address: str, material: TlsMaterial, method: Unary[Q, A], request:
             raise codec.error_in(exc.trailing_metadata()) or unreachable(address, exc) from exc
     answer: A = codec.decode(payload, method.response)
     return answer
+
+
+async def stream(address: str, material: TlsMaterial, method: Streaming[Q, A], request: Q) -> AsyncGenerator[A]:
+    """The same for a call with many answers."""
+    async with secure_channel(address, material) as channel:
+        call = channel.unary_stream(method.path)(codec.encode(request))
+        try:
+            async with asyncio.timeout(CONNECT_SECONDS):
+                await call.wait_for_connection()
+            while True:
+                async with asyncio.timeout(ASK_SECONDS):
+                    payload = await call.read()
+                if payload is grpc.aio.EOF:
+                    break
+                yield codec.decode(payload, method.response)
+            if await call.code() is not grpc.StatusCode.OK:
+                raise codec.error_in(await call.trailing_metadata()) or _broken(address, await call.details())
+        except grpc.aio.AioRpcError as exc:
+            raise codec.error_in(exc.trailing_metadata()) or unreachable(address, exc) from exc
+        except TimeoutError:
+            raise _broken(address, "it doesn't answer") from None
+        finally:
+            call.cancel()
+
+
+def _broken(address: str, why: str) -> Unavailable:
+    return Unavailable("api.manager.unreachable", f"the manager at {address} has stopped answering: {why}")

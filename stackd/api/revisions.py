@@ -20,10 +20,23 @@ class RevisionChangeView(View, frozen=True, kw_only=True):
     line: int = 0
 
 
+class EvidenceView(View, frozen=True, kw_only=True):
+    """How a task of a revision has failed. `last_lines` are the end of its log."""
+
+    task: str
+    node: str
+    at: str | None
+    message: str
+    exit_code: int | None
+    last_lines: tuple[str, ...]
+
+
 class RevisionView(View, frozen=True, kw_only=True):
-    """One deployment. `commit` is the digest of what was read, where there is no commit. `result` is rolling | converged |
-    failed | rolled_back | superseded, and `message` says why. `more_changes` counts those that aren't listed. `kept`: the
-    cluster still has all that it deployed. `back_from`: somebody went back to it, from this commit."""
+    """One deployment, or a commit of which nothing was deployed: that has no `id`. `commit` is the digest of what was read,
+    where there is no commit. `result` is rolling | converged | failed | rolled_back | superseded, without an `id` refused |
+    waiting | overtaken (by the commit `newer`), and `message` says why. `more_changes` counts those that aren't listed.
+    `kept`: the cluster still has all that it deployed. `back_from`: somebody went back to it, from this commit. `left` are
+    stacks that it changes, but that waited for an approval or a window."""
 
     id: str
     commit: str
@@ -42,11 +55,14 @@ class RevisionView(View, frozen=True, kw_only=True):
     kept: bool
     back_from: str = ""
     approved_by: str = ""
+    left: tuple[str, ...] = ()
+    evidence: tuple[EvidenceView, ...] = ()
+    newer: str = ""
 
 
 class DiffRequest(Message, frozen=True, kw_only=True):
-    """What lies between two revisions, each named by its commit or the beginning of that; `after` "" is what the source of
-    `before` has deployed last."""
+    """What lies between two revisions, each named by its commit or the beginning of that; `before` "" is the last one before
+    the present that had converged, `after` "" what the source of `before` has deployed last."""
 
     before: str
     after: str = ""

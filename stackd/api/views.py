@@ -40,9 +40,10 @@ class PortView(View, frozen=True, kw_only=True):
 
 class ProblemView(View, frozen=True, kw_only=True):
     """Something that isn't as it should be. `level` is act (it needs somebody) | know (it may pass by itself, or does no harm).
-    `kind` is failing | given-up | waiting | paused | frozen | rolled-back | by-hand for services, else node | source |
-    held-back | warning, `code` that of an error. `what` and `why` together are a sentence. `evidence` is the end of the task's
-    log, `next` what can be done. `revision` is the commit that the subject is at, `file` and `line` what that changed of it."""
+    `kind` is failing | given-up | waiting | underway | paused | frozen | rolled-back | by-hand for services, else node |
+    source | held-back | warning, `code` that of an error. `what` and `why` together are a sentence. `evidence` is the end of
+    the task's log, `effect` what still works or doesn't, `next` what can be done. `revision` is the commit that the subject is
+    at, `file` and `line` what that changed of it."""
 
     level: str
     kind: str
@@ -57,13 +58,15 @@ class ProblemView(View, frozen=True, kw_only=True):
     revision: str = ""
     file: str = ""
     line: int = 0
+    effect: str = ""
 
 
 class TaskView(View, frozen=True, kw_only=True):
     """A task. `desired_state` and `state` are words such as `running`. `ports` are those of its node that it was given for
     what the service publishes without a number. `failures` counts the tasks of the same spec that have failed in its slot
     before it. `last_lines` are the end of its log, if it has failed. `why_made` and `why_stopped` say for what reason it was
-    made, and told to stop. `revision` is the commit that its service was at, `file` and `line` what that changed of it."""
+    made, and told to stop. `revision` is the commit that its service was at, `file` and `line` what that changed of it.
+    `current`: it is as its service says now."""
 
     id: str
     name: str
@@ -90,6 +93,7 @@ class TaskView(View, frozen=True, kw_only=True):
     revision: str = ""
     file: str = ""
     line: int = 0
+    current: bool = False
 
 
 class RolloutView(View, frozen=True, kw_only=True):
@@ -194,10 +198,27 @@ class NodeView(View, frozen=True, kw_only=True):
     reserved_memory_bytes: int = 0
 
 
+class BackupView(View, frozen=True, kw_only=True):
+    """The last good backup of a volume, None as `at` if there is none; `error` is why one has failed after it. `added_bytes` of
+    it were new to the target, and for `held_seconds` nobody could write."""
+
+    volume: str
+    node: str
+    target: str
+    at: str | None
+    snapshot: str
+    size_bytes: int
+    added_bytes: int
+    held_seconds: float
+    failed_at: str | None
+    error: str
+
+
 class ClusterView(View, frozen=True, kw_only=True):
     """The cluster's settings. `rebalance_tasks` are moved at a time when a node joins or comes back; 0 is off. Networks without
     subnets of their own get /`subnet_bits` out of `address_pools`. `allowed` is what the stack files of deployers and of git
-    sources may ask of hosts: absolute paths, or "host" for everything."""
+    sources may ask of hosts: absolute paths, or "host" for everything. The state itself is backed up to the target `backup_to`,
+    "" if it isn't."""
 
     id: str
     history_limit: int
@@ -205,6 +226,13 @@ class ClusterView(View, frozen=True, kw_only=True):
     address_pools: tuple[str, ...]
     subnet_bits: int
     allowed: tuple[str, ...] = ("host",)
+    acme_email: str = ""
+    acme_directory: str = ""
+    backup_to: str = ""
+    backup_schedule: str = ""
+    last_backup: BackupView | None = None
+    acme_challenge: str = ""
+    acme_hook: str = ""
 
 
 class RootRotationView(View, frozen=True, kw_only=True):
@@ -243,9 +271,22 @@ class SubnetView(View, frozen=True, kw_only=True):
     ip_range: str
 
 
+class AttachmentView(View, frozen=True, kw_only=True):
+    """A container that is no task, on a network. `state` is running | stopped."""
+
+    network: str
+    network_id: str
+    container: str
+    container_id: str
+    node: str
+    addresses: tuple[str, ...]
+    state: str
+
+
 class NetworkView(View, frozen=True, kw_only=True):
     """A network. `state` is ready | waiting (for a subnet; `message` says why) | removing (once nothing uses it).
-    `addresses` of `capacity` are in use; both are 0 where stackd doesn't give them out. `services` are those attached."""
+    `addresses` of `capacity` are in use; both are 0 where stackd doesn't give them out. `services` are those attached, and
+    `containers` are no tasks: somebody has attached them."""
 
     id: str
     name: str
@@ -264,6 +305,23 @@ class NetworkView(View, frozen=True, kw_only=True):
     labels: dict[str, str]
     driver_options: dict[str, str]
     created_at: str | None
+    containers: tuple[AttachmentView, ...] = ()
+
+
+class NetworkKeysView(View, frozen=True, kw_only=True):
+    """How far nodes are with their keys for encrypted networks: `nodes` have somebody there, `waiting` are to get a new one."""
+
+    nodes: int
+    waiting: tuple[str, ...]
+
+
+class NetworkNodeView(View, frozen=True, kw_only=True):
+    """A network on one node: how many `tasks` the node has there, and what isn't as it is to be, in words."""
+
+    network: str
+    node: str
+    tasks: int
+    faults: tuple[str, ...]
 
 
 class VolumeView(View, frozen=True, kw_only=True):
@@ -277,6 +335,7 @@ class VolumeView(View, frozen=True, kw_only=True):
     state: str
     used_by: tuple[str, ...]
     since: str | None
+    backup: BackupView | None = None
 
 
 class ConfigView(View, frozen=True, kw_only=True):
@@ -334,13 +393,23 @@ class HoldView(View, frozen=True, kw_only=True):
     at: str | None
 
 
+class WaitView(View, frozen=True, kw_only=True):
+    """A stack ("": all of them) of which the source's newest state isn't deployed yet. `reason` is approval | window; `until`
+    is when its window opens, None if nobody knows."""
+
+    stack: str
+    reason: str
+    since: str | None
+    until: str | None
+
+
 class SourceView(View, frozen=True, kw_only=True):
     """A source. `state` is how its last revision has ended, `standing` how things are now: suspended, error (the last look
     failed), held (at an earlier revision: `hold`), awaiting-approval (the commit `awaits`), held-back (removals wait for an
-    approval: `held_prune`), failed, degraded or progressing (a service that it owns), else the `state`. `moved`: it leads to
-    another place than before, and lacks stacks there. `allowed` is what its stacks may ask of hosts, None: what the cluster
-    says. `credentials` names what the cluster has to open it, never what that is. `node` has the directory. `interval_seconds`
-    0: what the manager was started with."""
+    approval: `held_prune`), failed, degraded or progressing (a service that it owns), waiting (for a window: `waits`), else the
+    `state`. `moved`: it leads to another place than before, and lacks stacks there. `allowed` is what its stacks may ask of
+    hosts, None: what the cluster says. `untold` is why somebody wasn't told of its news. `credentials` names what the cluster
+    has to open it, never what that is. `node` has the directory. `interval_seconds` 0: what the manager was started with."""
 
     name: str
     kind: str
@@ -367,12 +436,38 @@ class SourceView(View, frozen=True, kw_only=True):
     needs_approval: bool = False
     awaits: str = ""
     stacks: tuple[str, ...] = ()
+    waits: tuple[WaitView, ...] = ()
+    needs_signature: bool = False
+    untold: str = ""
+    reverts: bool = False
+
+
+class NewerImageView(View, frozen=True, kw_only=True):
+    """The tag of `image` stands for something else than what `services` run."""
+
+    image: str
+    services: tuple[str, ...]
+
+
+class NameView(View, frozen=True, kw_only=True):
+    """A host name, with its path if it has one, that leads to a port of a service. `message` is why it isn't `served`, has no
+    https, or gets no new certificate."""
+
+    name: str
+    service: str
+    port: int
+    served: bool
+    https: bool
+    https_until: str | None = None
+    message: str = ""
+    https_renews_at: str | None = None
 
 
 class StatusView(View, frozen=True, kw_only=True):
     """`stackd status`. `sync` is synced | out-of-sync | error | unknown; `health` is healthy | progressing | degraded |
     failed; `converged` is over all stacks, those among them whose removal is `held_back` until somebody approves it.
-    `troubles` is of nodes; `problems` is all that is wrong, what needs somebody first (None from a manager that is older)."""
+    `troubles` is of nodes; `problems` is all that is wrong, what needs somebody first (None from a manager that is older).
+    `backups` are the last ones of volumes that have a schedule, `names` the host names that lead to services."""
 
     cluster_id: str
     version: str
@@ -387,6 +482,16 @@ class StatusView(View, frozen=True, kw_only=True):
     held_back: tuple[str, ...] = ()
     troubles: tuple[str, ...] = ()
     problems: tuple[ProblemView, ...] | None = None
+    newer_images: tuple[NewerImageView, ...] = ()
+    backups: tuple[BackupView, ...] = ()
+    names: tuple[NameView, ...] = ()
+
+
+class CallerView(View, frozen=True, kw_only=True):
+    """Who calls. `role` is viewer | deployer | admin."""
+
+    name: str
+    role: str
 
 
 class EventView(View, frozen=True, kw_only=True):
@@ -429,7 +534,7 @@ class ServicePlanView(View, frozen=True, kw_only=True):
     """`action` is create | update | remove | scale | unchanged. `created` and `removed` count every task that starts or
     ends, also those that replace one another (`replaced`). `lowest_running` is the lowest number of running tasks
     during the rollout, `duration_seconds` the forecast (without image pulls). On the nodes in `on_node_files` its tasks run on
-    the files of the node, and elsewhere on those of their image."""
+    the files of the node, and elsewhere on those of their image. `waits`: for what, before its turn comes."""
 
     name: str
     stack: str
@@ -445,6 +550,7 @@ class ServicePlanView(View, frozen=True, kw_only=True):
     placement: dict[str, int]
     blocked: str = ""
     on_node_files: tuple[str, ...] = ()
+    waits: str = ""
 
 
 class ViolationView(View, frozen=True, kw_only=True):

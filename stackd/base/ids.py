@@ -18,6 +18,7 @@ ManifestDigest = NewType("ManifestDigest", str)
 
 _ALPHABET = "0123456789abcdefghijklmnopqrstuvwxyz"
 _PAIRS = [first + second for first in _ALPHABET for second in _ALPHABET]
+_LOWER = len(_PAIRS) ** 6
 
 
 class Entropy(Protocol):
@@ -28,9 +29,10 @@ class Entropy(Protocol):
 
 def new_id(entropy: Entropy) -> str:
     """A fresh identifier: 17 random bytes with the top bit set, which are 27 digits, without the first and the last one."""
-    number = (entropy.getrandbits(136) | (1 << 135)) // 36
-    pairs: list[str] = []
-    for _ in range(13):
-        number, pair = divmod(number, len(_PAIRS))
-        pairs.append(_PAIRS[pair])
-    return "".join(reversed(pairs))[1:]
+    upper, lower = divmod((entropy.getrandbits(136) | (1 << 135)) // 36, _LOWER)  # short numbers are divided faster
+    digits = ""
+    for number, pairs in ((lower, 6), (upper, 7)):
+        for _ in range(pairs):
+            number, pair = divmod(number, len(_PAIRS))
+            digits = _PAIRS[pair] + digits
+    return digits[1:]

@@ -27,7 +27,7 @@ import msgspec
 
 from stackd.base.records import Record
 
-FEATURE_LEVEL = 3
+FEATURE_LEVEL = 5
 """The highest level that this version reads. 1 is that of the first release."""
 
 R = TypeVar("R", bound=Record)

@@ -20,7 +20,7 @@ class _RecordMeta(msgspec.StructMeta):
     """Gives every subclass of Record the same settings, in a form that type checkers understand."""
 
     def __new__(cls, name: str, bases: tuple[type, ...], namespace: dict[str, Any], **options: Any) -> Any:
-        return super().__new__(cls, name, bases, namespace, frozen=True, kw_only=True, array_like=True, **options)
+        return super().__new__(cls, name, bases, namespace, frozen=True, kw_only=True, array_like=True, gc=False, **options)
 
 
 class Record(msgspec.Struct, metaclass=_RecordMeta):

@@ -10,7 +10,7 @@ from stackd.api.control import SERVICES, ListRequest
 from stackd.api.views import ServiceView
 from stackd.base.time import Duration
 from stackd.cli.invocation import Daemon, Invocation
-from stackd.cli.progress import display_of, wait_for
+from stackd.cli.progress import NoLines, display_of, wait_for
 from stackd.cli.rollout import Expectation, refusals_of, rollouts_of
 
 
@@ -22,8 +22,10 @@ def change_services(
     detach: bool,
     timeout: Duration,
     is_rollback: bool = False,
+    quiet: bool = False,
 ) -> None:
-    """Change the services that were `asked` for by hand, and wait until it is true, as `apply` does."""
+    """Change the services that were `asked` for by hand, and wait until it is true, as `apply` does. `quiet` doesn't show
+    how far it is."""
     with invocation.daemon() as daemon:
         earlier = daemon.call(SERVICES, ListRequest(names=asked)).items
         changed = tuple(change(daemon))
@@ -36,6 +38,6 @@ def change_services(
                 rollback=is_rollback,
                 submissions={one.name: one.spec_version for one in changed},
             )
-            wait_for(daemon, display_of(invocation), expectation, timeout)
+            wait_for(daemon, NoLines() if quiet else display_of(invocation), expectation, timeout)
     for name in names:
         click.echo(name if detach else f"{name} converged")

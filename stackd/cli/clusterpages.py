@@ -26,6 +26,12 @@ def settings_page(info: ClusterInfoView) -> str:
     return page(_settings(info.cluster) | {"Autolock": _autolock(info), "Certificates": _life(info)})
 
 
+def _proved(settings: ClusterView) -> str:
+    """How the authority sees that names are ours, where somebody has said so."""
+    how = [settings.acme_challenge, f"a * by {settings.acme_hook}" if settings.acme_hook else ""]
+    return f" ({', '.join(filter(None, how))})" if any(how) else ""
+
+
 def _settings(settings: ClusterView) -> dict[str, str]:
     rebalance = f"{settings.rebalance_tasks} tasks at a time" if settings.rebalance_tasks else "off"
     return {
@@ -34,6 +40,8 @@ def _settings(settings: ClusterView) -> dict[str, str]:
         "Rebalance": rebalance,
         "Subnets": f"/{settings.subnet_bits} of {', '.join(settings.address_pools)}",
         "Stacks may use": f"{in_words(settings.allowed)} of hosts",
+        "Host names": f"get certificates from {settings.acme_directory}{_proved(settings)}" if settings.acme_email else "",
+        "Backups": f"{settings.backup_schedule} to {settings.backup_to}" if settings.backup_to else "",
         "Secrets": "shared by all stacks" if HOST in settings.allowed else "apart for each source",
     }
 

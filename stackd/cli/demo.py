@@ -91,7 +91,8 @@ def _run_node(source: Path, data_dir: Path, executor: str, docker_host: str, por
         _show(data_dir, node, f"http://127.0.0.1:{port}/")
         if not once:
             click.echo(f"Edit {source / 'stack.yaml'} and watch it roll. Ctrl-C takes everything down.")
-            node.wait()
+            while node.poll() is None:  # without `wait`: a Ctrl-C that came just before it wouldn't end it
+                time.sleep(_LOOK_AGAIN_SECONDS)
             raise StackdError("demo.node.ended", "the node has ended by itself")
 
 

@@ -35,6 +35,11 @@ class Docker:
             raise _failed(done.stderr)
         return done.stdout.decode(errors="replace").splitlines()
 
+    def content(self, *words: str) -> bytes | None:
+        """What a command prints, as it is; None where it fails."""
+        done = self._run(words)
+        return None if done.returncode else done.stdout
+
     def record(self, *words: str) -> Any:
         """The JSON that a command prints with a format that gives one line."""
         return json.loads("\n".join(self.lines(*words)) or "null")

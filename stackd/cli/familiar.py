@@ -25,7 +25,6 @@ _READY_MADE = "stackd runs images and doesn't build them"
 _HAND = "tasks belong to services, and one that ends is started again"
 
 _INSTEAD = {
-    "service create": Instead(_WRITTEN, "{stack_file}"),
     "run": Instead(_WRITTEN, "{stack_file}"),
     "create": Instead(_WRITTEN, "{stack_file}"),
     "compose": Instead("stackd runs Compose files itself", "`stackd apply -f {file}`, `stackd ps`, `stackd stack rm NAME`"),
@@ -36,18 +35,13 @@ _INSTEAD = {
     "inspect": Instead(_HAND, "`stackd service inspect {name}` shows a service, `stackd node inspect` a node"),
     "start": Instead(_HAND, "`stackd service scale {name}=1` starts a service that was scaled to 0"),
     "restart": Instead(_HAND, "`stackd service update --force {name}` replaces all tasks of a service, one after the other"),
-    "exec": Instead(
-        "commands are run in a container by the engine of its node",
-        "`stackd ps -o wide {name}` shows node and container; there: `docker exec -it CONTAINER sh`",
-    ),
     "attach": Instead("tasks run without a terminal", "`stackd service logs --follow {name}` shows what one says"),
     "pull": Instead(_BY_NODES, "name it in a stack file, and `stackd apply -f FILE`"),
     "images": Instead(_BY_NODES, "`stackd image ls` on the node shows those it has, `docker image ls` those of its engine"),
-    "build": Instead(
-        "stackd runs images and doesn't build them", "`docker build` makes one, `docker push` lets the nodes have it"
-    ),
-    "push": Instead(_READY_MADE, "`docker push` lets the nodes have one"),
-    "login": Instead("each node pulls with the credentials of the user that runs stackd there", "`docker login` on the nodes"),
+    "build": Instead(_READY_MADE, "`docker build` makes one, `stackd image push` lets all nodes have it"),
+    "push": Instead("images go to the cluster itself, or to a registry", "`stackd image push {name}` lets all nodes have one"),
+    "login": Instead("the cluster logs in for all of its nodes", "`stackd registry login HOST`"),
+    "logout": Instead("the cluster logs in for all of its nodes", "`stackd registry logout HOST`"),
     "volume create": Instead(
         "a volume is made on the node where a task first needs it", "name it under `volumes:` in a stack file"
     ),

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 
 from stackd.api.control import ConfigDetail
-from stackd.api.views import ConfigView, NetworkView, SecretView, VolumeView
+from stackd.api.views import AttachmentView, ConfigView, NetworkNodeView, NetworkView, SecretView, VolumeView
 from stackd.base.sizes import binary_size
 from stackd.base.time import Instant
 from stackd.cli.output import page, table
@@ -44,8 +44,18 @@ def _services(names: Sequence[str]) -> str:
 
 
 def volume_table(volumes: Sequence[VolumeView], now: Instant) -> str:
-    rows = [(one.name, _node_of(one), one.state, _services(one.used_by), ago(one.since, now)) for one in volumes]
-    return table(("NAME", "NODE", "STATE", "USED BY", "WRITTEN SINCE"), rows)
+    rows = [
+        (one.name, _node_of(one), one.state, _services(one.used_by), ago(one.since, now), _last_backup(one, now))
+        for one in volumes
+    ]
+    return table(("NAME", "NODE", "STATE", "USED BY", "WRITTEN SINCE", "LAST BACKUP"), rows)
+
+
+def _last_backup(one: VolumeView, now: Instant) -> str:
+    """When the last good one was made, and whether one has failed since."""
+    if one.backup is None:
+        return ""
+    return (ago(one.backup.at, now) or "never") + (" (failed since)" if one.backup.error else "")
 
 
 def volume_page(one: VolumeView, now: Instant) -> str:
@@ -57,6 +67,8 @@ def volume_page(one: VolumeView, now: Instant) -> str:
             "State": one.state,
             "Used by": ", ".join(one.used_by),
             "Written since": ago(one.since, now),
+            "Last backup": f"{_last_backup(one, now)}, {one.backup.snapshot} in {one.backup.target}" if one.backup else "",
+            "Backup failed": f"{ago(one.backup.failed_at, now)}: {one.backup.error}" if one.backup and one.backup.error else "",
         }
     )
 
@@ -117,9 +129,24 @@ def network_page(one: NetworkView, now: Instant) -> str:
             "Options": _pairs(one.driver_options),
             "Labels": _pairs(one.labels),
             "Services": ", ".join(one.services),
+            "Containers": ", ".join(map(_attached, one.containers)),
             "Created": ago(one.created_at, now),
         }
     )
+
+
+def _attached(one: AttachmentView) -> str:
+    words = [one.container, *(text.partition("/")[0] for text in one.addresses), f"on {one.node}"]
+    return " ".join([*words, *(["(stopped)"] if one.state == "stopped" else [])])
+
+
+def network_node_table(nodes: Sequence[NetworkNodeView]) -> str:
+    """How each node has a network; a line for each fault."""
+    rows: list[tuple[str, str, str]] = []
+    for one in nodes:
+        first, *others = one.faults or ("as it is to be",)
+        rows += [(one.node, str(one.tasks), first), *(("", "", text) for text in others)]
+    return table(("NODE", "TASKS", "STATE"), rows)
 
 
 def config_page(detail: ConfigDetail, now: Instant) -> str:

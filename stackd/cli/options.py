@@ -127,9 +127,20 @@ def timeout_option(command: Decorated) -> Decorated:
     )(command)
 
 
+def resolve_option(command: Decorated) -> Decorated:
+    """`--resolve-image`, for commands that deploy."""
+    return click.option(
+        "--resolve-image",
+        type=click.Choice(("changed", "never")),
+        default="changed",
+        show_default=True,
+        help="Whether registries are asked what the tags of new and changed services stand for.",
+    )(command)
+
+
 def wait_options(command: Decorated) -> Decorated:
     """`--detach` and `--timeout`, for commands that start a rollout."""
-    detach = click.option("--detach", is_flag=True, help="Return once the change is stored, without waiting for it.")
+    detach = click.option("-d", "--detach", is_flag=True, help="Return once the change is stored, without waiting for it.")
     return detach(timeout_option(command))
 
 

@@ -112,6 +112,8 @@ def _service_details(service: ServicePlanView, every_step: bool) -> str:
     if service.placement:
         nodes = ", ".join(f"{node} {tasks}" for node, tasks in sorted(service.placement.items()))
         lines.append(f"placement  {nodes}")
+    if service.waits:
+        lines.append(f"order      {service.waits}")
     if service.on_node_files:
         lines.append(f"files      those of {' and '.join(service.on_node_files)}, as it doesn't ask for its image")
     lines += _step_lines(service.steps, every_step)

@@ -32,6 +32,8 @@ def problem_lines(problem: ProblemView, now: Instant) -> str:
     since = f" ({ago(problem.since, now)})" if problem.since else ""
     code = f"[{problem.code}]" if problem.code else ""
     lines = [f"{_mark(problem)}{code}: {sentence(problem)}{since}", *(f"  | {line}" for line in problem.evidence)]
+    if problem.effect:
+        lines.append(f"  now: {problem.effect}")
     if problem.file:
         lines.append(f"  last changed by {problem.revision[:SHORT_ID]}: {problem.file}:{problem.line}")
     return "\n".join([*lines, f"  hint: {problem.next}"] if problem.next else lines)

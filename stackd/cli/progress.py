@@ -26,6 +26,9 @@ from stackd.cli.rollout import Expectation, Standing, Verdict, latest_change, ou
 READER_SECONDS = 2.0
 """How long the thread that reads may take to notice that its stream was closed; it takes milliseconds."""
 
+HEED_SECONDS = 0.5
+"""How long one wait lasts at the most. A Ctrl-C that comes just before a wait doesn't end it, but is heeded after it."""
+
 EVENTS_LOOKED_AT = 1000
 """How far back to look for who has changed something that was changed a moment ago."""
 
@@ -190,9 +193,12 @@ def _connected(client: Daemon, names: tuple[str, ...], deadline: float | None) -
 
 def _until_over(arrived: queue.SimpleQueue[Services | StackdError | None], deadline: float | None) -> Generator[Services]:
     while True:
+        left = HEED_SECONDS if deadline is None else deadline - time.monotonic()
         try:
-            item = arrived.get(timeout=None if deadline is None else max(0.0, deadline - time.monotonic()))
+            item = arrived.get(timeout=min(max(0.0, left), HEED_SECONDS))
         except queue.Empty:
+            if left > HEED_SECONDS or deadline is None:
+                continue
             raise RolloutTimedOut("cli.wait.timeout", "not converged in time", hint=_GOES_ON) from None
         if isinstance(item, StackdError):
             raise item

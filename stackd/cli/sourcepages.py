@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 
 from stackd.api.views import SourceView
 from stackd.base.time import Instant
@@ -49,7 +49,10 @@ def source_page(one: SourceView, now: Instant) -> str:
             "May use of hosts": "" if one.allowed is None else ", ".join(one.allowed) or "nothing",
             "State": _standing(one),
             "Approval": "for each commit" if one.needs_approval else "",
-            "Waits": f"{one.awaits} for `stackd approve {one.name}`" if one.awaits else "",
+            "Signatures": "needed" if one.needs_signature else "",
+            "Waits": "; ".join(_waits(one, now)),
+            "On failure": "goes back to the last commit that had converged" if one.reverts else "",
+            "Not told": one.untold,
             "Suspended": _suspended(one, now),
             "Held": _held(one, now),
             "Revision": one.label,
@@ -61,11 +64,24 @@ def source_page(one: SourceView, now: Instant) -> str:
     )
 
 
+def _waits(one: SourceView, now: Instant) -> Iterator[str]:
+    """What of the newest commit isn't deployed yet: for what it waits, and since when."""
+    if one.awaits and not any(wait.reason == "approval" for wait in one.waits):  # as an older manager says it
+        yield f"{one.awaits} for `stackd approve {one.name}`"
+    for wait in one.waits:
+        what, since = wait.stack or one.awaits, f" (since {ago(wait.since, now)})" if wait.since else ""
+        if wait.reason == "approval":
+            yield f"{what} for `stackd approve {one.name}`{since}"
+        else:
+            yield f"{what} for its window{f' at {wait.until}' if wait.until else ''}{since}"
+
+
 def _held(one: SourceView, now: Instant) -> str:
     if one.hold is None:
         return ""
     commit, when = one.hold.commit[:_REVISION], ago(one.hold.at, now)
-    return f"{one.hold.principal} went back from {commit} {when}; a newer commit ends that"
+    went = f"went back from {commit} {when}; a newer commit ends that"
+    return f"{went} (it had failed)" if one.hold.principal.startswith("system:") else f"{one.hold.principal} {went}"
 
 
 def _suspended(one: SourceView, now: Instant) -> str:

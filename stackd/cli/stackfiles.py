@@ -103,7 +103,24 @@ def check_stacks(selection: StackSelection, environment: Mapping[str, str]) -> F
             problems += _unused_name(selection, loaded.spec.name, loaded.sources.position("name"))
     problems += _named_twice(stacks)
     read = {posixpath.join(posixpath.dirname(stack.path), path) for stack in stacks for path in stack.loaded.side_files}
-    return Findings(len(candidates), tuple(stacks), _each_once(unread_overrides(problems, read)))
+    return Findings(len(candidates), tuple(stacks), _each_once(unread_overrides(problems, lambda: read)))
+
+
+def settings_problems(selection: StackSelection, findings: Findings) -> tuple[Problem, ...]:
+    """What is wrong with the settings of the directories among the paths, each as the root of a source."""
+    roots = [path for path in map(Path, selection.paths) if path.is_dir()]
+    if not roots:
+        return ()
+    from stackd.gitops.settings import settings_in, unknown_names  # a tenth of a second
+
+    problems: list[Problem] = []
+    for root in roots:
+        settings, wrong = settings_in(DirectoryFiles(root))
+        if not findings.errors:
+            files = {stack.spec.name: os.path.relpath(stack.path, root) for stack in findings.stacks}
+            wrong = (*wrong, *unknown_names(settings, files))
+        problems += [_shown_from(root, problem) for problem in wrong]
+    return tuple(problems)
 
 
 @dataclass(frozen=True, slots=True)

@@ -29,13 +29,14 @@ class Addresses:
 
 
 def chosen(listen: str, advertise: str, seen_as: str = "") -> Addresses:
-    """What was asked for (HOST[:PORT], "" for the default), completed. `seen_as` is the address at which another manager sees
-    this host. Raises StackdError("api.address.bad") or Refused("daemon.advertise.unclear")."""
-    here = ManagerAddress.parse(listen) if listen else ManagerAddress(EVERYWHERE, DEFAULT_PORT)
+    """What was asked for (HOST[:PORT], "" for the default), completed. HOST may also be an interface: its address is meant.
+    `seen_as` is the address at which another manager sees this host. Raises StackdError("api.address.bad")
+    or Refused("daemon.advertise.unclear")."""
+    here = _placed(ManagerAddress.parse(listen)) if listen else ManagerAddress(EVERYWHERE, DEFAULT_PORT)
     if not advertise:
         host = seen_as or (_own_address() if _is_any(here.host) else here.host)
         return Addresses(here, ManagerAddress(host, here.port))
-    there = ManagerAddress.parse(advertise, here.port)
+    there = _placed(ManagerAddress.parse(advertise, here.port))
     if _is_any(there.host):
         raise Refused("daemon.advertise.unclear", f"{there.host} is no address that others can reach", hint=_HINT)
     return Addresses(here, there)
@@ -85,14 +86,31 @@ def _own_address() -> str:
 
 
 def _addresses(probe: socket.socket) -> Iterator[str]:
-    """The IPv4 address of each interface but the loopback (netdevice(7))."""
+    """The IPv4 address of each interface but the loopback."""
     for _, name in socket.if_nameindex():
-        request = struct.pack("256s", name.encode()[:15])
-        with contextlib.suppress(OSError):  # one that has none
-            answer = fcntl.ioctl(probe.fileno(), _SIOCGIFADDR, request)
-            address = socket.inet_ntoa(answer[20:24])
-            if not ipaddress.ip_address(address).is_loopback:
-                yield address
+        address = _address_of(probe, name)
+        if address and not ipaddress.ip_address(address).is_loopback:
+            yield address
+
+
+def _address_of(probe: socket.socket, interface: str) -> str:
+    """Its IPv4 address, "" if it has none (netdevice(7))."""
+    try:
+        answer = fcntl.ioctl(probe.fileno(), _SIOCGIFADDR, struct.pack("256s", interface.encode()[:15]))
+    except OSError:
+        return ""
+    return socket.inet_ntoa(answer[20:24])
+
+
+def _placed(address: ManagerAddress) -> ManagerAddress:
+    """The same with an address in place of an interface of this host. Raises Refused("daemon.advertise.unclear")."""
+    if address.host not in (name for _, name in socket.if_nameindex()):
+        return address
+    with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as probe:
+        host = _address_of(probe, address.host)
+    if not host:
+        raise Refused("daemon.advertise.unclear", f"the interface {address.host} has no IPv4 address", hint=_HINT)
+    return ManagerAddress(host, address.port)
 
 
 def _is_any(host: str) -> bool:

@@ -17,8 +17,10 @@ from stackd.base.errors import Refused, Unavailable
 from stackd.daemon.options import UpOptions
 from stackd.daemon.role import Bystander
 from stackd.daemon.sources import Following
+from stackd.manager.contents import Contents
 from stackd.manager.control import Control, Identity
 from stackd.manager.manager import Manager
+from stackd.manager.tags import Tags
 from stackd.security.keyring import NodeKeys
 
 if TYPE_CHECKING:
@@ -65,7 +67,7 @@ class ControlFactory:
     stop: Callable[[], Awaitable[None]]
     metrics: Metrics | None = None
 
-    def control(self, manager: Manager, keys: NodeKeys, following: Following) -> NodeControl:
+    def control(self, manager: Manager, keys: NodeKeys, following: Following, contents: Contents, tags: Tags) -> NodeControl:
         """Control of a manager."""
         return NodeControl(
             identity=Identity(
@@ -77,6 +79,8 @@ class ControlFactory:
             logs=manager.role,
             node_idle=self.node_idle,
             stop=self.stop,
+            have_contents=contents.have,
+            tags=tags,
         )
 
     def bystander(self, why: Refused, node_id: str = "") -> Calls:

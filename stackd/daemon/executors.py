@@ -40,6 +40,15 @@ def choose_executor(options: UpOptions, identity: Identity | None, tasks_known: 
     return options.executor
 
 
+def engine_of(options: UpOptions, identity: Identity | None) -> str:
+    """Where the node's engine is, "" for none. While the node is in no cluster: the one that it would take."""
+    if identity is not None:
+        return identity.docker_host if identity.executor == DOCKER else ""
+    if options.executor == AUTO and not options.docker_host and not _is_usable(docker_host(options)):
+        return ""
+    return "" if options.executor == PROCESS else docker_host(options)
+
+
 def _look(options: UpOptions) -> str:
     """Docker if an engine is asked for by name or its socket is there and ours to use; else processes."""
     if options.docker_host:
@@ -47,12 +56,16 @@ def _look(options: UpOptions) -> str:
     host = docker_host(options)
     if not host.startswith("unix://"):
         return DOCKER
+    return DOCKER if _is_usable(host) and _answers(host) else PROCESS
+
+
+def _is_usable(host: str) -> bool:
+    """Whether there is a socket that we may use; of other addresses nobody knows without asking."""
     path = host.removeprefix("unix://")
     try:
-        usable = stat.S_ISSOCK(os.stat(path).st_mode) and os.access(path, os.R_OK | os.W_OK)
+        return path == host or (stat.S_ISSOCK(os.stat(path).st_mode) and os.access(path, os.R_OK | os.W_OK))
     except OSError:
-        usable = False
-    return DOCKER if usable and _answers(host) else PROCESS
+        return False
 
 
 def _answers(host: str) -> bool:

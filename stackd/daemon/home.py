@@ -137,7 +137,8 @@ class Home:
 
     def forget(self) -> None:
         """Be nobody again. The node's tasks are gone by now."""
-        shutil.rmtree(self.path / TLS, ignore_errors=True)
+        for belonging in (self.path / TLS, self.contents, self.files, self.cache):
+            shutil.rmtree(belonging, ignore_errors=True)
         self.credentials = None
         self.end_as_manager()
         forget_identity(self.path)
@@ -147,6 +148,21 @@ class Home:
     def log(self) -> Path:
         """Where the log is, or would be."""
         return self.path / "raft"
+
+    @property
+    def contents(self) -> Path:
+        """Where contents of the cluster are kept (`stackd.content`)."""
+        return self.path / "content"
+
+    @property
+    def files(self) -> Path:
+        """Where files of stacks lie that tasks mount (`agent.sidefiles`)."""
+        return self.path / "files"
+
+    @property
+    def cache(self) -> Path:
+        """Where lies what can be had again: what restic remembers of repositories."""
+        return self.path / "cache"
 
     @property
     def key(self) -> Path:

@@ -7,7 +7,7 @@ from __future__ import annotations
 import asyncio
 import os
 from collections.abc import AsyncIterator, Callable, Iterable
-from typing import TYPE_CHECKING, BinaryIO
+from typing import TYPE_CHECKING, BinaryIO, Literal
 
 from stackd.api.calls import answers
 from stackd.api.images import (
@@ -16,6 +16,7 @@ from stackd.api.images import (
     PRUNE_IMAGES,
     PULL_IMAGE,
     REMOVE_IMAGE,
+    SAVE_IMAGE,
     ImageProgress,
     Images,
     ImageView,
@@ -24,16 +25,18 @@ from stackd.api.images import (
     PruneImagesRequest,
     PullImageRequest,
     RemoveImageRequest,
+    SaveImageRequest,
 )
 from stackd.api.method import Caller, Empty
 from stackd.api.views import rfc3339
-from stackd.base.errors import Refused, StackdError
+from stackd.base.errors import NotFound, Refused, StackdError
 from stackd.base.time import SECOND, Instant
 from stackd.daemon.executors import PROCESS
-from stackd.daemon.home import Home
+from stackd.daemon.home import Home, NodeMode
 from stackd.daemon.role import NO_CLUSTER
 
 if TYPE_CHECKING:
+    from stackd.images.logins import RegistryLogin
     from stackd.images.model import Image
     from stackd.images.store import ImageStore, Kept, Tell
 
@@ -41,8 +44,10 @@ if TYPE_CHECKING:
 class NodeImages:
     """Answers the calls of `api.images`."""
 
-    def __init__(self, home: Home) -> None:
+    def __init__(self, home: Home, login_for: Callable[[str], RegistryLogin | None]) -> None:
+        """`login_for` is the cluster's login for an image, if this node has it."""
         self._home = home
+        self._login_for = login_for
 
     @answers(LIST_IMAGES)
     async def list(self, request: Empty, caller: Caller) -> Images:
@@ -68,7 +73,37 @@ class NodeImages:
         from stackd.images.model import platform_of
 
         store, platform = self._store(), platform_of("", os.uname().machine)
-        async for progress in _carried_out(store, lambda tell: (registry.pull(store, request.image, platform, tell),)):
+        login = self._login_for(request.image)
+
+        def work(tell: Tell) -> tuple[Image, ...]:
+            try:
+                return (registry.pull(store, request.image, platform, tell, login=login),)
+            except StackdError as error:
+                if error.code != "image.registry.denied" or login is not None or self._home.mode is not NodeMode.WORKER:
+                    raise
+                hint = "`docker login` on this node; a worker has the cluster's login only while its tasks pull from there"
+                raise StackdError(error.code, error.message, hint=hint) from error
+
+        async for progress in _carried_out(store, work):
+            yield progress
+
+    @answers(SAVE_IMAGE)
+    async def save(self, request: SaveImageRequest, caller: Caller) -> AsyncIterator[ImageProgress]:
+        """Raises NotFound("image.unknown")."""
+        from stackd.images.packing import save
+
+        store = self._store()
+
+        def work(tell: Tell) -> tuple[Image, ...]:
+            image = store.find(request.image)
+            if image is None:
+                hint = "`stackd image ls` lists them"
+                raise NotFound("image.unknown", f'this node has no image "{request.image}"', hint=hint)
+            with _opened(request.file, "wb") as file:
+                save(store, image, file, tell)
+            return (image,)
+
+        async for progress in _carried_out(store, work):
             yield progress
 
     @answers(REMOVE_IMAGE)
@@ -89,18 +124,21 @@ class NodeImages:
         if identity.executor != PROCESS:
             hint = "`docker image --help` has the commands for them"
             raise Refused("image.engine", "the images of this node are those of its Docker Engine", hint=hint)
-        if os.geteuid() != 0:
-            raise Refused("image.needs_root", "only as root tasks can run images", hint="run the daemon as root, or use Docker")
         from stackd.agent.executor.process.images import store_in
+        from stackd.agent.executor.process.rootless import trouble_with_images
 
-        return store_in(self._home.path / PROCESS)
+        place = self._home.path / PROCESS
+        if trouble := trouble_with_images(place):
+            text = f"without root tasks can't run images here: {trouble}"
+            raise Refused("image.needs_root", text, hint="run the daemon as root, or use Docker")
+        return store_in(place)
 
 
-def _opened(path: str) -> BinaryIO:
+def _opened(path: str, mode: Literal["rb", "wb"] = "rb") -> BinaryIO:
     try:
-        return open(path, "rb")
+        return open(path, mode)
     except OSError as error:
-        raise StackdError("image.archive.bad", f"the daemon can't read the archive: {error.strerror}") from error
+        raise StackdError("image.archive.bad", f"the daemon can't open the archive: {error.strerror}") from error
 
 
 async def _carried_out(store: ImageStore, work: Callable[[Tell], Iterable[Image]]) -> AsyncIterator[ImageProgress]:
@@ -136,5 +174,6 @@ def _view(kept: Kept) -> ImageView:
         size_bytes=kept.size_bytes,
         loaded=kept.image.is_loaded,
         used_by=kept.used_by,
+        ended=kept.ended,
         used_at=rfc3339(Instant(round(kept.used_at * SECOND))),
     )

@@ -19,6 +19,8 @@ from stackd.api.calls import answers
 from stackd.api.cluster import LEAVE, LeaveRequest
 from stackd.api.join import JoinAnswer, JoinRequest, join
 from stackd.api.local import (
+    ATTACH,
+    DETACH,
     INIT_CLUSTER,
     JOIN_CLUSTER,
     LEAVE_CLUSTER,
@@ -26,6 +28,7 @@ from stackd.api.local import (
     RELEASE,
     TAKE_IN_PLACE,
     UNLOCK,
+    AttachRequest,
     InitRequest,
     InPlaceRequest,
     InPlaceView,
@@ -37,12 +40,13 @@ from stackd.api.local import (
     UnlockRequest,
 )
 from stackd.api.method import Caller, Empty
-from stackd.api.views import rfc3339
+from stackd.api.views import AttachmentView, rfc3339
 from stackd.base.errors import Refused, StackdError, Unavailable
 from stackd.base.ids import NodeId
 from stackd.base.levels import FEATURE_LEVEL
 from stackd.daemon import role as roles
 from stackd.daemon.addresses import Addresses, check_free, chosen
+from stackd.daemon.attaching import attach, detach
 from stackd.daemon.identity import Identity
 from stackd.daemon.inplace import release, take_in_place
 from stackd.daemon.managing import ManagerRole
@@ -182,6 +186,15 @@ class LocalNode:
     async def release(self, request: ReleaseRequest, caller: Caller) -> ReleaseView:
         """Raises Refused("daemon.in_place")."""
         return await release(self._supervisor.executor, request)
+
+    @answers(ATTACH)
+    async def attach(self, request: AttachRequest, caller: Caller) -> AttachmentView:
+        """Raises Refused and NotFound with what speaks against it."""
+        return await attach(self._supervisor, request, caller)
+
+    @answers(DETACH)
+    async def detach(self, request: AttachRequest, caller: Caller) -> Empty:
+        return await detach(self._supervisor, request, caller)
 
     @answers(UNLOCK)
     async def unlock(self, request: UnlockRequest, caller: Caller) -> LocalNodeView:

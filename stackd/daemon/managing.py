@@ -17,12 +17,14 @@ from typing import Any
 from stackd.api.addresses import ManagerAddress
 from stackd.api.calls import Calls, handlers_of
 from stackd.api.cluster import CLUSTER_METHODS
+from stackd.api.content import CONTENT_METHODS, HOLD_CONTENTS, ContentsHeld, HoldContentsRequest
 from stackd.api.control import METHODS
 from stackd.api.dispatch import FromAgent, FromManager, Goodbye
 from stackd.api.forward import by_certificate
 from stackd.api.grpc_stream import dispatcher_handlers
 from stackd.api.join import serve_joiners
 from stackd.api.metering import Called
+from stackd.api.nodes import ask
 from stackd.api.route import LeaderRoute
 from stackd.api.secure import peer_of, serve_tls
 from stackd.api.server import grpc_handlers
@@ -30,6 +32,7 @@ from stackd.api.stream import Stream, memory_pair
 from stackd.base.errors import StackdError, Unavailable
 from stackd.base.levels import FEATURE_LEVEL
 from stackd.base.time import SteadyClock
+from stackd.content.carrier import Carrier
 from stackd.daemon.advertise import keep_address
 from stackd.daemon.authoritycopy import AuthorityCopy, renew_if_expired
 from stackd.daemon.controlfactory import ControlFactory
@@ -39,14 +42,19 @@ from stackd.daemon.naming import Naming
 from stackd.daemon.reach import Reach
 from stackd.daemon.role import ALONE, MANAGER, REMOVED
 from stackd.daemon.sources import Following
+from stackd.daemon.tagasking import TagAsking
 from stackd.engine.state.model import Node as NodeRecord
 from stackd.engine.state.store import Store
 from stackd.engine.state.values import Role
 from stackd.engine.state.view import View
+from stackd.manager.contents import Contents, Hold
 from stackd.manager.control import Control
 from stackd.manager.dispatcher import turn_away
+from stackd.manager.guests import GuestDesk
 from stackd.manager.manager import Foundation, Manager
 from stackd.manager.peercheck import PeerCheck
+from stackd.manager.pushing import PushDesk
+from stackd.manager.tags import Tags
 from stackd.raft.address import listen
 from stackd.raft.credentials import Credentials as PeerCredentials
 from stackd.raft.member import ClusterMember
@@ -80,6 +88,7 @@ class ManagerRole:
         manager: Manager,
         member: ClusterMember,
         control: Control,
+        contents: Contents,
         group: asyncio.TaskGroup,
         network: Network | None,
         renew_expired: Callable[[], None],
@@ -97,7 +106,8 @@ class ManagerRole:
         if network is not None:
             self._route = LeaderRoute(self._leader_elsewhere, network.credentials.material, group)
         self.calls = Calls(
-            control.handlers | handlers_of(manager.cluster),
+            control.handlers
+            | handlers_of(manager.cluster, contents, PushDesk(contents, manager.writer), GuestDesk(manager.writer)),
             access=manager.access,
             leader=self._route.leader if self._route is not None else None,
             called=called,
@@ -173,8 +183,9 @@ class ManagerRole:
             return
         manager, network = self.manager, self._network
         material, place = network.credentials.material, network.listen
+        methods = (*METHODS, *CLUSTER_METHODS, *CONTENT_METHODS)
         handlers = (
-            *grpc_handlers((*METHODS, *CLUSTER_METHODS), lambda _: self.calls, by_certificate(manager.access.identify)),
+            *grpc_handlers(methods, lambda _: self.calls, by_certificate(manager.access.identify)),
             dispatcher_handlers(self.serve_agent),
         )
         async with AsyncExitStack() as listeners:
@@ -190,9 +201,9 @@ class ManagerRole:
 
 @asynccontextmanager
 async def managing(
-    home: Home, keys: NodeKeys, network: Network | None, clock: SteadyClock, controls: ControlFactory
+    home: Home, keys: NodeKeys, network: Network | None, clock: SteadyClock, controls: ControlFactory, carrier: Carrier
 ) -> AsyncIterator[ManagerRole]:
-    """A manager that runs inside the block. Raises StackdError if it can't start."""
+    """A manager that runs inside the block. `carrier` brings contents to this node. Raises StackdError if it can't start."""
     copy = AuthorityCopy(home.path)
 
     def renew_expired() -> None:
@@ -214,15 +225,19 @@ async def managing(
             key_file=keys,
         )
         following = Following(controls.options, foundation.node_id, keys.cluster, clock)
-        manager = Manager(foundation, clock, random.SystemRandom(), duties=(following.run,), meter=controls.metrics)
-        following.attach(manager.writer)
+        asking = TagAsking(home, lambda: manager.writer.view, keys.cluster.open_blob)
+        tags = Tags(lambda: manager.writer.view, asking.ask)
+        duties = (following.run, tags.run)
+        manager = Manager(foundation, clock, random.SystemRandom(), duties=duties, meter=controls.metrics)
+        contents = Contents(carrier, manager.writer, member, manager.managers, _holding(network))
+        following.attach(manager.writer, contents, tags)
         if network is not None:
             copy.follow(manager.writer)
         ending = asyncio.Event()
         async with asyncio.TaskGroup() as group:
-            life = group.create_task(outlive(_live(manager, network, following.naming), ending), name="manager")
-            control = controls.control(manager, keys, following)
-            role = ManagerRole(manager, member, control, group, network, renew_expired, controls.called)
+            life = group.create_task(outlive(_live(manager, contents, network, following.naming), ending), name="manager")
+            control = controls.control(manager, keys, following, contents, tags)
+            role = ManagerRole(manager, member, control, contents, group, network, renew_expired, controls.called)
             async with role.listening():
                 yield role
             await role.close()
@@ -232,10 +247,21 @@ async def managing(
         await member.close()
 
 
-async def _live(manager: Manager, network: Network | None, naming: Naming) -> None:
+def _holding(network: Network | None) -> Hold:
+    """How other managers are asked to keep contents."""
+
+    async def hold(address: str, request: HoldContentsRequest) -> ContentsHeld:
+        assert network is not None
+        return await ask(address, network.credentials.material(), HOLD_CONTENTS, request)
+
+    return hold
+
+
+async def _live(manager: Manager, contents: Contents, network: Network | None, naming: Naming) -> None:
     """Everything that a manager does until cancelled."""
     async with asyncio.TaskGroup() as group:
         group.create_task(manager.run(), name="manager's parts")
+        group.create_task(contents.run(), name="contents")
         if network is not None:
             address = keep_address(manager.managers, manager.consensus, network.advertise, network.credentials.material)
             group.create_task(address, name="own address")

@@ -22,6 +22,7 @@ from stackd import __version__
 from stackd.api.addresses import ManagerAddress
 from stackd.api.calls import Calls, handlers_of
 from stackd.api.cluster import CLUSTER_METHODS
+from stackd.api.content import CONTENT_METHODS
 from stackd.api.control import DOWN, METHODS, DownRequest
 from stackd.api.images import IMAGE_METHODS
 from stackd.api.local import NODE_METHODS
@@ -34,10 +35,13 @@ from stackd.daemon.executors import PROCESS
 from stackd.daemon.home import Home, NodeMode
 from stackd.daemon.images import NodeImages
 from stackd.daemon.local import LocalNode
+from stackd.daemon.managing import ManagerRole
 from stackd.daemon.naming import asked_source
 from stackd.daemon.options import Observer, UpOptions
+from stackd.daemon.pageport import page_port
 from stackd.daemon.supervisor import Supervisor, reason_of
 from stackd.engine.state.values import Principal, PrincipalKind
+from stackd.images.logins import RegistryLogin
 from stackd.raft.directory import DirectoryLock
 
 if TYPE_CHECKING:
@@ -100,14 +104,24 @@ class Node:
         supervisor = self.supervisor
         path = socket_path(self._options.data_dir)
         called = self._metrics.called if self._metrics is not None else None
-        own = Calls(handlers_of(LocalNode(supervisor), NodeImages(supervisor.home)), called=called)
+
+        def login_for(image: str) -> RegistryLogin | None:
+            """A manager has all that the cluster has, others what their tasks need."""
+            if isinstance(supervisor.role, ManagerRole):
+                return supervisor.role.manager.login_for(image)
+            return supervisor.executor.logins.find(image) if supervisor.executor is not None else None
+
+        page = page_port(supervisor, self._options.page_address, self._options.page_url)
+        own = Calls(handlers_of(LocalNode(supervisor), NodeImages(supervisor.home, login_for), page), called=called)
         own_methods = (*NODE_METHODS, *IMAGE_METHODS)
 
         def calls_for(method: AnyMethod) -> Calls:
             return own if method in own_methods else supervisor.role.calls
 
-        methods = (*METHODS, *CLUSTER_METHODS, *own_methods)
-        async with self._serving_metrics(), self._serving_hooks(), serve_unix(path, methods, calls_for, local_caller):
+        methods = (*METHODS, *CLUSTER_METHODS, *CONTENT_METHODS, *own_methods)
+        local = serve_unix(path, methods, calls_for, local_caller)
+        docker = self._serving_docker(own)
+        async with self._serving_metrics(), self._serving_hooks(), local, docker, page.serving():
             if observer is not None:
                 known = supervisor.home.known
                 observer.ready(path, known.executor if known is not None else "")
@@ -138,9 +152,15 @@ class Node:
         from stackd.daemon.scraping import scrape, serve_metrics
 
         place = ManagerAddress.parse(address if ":" in address else f"{address}:{METRICS_PORT}")
-        async with serve_metrics(
-            place.host, place.port, lambda: scrape(metrics, self.supervisor.present, self.supervisor.executor)
-        ):
+        async with serve_metrics(place.host, place.port, lambda: scrape(metrics, self.supervisor)):
+            yield
+
+    @asynccontextmanager
+    async def _serving_docker(self, own: Calls) -> AsyncIterator[None]:
+        """Answer Docker's clients inside the block. Raises StackdError."""
+        from stackd.daemon.dockerdoors import serving_docker
+
+        async with serving_docker(self.supervisor, self._options, local_caller(os.geteuid()), own):
             yield
 
     @asynccontextmanager

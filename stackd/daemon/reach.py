@@ -6,14 +6,18 @@ A manager that doesn't lead names the one that does, and that one is asked first
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+import random
+from collections.abc import AsyncGenerator, Iterator
+from contextlib import aclosing
 
+from stackd.api.content import FETCH_CONTENT, FetchContentRequest
 from stackd.api.dispatch import FromAgent, FromManager, Goodbye
 from stackd.api.method import A, Q, Unary
-from stackd.api.nodes import ask, open_node_stream
+from stackd.api.nodes import ask, open_node_stream, stream
 from stackd.api.secure import TlsMaterial
 from stackd.api.stream import Stream
-from stackd.base.errors import StackdError, Unavailable
+from stackd.base.errors import NotFound, StackdError, Unavailable
+from stackd.content.carrier import Piece
 from stackd.daemon.credentials import Credentials
 from stackd.daemon.home import Home
 
@@ -73,6 +77,26 @@ class Reach:
             except Unavailable as error:
                 last = error
         raise last
+
+    async def fetch(self, digest: str, offset: int, but: str = "") -> AsyncGenerator[Piece]:
+        """A content from an offset on, from one of the managers that have it. Raises Unavailable("content.nowhere"), and what
+        breaks it off."""
+        addresses = [*self.managers(but)]
+        random.shuffle(addresses)  # hundreds of nodes may want the same at once
+        request, why = FetchContentRequest(digest=digest, offset=offset), "this node knows no manager that it could ask"
+        for address in addresses:
+            has_begun = False
+            try:
+                async with aclosing(stream(address, self._material(), FETCH_CONTENT, request)) as pieces:
+                    async for piece in pieces:
+                        has_begun = True
+                        yield Piece(piece.data, piece.size_bytes)
+                return
+            except (NotFound, Unavailable) as error:
+                if has_begun:
+                    raise
+                why = error.message
+        raise Unavailable("content.nowhere", f"no manager gives the content {digest[:12]}: {why}")
 
     def _material(self) -> TlsMaterial:
         return self._credentials.material()

@@ -11,11 +11,10 @@ from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily, Metri
 from prometheus_client.exposition import CONTENT_TYPE_LATEST
 
 from stackd import __version__
-from stackd.agent.executor.base import Executor
 from stackd.base.errors import StackdError
 from stackd.daemon.managing import ManagerRole
 from stackd.daemon.metrics import Metrics
-from stackd.daemon.role import Role
+from stackd.daemon.supervisor import Supervisor
 from stackd.engine.state.values import RolloutState
 from stackd.engine.state.view import View
 from stackd.http.messages import Request, Response
@@ -73,6 +72,9 @@ def gather_manager(role: ManagerRole, members: Sequence[Member], gauges: Gauges)
     dispatcher = manager.role.dispatcher
     agents = dispatcher.agents if dispatcher is not None else 0
     gauges.number("stackd_agents", "Nodes that have a session with this manager.", agents)
+    settled = [(str(share), dispatcher.settle_seconds(share) if dispatcher is not None else 0.0) for share in (0.5, 0.99)]
+    text = "Seconds until changes of networks and published ports are in use on all nodes, of the last 1,000."
+    gauges.by("stackd_networks_settle_seconds", text, "quantile", settled)
 
 
 async def gather_state(view: View, gauges: Gauges) -> None:
@@ -94,13 +96,16 @@ async def gather_state(view: View, gauges: Gauges) -> None:
     gauges.number("stackd_services_frozen", "Services left alone because deciding on them failed.", frozen)
 
 
-async def scrape(metrics: Metrics, role: Role | None, executor: Executor | None = None) -> bytes:
+async def scrape(metrics: Metrics, node: Supervisor) -> bytes:
     """All there is to tell of this node now. A node that is no manager knows no state."""
-    gauges = Gauges()
+    gauges, role = Gauges(), node.present
     gauges.by("stackd_node_role", "Always 1; what this node is, is a label.", "role", [(role.state if role else "changing", 1)])
     mended = CounterMetricFamily("stackd_networks_mended", "Parts of this node's networks that were put back.")
-    mended.add_metric([], executor.mended if executor is not None else 0)
+    mended.add_metric([], node.mended)
     gauges.families.append(mended)
+    text = "Seconds from a manager's word until the proxy serves host names by it, of the last 1,000."
+    served = [(str(share), node.names_seconds(share)) for share in (0.5, 0.99)]
+    gauges.by("stackd_names_apply_seconds", text, "quantile", served)
     if isinstance(role, ManagerRole):
         try:
             members = await role.member.members()

@@ -6,7 +6,7 @@ import asyncio
 import logging
 import os
 import shutil
-from collections.abc import Callable, Container, Mapping
+from collections.abc import Callable, Container, Iterator, Mapping
 from pathlib import Path
 
 import msgspec
@@ -14,6 +14,8 @@ import msgspec
 from stackd.base.errors import Refused, StackdError, Unavailable
 from stackd.base.ids import NodeId
 from stackd.base.time import SECOND, Clock, Instant
+from stackd.content.archive import pack
+from stackd.content.store import ContentStore
 from stackd.daemon.naming import Naming, asked_source
 from stackd.daemon.options import UpOptions
 from stackd.engine.admit.inputs import SuspendSource
@@ -24,13 +26,29 @@ from stackd.engine.state.view import View
 from stackd.gitops.runner import Origin, SourceRunner, Sources
 from stackd.gitops.snapshot import SourceSnapshot
 from stackd.gitops.source_git import GitLocation, GitSource
+from stackd.manager.contents import Contents
 from stackd.manager.lookup import node_name
 from stackd.manager.proposals import Proposals
 from stackd.manager.sources import opened_credentials
+from stackd.manager.tags import Tags
 from stackd.manager.writer import Writer
 from stackd.security.keys import RootKey
+from stackd.spec.files import Packed, PackedFile
 
 log = logging.getLogger(__name__)
+
+
+class ContentShelf:
+    """Keeps what stacks from git mount, for the nodes. Implements `gitops.mounted.Shelf`."""
+
+    def __init__(self, store: ContentStore) -> None:
+        self._store = store
+
+    def has(self, digest: str) -> bool:
+        return self._store.has(digest)
+
+    def put(self, files: Iterator[PackedFile]) -> Packed:
+        return Packed(*self._store.add(lambda into: pack(files, into)))
 
 
 class SeenFrom:
@@ -80,14 +98,17 @@ class Following:
         self._key = key
         self._clock = clock
         self._writer: Writer | None = None
+        self._contents: Contents | None = None
+        self._tags: Tags | None = None
         self._sources = Sources()
         self._followed: dict[str, Source] = {}
+        self._level = 0
         self._turn = asyncio.Lock()
         self._has_begun = asyncio.Event()
         self._is_over = False
 
-    def attach(self, writer: Writer) -> None:
-        self._writer = writer
+    def attach(self, writer: Writer, contents: Contents | None = None, tags: Tags | None = None) -> None:
+        self._writer, self._contents, self._tags = writer, contents, tags
 
     async def run(self) -> None:
         """Follow what the cluster knows, and what it comes to know, until cancelled or stopped."""
@@ -115,15 +136,27 @@ class Following:
         """Follow exactly what the cluster knows by now."""
         async with self._turn:
             wanted = {source.name: source for source in followed_sources(writer.view)}
-            if wanted == self._followed and self._has_begun.is_set():
+            level = writer.view.cluster.feature_level if writer.view.cluster is not None else 0
+            if (wanted, level) == (self._followed, self._level) and self._has_begun.is_set():
                 return
-            for name in [name for name, source in self._followed.items() if wanted.get(name) != source]:
+            is_upgraded, self._level = level != self._level, level  # then more can be stored of each look
+            for name in [name for name, source in self._followed.items() if is_upgraded or wanted.get(name) != source]:
                 await self._sources.drop(name)
                 del self._followed[name]
             for name, source in wanted.items():
                 if name not in self._followed:
                     self._followed[name] = source
-                    self._sources.follow(runner_of(source, self._options, writer, self._key, self._clock, self._node_id))
+                    runner = runner_of(
+                        source,
+                        self._options,
+                        writer,
+                        self._key,
+                        self._clock,
+                        self._node_id,
+                        contents=self._contents,
+                        tags=self._tags,
+                    )
+                    self._sources.follow(runner)
             await asyncio.to_thread(
                 _forget_mirrors, self._options.data_dir / MIRRORS, {one.name for one in writer.view.sources.values()}
             )
@@ -209,29 +242,43 @@ def _is_ready(writer: Writer, node_id: NodeId) -> bool:
     return status is not None and status.state is NodeState.READY
 
 
-def runner_of(source: Source, options: UpOptions, writer: Writer, key: RootKey, clock: Clock, node: NodeId) -> SourceRunner:
-    """What follows a source on a node."""
+def runner_of(
+    source: Source,
+    options: UpOptions,
+    writer: Writer,
+    key: RootKey,
+    clock: Clock,
+    node: NodeId,
+    *,
+    contents: Contents | None = None,
+    tags: Tags | None = None,
+) -> SourceRunner:
+    """What follows a source on a node. `contents` takes what stacks mount; None: they can't mount anything. `tags` knows
+    images."""
 
     def place() -> str:
         """What people call this host, "" where it is the only manager: the next leader may fare better or worse."""
         return node_name(writer.view, node) if _managers(writer.view) > 1 else ""
 
     try:
-        origin = _origin_on(node, source, options, writer, key)
+        origin = _origin_on(node, source, options, writer, key, contents)
     except StackdError as error:  # one that can't be followed at all keeps neither the others nor the daemon from their work
         origin = Nowhere(error)
-    return SourceRunner(source.name, SeenFrom(place, origin), Proposals(writer, key), clock)
+    proposals = Proposals(writer, key, contents.secure, tags) if contents is not None else Proposals(writer, key, tags=tags)
+    return SourceRunner(source.name, SeenFrom(place, origin), proposals, clock)
 
 
 def _managers(view: View) -> int:
     return sum(node.role is Role.MANAGER for node in view.nodes.values())
 
 
-def _origin_on(node: NodeId, source: Source, options: UpOptions, writer: Writer, key: RootKey) -> Origin:
+def _origin_on(
+    node: NodeId, source: Source, options: UpOptions, writer: Writer, key: RootKey, contents: Contents | None
+) -> Origin:
     """A directory is followed where it was named, and nowhere else: under the same path another node may have an old copy."""
     if source.kind is SourceKind.DIRECTORY and source.node != node and (source.node or _managers(writer.view) > 1):
         return Nowhere(_elsewhere(source.location, node_name(writer.view, source.node) if source.node else ""))
-    return origin_of(source, options, key)
+    return origin_of(source, options, key, contents)
 
 
 def _elsewhere(path: str, owner: str) -> StackdError:
@@ -257,7 +304,7 @@ class Nowhere:
         pass
 
 
-def origin_of(source: Source, options: UpOptions, key: RootKey) -> Origin:
+def origin_of(source: Source, options: UpOptions, key: RootKey, contents: Contents | None = None) -> Origin:
     if source.kind is SourceKind.GIT:
         location = GitLocation(
             url=source.location,
@@ -265,6 +312,7 @@ def origin_of(source: Source, options: UpOptions, key: RootKey) -> Origin:
             path=source.path,
             interval_ns=source.interval_ns or options.interval_ns,
             allow_local=True,
+            signers=source.signers,
         )
         allowed = EVERYTHING if source.allowed is None else source.allowed
         named = variables_of(set(allowed) - {HOST}, os.environ)
@@ -274,6 +322,7 @@ def origin_of(source: Source, options: UpOptions, key: RootKey) -> Origin:
             environment=variables_of(allowed, os.environ),
             named=named,
             credentials=opened_credentials(source, key),
+            shelf=ContentShelf(contents.store) if contents is not None else None,
         )
     from stackd.gitops.source_dir import DirectorySource  # watchdog, which a git source doesn't need
 

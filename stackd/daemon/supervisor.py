@@ -10,19 +10,23 @@ from __future__ import annotations
 import asyncio
 import logging
 import random
-from collections.abc import AsyncIterator, Awaitable, Callable
-from contextlib import asynccontextmanager
+from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable
+from contextlib import aclosing, asynccontextmanager
 from typing import TYPE_CHECKING
 
 import msgspec
 
 from stackd.agent.executor.base import Executor
+from stackd.agent.portmesh import PortMesh
 from stackd.agent.session import Agent
+from stackd.agent.sidefiles import FetchedFiles
 from stackd.agent.taskfiles import TaskFiles
 from stackd.api.addresses import ManagerAddress
 from stackd.api.dispatch import FromAgent, FromManager, Goodbye, Standing
 from stackd.api.stream import Stream
-from stackd.base.errors import Refused, StackdError, Unavailable
+from stackd.base.errors import NotFound, Refused, StackdError, Unavailable
+from stackd.content.carrier import Carrier, Piece
+from stackd.content.store import ContentStore
 from stackd.daemon.addresses import Addresses, changed, is_here
 from stackd.daemon.clock import SystemClock
 from stackd.daemon.controlfactory import ControlFactory
@@ -81,6 +85,8 @@ class Supervisor:
         self._leaving = False
         self._tasks = TaskFiles(home.path / "agent")
         self._agent: Agent | None = None
+        self.contents = Carrier(ContentStore(home.contents), self._fetch)
+        """Brings to this node what managers have for it."""
         self.executor: Executor | None = None
         """What runs this node's tasks, while it has a place in a cluster."""
         self._lives: list[asyncio.Task[None]] = []
@@ -150,6 +156,15 @@ class Supervisor:
         self.home.remember(self.named(self.home.known or new_identity(self.entropy, "")))
         self.home.open_log(self.home.open_keys())
 
+    @property
+    def mended(self) -> int:
+        """How often something of this node's networks was put back."""
+        return self._agent.mended if self._agent is not None else 0
+
+    def names_seconds(self, share: float) -> float:
+        """Within which time this share of the last changes of host names was served here."""
+        return self._agent.names_seconds(share) if self._agent is not None else 0.0
+
     # The node's life
 
     async def run(self) -> None:
@@ -190,6 +205,7 @@ class Supervisor:
                     self.home.end_as_manager()
             for life in self._lives:
                 life.cancel()
+            await self.contents.close()
 
     def _take_addresses(self) -> None:
         """A node that is in a cluster takes up the addresses that it was started with; others hear of it from the manager that
@@ -234,7 +250,7 @@ class Supervisor:
                     calls = self._controls.bystander(IS_LOCKED, home.identity.node_id)
                     yield Waiting(LOCKED, IS_LOCKED, calls, self._belong().reach if home.credentials else None)
                     return
-                async with managing(home, keys, self._network(), self.clock, self._controls) as role:
+                async with managing(home, keys, self._network(), self.clock, self._controls, self.contents) as role:
                     yield role
 
     def _is_demoted(self) -> bool:
@@ -300,6 +316,7 @@ class Supervisor:
         if self.home.mode is not NodeMode.IDLE and "agent" not in names:
             identity = self.home.identity
             self.executor = build_executor(identity, self.home.path)
+            self.executor.pushed.connect(self.contents, self._is_manager)
             self._agent = Agent(
                 identity.node_id,
                 self.executor,
@@ -310,8 +327,15 @@ class Supervisor:
                 certificate=self._certificate,
                 heed=self._heed,
                 dismissed=self._dismissed,
+                files=FetchedFiles(self.home.files, self.contents, self._is_manager),
+                mesh=PortMesh(self.home.path),
+                cache=self.home.cache,
             )
             self._lives.append(group.create_task(self._agent.run(), name="agent"))
+
+    def _is_manager(self) -> bool:
+        """Also between two roles: what managers keep for others must not be taken for a worker's leftovers."""
+        return self.home.mode in (NodeMode.ALONE, NodeMode.MANAGER)
 
     async def _clear_out(self) -> None:
         """Remove what this node had of the cluster, its tasks first."""
@@ -331,6 +355,15 @@ class Supervisor:
         if self._stopping or self._leaving:
             raise _stopping()
         return await self.role.connect()
+
+    async def _fetch(self, digest: str, offset: int) -> AsyncGenerator[Piece]:
+        """Contents come from managers. One that is alone has them all."""
+        if self.membership is None:
+            raise NotFound("content.missing", f"nobody has the content {digest[:12]} any more")
+        own = self.home.identity.advertise if self.home.mode is NodeMode.MANAGER else ""
+        async with aclosing(self.membership.reach.fetch(digest, offset, but=own)) as pieces:
+            async for piece in pieces:
+                yield piece
 
     def _certificate(self) -> NodeCertificate | None:
         return self.membership.renewal.certificate() if self.membership is not None else None

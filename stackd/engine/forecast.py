@@ -18,7 +18,8 @@ from stackd.base.ids import ServiceId, TaskId
 from stackd.base.records import encode
 from stackd.base.time import HOUR, MILLISECOND, SECOND, Duration, Instant, after
 from stackd.engine.admit.inputs import Input, Reply, ReportTasks, Wake
-from stackd.engine.state.model import Task
+from stackd.engine.slots.turns import in_the_way
+from stackd.engine.state.model import Service, Task
 from stackd.engine.state.status import TaskStatus
 from stackd.engine.state.store import Store, Transaction, View
 from stackd.engine.state.taskstate import Step, TaskState, is_terminal, next_step
@@ -74,13 +75,15 @@ class Moment:
 @dataclass(slots=True)
 class Forecast:
     """The outcome. `view` is the state at the end; `lowest` the lowest number of running tasks each service came to (those
-    of which a task started or ended). Not `complete`: a limit was reached before everything had come to rest."""
+    of which a task started or ended); `waits` says what those wait for whose turn comes later. Not `complete`: a limit was
+    reached before everything had come to rest."""
 
     replies: tuple[Reply, ...]
     view: View
     moments: list[Moment] = field(default_factory=list)
     lowest: dict[ServiceId, int] = field(default_factory=dict)
     settled_after: dict[ServiceId, Duration] = field(default_factory=dict)
+    waits: dict[ServiceId, str] = field(default_factory=dict)
     complete: bool = True
 
 
@@ -194,6 +197,8 @@ class _Run:
             self.result.settled_after[task.service_id] = passed
         self._count(noticed)
         for row in transaction.puts:
+            if isinstance(row, Service) and not row.removing and (found := in_the_way(view, row)):
+                self.result.waits.setdefault(row.id, found[0].why)
             task_id = row.id if isinstance(row, Task | TaskStatus) else None
             if task_id is not None and (present := view.tasks.get(task_id)) is not None:
                 self._expect_report(present, now)

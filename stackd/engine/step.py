@@ -23,8 +23,11 @@ from stackd.base.time import Instant
 from stackd.engine.admit import admit
 from stackd.engine.admit.inputs import FullPass, Input, Reply, Wake
 from stackd.engine.admit.references import collect_objects
+from stackd.engine.admit.revert import revert_failed
 from stackd.engine.admit.revisions import follow_revisions, trim_revisions
+from stackd.engine.admit.turns import take_turn
 from stackd.engine.allocate.allocate import allocate, give_back
+from stackd.engine.allocate.doorways import settle_doorways
 from stackd.engine.schedule.assign import assign
 from stackd.engine.schedule.rebalance import rebalance
 from stackd.engine.slots import global_service, jobs, reap, replicated
@@ -34,13 +37,15 @@ from stackd.engine.slots.orphans import orphan_lost
 from stackd.engine.slots.rollout import account_failures
 from stackd.engine.slots.steady import watch
 from stackd.engine.slots.tasks import Slots
+from stackd.engine.slots.turns import has_to_wait, still_waits
 from stackd.engine.slots.update import describe, update
 from stackd.engine.slots.volumes import settle_volumes
-from stackd.engine.state.dirty import CONTENT, Dirty, Scope, key_of
+from stackd.engine.state.dirty import CONTENT, REVERTING, Dirty, key_of
 from stackd.engine.state.draft import Draft, drafting
 from stackd.engine.state.model import Service
 from stackd.engine.state.status import Rollout
 from stackd.engine.state.store import Tables, Transaction
+from stackd.engine.state.taskstate import TaskState
 from stackd.spec.stack import ServiceMode
 
 _ERROR_LENGTH = 300
@@ -69,23 +74,26 @@ def step(state: Tables, inputs: Sequence[Input], now: Instant, entropy: Entropy)
 
 
 def _decide(draft: Draft, inputs: Sequence[Input]) -> Decision:
-    dirty = Dirty()
+    dirty, contain = Dirty(), partial(_contain, draft)
     replies = tuple(admit(draft, dirty, one) for one in inputs)
     if dirty.room:
         dirty.mark_waiting(task.service_id for task in draft.waiting_tasks())
     if any(isinstance(one, FullPass) for one in inputs):
         _thaw(draft)
+        dirty.mark([REVERTING])
+    if REVERTING in dirty.services:
+        contain("revert", partial(revert_failed, draft, dirty))
     guard = _Guard(draft)
     services = list(dirty.services)
     for service_id in services:  # grows: what depends on a service is looked at after it
         if draft.full:
             draft.more[service_id] = None
         else:
-            guard(service_id, partial(_reconcile, draft, service_id, dirty.services[service_id]))
+            guard(service_id, partial(_reconcile, draft, dirty, service_id))
             services += dirty.mark_dependents(draft, service_id)
-    contain = partial(_contain, draft)
     contain("rebalance", partial(rebalance, draft, dirty, guard))
     contain("allocate", partial(allocate, draft, dirty, guard))
+    contain("doorways", partial(settle_doorways, draft, dirty))
     contain("assign", partial(assign, draft, dirty, guard))
     _mark_changed(draft, dirty)
     for service_id in services:
@@ -96,11 +104,14 @@ def _decide(draft: Draft, inputs: Sequence[Input]) -> Decision:
         contain("content", partial(reap.collect_content, draft))
         contain("history", partial(trim_revisions, draft))
     contain("networks", partial(give_back, draft))
+    transaction, rest = draft.transaction(), _rest_of(draft)
+    if transaction is None and [rest] == list(inputs):
+        rest = None  # else the next decision would be the same, and so on for ever
     return Decision(
-        transaction=draft.transaction() or _passed_time(draft, dirty),
+        transaction=transaction or _passed_time(draft, dirty),
         replies=replies,
         wakeups=tuple((at, service_id) for service_id, at in draft.wakeups.items()),
-        rest=_rest_of(draft),
+        rest=rest,
         reasons=draft.reasons,
     )
 
@@ -116,12 +127,16 @@ def _rest_of(draft: Draft) -> Wake | None:
     return Wake(services=tuple(draft.more), unfilled=tuple(draft.unfilled))
 
 
-def _reconcile(draft: Draft, service_id: ServiceId, scope: Scope) -> None:
+def _reconcile(draft: Draft, dirty: Dirty, service_id: ServiceId) -> None:
     """Everything about one service but placement and cleaning up."""
     service = draft.services.get(service_id)
     if service is None:
         return
-    slots = Slots(draft, service, scope)
+    if service.next is not None and not service.removing:
+        service = take_turn(draft, dirty, service)
+        if service.next is not None:
+            dirty.waiting.add(service_id)
+    slots = Slots(draft, service, dirty.services[service_id])
     settle_volumes(slots)
     if service.removing:
         reap.remove_all(slots)
@@ -133,8 +148,9 @@ def _reconcile(draft: Draft, service_id: ServiceId, scope: Scope) -> None:
     for slot in draft.budgeted(service_id, slots):
         advance(slots, slot)
     orphan_lost(slots)
-    if present.settings.depends_on and not has_begun(draft, present):
-        if is_held_back(draft, present):
+    if not has_begun(draft, present):
+        if is_held_back(draft, present) or has_to_wait(draft, present):
+            dirty.waiting.add(service_id)
             return
         slots.widen()  # this is its beginning
     _orchestrate(slots)
@@ -156,10 +172,14 @@ def _orchestrate(slots: Slots) -> None:
 
 
 def _mark_changed(draft: Draft, dirty: Dirty) -> None:
-    """What this decision has changed is concluded as well."""
+    """What this decision has changed is concluded as well. There is nothing to conclude of a slot's first task."""
     for key in draft.changed_tasks():
-        if (task := draft.tasks.get(key)) is not None and task.service_id in dirty.services:
-            dirty.mark_slot(task.service_id, key_of(task))
+        task = draft.tasks.get(key)
+        if task is None or task.service_id not in dirty.services:
+            continue
+        slot = key_of(task)
+        if task.desired > TaskState.COMPLETE or (task.service_id, *slot) not in draft.opened:
+            dirty.mark_slot(task.service_id, slot)
     for key in draft.changed(Rollout):
         before, now = draft.former(Rollout, key), draft.rollouts.get(key)
         if now is not None and (before is None or before.state is not now.state) and now.service_id in dirty.services:
@@ -176,6 +196,8 @@ def _conclude(draft: Draft, dirty: Dirty, service_id: ServiceId) -> None:
     watch(slots)
     reap.reap(slots)
     dirty.garbage = dirty.garbage or service_id not in draft.services
+    if service_id in dirty.waiting and not still_waits(draft, service):
+        draft.more[service_id] = None
 
 
 def _contain(draft: Draft, stage: str, work: Callable[[], None]) -> None:

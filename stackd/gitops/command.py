@@ -179,12 +179,13 @@ def _environment(home: Path, surroundings: Mapping[str, str]) -> dict[str, str]:
 
 
 def _configuration(remote: Remote) -> str:
-    """A file and not `-c` options, because the far end of a local fetch is git too and has to see it."""
+    """A file and not `-c` options, because the far end of a local fetch is git too and has to see it. Nothing is synced: what a
+    power cut damages is fetched again."""
     safe = "".join(f"\tdirectory = {_quoted(path)}\n" for path in remote.local_directories())
     return (
         f'[protocol]\n\tallow = never\n[protocol "{remote.protocol}"]\n\tallow = always\n'
         f"[safe]\n{safe}"
-        "[core]\n\thooksPath = /dev/null\n\tfsmonitor = false\n"
+        "[core]\n\thooksPath = /dev/null\n\tfsmonitor = false\n\tfsync = none\n"
         "[transfer]\n\tfsckObjects = true\n"
         "[uploadpack]\n\tallowFilter = true\n"
         "[fetch]\n\tunpackLimit = 1\n\tshowForcedUpdates = false\n"

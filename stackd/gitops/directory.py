@@ -17,6 +17,7 @@ from pathlib import Path
 from stackd.base.errors import StackdError
 from stackd.gitops.discovery import may_be_stack_file
 from stackd.gitops.placeholders import refuse_placeholder
+from stackd.gitops.snapshot import Packer
 from stackd.spec.files import MAX_FILE_BYTES
 from stackd.spec.load import MAX_BYTES
 
@@ -36,6 +37,8 @@ class DirectoryFiles:
         self._folder = Path(os.path.abspath(root / base))
         self._confined = confined
         self._allowed = (os.path.realpath(root), os.path.realpath(self._folder))
+
+    packer: Packer | None = None
 
     @property
     def directory(self) -> str:

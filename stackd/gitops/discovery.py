@@ -13,7 +13,7 @@ The rule, told to users in docs/sources.md:
 from __future__ import annotations
 
 import posixpath
-from collections.abc import Collection, Iterable
+from collections.abc import Callable, Collection, Iterable
 from dataclasses import dataclass
 
 from stackd.base.errors import Position, Problem
@@ -86,10 +86,14 @@ def without_overrides(path: str, problems: tuple[Problem, ...]) -> tuple[Problem
     return (_override(path),) if is_override(path, problems) else problems
 
 
-def unread_overrides(problems: Iterable[Problem], read: Collection[str]) -> tuple[Problem, ...]:
-    """The problems without overrides that some stack file names, and that therefore have an effect: `read` are the paths of all
-    files that were read."""
-    return tuple(each for each in problems if each.code != _IGNORED or (each.position and each.position.file not in read))
+def unread_overrides(problems: Iterable[Problem], read: Callable[[], Collection[str]]) -> tuple[Problem, ...]:
+    """The problems without overrides that some stack file names, and that therefore have an effect: `read` says which files
+    were read."""
+    found = tuple(problems)
+    if not any(each.code == _IGNORED for each in found):
+        return found
+    paths = read()
+    return tuple(each for each in found if each.code != _IGNORED or (each.position and each.position.file not in paths))
 
 
 _IGNORED = "source.override.ignored"

@@ -6,30 +6,38 @@ from __future__ import annotations
 import posixpath
 from bisect import bisect_left
 from collections import deque
-from collections.abc import Collection, Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
+from typing import Protocol
 
 from stackd.base.errors import StackdError
 from stackd.gitops.discovery import SUFFIXES
-from stackd.gitops.git import BlobReader, TreeEntry
+from stackd.gitops.git import FILES, LINK, SUBMODULE, TreeEntry
+from stackd.gitops.mounted import Packing
 from stackd.gitops.placeholders import refuse_placeholder
-from stackd.spec.files import MAX_FILE_BYTES
+from stackd.spec.files import MAX_FILE_BYTES, Packed
 from stackd.spec.load import MAX_BYTES
 
-MAX_LINKS = 16
+MAXLINKS = 16
 """Symbolic links on the way to one file; more is a loop."""
 
-_LINK = "120000"
-SUBMODULE = "160000"
-_FILES = ("100644", "100755")
+
+class Blobs(Protocol):
+    """Reads files by the names of their contents."""
+
+    def read(self, object_id: str) -> bytes: ...
+
+    def read_all(self, object_ids: Sequence[str]) -> Iterator[bytes]: ...
 
 
 class GitTree:
     """The files of one commit, below the folder `root`."""
 
-    def __init__(self, entries: Mapping[str, TreeEntry], blobs: BlobReader, root: str = "") -> None:
-        self._entries = entries
+    def __init__(self, entries: Mapping[str, TreeEntry], blobs: Blobs, root: str = "", packing: Packing | None = None) -> None:
+        """`packing` makes contents of what tasks mount; None: nothing can be mounted."""
+        self.entries = entries
         self._blobs = blobs
         self._root = root
+        self._packing = packing
         self._sorted = sorted(entries)
         self.unseen: dict[str, str] = {}
 
@@ -37,9 +45,9 @@ class GitTree:
         """See `snapshot.Tree`. Links are followed last, and nothing is looked through twice: a file below the root is known by
         its own path."""
         top = self._place(self._root)
-        if top is None or not self._below(top):
+        if top is None or not self.below(top):
             why = f'the commit has no folder "{self._root}"' if self._root else "the commit is empty"
-            if top is not None and (module := _submodule_of(self._entries, top)) is not None:
+            if top is not None and (module := _submodule_of(self.entries, top)) is not None:
                 why = f'"{module}" is a submodule, and those aren\'t followed'
             raise StackdError("source.unreadable", why)
         self.unseen = {}
@@ -50,10 +58,10 @@ class GitTree:
             shown, folder = waiting.popleft()
             if _is_within(folder, visited):
                 continue
-            for place in self._below(folder):
-                entry = self._entries[place]
+            for place in self.below(folder):
+                entry = self.entries[place]
                 is_stack = place.endswith(SUFFIXES)
-                if not is_stack and entry.mode in _FILES:
+                if not is_stack and entry.mode in FILES:
                     continue  # nearly all of a large repository
                 path = posixpath.join(shown, place[len(folder) :].lstrip("/"))
                 if _is_hidden(path) or (visited and _is_within(place, visited)):
@@ -62,17 +70,19 @@ class GitTree:
                     found.append(path)
                 elif entry.mode == SUBMODULE:
                     self.unseen[path] = "is a submodule, and those aren't followed"
-                elif (target := self._place(place)) is not None and self._below(target):
+                elif (target := self._place(place)) is not None and self.below(target):
                     waiting.append((path, target))
-                elif target not in self._entries:
+                elif target not in self.entries:
                     self.unseen[path] = "is a link that leads nowhere in the commit"
             visited.add(folder)
         return found
 
     def files(self, folder: str) -> GitTreeFiles:
-        return GitTreeFiles(self._entries, self._blobs, posixpath.join(self._root, folder))
+        base = posixpath.join(self._root, folder)
+        packer = FolderPacker(self, base, self._packing) if self._packing is not None else None
+        return GitTreeFiles(self.entries, self._blobs, base, packer)
 
-    def _below(self, folder: str) -> Sequence[str]:
+    def below(self, folder: str) -> Sequence[str]:
         """All files in a folder of the commit and below it; none if there is no such folder."""
         if not folder:
             return self._sorted
@@ -82,9 +92,31 @@ class GitTree:
     def _place(self, path: str) -> str | None:
         """Where a path leads; None if that is outside of the commit."""
         try:
-            return GitTreeFiles(self._entries, self._blobs, "").locate(path)
+            return self.locate("", path)
         except StackdError:
             return None
+
+    def locate(self, folder: str, path: str) -> str:
+        """Where a path leads that starts in a folder. Raises StackdError `spec.file.escapes`."""
+        return GitTreeFiles(self.entries, self._blobs, folder).locate(path)
+
+    def contents(self, entries: Iterable[TreeEntry]) -> Iterator[bytes]:
+        return self._blobs.read_all([entry.object_id for entry in entries])
+
+
+class FolderPacker:
+    """Makes contents of what the stack files of one folder mount."""
+
+    def __init__(self, tree: GitTree, folder: str, packing: Packing) -> None:
+        self._tree = tree
+        self._folder = folder
+        self._packing = packing
+
+    def pack(self, path: str) -> Packed:
+        return self._packing.pack(self._tree, self._folder, path)
+
+    def gives(self, path: str, packed: Packed) -> bool:
+        return self._packing.gives(self._tree, self._folder, path, packed)
 
 
 class GitTreeFiles:
@@ -93,10 +125,12 @@ class GitTreeFiles:
     directory: str | None = None
     """There is no folder on any host."""
 
-    def __init__(self, entries: Mapping[str, TreeEntry], blobs: BlobReader, base: str) -> None:
+    def __init__(self, entries: Mapping[str, TreeEntry], blobs: Blobs, base: str, packer: FolderPacker | None = None) -> None:
+        self.packer = packer
         self._entries = entries
         self._blobs = blobs
         self._base = base
+        self._beside = f"{base}/" if base else ""
 
     def text(self, name: str) -> bytes:
         return self._content(name, MAX_BYTES)
@@ -105,6 +139,9 @@ class GitTreeFiles:
         return self._content(path, MAX_FILE_BYTES)
 
     def fingerprint(self, path: str) -> str:
+        plain = self._entries.get(self._beside + path)
+        if plain is not None and plain.mode in FILES:
+            return plain.object_id  # nearly always; no link can be on the way
         try:
             return self._entry(path).object_id
         except StackdError as exc:
@@ -125,9 +162,9 @@ class GitTreeFiles:
             elif part not in ("", "."):
                 place.append(part)
                 entry = self._entries.get("/".join(place))
-                if entry is not None and entry.mode == _LINK:
+                if entry is not None and entry.mode == LINK:
                     links += 1
-                    target = self._target(entry) if links <= MAX_LINKS else ""
+                    target = self._target(entry) if links <= MAXLINKS else ""
                     if not target or target.startswith("/"):
                         raise _escapes(path)
                     place.pop()
@@ -145,7 +182,7 @@ class GitTreeFiles:
             raise _escapes(path)
         place = self.locate(path)
         found = self._entries.get(place)
-        if found is None or found.mode not in _FILES:
+        if found is None or found.mode not in FILES:
             if (module := _submodule_of(self._entries, place)) is not None:
                 hint = "commit the file itself, or follow the submodule's repository"
                 message = f'"{path}" lies in the submodule "{module}", and those aren\'t followed'

@@ -10,13 +10,14 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections.abc import Iterable, Mapping
-from typing import Protocol, assert_never
+from typing import NamedTuple, Protocol, assert_never
 
 from stackd.base.errors import Forbidden, NotFound, Problem, Refused, SpecErrors, StackdError, Unavailable
 from stackd.base.ids import RevisionId
-from stackd.base.time import Clock, Instant
+from stackd.base.time import SECOND, Clock, Instant
 from stackd.engine.admit.inputs import Applied, Rejected, Reply, ReportSource, Violation
-from stackd.engine.admit.sources import PATIENCE
+from stackd.engine.admit.sources import PATIENCE, WAITING
+from stackd.engine.state.values import Outlets, PassedCommit, Wait
 from stackd.gitops.snapshot import SourceSnapshot
 from stackd.gitops.sync import SyncDecision, decide, hidden_stacks
 
@@ -24,6 +25,12 @@ _log = logging.getLogger(__name__)
 
 MAX_WARNINGS = 10
 """As many as a person reads; they are kept with the source's status."""
+
+SHORTEST_PAUSE_SECONDS = 1.0
+"""Between two looks of which the second is for a window that opens."""
+
+_NO_FAULT_OF_THE_COMMIT = ("source.suspended", "source.not_found")
+"""Refusals that say nothing of it."""
 
 COMMIT_DIGITS = 12
 """As much of a commit's id as people are shown."""
@@ -43,6 +50,13 @@ class Origin(Protocol):
     async def close(self) -> None: ...
 
 
+class Deployed(NamedTuple):
+    """What has come of a snapshot, and what of it isn't deployed yet."""
+
+    reply: Reply
+    waits: tuple[Wait, ...] = ()
+
+
 class Deployer(Protocol):
     """What a runner needs of the cluster."""
 
@@ -54,9 +68,15 @@ class Deployer(Protocol):
         """Whether the stacks that the source owns came from another place, and nobody has approved that they go."""
         ...
 
-    async def deploy(self, source: str, snapshot: SourceSnapshot, prune: tuple[str, ...], *, adopt: bool = False) -> Reply:
-        """Flip to the snapshot and remove the stacks in `prune`, or change nothing. `adopt`: stacks of others are taken over.
-        Raises StackdError if it can't be asked for now."""
+    async def deploy(
+        self, source: str, snapshot: SourceSnapshot, prune: tuple[str, ...], now: Instant, *, adopt: bool = False
+    ) -> Deployed:
+        """Flip to the snapshot and remove the stacks in `prune`, but for what has to wait, or change nothing. `adopt`: stacks
+        of others are taken over. Raises StackdError if it can't be asked for now."""
+        ...
+
+    def last_seen(self, source: str) -> str:
+        """The label of the last snapshot that was reported, "" for none."""
         ...
 
     async def report(self, report: ReportSource) -> None: ...
@@ -78,6 +98,11 @@ class SourceRunner:
         self._warnings: tuple[str, ...] = ()
         self._commit = ""
         self._deployed = ""
+        self._waits: tuple[Wait, ...] = ()
+        self._outlets: Outlets | None = None
+        self._overtaken: tuple[PassedCommit, ...] = ()
+        self._waiting = ""
+        """The label of a snapshot that waits as a whole."""
         self._revision = RevisionId("")
         self._reported: ReportSource | None = None
 
@@ -86,12 +111,26 @@ class SourceRunner:
         try:
             while True:
                 await self._look()
-                await self._origin.changed()
+                await self._until_news()
         finally:
             for look in self._asked:
                 look.cancel()
             await asyncio.gather(*self._asked, return_exceptions=True)
             await self._origin.close()
+
+    async def _until_news(self) -> None:
+        """Return when it is time to look again: something may have changed, or a window opens."""
+        opens = self._next_opening()
+        is_to_come = opens is not None and opens > self.looked_at  # else it is tried at the usual interval, whatever failed
+        seconds = max(SHORTEST_PAUSE_SECONDS, (opens - self._clock.now()) / SECOND) if opens and is_to_come else None
+        try:
+            async with asyncio.timeout(seconds):
+                await self._origin.changed()
+        except TimeoutError:
+            pass
+
+    def _next_opening(self) -> Instant | None:
+        return min((wait.until for wait in self._waits if wait.until), default=None)
 
     async def sync_now(self, *, approve_prune: bool = False, adopt: bool = False, insist: bool = True) -> None:
         """Look at once, and with `insist` propose even what was proposed before: that takes back what was changed by hand.
@@ -110,34 +149,66 @@ class SourceRunner:
 
     async def _look(self, *, insist: bool = False, approve_prune: bool = False, adopt: bool = False) -> StackdError | None:
         async with self._turn:
-            decision, error = SyncDecision(deploy=False), None
+            decision, error, snapshot = SyncDecision(deploy=False), None, None
             try:
                 snapshot = await self._origin.snapshot()
                 self._seen = snapshot.label
                 self._warnings = tuple(_said(warning) for warning in snapshot.warnings[:MAX_WARNINGS])
-                self._commit = f" (commit {snapshot.label[:COMMIT_DIGITS]})" if snapshot.author else ""
+                self._commit = snapshot.label[:COMMIT_DIGITS] if snapshot.author else ""
                 decision = await self._propose(snapshot, insist=insist, approve_prune=approve_prune, adopt=adopt)
             except StackdError as exc:
                 error = exc
             except Exception as exc:  # contained: a fault in one source must stop neither the others nor the daemon
                 _log.exception("source %s: reading it failed", self.name)
                 error = StackdError("source.failed", f"reading the source failed: {exc!r}")
+            passed = await self._passed(snapshot, error) if snapshot is not None else ()
             self.looked_at = self._clock.now()
-            await self._report(decision, error)
+            await self._report(decision, error, passed)
             return error
+
+    async def _passed(self, snapshot: SourceSnapshot, error: StackdError | None) -> tuple[PassedCommit, ...]:
+        """The commits of which nothing comes: those that came together with this one, and itself if it was refused."""
+        if snapshot.overtaken is None:
+            return ()
+        known = self._deployer.last_seen(self.name)
+        if known != snapshot.label:
+            try:
+                self._overtaken = await snapshot.overtaken(known) if known else ()
+            except StackdError as exc:  # it is good to know, and no more
+                _log.info("source %s: nobody knows which commits came together: %s", self.name, exc)
+        is_refused = isinstance(error, SpecErrors | Refused) and error.code not in _NO_FAULT_OF_THE_COMMIT
+        if not is_refused and snapshot.label != self._waiting:
+            return self._overtaken
+        why = _sentence(error, "") if error is not None and is_refused else ""
+        return (
+            *self._overtaken,
+            PassedCommit(commit=snapshot.label, author=snapshot.author, subject=snapshot.subject, error=why),
+        )
 
     async def _propose(self, snapshot: SourceSnapshot, *, insist: bool, approve_prune: bool, adopt: bool) -> SyncDecision:
         if snapshot.problems:
+            if self._waits:  # nothing of it will be deployed
+                self._waits, self._deployed = (), ""
             raise SpecErrors(snapshot.problems)
+        self._outlets = snapshot.settings.outlets({stack.spec.name: stack.file for stack in snapshot.stacks})
         owned = self._deployer.owned_stacks(self.name)
         if not approve_prune and (hidden := hidden_stacks(owned, snapshot)):
             raise SpecErrors(hidden)
         decision = decide(owned, snapshot, approve_prune=approve_prune, has_moved=self._deployer.has_moved(self.name))
-        news = snapshot.label != self._deployed or bool(decision.prune) or not snapshot.stack_names() <= owned.keys()
+        now, opens = self._clock.now(), self._next_opening()
+        if opens is not None and opens <= now:
+            self._waits, self._deployed = (), ""
+        left = {wait.stack for wait in self._waits}
+        news = snapshot.label != self._deployed or not {*decision.prune, *(snapshot.stack_names() - owned.keys())} <= left
         if decision.deploy and (insist or news):
-            reply = await self._deployer.deploy(self.name, snapshot, decision.prune, adopt=adopt)
-            if isinstance(reply, Rejected) and reply.code in PATIENCE:
-                return SyncDecision(deploy=False)  # asked for again at each look, until somebody lets it go ahead
+            reply, self._waits = await self._deployer.deploy(self.name, snapshot, decision.prune, now, adopt=adopt)
+            is_waiting = isinstance(reply, Rejected) and reply.code in PATIENCE
+            self._waiting = snapshot.label if is_waiting and self._waits else ""
+            if isinstance(reply, Rejected) and is_waiting:
+                if reply.code != WAITING:
+                    return SyncDecision(deploy=False)  # asked for again at each look, until somebody lets it go ahead
+                self._deployed = snapshot.label  # asked for again once a window opens
+                return decision
             self._accept(reply, snapshot)
         self._deployed = snapshot.label
         return decision
@@ -153,7 +224,7 @@ class SourceRunner:
             case other:
                 assert_never(other)
 
-    async def _report(self, decision: SyncDecision, error: StackdError | None) -> None:
+    async def _report(self, decision: SyncDecision, error: StackdError | None, passed: tuple[PassedCommit, ...]) -> None:
         """Tell the cluster what this look has come to, unless it was told just that before."""
         report = ReportSource(
             name=self.name,
@@ -163,6 +234,9 @@ class SourceRunner:
             error_code=error.code if error else "",
             held_prune=decision.held,
             warnings=self._warnings,
+            waits=self._waits,
+            outlets=self._outlets,
+            passed=passed,
         )
         if report == self._reported:
             return
@@ -183,7 +257,8 @@ class SourceRunner:
             _log.warning("source %s: %s", self.name, error)
         elif self._reported is not None and self._reported.error:
             _log.info("source %s: usable again", self.name)
-        for warning in self._warnings:
+        known = self._reported.warnings if self._reported is not None else ()
+        for warning in (one for one in self._warnings if one not in known):
             _log.warning("source %s: %s", self.name, warning)
         if decision.held:
             _log.warning("source %s: not removing %s: %s", self.name, ", ".join(decision.held), decision.reason)
@@ -257,10 +332,13 @@ def _found(violation: Violation, snapshot: SourceSnapshot) -> Problem:
 
 
 def _said(problem: Problem) -> str:
-    return f"{problem.message} ({problem.hint})" if problem.hint else problem.message
+    place = problem.position if problem.position is not None and problem.position.file not in problem.message else None
+    where = f"{place}: " if place else ""
+    return f"{where}{problem.message}{f' ({problem.hint})' if problem.hint else ''}"
 
 
 def _sentence(error: StackdError, commit: str) -> str:
     where = f"{error.position}: " if error.position else ""
     hint = f" ({error.hint})" if error.hint else ""
-    return f"{where}{error.message}{hint}{commit if isinstance(error, SpecErrors) else ''}"
+    text = f"{where}{error.message}{hint}"
+    return f"{text} (commit {commit})" if isinstance(error, SpecErrors) and commit and commit not in text else text

@@ -136,6 +136,7 @@ class DirectorySource:
             problems=reading.problems,
             warnings=reading.warnings,
             unseen=reading.unseen,
+            settings=reading.settings,
         )
 
     def _find_outside(self) -> Folders:

@@ -12,14 +12,19 @@ import re
 from collections.abc import Container, Mapping
 from dataclasses import dataclass
 from pathlib import Path
+from typing import Any
 
 from stackd.base.errors import Position, Problem, StackdError
 from stackd.base.time import SECOND, Duration
+from stackd.engine.state.values import PassedCommit
 from stackd.gitops.credentials import NO_CREDENTIALS, Credentials
-from stackd.gitops.git import Git, TreeEntry
-from stackd.gitops.git_tree import SUBMODULE, GitTree
+from stackd.gitops.git import SUBMODULE, Commit, Git, TreeEntry
+from stackd.gitops.git_tree import GitTree
+from stackd.gitops.mounted import Packing, Shelf
 from stackd.gitops.remote import checked_path, checked_ref, checked_remote
+from stackd.gitops.signatures import UNSIGNED
 from stackd.gitops.snapshot import Reading, SourceSnapshot, StackReader
+from stackd.spec.mounts import contents_of
 
 FAILURES_PER_MIRROR = 3
 """A commit that the remote has, but that can't be fetched or read this often in a row, may fail because of the mirror, which a
@@ -33,13 +38,15 @@ _COMMIT_ID = re.compile(r"[0-9a-f]{40}|[0-9a-f]{64}")
 @dataclass(frozen=True, slots=True, kw_only=True)
 class GitLocation:
     """Which files of which repository: `ref` is a branch, a tag or a commit ("" is what the remote has as its HEAD),
-    `path` a folder ("" is all). `allow_local` admits repositories on this host."""
+    `path` a folder ("" is all). `allow_local` admits repositories on this host. `signers` are those of whom one has to
+    have signed a commit, "" if nobody has to."""
 
     url: str
     ref: str = ""
     path: str = ""
     interval_ns: Duration = Duration(30 * SECOND)
     allow_local: bool = False
+    signers: str = ""
 
 
 class GitSource:
@@ -55,17 +62,22 @@ class GitSource:
         environment: Mapping[str, str],
         named: Container[str] | None = None,
         credentials: Credentials = NO_CREDENTIALS,
+        shelf: Shelf | None = None,
     ) -> None:
         remote = checked_remote(location.url, allow_local=location.allow_local)
         self._ref = checked_ref(location.ref)
         self._path = checked_path(location.path)
+        self._signers = location.signers
         self._interval_seconds = location.interval_ns / SECOND
         self._root_name = posixpath.basename(self._path) or remote.name
         self._git = Git(home, remote, credentials)
         self._reader = StackReader(environment)
+        self._shelf = shelf
+        self._packing = Packing(shelf) if shelf is not None else None
         self._named = named
         self._prepared = False
         self._failures = 0
+        self._wanted = ""
         self._latest: SourceSnapshot | None = None
 
     async def snapshot(self) -> SourceSnapshot:
@@ -74,9 +86,19 @@ class GitSource:
             await self._git.prepare()
             self._prepared = True
         wanted, commit = await self._resolve()
-        if self._latest is None or self._latest.label != commit:
+        if self._latest is None or self._latest.label != commit or not await self._is_kept(self._latest):
             self._latest = await self._fetched(wanted, commit)
-        return self._latest
+        latest = self._latest
+        if any(problem.code == UNSIGNED for problem in latest.problems):
+            self._latest = None  # what keeps git from confirming the signature may be mended here
+        return latest
+
+    async def _is_kept(self, snapshot: SourceSnapshot) -> bool:
+        """Whether what its stacks mount is still there: a commit may wait for days, and asking keeps it."""
+        shelf = self._shelf
+        specs = (service.task for stack in snapshot.stacks for service in stack.spec.services)
+        names = {content for spec in specs for content in contents_of(spec)}
+        return shelf is None or not names or await asyncio.to_thread(lambda: all(map(shelf.has, names)))
 
     async def changed(self) -> None:
         await asyncio.sleep(self._interval_seconds)
@@ -103,22 +125,34 @@ class GitSource:
             self._failures = 0
             await self._git.renew()
         self._failures += 1
-        snapshot = await self._snapshot_of(await self._git.fetch(wanted, commit))
+        self._wanted, fetched = wanted, await self._git.fetch(wanted, commit)
+        if self._signers:
+            self._failures = 0
+            if (problem := await self._git.unsigned(fetched.id, self._signers)) is not None:
+                return self._made(fetched, problems=(problem,))
+        snapshot = await self._snapshot_of(fetched)
         self._failures = 0
         return snapshot
 
-    async def _snapshot_of(self, commit: str) -> SourceSnapshot:
-        about = await self._git.commit(commit)
-        entries = await self._git.tree(commit)
+    def _made(self, commit: Commit, **found: Any) -> SourceSnapshot:
+        async def overtaken(known: str) -> tuple[PassedCommit, ...]:
+            others = await self._git.overtaken(self._wanted, known, commit.id)
+            return tuple(
+                PassedCommit(commit=one.id, author=one.author, subject=one.subject, newer=commit.id) for one in reversed(others)
+            )
+
+        return SourceSnapshot(label=commit.id, author=commit.author, subject=commit.subject, overtaken=overtaken, **found)
+
+    async def _snapshot_of(self, commit: Commit) -> SourceSnapshot:
+        entries = await self._git.tree(commit.id)
         reading = await asyncio.to_thread(self._read, entries)
-        return SourceSnapshot(
-            label=commit,
+        return self._made(
+            commit,
             stacks=reading.stacks,
             problems=reading.problems,
             warnings=(*reading.warnings, *_submodules(entries, self._path, reading), *self._unnamed(reading)),
             unseen=reading.unseen,
-            author=about.author,
-            subject=about.subject,
+            settings=reading.settings,
         )
 
     def _unnamed(self, reading: Reading) -> list[Problem]:
@@ -140,7 +174,7 @@ class GitSource:
 
     def _read(self, entries: Mapping[str, TreeEntry]) -> Reading:
         with self._git.blobs() as blobs:
-            return self._reader.read(GitTree(entries, blobs, self._path), self._root_name)
+            return self._reader.read(GitTree(entries, blobs, self._path, self._packing), self._root_name)
 
 
 def _submodules(entries: Mapping[str, TreeEntry], path: str, reading: Reading) -> list[Problem]:

@@ -11,7 +11,7 @@ import logging
 import os
 import socket
 import ssl
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Callable
 from contextlib import aclosing, asynccontextmanager
 from dataclasses import dataclass, replace
 from email.utils import formatdate
@@ -57,13 +57,19 @@ DEFAULT = Limits()
 
 @asynccontextmanager
 async def serve_tcp(
-    host: str, port: int, answer: Answer, *, tls: ssl.SSLContext | None = None, limits: Limits = DEFAULT
+    host: str,
+    port: int,
+    answer: Answer,
+    *,
+    tls: ssl.SSLContext | Callable[[], ssl.SSLContext] | None = None,
+    limits: Limits = DEFAULT,
 ) -> AsyncIterator[int]:
-    """Serve inside the block; yields the port. Raises Refused("api.listen.failed")."""
+    """Serve inside the block; yields the port. A function as `tls` is asked at each connection. Raises
+    Refused("api.listen.failed")."""
     listener = _Listener(answer, limits)
     try:
         server = await asyncio.get_running_loop().create_server(
-            lambda: Stream(listener.serve, tls), host, port, backlog=limits.connections
+            lambda: Stream(listener.serve, tls() if callable(tls) else tls), host, port, backlog=limits.connections
         )
     except OSError as exc:
         raise Refused("api.listen.failed", f"can't listen on {host}:{port}: {exc}", hint="is another daemon there?") from exc

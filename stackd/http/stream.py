@@ -7,11 +7,14 @@ from __future__ import annotations
 
 import asyncio
 import logging
+import os
+import select
 import socket
 import ssl
 from collections.abc import Callable, Coroutine
 from typing import Any, cast
 
+from stackd.http.splice import splice
 from stackd.http.tls import Tls
 
 log = logging.getLogger(__name__)
@@ -42,6 +45,7 @@ class Stream(asyncio.Protocol):
         self._room: asyncio.Future[None] | None = None
         self._farewell: asyncio.TimerHandle | None = None
         self._listens_seconds: float | None = LISTENS_SECONDS
+        self._parting: select.epoll | None = None
 
     @property
     def certificate(self) -> bytes:
@@ -72,6 +76,18 @@ class Stream(asyncio.Protocol):
             await asyncio.shield(self._room)
         if self._is_lost:
             raise ConnectionResetError("the client has gone")
+
+    async def pour(self, source: socket.socket) -> None:
+        """Write all that comes from another socket, which doesn't block. Raises OSError if one of the two breaks."""
+        if self._tls is not None:
+            while data := await self._loop.sock_recv(source, INBOX_BYTES):
+                await self.write(data)
+            return
+        own = os.dup(self._transport.get_extra_info("socket").fileno())  # the other one is asyncio's
+        try:
+            await splice(source, own)
+        finally:
+            os.close(own)
 
     def end(self) -> None:
         """Nothing more will be written; the client may go on."""
@@ -121,11 +137,18 @@ class Stream(asyncio.Protocol):
             self._end_input()
 
     def eof_received(self) -> bool:
+        """asyncio looks at the connection no more, so we do: a client that only listens may leave without another word."""
         self._end_input()
+        self._parting = select.epoll()
+        self._parting.register(self._transport.get_extra_info("socket").fileno(), 0)  # only its end, which is always told
+        self._loop.add_reader(self._parting.fileno(), self.close)
         return True  # else the other direction would end as well
 
     def connection_lost(self, exc: Exception | None) -> None:
         self._is_lost = self._is_ended = True
+        if self._parting is not None:
+            self._loop.remove_reader(self._parting.fileno())
+            self._parting.close()
         self._wake()
         self.resume_writing()
         if self.task is not None:

@@ -1,4 +1,4 @@
-"""Entry: `python -I -S .../images/__main__.py FOLDER DIGEST < LAYER`, as root."""
+"""Entry: `python -I -S .../images/__main__.py FOLDER DIGEST yes|no < LAYER`; see unpack.py."""
 
 import os
 import sys

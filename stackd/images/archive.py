@@ -3,12 +3,14 @@
 from __future__ import annotations
 
 import gzip
+import hashlib
 import os
 import tarfile
 import tempfile
 import zlib
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
+from dataclasses import replace
 from pathlib import Path
 from typing import BinaryIO
 
@@ -40,11 +42,16 @@ class _Saved(msgspec.Struct, frozen=True, rename="pascal"):
     repo_tags: tuple[str, ...] | None = None
 
 
-def load(store: ImageStore, file: BinaryIO, platform: Platform, name: str, tell: Tell) -> tuple[Image, ...]:
-    """Keep what an archive holds. `name` is for an image that has none there. Raises StackdError with image.archive.bad or
-    image.archive.nameless; what `offer_of` and `ImageStore.add` raise."""
+def load(
+    store: ImageStore, file: BinaryIO, platform: Platform, name: str, tell: Tell, *, lasting: bool = True
+) -> tuple[Image, ...]:
+    """Keep what an archive holds. `name` is for an image that has none there, `lasting` says that nobody could bring it again.
+    Raises StackdError with image.archive.bad or image.archive.nameless; what `offer_of` and `ImageStore.add` raise."""
     with store.scratch(str(stored_name(name)) if name else "the archive") as scratch, opened(file, scratch) as archive:
-        return tuple(store.add(offer, tell) for offer in tuple(archive.offers(platform, name)))
+        offers = tuple(archive.offers(platform, name))
+        return tuple(
+            store.add(replace(offer, image=msgspec.structs.replace(offer.image, is_loaded=lasting)), tell) for offer in offers
+        )
 
 
 @contextmanager
@@ -97,6 +104,26 @@ class Archive:
         else:
             raise _no_archive("it has neither index.json nor manifest.json")
 
+    def names(self, name: str = "") -> Iterator[tuple[str, tuple[str, ...]]]:
+        """What the images in it are called, with the ids of each for all its platforms; `name` as for `load`."""
+        if "index.json" in self._members:
+            for one in parsed(self._read("index.json"), Manifest, "the archive's index").manifests:
+                yield stored_name(name or _name_of(one)), tuple(self._ids(one))
+        elif "manifest.json" in self._members:
+            for saved in parsed(self._read("manifest.json"), tuple[_Saved, ...], "the archive's table of contents"):
+                id = hashlib.sha256(self._read(saved.config)).hexdigest()
+                for said in (name,) if name else saved.repo_tags or (_nameless(),):
+                    yield stored_name(said), (id,)
+        else:
+            raise _no_archive("it has neither index.json nor manifest.json")
+
+    def _ids(self, top: Descriptor) -> Iterator[str]:
+        manifest = parsed(self._read(_blob(top)), Manifest, "the manifest of an image")
+        forms = [one for one in manifest.manifests if _blob(one) in self._members]  # `docker save` leaves others out
+        for one in (manifest, *(parsed(self._read(_blob(form)), Manifest, "the manifest of an image") for form in forms)):
+            if one.config is not None:
+                yield one.config.digest.removeprefix("sha256:")
+
     def _laid_out(self, top: Descriptor, platform: Platform, name: str) -> Offer:
         def read(wanted: Descriptor) -> bytes:
             return self._read(_blob(wanted))
@@ -142,8 +169,8 @@ class Archive:
         member = self._members.get(os.path.normpath(name))
         try:
             file = self._tar.extractfile(member) if member is not None else None
-        except KeyError:
-            file = None  # a link to what isn't there
+        except (KeyError, RecursionError):
+            file = None  # a link to what isn't there, or to itself
         if file is None:
             raise _no_archive(f"{name} is missing")
         return file  # type: ignore[return-value]  # it reads like any other

@@ -1,6 +1,7 @@
-"""How this node proves itself to registries, and them to it: what `docker login` and Docker's own settings have left on it.
+"""How this node proves itself to registries, and them to it: by the cluster's login, else by what `docker login` and Docker's
+own settings have left on it.
 
-Everything is read anew at each pull, so that a password that was changed counts at once.
+Files are read anew at each pull, so that a password that was changed counts at once.
 """
 
 from __future__ import annotations
@@ -16,6 +17,7 @@ from pathlib import Path
 import msgspec
 
 from stackd.base.errors import StackdError
+from stackd.images.logins import RegistryLogin, registry_named
 from stackd.images.reference import EVERYBODYS
 
 _OLD_ADDRESS = f"https://index.{EVERYBODYS}/v1/"
@@ -68,14 +70,16 @@ def config_folder() -> Path:
     return Path(os.environ.get("DOCKER_CONFIG") or Path.home() / ".docker")
 
 
-def login_for(registry: str, folder: Path) -> Login:
-    """What the folder's config.json says, or the program that it names."""
+def login_for(registry: str, folder: Path, given: RegistryLogin | None = None) -> Login:
+    """The cluster's login if it has `given` one, else what the folder's config.json says, or the program that it names."""
+    if given is not None and (given.user or given.token):
+        return Login(given.user, given.password, given.token)
     try:
         config = msgspec.json.decode((folder / "config.json").read_bytes(), type=_Config)
-        helpers = {_host_of(address): helper for address, helper in config.cred_helpers.items()}
+        helpers = {registry_named(address): helper for address, helper in config.cred_helpers.items()}
         if (helper := helpers.get(registry, config.creds_store)) and (told := _ask(helper, registry)) is not None:
             return told
-        entry = next((entry for address, entry in config.auths.items() if _host_of(address) == registry), _Entry())
+        entry = next((entry for address, entry in config.auths.items() if registry_named(address) == registry), _Entry())
         user, _, secret = base64.b64decode(entry.auth).decode().partition(":")
     except FileNotFoundError:
         return Login()
@@ -100,17 +104,13 @@ def _ask(helper: str, registry: str) -> Login | None:
     return Login(token=told.secret) if told.username == _TOKEN_USER else Login(told.username, told.secret)
 
 
-def _host_of(address: str) -> str:
-    """The registry of an address as config.json has it: with or without a scheme and a path."""
-    host = address.partition("://")[2] or address
-    host = host.partition("/")[0]
-    return EVERYBODYS if host.endswith(".docker.io") else host
-
-
-def trust_for(registry: str, folder: Path) -> ssl.SSLContext:
-    """The authorities that the system trusts, and those that Docker's folder of the registry adds (`certs.d/HOST:PORT/ca.crt`);
-    a certificate of this node's own where one lies there. Raises StackdError("image.registry.certificate")."""
+def trust_for(registry: str, folder: Path, authority: str = "") -> ssl.SSLContext:
+    """The authorities that the system trusts, the one that the cluster's login names, and those that Docker's folder of the
+    registry adds (`certs.d/HOST:PORT/ca.crt`); a certificate of this node's own where one lies there. Raises
+    StackdError("image.registry.certificate")."""
     trust = ssl.create_default_context()
+    if authority:
+        trust.load_verify_locations(cadata=authority)
     for certificates in (_SYSTEM_CERTIFICATES / registry, folder / "certs.d" / registry):
         if not certificates.is_dir():
             continue

@@ -23,6 +23,7 @@ from typing import Any, BinaryIO
 from stackd.base.errors import Retry, StackdError
 from stackd.base.sizes import binary_size
 from stackd.images.credentials import Login, config_folder, login_for, trust_for
+from stackd.images.logins import RegistryLogin
 from stackd.images.model import Descriptor, Image, Platform
 from stackd.images.offers import TEXT_BYTES, copy_checked, offer_of
 from stackd.images.reference import EVERYBODYS, Place, place_of, stored_name
@@ -44,23 +45,36 @@ _KINDS = ", ".join(
 SILENCE_SECONDS = 60.0
 """How long a registry may say nothing."""
 
+LOGIN_SECONDS = 15.0
+"""The same where somebody waits to hear whether a login is right."""
+
 ATTEMPTS = 5
 """How often a layer is taken up again before the pull has failed. As many as Docker makes."""
 
 LAYERS_AT_ONCE = 3
 """As many as Docker gets."""
 
+_DIGEST = re.compile(r"sha256:[0-9a-f]{64}")
+_DENIED = "image.registry.denied"
 _CHUNK = 1 << 18
 _TELL_BYTES = 32 << 20
 
 
-def pull(store: ImageStore, name: str, platform: Platform, tell: Tell, folder: Path | None = None) -> Image:
-    """Keep an image of a registry. `folder` is where credentials are, by default those of this process's user. Raises
-    StackdError with image.registry.*; what `offer_of` and `ImageStore.add` raise."""
+def pull(
+    store: ImageStore,
+    name: str,
+    platform: Platform,
+    tell: Tell,
+    folder: Path | None = None,
+    login: RegistryLogin | None = None,
+) -> Image:
+    """Keep an image of a registry. `login` is the cluster's, `folder` is where this node's own credentials are, by default
+    those of this process's user. Raises StackdError with image.registry.*; what `offer_of` and `ImageStore.add` raise."""
     name, place = stored_name(name), place_of(name)
     folder = folder or config_folder()
     with store.scratch(name) as scratch:
-        registry = Registry(place, login_for(place.registry, folder), trust_for(place.registry, folder))
+        trust = trust_for(place.registry, folder, login.authority if login is not None else "")
+        registry = Registry(place, login_for(place.registry, folder, login), trust)
         room = Room(str(scratch))
 
         def copy(layer: Descriptor, file: BinaryIO) -> None:
@@ -70,11 +84,26 @@ def pull(store: ImageStore, name: str, platform: Platform, tell: Tell, folder: P
         return store.add(replace(offer_of(name, registry.top(), platform, registry.read, copy), at_once=LAYERS_AT_ONCE), tell)
 
 
+def digest_of(name: str, login: RegistryLogin | None = None, silence_seconds: float = SILENCE_SECONDS) -> str:
+    """What a name stands for at the moment, `sha256:...`. Nothing is pulled. Raises StackdError with image.registry.*."""
+    place, folder = place_of(stored_name(name)), config_folder()
+    trust = trust_for(place.registry, folder, login.authority if login is not None else "")
+    return Registry(place, login_for(place.registry, folder, login), trust, silence_seconds).digest()
+
+
+def try_login(login: RegistryLogin, folder: Path | None = None) -> None:
+    """Ask the registry whether it knows the login. Raises StackdError with image.registry.*."""
+    trust = trust_for(login.registry, folder or config_folder(), login.authority)
+    registry = Registry(Place(login.registry, "", ""), Login(login.user, login.password, login.token), trust, LOGIN_SECONDS)
+    registry.greet()
+
+
 class Registry:
     """One image's repository in a registry."""
 
-    def __init__(self, place: Place, login: Login, trust: ssl.SSLContext) -> None:
+    def __init__(self, place: Place, login: Login, trust: ssl.SSLContext, silence_seconds: float = SILENCE_SECONDS) -> None:
         self._place = place
+        self._silence_seconds = silence_seconds
         self._login = login
         self._authorization = ""
         self._known: dict[str, bytes] = {}
@@ -83,21 +112,35 @@ class Registry:
         proxies = [urllib.request.ProxyHandler({})] if self._is_near else []  # nobody means these by a proxy
         self._opener = urllib.request.build_opener(*proxies, urllib.request.HTTPSHandler(context=trust), _Redirects())
 
+    def greet(self) -> None:
+        """Be let in, where the registry asks who that is. Nobody in particular only finds out whether it is there."""
+        try:
+            self._get("").close()
+        except StackdError as error:
+            if error.code != _DENIED or self._login.basic or self._login.token:
+                raise
+
     def top(self) -> Descriptor:
         """What the name stands for at the moment."""
-        with self._get(f"manifests/{self._place.version}") as answer:
+        with self._get(f"{self._place.repository}/manifests/{self._place.version}") as answer:
             data = answer.read(TEXT_BYTES + 1)
         digest = f"sha256:{hashlib.sha256(data).hexdigest()}"
         self._known[digest] = data
         wanted = self._place.version if ":" in self._place.version else digest
         return Descriptor(digest=wanted) if wanted in self._known else self._refuse_digest(wanted)
 
+    def digest(self) -> str:
+        """The digest of that. Registries don't count this as a pull."""
+        with self._get(f"{self._place.repository}/manifests/{self._place.version}", method="HEAD") as answer:
+            told: str = answer.headers.get("Docker-Content-Digest", "")
+        return told if _DIGEST.fullmatch(told) else self.top().digest
+
     def read(self, wanted: Descriptor) -> bytes:
         """A manifest or an image's settings."""
         if wanted.digest in self._known:
             return self._known[wanted.digest]
         kind = "manifests" if "manifest" in wanted.media_type or "index" in wanted.media_type else "blobs"
-        with self._get(f"{kind}/{wanted.digest}") as answer:
+        with self._get(f"{self._place.repository}/{kind}/{wanted.digest}") as answer:
             data: bytes = answer.read(TEXT_BYTES + 1)
         return data
 
@@ -106,7 +149,7 @@ class Registry:
         got = told = 0
         for attempt in range(1, ATTEMPTS + 1):
             try:
-                with self._get(f"blobs/{wanted.digest}", got) as answer:
+                with self._get(f"{self._place.repository}/blobs/{wanted.digest}", got) as answer:
                     if got and answer.status != http.client.PARTIAL_CONTENT:
                         _skip(answer, got)
                     while piece := answer.read(_CHUNK):
@@ -131,10 +174,10 @@ class Registry:
 
     # HTTP
 
-    def _get(self, path: str, start: int = 0) -> Any:
-        """The answer to a request in the repository, from the byte `start` on if the registry can do that."""
+    def _get(self, path: str, start: int = 0, method: str = "GET") -> Any:
+        """The answer to a request, from the byte `start` on if the registry can do that."""
         try:
-            return self._open(path, start)
+            return self._open(path, start, method)
         except urllib.error.HTTPError as refused:
             if refused.code != http.client.UNAUTHORIZED:
                 raise self._refusal(refused) from refused
@@ -143,25 +186,25 @@ class Registry:
             raise self._unreachable(error) from error
         self._authorization = self._authorize(challenge)  # the first time, or because a token has become too old
         try:
-            return self._open(path, start)
+            return self._open(path, start, method)
         except urllib.error.HTTPError as refused:
             raise self._refusal(refused) from refused
         except OSError as error:
             raise self._unreachable(error) from error
 
-    def _open(self, path: str, start: int) -> Any:
+    def _open(self, path: str, start: int, method: str) -> Any:
         host = _ADDRESSES.get(self._place.registry, self._place.registry)
         headers = {"Accept": _KINDS, "User-Agent": "stackd"} | ({"Range": f"bytes={start}-"} if start else {})
-        request = urllib.request.Request(f"{self._scheme}://{host}/v2/{self._place.repository}/{path}", headers=headers)
+        request = urllib.request.Request(f"{self._scheme}://{host}/v2/{path}", headers=headers, method=method)
         if self._authorization:
             request.add_unredirected_header("Authorization", self._authorization)  # not for the store that a blob may lie in
         try:
-            return self._opener.open(request, timeout=SILENCE_SECONDS)
+            return self._opener.open(request, timeout=self._silence_seconds)
         except urllib.error.URLError as error:
             if not self._speaks_plainly(error):
                 raise
         self._scheme = "http"
-        return self._open(path, start)
+        return self._open(path, start, method)
 
     def _speaks_plainly(self, error: urllib.error.URLError) -> bool:
         """Whether it is a registry on this machine that has no TLS; Docker, too, does without it there, and only there."""
@@ -180,9 +223,11 @@ class Registry:
         realm = said.get("realm", "")
         if not realm.startswith(f"{self._scheme}://") and not realm.startswith("https://"):
             raise self._denied()  # a password isn't sent where everybody can read it
-        asked = {"service": said.get("service", ""), "scope": said.get("scope") or f"repository:{self._place.repository}:pull"}
+        asked = {"service": said.get("service", "")}
+        if self._place.repository:
+            asked["scope"] = said.get("scope") or f"repository:{self._place.repository}:pull"
         try:
-            with self._opener.open(self._question(realm, asked), timeout=SILENCE_SECONDS) as answer:
+            with self._opener.open(self._question(realm, asked), timeout=self._silence_seconds) as answer:
                 told = json.loads(answer.read(TEXT_BYTES))
             return f"Bearer {told.get('token') or told['access_token']}"
         except urllib.error.HTTPError as refused:
@@ -214,17 +259,19 @@ class Registry:
         return StackdError("image.registry.unreachable", text, retry=Retry.LATER)
 
     def _denied(self) -> StackdError:
+        if not self._place.repository:
+            return StackdError(_DENIED, f"{self._place.registry} doesn't take this login", hint="check user name and password")
         who = f"{self._login.user} may not" if self._login.user else "without a login nobody may"
-        hint = f"`docker login {self._place.registry}` on this node, as the user that runs stackd"
+        hint = f"`stackd registry login {self._place.registry}` gives one to the cluster"
         text = f"{who} pull {self._place.registry}/{self._place.repository}"
         trouble = f" ({self._login.trouble})" if self._login.trouble else ""
-        return StackdError("image.registry.denied", f"{text}{trouble}", hint=hint)
+        return StackdError(_DENIED, f"{text}{trouble}", hint=hint)
 
     def _unreachable(self, error: Exception) -> StackdError:
         reason = error.reason if isinstance(error, urllib.error.URLError) else error
         if isinstance(reason, ssl.SSLCertVerificationError):
             text = f"{self._place.registry} has a certificate that this node doesn't trust: {reason.verify_message}"
-            hint = f"put its authority's certificate into /etc/docker/certs.d/{self._place.registry}/ca.crt"
+            hint = f"`stackd registry login {self._place.registry} --ca FILE` names its authority's certificate"
             return StackdError("image.registry.certificate", text, hint=hint)
         text = f"{self._place.registry} can't be reached: {reason}"
         return StackdError("image.registry.unreachable", text, retry=Retry.LATER)

@@ -36,6 +36,9 @@ from stackd.images.room import FULL
 CLAIM = "image"
 """The name of a claim in a task's directory."""
 
+ENDED = "exit"
+"""What lies beside it once the task has ended."""
+
 _NEEDS = "needs"
 _FULL = "image.no_room"
 _OWN = f"{os.getpid()}-"
@@ -64,11 +67,13 @@ class Claim(Record):
 
 @dataclass(frozen=True, slots=True)
 class Kept:
-    """An image with what the store knows about it."""
+    """An image with what the store knows about it. `ended` are tasks that have used it and are still there: a rollback may
+    want it again."""
 
     image: Image
     size_bytes: int
     used_by: tuple[str, ...]
+    ended: tuple[str, ...]
     used_at: float
 
 
@@ -77,10 +82,12 @@ _decode_claim = decoder(Claim).decode
 
 
 class ImageStore:
-    """The store in `place`, which is made if missing. `tasks` is the directory that holds those of tasks."""
+    """The store in `place`, which is made if missing. `tasks` is the directory that holds those of tasks. `has_users`: its
+    files may belong to others than ourselves, which takes root."""
 
-    def __init__(self, place: Path, tasks: Path) -> None:
+    def __init__(self, place: Path, tasks: Path, *, has_users: bool = True) -> None:
         self._place = place
+        self._has_users = has_users
         self._layers, self._names, self._new = place / "layers", place / "names", place / "new"
         self._tasks = tasks
         for folder in (place, self._layers, self._names, self._new):
@@ -103,12 +110,13 @@ class ImageStore:
 
     def kept(self) -> tuple[Kept, ...]:
         """All there are, by name."""
-        claims = tuple(self._claims())
+        claims = sorted((claim.image.id, claim.task, (place / ENDED).exists()) for place, claim in self._claims())
         return tuple(
             Kept(
                 image,
                 sum(self._size(layer) for layer in set(image.layers)),
-                tuple(sorted(claim.task for claim in claims if claim.image.id == image.id)),
+                tuple(task for id, task, has_ended in claims if id == image.id and not has_ended),
+                tuple(task for id, task, has_ended in claims if id == image.id and has_ended),
                 self._file(image.name).stat().st_mtime,
             )
             for image in sorted(self._images(), key=lambda image: image.name)
@@ -176,7 +184,7 @@ class ImageStore:
         with tempfile.TemporaryFile(dir=place) as packed:
             offer.fetch(number, packed)
             packed.seek(0)
-            size = _unpack(packed, fresh / "tree", layer, offer.image.name)
+            size = _unpack(packed, fresh / "tree", layer, offer.image.name, has_users=self._has_users)
         _write_durably(fresh / "bytes", str(size).encode())
         with self._locked():
             if not (self._layers / layer).exists():  # else somebody was faster
@@ -210,7 +218,8 @@ class ImageStore:
             if not found:
                 raise _unknown(name)
             if found[0].used_by:
-                raise Refused("image.in_use", f"{found[0].image.name} is used by {', '.join(found[0].used_by)}")
+                text = f"{found[0].image.name} is used by {', '.join(found[0].used_by)}"
+                raise Refused("image.in_use", text, hint="it can go once no task runs with it")
             self._file(found[0].image.name).unlink()
         self.collect()
         return found[0].image
@@ -223,7 +232,7 @@ class ImageStore:
             gone = [
                 one.image
                 for one in self.kept()
-                if not one.used_by and one.used_at <= until and (loaded or not one.image.is_loaded)
+                if not (one.used_by or one.ended) and one.used_at <= until and (loaded or not one.image.is_loaded)
             ]
             for image in gone:
                 self._file(image.name).unlink()
@@ -234,7 +243,7 @@ class ImageStore:
         freed = 0
         with self.scratch("what is removed") as doomed, self._locked():
             needed = {layer for image in self._images() for layer in image.layers}
-            needed |= {layer for claim in self._claims() for layer in claim.image.layers}
+            needed |= {layer for _, claim in self._claims() for layer in claim.image.layers}
             needed |= {layer for file in self._new.glob(f"*/{_NEEDS}") for layer in file.read_text().split()}
             for layer in self._layers.iterdir():
                 if layer.name not in needed:
@@ -249,8 +258,11 @@ class ImageStore:
             if not file.name.endswith(_FRESH):
                 yield _read(file)
 
-    def _claims(self) -> Iterator[Claim]:
-        return filter(None, map(_claim_in, self._tasks.glob(f"*/{CLAIM}")))
+    def _claims(self) -> Iterator[tuple[Path, Claim]]:
+        """Each with the directory of its task."""
+        for file in self._tasks.glob(f"*/{CLAIM}"):
+            if (claim := _claim_in(file)) is not None:
+                yield file.parent, claim
 
     def _size(self, layer: str) -> int:
         return int((self._layers / layer / "bytes").read_text())
@@ -265,9 +277,9 @@ class ImageStore:
             yield
 
 
-def _unpack(packed: BinaryIO, tree: Path, layer: str, name: str) -> int:
+def _unpack(packed: BinaryIO, tree: Path, layer: str, name: str, *, has_users: bool) -> int:
     """Unpack a layer by a program that sees nothing but the new folder; how large it is."""
-    command = [sys.executable, "-I", "-S", "-X", "utf8", _PROGRAM, str(tree), layer]
+    command = [sys.executable, "-I", "-S", "-X", "utf8", _PROGRAM, str(tree), layer, "yes" if has_users else "no"]
     ended = subprocess.run(command, stdin=packed, capture_output=True, text=True, check=False)
     said, _, text = ended.stdout.strip().partition(" ")
     match said:

@@ -21,7 +21,7 @@ import sys
 import tarfile
 import zlib
 
-from stackd.images import zstd
+from stackd.images import userns, zstd
 from stackd.images.room import FULL, Room
 
 TYPE_CHECKING = False
@@ -36,6 +36,7 @@ _REMOVED, _OPAQUE, _AUFS = ".wh.", ".wh..wh..opq", ".wh..wh."
 _XATTR = "SCHILY.xattr."
 _KEPT_XATTRS = ("security.capability", "user.")
 """The others belong to the kernel or to the host; those of overlayfs could lead anywhere."""
+_NOT_KEPT_XATTRS = "user.overlay."
 
 _MOST_LINKS = 40
 """As many as the kernel follows."""
@@ -88,10 +89,12 @@ def unpacked(packed: BinaryIO) -> BinaryIO:
 
 
 class Tree:
-    """The layer's files, as far as they are there. Its root is that of this process."""
+    """The layer's files, as far as they are there. Its root is that of this process. `has_users`: files may belong to others
+    than root."""
 
-    def __init__(self, layer: tarfile.TarFile) -> None:
+    def __init__(self, layer: tarfile.TarFile, *, has_users: bool) -> None:
         self._layer = layer
+        self._has_users = has_users
         self._room = Room("/")
         self._times: list[tuple[str, float]] = []
 
@@ -107,11 +110,11 @@ class Tree:
         folder = self._folder(above)
         path = os.path.join(folder, name)
         if name == _OPAQUE:
-            _hide_below(folder)
+            self._hide_below(folder)
         elif name.startswith(_AUFS):
             pass  # what another file system once wrote down for itself
         elif name.startswith(_REMOVED):
-            _mark_removed(os.path.join(folder, name.removeprefix(_REMOVED)))
+            self._mark_removed(os.path.join(folder, name.removeprefix(_REMOVED)))
         elif not (member.ischr() or member.isblk()):
             self._room.take(member.size)
             self._make(member, path)
@@ -128,7 +131,7 @@ class Tree:
             if os.path.islink(step):
                 step = self._folder(inside(os.path.join(done, os.readlink(step))), links + 1)
             elif not os.path.isdir(step):
-                _make_folder(step)
+                self._make_folder(step)
             done = step
         return done
 
@@ -136,7 +139,7 @@ class Tree:
         """One entry, in the place of what an earlier one has made there."""
         if member.isdir():
             if os.path.islink(path) or not os.path.isdir(path):
-                _make_folder(path)
+                self._make_folder(path)
             self._times.append((path, member.mtime))
         else:
             _clear(path)
@@ -151,9 +154,11 @@ class Tree:
             self._write(member, path)
         elif not member.isdir():
             raise Unfit(f"{member.name} is of an unknown kind")
-        os.chown(path, member.uid, member.gid, follow_symlinks=False)
+        if self._has_users:
+            os.chown(path, member.uid, member.gid, follow_symlinks=False)
         if not member.issym():
-            os.chmod(path, member.mode & 0o7777)
+            removable = 0 if self._has_users or not member.isdir() else stat.S_IRWXU
+            os.chmod(path, member.mode & 0o7777 | removable)
             _label(member, path)
         os.utime(path, (member.mtime, member.mtime), follow_symlinks=False)
 
@@ -171,26 +176,23 @@ class Tree:
             while data := content.read(_CHUNK):
                 file.write(data)
 
+    def _make_folder(self, path: str) -> None:
+        """A new folder. Where the layer has said that one of this name was removed, nothing of that one shows through."""
+        was_removed = os.path.lexists(path) and stat.S_ISCHR(os.lstat(path).st_mode)
+        _clear(path)
+        os.mkdir(path, 0o755)
+        if was_removed:
+            self._hide_below(path)
 
-def _make_folder(path: str) -> None:
-    """A new folder. Where the layer has said that one of this name was removed, nothing of that one shows through."""
-    was_removed = os.path.lexists(path) and stat.S_ISCHR(os.lstat(path).st_mode)
-    _clear(path)
-    os.mkdir(path, 0o755)
-    if was_removed:
-        _hide_below(path)
+    def _mark_removed(self, path: str) -> None:
+        """Hide what lower layers have there; this layer's own stays, whichever came first."""
+        if not os.path.lexists(path):
+            os.mknod(path, stat.S_IFCHR, 0)
+        elif os.path.isdir(path) and not os.path.islink(path):
+            self._hide_below(path)
 
-
-def _mark_removed(path: str) -> None:
-    """Hide what lower layers have there; this layer's own stays, whichever came first."""
-    if not os.path.lexists(path):
-        os.mknod(path, stat.S_IFCHR, 0)
-    elif os.path.isdir(path) and not os.path.islink(path):
-        _hide_below(path)
-
-
-def _hide_below(folder: str) -> None:
-    os.setxattr(folder, "trusted.overlay.opaque", b"y")
+    def _hide_below(self, folder: str) -> None:
+        os.setxattr(folder, f"{'trusted' if self._has_users else 'user'}.overlay.opaque", b"y")
 
 
 def _clear(path: str) -> None:
@@ -203,12 +205,12 @@ def _clear(path: str) -> None:
 def _label(member: tarfile.TarInfo, path: str) -> None:
     for key, value in member.pax_headers.items():
         name = key.removeprefix(_XATTR)
-        if name == key or not name.startswith(_KEPT_XATTRS):
+        if name == key or not name.startswith(_KEPT_XATTRS) or name.startswith(_NOT_KEPT_XATTRS):
             continue
         try:
             os.setxattr(path, name, value.encode("utf-8", "surrogateescape"))
         except OSError as error:
-            if error.errno != errno.EOPNOTSUPP:
+            if error.errno not in (errno.EOPNOTSUPP, errno.EPERM):  # the second without root, for some capabilities
                 raise
 
 
@@ -220,19 +222,21 @@ def inside(name: str) -> str:
     return "/" if path == "." else f"/{path}"
 
 
-def unpack(folder: str, digest: str) -> str:
-    """All of it; the line to say."""
+def unpack(folder: str, digest: str, has_users: str = "yes") -> str:
+    """All of it; the line to say. `has_users` "no": in a namespace of our own, where all files are root's."""
     libc = ctypes.CDLL(None, use_errno=True)
     libc.prctl(_PR_SET_PDEATHSIG, signal.SIGKILL)  # nobody would take what it makes
     resource.setrlimit(resource.RLIMIT_AS, (_MEMORY_BYTES, _MEMORY_BYTES))
     os.umask(0)
     place = os.open(folder, os.O_RDONLY)
     try:
+        if has_users == "no":
+            userns.enter()
         layer = Measured(unpacked(sys.stdin.buffer))
         os.chroot(folder)
         os.chdir("/")
         with tarfile.open(fileobj=layer, mode="r|", bufsize=_BLOCK) as archive:  # type: ignore[call-overload]  # it only reads
-            Tree(archive).fill()
+            Tree(archive, has_users=has_users == "yes").fill()
         if layer.finish() != digest:
             raise Spoilt("its content has another digest than the image says")
         if libc.syncfs(place):  # whoever finds the layer later, also after a power cut, finds all of it

@@ -7,13 +7,18 @@ forms while the one before is under way. Whatever goes wrong ends the session; t
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable
-from itertools import islice
+from collections.abc import Callable, Iterable, Iterator, Set
 from typing import NoReturn, assert_never
 
 from stackd.api.dispatch import (
     KNOWS_NETWORKS,
+    LEADS_PORTS_ON,
     REMOVES_VOLUMES,
+    SPANS_NETWORKS,
+    TAKES_NAMES,
+    CommandInput,
+    CommandOutput,
+    CommandRequest,
     FromAgent,
     FromManager,
     Heartbeat,
@@ -21,24 +26,41 @@ from stackd.api.dispatch import (
     LogBlock,
     LogChunk,
     LogRequest,
+    NetworkQuestion,
+    NetworkReport,
     RemoveVolumes,
     Renewal,
+    Settle,
+    Settled,
     Standing,
+    SwarmAnswer,
+    SwarmQuestion,
     TaskReports,
     VolumesRemoved,
     Welcome,
 )
+from stackd.api.gathering import Newest
 from stackd.api.stream import Stream, StreamClosed
+from stackd.api.swarm import SwarmRequest, SwarmView
+from stackd.api.volumework import VolumeReport, VolumeRequest
 from stackd.base.errors import StackdError, Unavailable
 from stackd.base.ids import TaskId
 from stackd.base.time import DAY, HOUR, MINUTE, Duration, Instant
 from stackd.engine.admit.inputs import RegisterNode, ReportTasks, ReportVolumes
 from stackd.engine.state.status import TaskStatus
 from stackd.engine.state.values import NodeCertificate, NodeDescription
+from stackd.entry.intent import NodeEntry
+from stackd.manager.asking import Questions
 from stackd.manager.assignments import NodeAssignments
+from stackd.manager.audience import Confirmations
+from stackd.manager.commands import Commands
+from stackd.manager.entrances import Door, Entrances
 from stackd.manager.liveness import HEARTBEAT_FAILURE, Submit
 from stackd.manager.networks import Changed, NodeNews
+from stackd.manager.sites import ALL, Sites
 from stackd.manager.tails import Tails
+from stackd.manager.volumework import VolumeWorks
+from stackd.net.intent import NetworkSight
 
 REPORTS_PER_ENTRY = 200
 """Statuses handed over at once: an entry stays small, and the rest is the next one's."""
@@ -46,6 +68,11 @@ REPORTS_PER_ENTRY = 200
 OVERLOAD_SECONDS = 0.5
 """Pause before reports are offered again to a manager that has too much to do."""
 
+SWARM_SECONDS = 30.0
+"""How long an engine may take for a step of a move from its swarm."""
+
+SPANNING = frozenset({SPANS_NETWORKS, LEADS_PORTS_ON})
+"""Whoever says one of these may send connections to tasks on other nodes."""
 
 Now = Callable[[], Instant]
 """The time by this manager's clock."""
@@ -70,6 +97,10 @@ class HeartbeatFailure(StackdError):
         super().__init__("manager.session.silent", HEARTBEAT_FAILURE)
 
 
+Request = LogRequest | NetworkQuestion | CommandRequest | CommandInput | VolumeRequest | SwarmQuestion
+"""What a node is asked for by people."""
+
+
 class AgentSession:
     """A session from the agent's hello on. `touch`, `end` and `tails` may be called before `run`."""
 
@@ -79,15 +110,32 @@ class AgentSession:
         stream: Stream[FromAgent, FromManager],
         assignments: NodeAssignments,
         networks: NodeNews,
+        entrances: Entrances,
+        sites: Sites,
         submit: Submit,
         grace_seconds: float,
         address: str,
         now: Now | None = None,
+        confirmed: Callable[[], None] = lambda: None,
     ) -> None:
+        """`confirmed` is called when the node has confirmed something that it was told."""
+        self._confirmed = confirmed
         self.node_id = hello.node_id
         self._stream = stream
         self._assignments = assignments
-        self._networks = networks if KNOWS_NETWORKS in hello.description.features else None
+        self._due = asyncio.Event()
+        self._news = networks, entrances
+        self._networks: NodeNews | None = None
+        self._entrances: Entrances | None = None
+        self._doors: set[Door] = set()
+        self._sites = sites
+        self._names: set[str] = set()
+        self._is_entry = False
+        """Whether the node was told of host names."""
+        self.confirmations: Confirmations | None = None
+        """How far the node is with what it is told of others; None if it is told nothing."""
+        self._is_to_open = False
+        self._take_abilities(hello.description)
         self._submit = submit
         self._grace_seconds = grace_seconds
         self._address = address
@@ -98,15 +146,17 @@ class AgentSession:
         self._remark = remark_on(hello, now)
         self._standing = Standing()
         self._told_standing = self._standing
-        self._due = asyncio.Event()
         self._touched: set[TaskId] = set()
-        self._requests: list[LogRequest] = []
+        self._requests: list[Request] = []
         self._renewal = 0
-        self._reported = asyncio.Event()
         self._doomed: list[str] = []
         self._describe_again = False
-        self._reports: dict[TaskId, TaskStatus] = {}
+        self._reports = Newest[TaskId, TaskStatus]()
         self.tails = Tails(self._request)
+        self._network_questions = Questions[tuple[NetworkSight, ...]]()
+        self._swarm_questions = Questions[SwarmView]()
+        self.commands = Commands(self._request)
+        self.volume_works = VolumeWorks(self._request)
         self._ended = asyncio.Event()
         self._why = ""
         self.heard_at = asyncio.get_running_loop().time()
@@ -117,10 +167,37 @@ class AgentSession:
         self._touched.add(task_id)
         self._due.set()
 
-    def touch_services(self, changed: Changed) -> None:
-        """These services have changed on these networks: tell the agent if its node is on them."""
+    def touch_images(self) -> None:
+        """Images that were pushed, or logins to registries, may have changed: tell the agent what is news to it."""
+        self._due.set()
+
+    def touch_services(self, changed: Changed, index: int) -> None:
+        """The entry `index` has changed these services on these networks: tell the agent if its node is on them."""
         if self._networks is not None and self._networks.mark(changed):
-            self._due.set()
+            self._note(index)
+
+    def touch_doors(self, changed: Set[Door], index: int) -> None:
+        """Since the entry `index` these published ports lead elsewhere: tell the agent if it answers them."""
+        if self._entrances is not None:
+            self._doors |= changed
+            self._note(index)
+
+    def touch_names(self, changed: Set[str], index: int) -> None:
+        """Since the entry `index` these host names lead elsewhere: tell the agent if it takes requests."""
+        takes_requests = TAKES_NAMES in self._description.features and self._sites.takes_requests(self.node_id)
+        if takes_requests or self._is_entry:
+            self._names |= changed
+            self._note(index)
+
+    def _say_names(self, names: Iterable[str]) -> Iterator[NodeEntry]:
+        """A node that has just become an entry node is told everything."""
+        was_entry, self._is_entry = self._is_entry, self._sites.takes_requests(self.node_id)
+        return self._sites.told(self.node_id, names if was_entry else (ALL,))
+
+    def _note(self, index: int) -> None:
+        if self.confirmations is not None:
+            self.confirmations.note(index)
+        self._due.set()
 
     def stand(self, standing: Standing) -> None:
         """This is how the node stands in the cluster now: tell the agent if that is news."""
@@ -136,7 +213,7 @@ class AgentSession:
     def register_again(self) -> None:
         """What is known of the node may be written by now, where an older manager could not have read it before."""
         self._describe_again = True
-        self._reported.set()
+        self._reports.wake()
 
     def end(self, why: str) -> None:
         """Bring the session to its end; `run` raises soon."""
@@ -149,8 +226,7 @@ class AgentSession:
         self._standing = self._told_standing = welcome.standing
         try:
             await self._stream.send(welcome)
-            opening: list[FromManager] = [self._networks.complete()] if self._networks is not None else []
-            for message in (*opening, *self._assignments.complete()):
+            for message in (*list(self._opening()), *self._assignments.complete()):
                 await self._stream.send(message)
             async with asyncio.TaskGroup() as group:
                 group.create_task(self._listen())
@@ -161,9 +237,59 @@ class AgentSession:
             why = _first(errors)
         finally:
             self.tails.break_off()
+            self.commands.break_off()
+            self.volume_works.break_off()
         raise why
 
-    def _request(self, request: LogRequest) -> None:
+    def _take_abilities(self, description: NodeDescription) -> None:
+        """What the node hears depends on what it says that it knows; an engine may answer later than the agent."""
+        networks, entrances = self._news
+        words = set(description.features)
+        before = self._networks, self._entrances
+        self._networks = networks if KNOWS_NETWORKS in words else None
+        self._entrances = entrances if LEADS_PORTS_ON in words else None
+        if before != (self._networks, self._entrances):
+            self._is_to_open = True
+            self.confirmations = Confirmations() if SPANNING & words else None
+            self._due.set()
+
+    def _opening(self) -> Iterator[FromManager]:
+        """All that there is to say of networks and published ports."""
+        self._is_to_open = False
+        self._doors.clear()
+        if self._networks is not None:
+            yield self._networks.complete()
+        if self._entrances is not None:
+            yield self._entrances.told(self.node_id)
+        self._names.clear()
+        if TAKES_NAMES in self._description.features:
+            yield from self._say_names((ALL,))
+        if self.confirmations is not None:
+            yield Settle(number=self.confirmations.send())
+
+    @property
+    def is_entry(self) -> bool:
+        """Whether the node sends requests to tasks, its own included, by itself."""
+        return self._is_entry
+
+    @property
+    def knows_networks(self) -> bool:
+        """Whether the node says anything of its networks."""
+        return self._networks is not None
+
+    async def ask_networks(self) -> tuple[NetworkSight, ...]:
+        """How the node's networks are. Raises Unavailable if it doesn't say."""
+        return await self._network_questions.ask(lambda number: self._request(NetworkQuestion(request=number)))
+
+    async def ask_swarm(self, asked: SwarmRequest) -> SwarmView:
+        """Have the node take a step of a move from a swarm. Raises Unavailable if it doesn't say how that went, else what it
+        says."""
+        seconds = SWARM_SECONDS + asked.seconds
+        return await self._swarm_questions.ask(
+            lambda number: self._request(SwarmQuestion(request=number, asked=asked)), seconds
+        )
+
+    def _request(self, request: Request) -> None:
         self._requests.append(request)
         self._due.set()
 
@@ -193,10 +319,22 @@ class AgentSession:
             doomed, self._doomed = self._doomed, []
             if doomed:
                 await self._stream.send(RemoveVolumes(names=tuple(doomed)))
+            if self._is_to_open:
+                for opening in list(self._opening()):
+                    await self._stream.send(opening)
+            number = self.confirmations.send() if self.confirmations is not None and self.confirmations.is_behind else 0
             touched, self._touched = self._touched, set()
             news = self._networks.changes(touched) if self._networks is not None else None
             if news is not None:
                 await self._stream.send(news)
+            doors, self._doors = self._doors, set()
+            if doors and self._entrances is not None:
+                await self._stream.send(self._entrances.told(self.node_id, doors))
+            names, self._names = self._names, set()
+            for piece in list(self._say_names(names)) if names else ():
+                await self._stream.send(piece)
+            if number:
+                await self._stream.send(Settle(number=number))
             for message in self._assignments.changes(touched):
                 await self._stream.send(message)
 
@@ -212,6 +350,19 @@ class AgentSession:
                     self.tails.take_in(message)
                 case VolumesRemoved(names=names):
                     await self._submit(ReportVolumes(node_id=self.node_id, removed=names))
+                case Settled(number=number):
+                    if self.confirmations is not None:
+                        self.confirmations.confirm(number)
+                        self._confirmed()
+                case CommandOutput():
+                    self.commands.take_in(message)
+                case VolumeReport():
+                    self.volume_works.take_in(message)
+                case NetworkReport(request=request, networks=networks):
+                    self._network_questions.take_in(request, networks)
+                case SwarmAnswer(request=request):
+                    refusal = StackdError(message.code, message.error) if message.error else None
+                    self._swarm_questions.take_in(request, refusal or message.view)
                 case Hello():
                     raise StackdError("manager.session.second_hello", "the agent said hello twice")
                 case unknown:
@@ -236,7 +387,9 @@ class AgentSession:
             await self._describe(heartbeat.description or self._description, heartbeat.certificate)
 
     async def _describe(self, description: NodeDescription, certificate: NodeCertificate | None) -> None:
-        self._description = description
+        if description != self._description:
+            self._description = description
+            self._take_abilities(description)
         await self._submit(
             RegisterNode(
                 id=self.node_id,
@@ -252,22 +405,16 @@ class AgentSession:
     def _take_in(self, message: TaskReports) -> None:
         """Keep the newest status of each task that the agent was told of; others are none of its business."""
         for status in message.statuses:
-            if self._assignments.knows(status.id):
-                self._reports[status.id] = status
-        self._reported.set()
+            if self._assignments.knows(status.id) or (self._networks is not None and self._networks.knows(status.id)):
+                self._reports.put(status.id, status)
 
     async def _hand_over(self) -> None:
         """Give reports to the writer loop, each batch durable before the next, and what the node is if that is due."""
         while True:
-            await self._reported.wait()
+            batch = await self._reports.take(REPORTS_PER_ENTRY)
             if self._describe_again:
                 self._describe_again = False
                 await self._describe(self._description, None)
-            batch = tuple(islice(self._reports.values(), REPORTS_PER_ENTRY))
-            for status in batch:
-                del self._reports[status.id]
-            if not self._reports and not self._describe_again:
-                self._reported.clear()
             if batch:
                 await self._submit_reports(ReportTasks(node_id=self.node_id, statuses=batch))
 

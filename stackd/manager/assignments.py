@@ -2,14 +2,15 @@
 
 Synchronous and without I/O: it compares the view with what was sent and produces messages. Invariant: a complete set and
 all increments after it, applied in order, give the same as a fresh complete set. Contents of configs and secrets, and
-networks, go only to nodes with a live task that uses them, each once, and are dropped with the last such task.
+networks, go only to nodes with a live task that uses them, each once, and are dropped with the last such task. So do logins
+to registries, to nodes whose tasks pull from there.
 """
 
 from __future__ import annotations
 
 import logging
 from collections import Counter
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Container, Iterable, Sequence
 from dataclasses import dataclass
 
 import msgspec
@@ -23,14 +24,20 @@ from stackd.engine.slots.rollout import config_of
 from stackd.engine.state.model import Blob, Service, SpecRow, Task
 from stackd.engine.state.status import TaskStatus
 from stackd.engine.state.taskstate import TaskState, is_terminal
+from stackd.engine.state.values import PushedImage, SealedLogin
 from stackd.engine.state.view import View
-from stackd.spec.stack import Port, UpdateOrder
+from stackd.images.logins import RegistryLogin, registry_of
+from stackd.manager.registries import opened_login
+from stackd.spec.stack import CONTAINER, Port, UpdateOrder
 
 log = logging.getLogger(__name__)
 
 FILE_BYTES_PER_MESSAGE = 4 * 1024 * 1024
 """More contents than this follow in further increments (their tasks wait for them), so that no message outgrows the
 transport's limit however many configs a node uses."""
+
+_DOCKER = "docker"
+"""The executor that pulls the image of every task."""
 
 OpenBlob = Callable[[bytes, BlobDigest], bytes]
 """Decrypts a sealed blob; raises StackdError if it was not sealed by this cluster under that name."""
@@ -43,6 +50,7 @@ class _Told:
     assignment: Assignment
     files: frozenset[BlobDigest]
     networks: frozenset[str]
+    registry: str = ""
 
 
 class _Uses:
@@ -83,7 +91,9 @@ class _Uses:
 class NodeAssignments:
     """The assignments of one session with the agent of `node_id`."""
 
-    def __init__(self, view: View, node_id: NodeId, open_blob: OpenBlob) -> None:
+    def __init__(self, view: View, node_id: NodeId, open_blob: OpenBlob, held: Container[TaskId] = ()) -> None:
+        """Of tasks that are `held` the agent doesn't hear yet that they are to stop."""
+        self._held = held
         self._view = view
         self._node_id = node_id
         self._open_blob = open_blob
@@ -92,6 +102,9 @@ class NodeAssignments:
         self._specs = _Uses()
         self._files = _Uses()
         self._networks = _Uses()
+        self._registries: Counter[str] = Counter()
+        self._logins: tuple[SealedLogin, ...] = ()
+        self._images: tuple[PushedImage, ...] = ()
 
     def knows(self, task_id: TaskId) -> bool:
         """Whether the agent was told of this task and not yet of its removal."""
@@ -121,8 +134,10 @@ class NodeAssignments:
         files, unused_files = self._files.settle()
         networks, unused_networks = self._networks.settle()
         dropped = (*unused_specs, *unused_files)
+        logins, images = self._changed_logins(), self._changed_images()
         pieces = self._file_pieces(files)
-        if not (complete or tasks or removed or specs or networks or dropped or unused_networks or any(pieces)):
+        has_news = tasks or removed or specs or networks or dropped or unused_networks or any(pieces)
+        if not (complete or has_news) and logins is None and images is None:
             return []
         first = Assignments(
             sequence=self._next(),
@@ -134,6 +149,8 @@ class NodeAssignments:
             dropped=dropped,
             networks=tuple(known.spec for name in networks if (known := self._view.networks.get(name))),
             dropped_networks=tuple(unused_networks),
+            logins=logins,
+            images=images,
         )
         return [first, *(Assignments(sequence=self._next(), complete=False, files=piece) for piece in pieces[1:])]
 
@@ -148,10 +165,12 @@ class NodeAssignments:
             self._specs.add((wanted.assignment.spec_digest,))
             self._files.add(wanted.files)
             self._networks.add(wanted.networks)
+            self._registries[wanted.registry] += 1
         if told is not None:
             self._specs.release((told.assignment.spec_digest,))
             self._files.release(told.files)
             self._networks.release(told.networks)
+            self._registries[told.registry] -= 1
             if wanted is None:
                 del self._told[task_id]
 
@@ -160,13 +179,47 @@ class NodeAssignments:
         task = self._view.tasks.get(task_id)
         if task is None or task.node_id != self._node_id:
             return None
+        if task_id in self._held:
+            task = msgspec.structs.replace(task, desired=TaskState.COMPLETE if task.iteration else TaskState.RUNNING)
         status = self._view.status_of(task_id)
         row = self._view.specs.get(task.spec)
         if status.state < TaskState.ASSIGNED or row is None:
             return None
         if _is_over(task, status):
             return _Told(assignment=self._assignment(task), files=frozenset(), networks=frozenset())
-        return _Told(assignment=self._assignment(task), files=_files(row), networks=_networks(row))
+        return _Told(
+            assignment=self._assignment(task), files=_files(row), networks=_networks(row), registry=self._registry(row)
+        )
+
+    def _registry(self, row: SpecRow) -> str:
+        """Where the node pulls the task's image from; "" if it runs the task on its own files."""
+        node = self._view.node_statuses.get(self._node_id)
+        pulls = row.spec.executor == CONTAINER or (node is not None and _DOCKER in node.description.executors)
+        return registry_of(row.spec.container.image) if pulls else ""
+
+    def _changed_logins(self) -> tuple[RegistryLogin, ...] | None:
+        """The cluster's logins to registries that tasks here pull from; None if they are the same as before."""
+        known = self._view.cluster.logins if self._view.cluster is not None else ()
+        needed = tuple(one for one in known if self._registries[one.registry])
+        if needed == self._logins:
+            return None
+        self._logins = needed
+        return tuple(filter(None, (self._opened(one) for one in needed)))
+
+    def _changed_images(self) -> tuple[PushedImage, ...] | None:
+        """The images that the cluster has itself; None if they are the same as before."""
+        known = self._view.cluster.images if self._view.cluster is not None else ()
+        if known == self._images:
+            return None
+        self._images = known
+        return known
+
+    def _opened(self, login: SealedLogin) -> RegistryLogin | None:
+        try:
+            return opened_login(login, self._open_blob)
+        except StackdError as error:
+            log.error("login not opened: registry=%s error=%s", login.registry, error)
+            return None
 
     def _assignment(self, task: Task) -> Assignment:
         service = self._view.services.get(task.service_id)

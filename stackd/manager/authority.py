@@ -8,7 +8,7 @@ follows what the state says, never what the node asks for.
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 
 import msgspec
 
@@ -79,6 +79,12 @@ class Issuer:
         row = self.row
         identity = NodeIdentity(node_id, role, row.cluster)
         return self._open(row).issue(request, identity, self._clock.now(), row.certificate_life_ns)
+
+    def issue_listener(self, request: bytes, node_id: NodeId, places: Sequence[str], life_ns: Duration) -> bytes:
+        """A certificate for a port of this manager, at which people look for these addresses and names. Raises the same."""
+        row = self.row
+        identity = NodeIdentity(node_id, Role.MANAGER, row.cluster)
+        return self._open(row).issue(request, identity, self._clock.now(), life_ns, places)
 
     def issue_user(self, request: bytes, name: str, role: UserRole, life_ns: Duration) -> bytes:
         """A person's certificate. Raises the same."""

@@ -13,7 +13,8 @@ def changed_spec(spec: TaskSpec, request: UpdateRequest) -> TaskSpec:
     """`spec` with what the request changes; `force` counts up so that equal specs are replaced as well."""
     container = spec.container
     if request.image is not None:
-        container = msgspec.structs.replace(container, image=request.image)
+        digest = container.digest if request.image == container.image else ""
+        container = msgspec.structs.replace(container, image=request.image, digest=digest)
     if request.env_add or request.env_remove:
         environment = {entry.partition("=")[0]: entry for entry in container.env}
         for name in request.env_remove:

@@ -7,7 +7,7 @@ is decided here.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Mapping
+from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Iterable, Mapping
 from contextlib import aclosing
 from dataclasses import dataclass
 from typing import Protocol
@@ -18,9 +18,11 @@ from stackd.api import control
 from stackd.api.calls import answers, handlers_of
 from stackd.api.method import Caller, Empty
 from stackd.api.views import (
+    CallerView,
     ClusterView,
     EventView,
     LogLineView,
+    NewerImageView,
     ServiceView,
     StatusView,
 )
@@ -30,6 +32,7 @@ from stackd.base.time import Instant
 from stackd.engine.admit.inputs import (
     ForceUpdate,
     Input,
+    PauseService,
     RemoveService,
     RemoveStack,
     RollbackService,
@@ -43,24 +46,41 @@ from stackd.engine.state.model import Event, Service, SpecRow, Task
 from stackd.engine.state.store import View
 from stackd.engine.state.values import PrincipalKind
 from stackd.manager import present
+from stackd.manager.backupdesk import BackupDesk
 from stackd.manager.changes import changed_settings, changed_spec
 from stackd.manager.deploying import DeployDesk, OffLoop
+from stackd.manager.dockerdesk import DockerDesk
+from stackd.manager.execdesk import CommandSource, ExecDesk
 from stackd.manager.filekeys import FileKeyDesk
 from stackd.manager.following import follow_logs
 from stackd.manager.logs import LogSource, merge_logs
 from stackd.manager.lookup import node_name, node_of
+from stackd.manager.namesdesk import NamesDesk, acme_of
+from stackd.manager.networkdesk import NetworkDesk, NodeSource
+from stackd.manager.newsdesk import NewsDesk
 from stackd.manager.objects import Objects
+from stackd.manager.picturedesk import PictureDesk
+from stackd.manager.registries import RegistryDesk
 from stackd.manager.reply import accepted
-from stackd.manager.revisions import RevisionDesk
+from stackd.manager.revisions import HaveContents, RevisionDesk
 from stackd.manager.secretfiles import FileKeeper
 from stackd.manager.sources import SourceDesk
+from stackd.manager.swarmdesk import SwarmDesk, SwarmSource
+from stackd.manager.tags import Tags, with_digest
+from stackd.manager.volumebackups import VolumeBackups, WorkSource
 from stackd.manager.volumes import VolumeDesk
+from stackd.manager.whydesk import WhyDesk
 from stackd.manager.writer import Writer
+from stackd.spec.cron import schedule_of
 from stackd.spec.digest import spec_digest
+from stackd.spec.stack import BackupSettings, Keep
 
 WATCH_REST = 9
 """A watcher rests this many times as long as it took to look: watching a large cluster while much moves takes at most a
 tenth of the loop, and a small one is seen without delay."""
+
+CLUSTER_SCHEDULE, CLUSTER_KEEP = "0 4 * * *", Keep(daily=7, weekly=4)
+"""How the cluster's state is backed up if only the target is named."""
 
 LOOK_SECONDS = 0.2
 """Whoever follows the logs of a service looks for new tasks no more often than this."""
@@ -83,6 +103,10 @@ class SourceControl(Protocol):
         ...
 
 
+async def _no_contents(contents: Collection[str]) -> None:
+    assert not contents
+
+
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Identity:
     """Who this manager is."""
@@ -91,6 +115,10 @@ class Identity:
     version: str
     data_dir: str
     pid: int
+
+
+class AgentSource(LogSource, NodeSource, CommandSource, WorkSource, SwarmSource, Protocol):
+    """What asks the nodes."""
 
 
 class Control:
@@ -103,25 +131,40 @@ class Control:
         writer: Writer,
         keeper: FileKeeper,
         sources: SourceControl,
-        logs: LogSource,
+        logs: AgentSource,
         node_idle: Callable[[], Awaitable[None]],
         stop: Callable[[], Awaitable[None]],
         off_loop: OffLoop = asyncio.to_thread,
+        have_contents: HaveContents = _no_contents,
+        tags: Tags | None = None,
     ) -> None:
         """`node_idle` returns once this node's agent has removed everything, `stop` ends the daemon. `off_loop` calls a
-        function where it doesn't hold up the loop; a simulation, which has no threads, calls it at once."""
+        function where it doesn't hold up the loop; a simulation, which has no threads, calls it at once. `tags` knows
+        images."""
         self._identity = identity
         self._writer = writer
         self._sources = sources
         self._logs = logs
         self._node_idle = node_idle
         self._stop = stop
+        self._tags = tags or Tags(lambda: writer.view)
+        self._keeper = keeper
         objects = Objects(lambda: writer.view, self._carry_out, keeper)
         volumes = VolumeDesk(lambda: writer.view, self._carry_out)
         file_keys = FileKeyDesk(lambda: writer.view, self._carry_out, keeper)
         source_desk = SourceDesk(lambda: writer.view, lambda: self._status().sources, self._carry_out, keeper)
-        desks = (DeployDesk(writer, keeper, off_loop), RevisionDesk(writer), objects, volumes, file_keys, source_desk)
-        self.handlers = handlers_of(self, *desks)
+        registries = RegistryDesk(lambda: writer.view, self._carry_out, keeper)
+        networks = NetworkDesk(lambda: writer.view, logs)
+        deploys, revisions = DeployDesk(writer, keeper, off_loop, self._tags), RevisionDesk(writer, have_contents)
+        news = NewsDesk(lambda: writer.view, self._carry_out, keeper, off_loop)
+        docker = DockerDesk(writer, identity.node_id, self._carry_out, objects, self._tags)
+        commands = ExecDesk(lambda: writer.view, self._carry_out, logs)
+        why, pictures = WhyDesk(lambda: writer.view), PictureDesk(writer, identity.node_id, self._status)
+        self._backups = VolumeBackups(lambda: writer.view, self._carry_out, keeper, logs)
+        backup_desk = BackupDesk(lambda: writer.view, self._carry_out, keeper, self._backups)
+        desks = (deploys, revisions, objects, volumes, file_keys, source_desk, registries, news, docker, networks, commands)
+        swarms = SwarmDesk(lambda: writer.view, logs)
+        self.handlers = handlers_of(self, *desks, why, pictures, backup_desk, NamesDesk(lambda: writer.view), swarms)
 
     @property
     def _view(self) -> View:
@@ -134,14 +177,21 @@ class Control:
             version=identity.version, data_dir=identity.data_dir, pid=identity.pid, node_id=identity.node_id
         )
 
+    @answers(control.WHO)
+    async def who(self, request: Empty, caller: Caller) -> CallerView:
+        return CallerView(name=caller.principal.name, role=caller.role.value)
+
     @answers(control.STATUS)
     async def status(self, request: Empty, caller: Caller) -> StatusView:
         return self._status()
 
-    def _status(self) -> StatusView:
+    def _status(self, troubles: present.Troubles | None = None) -> StatusView:
         leader = node_name(self._view, self._identity.node_id)
         looks = self._sources.last_looks()
-        return present.status_view(self._view, leader=leader, version=self._identity.version, looks=looks)
+        version = self._identity.version
+        status = present.status_view(self._view, leader=leader, version=version, looks=looks, troubles=troubles)
+        newer = tuple(NewerImageView(image=image, services=names) for image, names in self._tags.newer().items())
+        return msgspec.structs.replace(status, newer_images=newer)
 
     @answers(control.SYNC)
     async def sync(self, request: control.SyncRequest, caller: Caller) -> StatusView:
@@ -168,7 +218,7 @@ class Control:
 
     @answers(control.HISTORY)
     async def history(self, request: control.HistoryRequest, caller: Caller) -> control.Revisions:
-        return control.Revisions(items=present.history(self._view, request.source, request.limit))
+        return control.Revisions(items=present.history(self._view, request.source, request.limit, passed=request.passed))
 
     @answers(control.STACKS)
     async def stacks(self, request: Empty, caller: Caller) -> control.Stacks:
@@ -254,6 +304,7 @@ class Control:
 
     @answers(control.UPDATE_CLUSTER)
     async def update_cluster(self, request: control.ClusterRequest, caller: Caller) -> ClusterView:
+        backup = self._cluster_backup(request)
         command = UpdateCluster(
             principal=caller.principal,
             history_limit=request.history,
@@ -262,9 +313,23 @@ class Control:
             subnet_bits=request.subnet_bits,
             allow=request.allow,
             disallow=request.disallow,
+            acme=acme_of(request, cluster.acme if (cluster := self._view.cluster) is not None else None, self._keeper),
+            backup=backup,
+            no_backup=request.backup_to == "",
+            docker_settings=request.docker_settings,
         )
         await self._carry_out(command)
         return present.cluster_view(self._view)
+
+    def _cluster_backup(self, request: control.ClusterRequest) -> BackupSettings | None:
+        """When the state is to be backed up from now on; None if nothing is said of it."""
+        if request.backup_to == "" or (request.backup_to is None and request.backup_schedule is None):
+            return None
+        known = self._view.cluster.backup if self._view.cluster is not None else None
+        schedule = request.backup_schedule or (known.schedule if known is not None else CLUSTER_SCHEDULE)
+        schedule_of(schedule)
+        target = self._backups.target(request.backup_to or (known.to if known is not None else ""))
+        return BackupSettings(schedule=schedule, to=target.name, keep=CLUSTER_KEEP)
 
     # Logs.
 
@@ -316,6 +381,8 @@ class Control:
         if row is None:
             raise StackdError("service.spec.missing", f"the spec of {service.name} is not in the state")
         spec = changed_spec(row.spec, request)
+        if request.image is not None and not request.as_written and (digest := await self._tags.of(spec)):
+            spec = with_digest(spec, digest)
         settings = changed_settings(service.settings, request)
         if spec == row.spec and settings == service.settings:
             return present.service_view(self._view, service)
@@ -339,6 +406,11 @@ class Control:
     async def rollback(self, request: control.NameRequest, caller: Caller) -> ServiceView:
         name = self._service(request.name).name
         return await self._change(name, RollbackService(name=name, principal=caller.principal, override=request.override))
+
+    @answers(control.PAUSE)
+    async def pause(self, request: control.PauseRequest, caller: Caller) -> ServiceView:
+        name = self._service(request.name).name
+        return await self._change(name, PauseService(name=name, principal=caller.principal, resume=request.resume))
 
     async def _change(self, name: str, *inputs: Input) -> ServiceView:
         """Carry out a command (what is staged for it goes before it) and show what became of the service."""

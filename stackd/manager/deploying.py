@@ -13,6 +13,7 @@ from stackd.api.calls import answers
 from stackd.api.control import APPLY, PLAN, ApplyRequest, ApplyResponse, PlanRequest
 from stackd.api.method import Caller
 from stackd.api.views import PlanView
+from stackd.base.errors import Refused
 from stackd.base.records import encode
 from stackd.engine.admit.inputs import Applied, DeployRevision
 from stackd.engine.state.values import Owner
@@ -21,7 +22,9 @@ from stackd.manager import plan
 from stackd.manager.intake import Prepared, deploy, prepare
 from stackd.manager.reply import accepted
 from stackd.manager.secretfiles import FileKeeper, SecretFiles
+from stackd.manager.tags import Tags
 from stackd.manager.writer import Writer
+from stackd.spec.mounts import contents_of
 from stackd.spec.stack import StackSpec
 
 OffLoop = Callable[..., Awaitable[PlanView]]
@@ -30,11 +33,12 @@ OffLoop = Callable[..., Awaitable[PlanView]]
 class DeployDesk:
     """The part of the control service that takes stack files. `off_loop` calls a function where it doesn't hold up the loop."""
 
-    def __init__(self, writer: Writer, keeper: FileKeeper, off_loop: OffLoop) -> None:
+    def __init__(self, writer: Writer, keeper: FileKeeper, off_loop: OffLoop, tags: Tags) -> None:
         self._writer = writer
         self._keeper = keeper
         self._files = SecretFiles(lambda: writer.view, keeper)
         self._off_loop = off_loop
+        self._tags = tags
         self._planning = asyncio.Lock()
         """One forecast at a time: each keeps a thread busy, and the interpreter with it."""
 
@@ -44,11 +48,23 @@ class DeployDesk:
 
     @answers(APPLY)
     async def apply(self, request: ApplyRequest, caller: Caller) -> ApplyResponse:
+        if any(any(contents_of(service.task)) for stack in request.stacks for service in stack.services):
+            message = "only a source can name files that nodes fetch from the managers"
+            raise Refused("deploy.mount.content", message, hint="follow the repository: `stackd source add`")
         owners = [Owner(file=file) for file in request.files]
-        prepared, command = self._deployment(request.stacks, owners, caller, adopt=request.adopt)
-        command = msgspec.structs.replace(command, base_version=request.base_version, places=request.places)
+        prepared = self._prepared(request.stacks, owners)
+        prepared = self._tags.known(prepared) if request.as_written else await self._tags.settled(prepared)
+        command = self._deployment(prepared, caller, adopt=request.adopt)
+        command = msgspec.structs.replace(
+            command,
+            base_version=request.base_version,
+            places=request.places,
+            reverts=request.reverts,
+            alone=request.alone,
+            homes=request.homes,
+        )
         reply = accepted(await deploy(self._writer, prepared, command))
-        names = [f"{stack.name}_{service.name}" for stack in request.stacks for service in stack.services]
+        names = [self._view.called(stack.name, service.name) for stack in request.stacks for service in stack.services]
         submissions = tuple(self._submission(name, reply) for name in names)
         return ApplyResponse(revision=reply.revision, changed=reply.changed, services=tuple(names), submissions=submissions)
 
@@ -58,19 +74,14 @@ class DeployDesk:
         if service is None:
             return 0
         is_another = reply.changed and revision and service.id in revision.services and service.revision != revision.id
-        return 0 if is_another else service.spec_version
+        return 0 if is_another else service.submitted.spec_version
 
-    def _deployment(
-        self,
-        stacks: tuple[StackSpec, ...],
-        owners: Sequence[Owner],
-        caller: Caller,
-        *,
-        adopt: bool,
-    ) -> tuple[Prepared, DeployRevision]:
-        prepared = prepare(zip(self._files.opened(stacks), owners, strict=True), self._keeper)
+    def _prepared(self, stacks: tuple[StackSpec, ...], owners: Sequence[Owner]) -> Prepared:
+        return prepare(zip(self._files.opened(stacks), owners, strict=True), self._keeper)
+
+    def _deployment(self, prepared: Prepared, caller: Caller, *, adopt: bool) -> DeployRevision:
         label = hashlib.sha256(encode(prepared.manifests)).hexdigest()[:12]
-        return prepared, DeployRevision(
+        return DeployRevision(
             label=label,
             source="",
             stacks=prepared.manifests,
@@ -85,7 +96,8 @@ class DeployDesk:
         """What deploying would do. A stack that a source owns is planned as that source's next revision: that is what the
         edited file will become."""
         owners = [self._planned_owner(stack, file) for stack, file in zip(request.stacks, request.files, strict=True)]
-        prepared, command = self._deployment(request.stacks, owners, caller, adopt=request.adopt)
+        prepared = self._tags.known(self._prepared(request.stacks, owners))
+        command = self._deployment(prepared, caller, adopt=request.adopt)
         async with self._planning:
             before, copy = self._writer.store.freeze().view, self._writer.store.fork()
             abandoned, asked = threading.Event(), plan.Asked(values=caller.sees_values, brief=request.brief)

@@ -10,26 +10,34 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import AsyncGenerator, Sequence
+from collections.abc import AsyncGenerator, Iterable, Sequence
 from contextlib import aclosing
 from itertools import count
 
 from stackd.api.dispatch import FromAgent, FromManager, Goodbye, Hello, LogLine, Welcome
 from stackd.api.stream import Stream, StreamClosed
+from stackd.api.swarm import SwarmRequest, SwarmView
 from stackd.base.errors import StackdError, Unavailable
 from stackd.base.ids import NodeId, TaskId
 from stackd.base.time import SECOND, Duration, Instant
 from stackd.engine.admit.inputs import RegisterNode, Rejected
-from stackd.engine.state.model import Authority, Cluster, Node, Task
+from stackd.engine.state.model import Authority, Cluster, Guest, Node, Task
 from stackd.engine.state.status import NodeStatus, TaskStatus, Volume
 from stackd.engine.state.store import Changes
 from stackd.engine.state.values import NodeState
 from stackd.engine.state.view import View
-from stackd.manager.agent_session import AgentSession, HeartbeatFailure, Now, remark_on
+from stackd.manager.agent_session import SPANNING, AgentSession, HeartbeatFailure, Now, remark_on
 from stackd.manager.assignments import NodeAssignments, OpenBlob
+from stackd.manager.audience import Audience, Present, is_to_end, served_by_others
+from stackd.manager.commands import Commands
+from stackd.manager.entrances import Entrances
 from stackd.manager.liveness import Liveness, Submit
 from stackd.manager.networks import Directory, NodeNews
+from stackd.manager.sites import Sites
 from stackd.manager.standing import managers_of, standing_of
+from stackd.manager.volumework import VolumeWorks
+from stackd.manager.withdrawals import Withdrawals
+from stackd.net.intent import Known, NetworkSight, known_after
 
 log = logging.getLogger(__name__)
 
@@ -68,11 +76,20 @@ class Dispatcher:
         self._liveness = Liveness(submit, self._grace_seconds)
         self._sessions: dict[NodeId, AgentSession] = {}
         self._directory = Directory(view)
+        self._entrances = Entrances(view)
+        self._sites = Sites(view, open_blob)
+        self._audience = Audience()
+        self._withdrawals = Withdrawals(self.settled, self._let_stop, self._give_up)
         self._node_of = {task.id: task.node_id for task in view.tasks.values() if task.node_id}
+        self._node_of |= {guest.id: guest.node_id for guest in view.guests.values()}
         self._serving: set[asyncio.Event] = set()
         self._numbers = count(1)
         self._stopping: Goodbye | None = None
         self._managers = managers_of(view)
+
+    def settle_seconds(self, share: float) -> float:
+        """Within which time this share of the last changes of networks and published ports was in the kernel of all nodes."""
+        return self._withdrawals.seconds(share)
 
     @property
     def agents(self) -> int:
@@ -81,6 +98,7 @@ class Dispatcher:
 
     async def run(self) -> None:
         """Watch over nodes that are out of touch, until cancelled."""
+        self._take_up_withdrawals()
         known = (status.id for status in self._view.node_statuses.values() if status.state != NodeState.DOWN)
         self._liveness.expect(node_id for node_id in known if node_id not in self._sessions)
         for status in self._view.node_statuses.values():
@@ -118,11 +136,13 @@ class Dispatcher:
         """An entry was applied: remember which sessions it concerns."""
         for row in changes.puts:
             match row:
-                case Task() if row.node_id:
+                case Task() | Guest() if row.node_id:
                     self._node_of[row.id] = row.node_id
                     self._touch(row.node_id, row.id)
                 case NodeStatus() if row.state is NodeState.UNKNOWN and (session := self._sessions.get(row.id)):
                     session.end("a new leader has to hear from every node")
+                case NodeStatus() if row.state is NodeState.DOWN:
+                    self._dismiss(row.id)
                 case TaskStatus() if node_id := self._node_of.get(row.id):
                     self._touch(node_id, row.id)
                 case Volume(removing=True) if session := self._sessions.get(row.node_id):
@@ -130,17 +150,73 @@ class Dispatcher:
                 case Cluster():
                     for session in self._sessions.values():
                         session.register_again()
+                        session.touch_images()
                 case _:
                     pass
         for table, key in changes.deletes:
-            if table == "tasks" and (node_id := self._node_of.pop(TaskId(key), None)):
+            if table in ("tasks", "guests") and (node_id := self._node_of.pop(TaskId(key), None)):
                 self._touch(node_id, TaskId(key))
-            elif table == "nodes" and (session := self._sessions.get(NodeId(key))):
-                session.end(_REMOVED)
+            elif table == "nodes":
+                self._dismiss(NodeId(key))
+                if session := self._sessions.get(NodeId(key)):
+                    session.end(_REMOVED)
         if changed := self._directory.notice(changes):
             for session in self._sessions.values():
-                session.touch_services(changed)
+                session.touch_services(changed, changes.index)
+        if doors := self._entrances.notice(changes):
+            for session in self._sessions.values():
+                session.touch_doors(doors, changes.index)
+        if names := self._sites.notice(changes):
+            for session in self._sessions.values():
+                session.touch_names(names, changes.index)
+        if (changed or doors or names) and self._present:
+            self._withdrawals.note(changes.index)
+        self._hold_back((row for row in changes.puts if isinstance(row, Task)), changes.index)
         self._review(changes)
+
+    def _take_up_withdrawals(self) -> None:
+        """Of what the leader before us has decided, nodes may not have heard yet: tasks that are to stop go on until all are in
+        touch again, or for a while."""
+        for status in self._view.node_statuses.values():
+            if status.id not in self._sessions and SPANNING & set(status.description.features):
+                self._miss(status.id)
+        self._hold_back(self._view.tasks.values(), 0)
+
+    def _hold_back(self, tasks: Iterable[Task], index: int) -> None:
+        """Running tasks that are to stop since the entry `index` go on until no node sends them new connections."""
+        stopping = [task for task in tasks if is_to_end(self._view, task)]
+        has_entry = any(session.is_entry for session in self._sessions.values())
+        if stopping and (has_entry or self._audience.is_several(self._present)):
+            self._withdrawals.hold(served_by_others(self._view, stopping), index)
+
+    @property
+    def _present(self) -> Present:
+        known = ((node_id, session.confirmations) for node_id, session in self._sessions.items())
+        return {node_id: one for node_id, one in known if one is not None}
+
+    def settled(self) -> float:
+        """The entry up to which all nodes have confirmed what they were told."""
+        return self._audience.settled(self._present)
+
+    def _give_up(self, index: int) -> None:
+        late = self._audience.give_up(self._present, index)
+        if late and self._stopping is None:
+            log.warning("tasks stop though nodes may still send them clients: nodes=%s", ",".join(sorted(late)))
+
+    def _miss(self, node_id: NodeId) -> None:
+        """A node of the audience is out of touch."""
+        status = self._view.node_statuses.get(node_id)
+        if status is not None and status.state is not NodeState.DOWN:
+            self._audience.leave(node_id)
+
+    def _dismiss(self, node_id: NodeId) -> None:
+        """A node is down or was removed: nobody waits for it any more."""
+        self._audience.drop(node_id)
+        self._withdrawals.look()
+
+    def _let_stop(self, task_id: TaskId) -> None:
+        if node_id := self._node_of.get(task_id):
+            self._touch(node_id, task_id)
 
     def _look_at_manager(self, status: NodeStatus) -> None:
         if status.manager is not None and not status.manager.reachable:
@@ -163,6 +239,37 @@ class Dispatcher:
             concerned = {row.id for row in rows if not isinstance(row, Authority)}
         for node_id in concerned & self._sessions.keys():
             self._sessions[node_id].stand(standing_of(self._view, node_id, self._managers))
+
+    def networks_of(self, node_id: NodeId) -> Known:
+        """What a node is to know of its networks; nothing if it doesn't take part."""
+        session = self._sessions.get(node_id)
+        if session is None or not session.knows_networks:
+            return {}
+        return known_after({}, NodeNews(self._view, node_id, self._directory).complete())
+
+    async def ask_networks(self, node_id: NodeId) -> tuple[NetworkSight, ...]:
+        """How a node's networks are. Raises Unavailable if it doesn't say."""
+        if session := self._sessions.get(node_id):
+            return await session.ask_networks()
+        raise Unavailable("manager.node.silent", "the node is not connected")
+
+    async def ask_swarm(self, node_id: NodeId, asked: SwarmRequest) -> SwarmView:
+        """Have a node take a step of a move from a swarm. Raises Unavailable if it doesn't answer, else what it says."""
+        if session := self._sessions.get(node_id):
+            return await session.ask_swarm(asked)
+        raise Unavailable("manager.node.silent", "the node is not connected")
+
+    def commands_of(self, node_id: NodeId) -> Commands:
+        """The commands that people run in tasks of a node. Raises Unavailable if it has no session."""
+        if session := self._sessions.get(node_id):
+            return session.commands
+        raise Unavailable("manager.node.silent", "the node is not connected")
+
+    def works_of(self, node_id: NodeId) -> VolumeWorks:
+        """What a node does with the contents of its volumes. Raises Unavailable if it has no session."""
+        if session := self._sessions.get(node_id):
+            return session.volume_works
+        raise Unavailable("manager.node.silent", "the node is not connected")
 
     async def tail_logs(
         self, task: Task, *, follow: bool, tail: int, since: Instant
@@ -206,12 +313,25 @@ class Dispatcher:
     async def _attend(self, hello: Hello, stream: Stream[FromAgent, FromManager], address: str, node: Node | None) -> None:
         """The session of a node that has said who it is. It takes the place of an older one before anything else, so
         that whatever still becomes of that one is no verdict on the node."""
-        assignments = NodeAssignments(self._view, hello.node_id, self._open_blob)
+        assignments = NodeAssignments(self._view, hello.node_id, self._open_blob, self._withdrawals)
         networks = NodeNews(self._view, hello.node_id, self._directory)
-        session = AgentSession(hello, stream, assignments, networks, self._submit, self._grace_seconds, address, self._now)
+        session = AgentSession(
+            hello,
+            stream,
+            assignments,
+            networks,
+            self._entrances,
+            self._sites,
+            self._submit,
+            self._grace_seconds,
+            address,
+            self._now,
+            self._withdrawals.look,
+        )
         if former := self._sessions.get(hello.node_id):
             former.end("a newer session of this node has opened")
         self._sessions[hello.node_id] = session
+        self._audience.come(hello.node_id)
         self._liveness.opened(hello.node_id)
         why: StackdError | None = None
         try:
@@ -254,6 +374,8 @@ class Dispatcher:
         if self._sessions.get(session.node_id) is not session:
             return
         del self._sessions[session.node_id]
+        if session.confirmations is not None:
+            self._miss(session.node_id)
         if self._stopping:
             return
         if silent:

@@ -89,7 +89,7 @@ class _Following:
             await moved()
 
     async def _read(self, task: Task, request: LogsRequest) -> None:
-        origin = Origin.of(self._view, task)
+        origin = Origin.of(self._view, task, request)
         tail, since, said = request.tail, Instant(request.since_ns), ""
         while True:
             try:

@@ -60,30 +60,56 @@ def prepare(stacks: Iterable[tuple[StackSpec, Owner]], keeper: SecretKeeper) -> 
     """Name, seal and address everything in `stacks`. What is external keeps no digest: the engine fills in what the cluster
     has. Digests that `stacks` come with count for nothing: whoever knows that of somebody's secret could read it. Raises
     Refused if a service names a config or secret that its stack neither has nor declares external."""
-    manifests: list[StackManifest] = []
+    return _joined([_prepared(stack, owner, keeper) for stack, owner in stacks])
+
+
+class Preparing:
+    """Prepares the stacks of one source again and again: of 500 mostly one has changed. `keeper`: see `prepare`."""
+
+    def __init__(self, keeper: SecretKeeper) -> None:
+        self._keeper = keeper
+        self._known: dict[str, tuple[StackSpec, Owner, Prepared]] = {}
+
+    def prepare(self, stacks: Iterable[tuple[StackSpec, Owner]]) -> Prepared:
+        """What `prepare` gives. A stack is known again if it is the very object that was given before."""
+        self._known = {stack.name: self._prepared(stack, owner) for stack, owner in stacks}
+        return _joined([prepared for _, _, prepared in self._known.values()])
+
+    def _prepared(self, stack: StackSpec, owner: Owner) -> tuple[StackSpec, Owner, Prepared]:
+        known = self._known.get(stack.name)
+        if known is not None and known[0] is stack and known[1] == owner:
+            return known
+        return stack, owner, _prepared(stack, owner, self._keeper)
+
+
+def _joined(parts: Sequence[Prepared]) -> Prepared:
+    specs = {row.digest: row for part in parts for row in part.specs}
+    blobs = {row.digest: row for part in parts for row in part.blobs}
+    manifests = tuple(manifest for part in parts for manifest in part.manifests)
+    return Prepared(manifests=manifests, specs=tuple(specs.values()), blobs=tuple(blobs.values()))
+
+
+def _prepared(stack: StackSpec, owner: Owner, keeper: SecretKeeper) -> Prepared:
     specs: dict[SpecDigest, SpecRow] = {}
     blobs: dict[BlobDigest, Blob] = {}
-    for stack, owner in stacks:
-        secrets = _seal(stack, keeper, blobs)
-        configs = {config.name: blob_digest(config.data) for config in stack.configs}
-        for config in stack.configs:
-            blobs[configs[config.name]] = Blob(digest=configs[config.name], data=config.data)
-        known = _Known(
-            {one.name: BlobDigest("") for one in stack.externals if one.kind is ExternalKind.CONFIG} | configs,
-            {one.name: BlobDigest("") for one in stack.externals if one.kind is ExternalKind.SECRET} | secrets,
-        )
-        manifests.append(
-            StackManifest(
-                name=stack.name,
-                owner=owner,
-                services=tuple(_manifest(service, known, specs) for service in stack.services),
-                networks=stack.networks,
-                configs=tuple(_config(config, configs[config.name]) for config in stack.configs),
-                secrets=tuple(_secret(secret, secrets[secret.name]) for secret in stack.secrets),
-                externals=stack.externals,
-            )
-        )
-    return Prepared(manifests=tuple(manifests), specs=tuple(specs.values()), blobs=tuple(blobs.values()))
+    secrets = _seal(stack, keeper, blobs)
+    configs = {config.name: blob_digest(config.data) for config in stack.configs}
+    for config in stack.configs:
+        blobs[configs[config.name]] = Blob(digest=configs[config.name], data=config.data)
+    known = _Known(
+        {one.name: BlobDigest("") for one in stack.externals if one.kind is ExternalKind.CONFIG} | configs,
+        {one.name: BlobDigest("") for one in stack.externals if one.kind is ExternalKind.SECRET} | secrets,
+    )
+    manifest = StackManifest(
+        name=stack.name,
+        owner=owner,
+        services=tuple(_manifest(service, known, specs) for service in stack.services),
+        networks=stack.networks,
+        configs=tuple(_config(config, configs[config.name]) for config in stack.configs),
+        secrets=tuple(_secret(secret, secrets[secret.name]) for secret in stack.secrets),
+        externals=stack.externals,
+    )
+    return Prepared(manifests=(manifest,), specs=tuple(specs.values()), blobs=tuple(blobs.values()))
 
 
 class _Known(NamedTuple):

@@ -14,6 +14,7 @@ from typing import Any
 
 from stackd.api.dispatch import FromAgent, FromManager, Goodbye, LogLine
 from stackd.api.stream import Stream
+from stackd.api.swarm import SwarmRequest, SwarmView
 from stackd.base.errors import Unavailable
 from stackd.base.ids import NodeId
 from stackd.base.time import Duration, Instant
@@ -21,8 +22,11 @@ from stackd.engine.state.model import Node, Task
 from stackd.engine.state.store import Changes
 from stackd.manager.agent_session import Now
 from stackd.manager.assignments import OpenBlob
+from stackd.manager.commands import Commands
 from stackd.manager.dispatcher import HEARTBEAT, Dispatcher, turn_away
+from stackd.manager.volumework import VolumeWorks
 from stackd.manager.writer import Writer
+from stackd.net.intent import Known, NetworkSight
 from stackd.raft.consensus import Consensus
 
 NOT_LEADING = "this manager does not lead"
@@ -89,11 +93,38 @@ class LeaderRole:
         self, task: Task, *, follow: bool, tail: int, since: Instant
     ) -> AsyncGenerator[Sequence[LogLine], None]:
         """See `Dispatcher.tail_logs`. Raises Unavailable also while another manager leads."""
-        if self._dispatcher is None:
-            raise Unavailable("manager.no_leader", NOT_LEADING, hint="try again in a moment")
-        async with aclosing(self._dispatcher.tail_logs(task, follow=follow, tail=tail, since=since)) as blocks:
+        async with aclosing(self._leading().tail_logs(task, follow=follow, tail=tail, since=since)) as blocks:
             async for block in blocks:
                 yield block
+
+    def commands_of(self, node_id: NodeId) -> Commands:
+        """See `Dispatcher.commands_of`. Raises Unavailable also while another manager leads."""
+        return self._leading().commands_of(node_id)
+
+    def works_of(self, node_id: NodeId) -> VolumeWorks:
+        """See `Dispatcher.works_of`. Raises Unavailable also while another manager leads."""
+        return self._leading().works_of(node_id)
+
+    def networks_of(self, node_id: NodeId) -> Known:
+        """See `Dispatcher.networks_of`. Raises Unavailable while another manager leads."""
+        return self._leading().networks_of(node_id)
+
+    async def ask_networks(self, node_id: NodeId) -> tuple[NetworkSight, ...]:
+        """See `Dispatcher.ask_networks`. Raises Unavailable also while another manager leads."""
+        return await self._leading().ask_networks(node_id)
+
+    async def ask_swarm(self, node_id: NodeId, asked: SwarmRequest) -> SwarmView:
+        """See `Dispatcher.ask_swarm`. Raises Unavailable also while another manager leads."""
+        return await self._leading().ask_swarm(node_id, asked)
+
+    def settled(self) -> float:
+        """See `Dispatcher.settled`; -1 while another manager leads."""
+        return self._dispatcher.settled() if self._dispatcher is not None else -1
+
+    def _leading(self) -> Dispatcher:
+        if self._dispatcher is None:
+            raise Unavailable("manager.no_leader", NOT_LEADING, hint="try again in a moment")
+        return self._dispatcher
 
     async def close(self) -> None:
         """Say goodbye to the agents, before `run` is cancelled."""

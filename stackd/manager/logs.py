@@ -52,7 +52,9 @@ class Origin:
     node: str
 
     @classmethod
-    def of(cls, view: View, task: Task) -> Origin:
+    def of(cls, view: View, task: Task, request: LogsRequest) -> Origin:
+        if request.by_id:
+            return cls(task.id, task.node_id)
         return cls(present.task_view(view, task).name, node_name(view, task.node_id))
 
     def line(self, line: LogLine) -> LogLineView:
@@ -87,7 +89,7 @@ async def _lines(
     view: View, source: LogSource, task: Task, request: LogsRequest, warned: set[tuple[str, str]]
 ) -> AsyncGenerator[Sequence[_Timed], None]:
     """The lines of one task, no block empty; whatever goes wrong becomes a warning among them."""
-    origin = Origin.of(view, task)
+    origin = Origin.of(view, task, request)
     try:
         reading = source.tail_logs(task, follow=False, tail=request.tail, since=Instant(request.since_ns))
         async with aclosing(reading) as blocks:

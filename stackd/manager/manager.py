@@ -12,23 +12,36 @@ from dataclasses import dataclass
 
 from stackd.base.ids import Entropy, NodeId
 from stackd.base.time import Duration, SteadyClock
-from stackd.engine.state.model import Authority, Node
+from stackd.engine.admit.inputs import Input
+from stackd.engine.state.model import Authority, Certificate, Cluster, Node, Service
 from stackd.engine.state.status import NodeStatus
 from stackd.engine.state.store import Store
 from stackd.engine.state.view import View
+from stackd.images.logins import RegistryLogin
 from stackd.manager.access import Access
 from stackd.manager.authority import Issuer
 from stackd.manager.autolock import Autolock, KeyFile
 from stackd.manager.backup import Backups
+from stackd.manager.backupschedule import BackupSchedule
+from stackd.manager.certificates import LOOK_SECONDS as CERTIFICATES_SECONDS
+from stackd.manager.certificates import NameCertificates
+from stackd.manager.claims import Claims
 from stackd.manager.cluster import ClusterControl
+from stackd.manager.clusterbackups import ClusterBackups
 from stackd.manager.dispatcher import HEARTBEAT
 from stackd.manager.duty import Duty
 from stackd.manager.joining import Joiners
 from stackd.manager.leader import LeaderDuty, LeaderRole
+from stackd.manager.lostvolumes import LostVolumes
 from stackd.manager.managers import Managers
 from stackd.manager.membership import MEMBERS_SECONDS, RoleManager
+from stackd.manager.registries import login_for
+from stackd.manager.reply import accepted
 from stackd.manager.rotation import RootRotation
 from stackd.manager.sources import opened_credentials
+from stackd.manager.telling import LOOK_SECONDS, NEWSWORTHY, Telling
+from stackd.manager.volumebackups import VolumeBackups
+from stackd.manager.volumework import VolumeWorks
 from stackd.manager.writer import Meter, Writer
 from stackd.raft import consensus
 from stackd.security.keys import Purpose, RootKey
@@ -77,6 +90,7 @@ class Manager:
         self.access = Access(self._view)
         self.joiners = Joiners(self._view, writer.submit, self.issuer, self.managers)
         self.autolock = Autolock(self._view, sealer, foundation.key_file, lambda: members.log_end)
+        states = Backups(writer, members, key.sealer(Purpose.BACKUP), foundation.key_file.copy)
         self.cluster = ClusterControl(
             writer=writer,
             consensus=members,
@@ -84,13 +98,23 @@ class Manager:
             issuer=self.issuer,
             unlock_keys=self.autolock,
             cluster_key=lambda: key.material,
-            backups=Backups(writer, members, key.sealer(Purpose.BACKUP), foundation.key_file.copy),
+            backups=states,
         )
+        backups = VolumeBackups(self._view, self._carry_out, key, self)
+        claims = Claims(self._view, writer.submit, key, clock, self._settled, lambda: writer.applied.index)
         roles = RoleManager(self._view, writer.submit, members, self.managers)
         rotation = RootRotation(self._view, writer.submit, self.issuer)
         own = (
             Duty("roles", writer, (Node, NodeStatus), roles.look, MEMBERS_SECONDS),
             Duty("root rotation", writer, (Authority, Node, NodeStatus), rotation.look),
+            Duty(
+                "certificates",
+                writer,
+                (Certificate, Cluster, Node, Service),
+                NameCertificates(self._view, writer.submit, key, clock, claims).look,
+                CERTIFICATES_SECONDS,
+            ),
+            Duty("news", writer, NEWSWORTHY, Telling(writer, key, clock).look, LOOK_SECONDS),
         )
         self.role = LeaderRole(
             writer,
@@ -98,7 +122,14 @@ class Manager:
             key.open_blob,
             lambda: self.managers.leader_address,
             heartbeat,
-            (*(duty.run for duty in own), *duties),
+            (
+                *(duty.run for duty in own),
+                claims.run,
+                BackupSchedule(writer, backups, clock).run,
+                LostVolumes(writer, backups, clock).run,
+                ClusterBackups(writer, states, backups, clock).run,
+                *duties,
+            ),
             clock.now,
         )
         writer.listen(self.access.notice)
@@ -109,8 +140,24 @@ class Manager:
         row = self.writer.view.sources.get(source)
         return opened_credentials(row, self._key).hook if row is not None else ""
 
+    def login_for(self, image: str) -> RegistryLogin | None:
+        """The cluster's login to the registry of an image. Raises as `opened_login` does."""
+        return login_for(self.writer.view, image, self._key.open_blob)
+
+    def _settled(self) -> float:
+        return self.role.settled()
+
     def _view(self) -> View:
         return self.writer.view
+
+    def works_of(self, node_id: NodeId) -> VolumeWorks:
+        """See `LeaderRole.works_of`."""
+        return self.role.works_of(node_id)
+
+    async def _carry_out(self, *inputs: Input) -> None:
+        """Have them decided on. Raises as `accepted` does."""
+        for reply in await self.writer.submit_all(inputs):
+            accepted(reply)
 
     async def run(self) -> None:
         """Apply the log, and lead when it is this one's turn, until cancelled."""

@@ -11,18 +11,23 @@ from typing import TypeVar
 from stackd.api import control
 from stackd.api.calls import answers
 from stackd.api.method import Caller, Empty
-from stackd.api.views import ConfigView, NetworkView, SecretView, SubnetView, rfc3339
+from stackd.api.views import ConfigView, NetworkKeysView, NetworkView, SecretView, SubnetView, rfc3339
 from stackd.base.errors import NotFound, Refused
+from stackd.base.ids import BlobDigest
 from stackd.base.records import pairs
-from stackd.engine.admit.inputs import CreateFile, CreateNetwork, RemoveObject, StageContent, UpdateFile
+from stackd.engine.admit.inputs import CreateFile, CreateNetwork, RemoveObject, RenewNetworkKeys, StageContent, UpdateFile
+from stackd.engine.admit.nodekeys import encrypting
 from stackd.engine.admit.references import names_in
 from stackd.engine.allocate.ipmath import space_of
 from stackd.engine.state.manifest import FileManifest
 from stackd.engine.state.model import Blob, Config, Network, Secret
+from stackd.engine.state.nodekeys import round_of
 from stackd.engine.state.status import NetworkStatus
 from stackd.engine.state.store import View
-from stackd.engine.state.values import Principal
+from stackd.engine.state.values import NodeState, Principal
+from stackd.manager.guests import attachments_to
 from stackd.manager.intake import SecretKeeper
+from stackd.manager.lookup import node_name
 from stackd.manager.present import service_view
 from stackd.spec.digest import blob_digest
 from stackd.spec.files import MAX_CONFIG_BYTES, MAX_SECRET_BYTES
@@ -81,6 +86,15 @@ class Objects:
         assert row is not None
         return network_view(self._view, row, Users(self._view, ExternalKind.NETWORK))
 
+    @answers(control.NETWORK_KEYS)
+    async def network_keys(self, request: Empty, caller: Caller) -> NetworkKeysView:
+        return network_keys_view(self._view)
+
+    @answers(control.RENEW_NETWORK_KEYS)
+    async def renew_network_keys(self, request: Empty, caller: Caller) -> NetworkKeysView:
+        await self._command(RenewNetworkKeys(principal=caller.principal))
+        return network_keys_view(self._view)
+
     @answers(control.CREATE_CONFIG)
     async def create_config(self, request: control.FileRequest, caller: Caller) -> ConfigView:
         _check_size(ExternalKind.CONFIG, request.data, MAX_CONFIG_BYTES)
@@ -100,7 +114,9 @@ class Objects:
     async def _create(self, kind: ExternalKind, request: control.FileRequest, principal: Principal) -> None:
         blob = self._blob(kind, request.data)
         file = FileManifest(name=request.name, digest=blob.digest, labels=pairs(request.labels), template=request.template)
-        await self._command(StageContent(blobs=(blob,)), CreateFile(kind=kind, file=file, principal=principal))
+        await self._command(
+            StageContent(blobs=(blob,)), CreateFile(kind=kind, file=file, principal=principal, stack=request.stack)
+        )
 
     @answers(control.UPDATE_CONTENT)
     async def update_content(self, request: control.ContentRequest, caller: Caller) -> control.Services:
@@ -116,10 +132,14 @@ class Objects:
         users = (service for name in names if (service := view.service_named(name)) is not None)
         return control.Services(items=tuple(service_view(view, service) for service in users))
 
+    def digest_of(self, kind: ExternalKind, data: bytes) -> BlobDigest:
+        """What names this content."""
+        return blob_digest(data) if kind is ExternalKind.CONFIG else self._keeper.name_secret(data)
+
     def _blob(self, kind: ExternalKind, data: bytes) -> Blob:
+        digest = self.digest_of(kind, data)
         if kind is ExternalKind.CONFIG:
-            return Blob(digest=blob_digest(data), data=data)
-        digest = self._keeper.name_secret(data)
+            return Blob(digest=digest, data=data)
         return Blob(digest=digest, data=self._keeper.seal_blob(data, digest), sealed=True)
 
     @answers(control.REMOVE_OBJECT)
@@ -171,7 +191,16 @@ def network_view(view: View, network: Network, users: Users) -> NetworkView:
         labels=dict(spec.labels),
         driver_options=dict(spec.driver_options),
         created_at=rfc3339(network.created_at),
+        containers=attachments_to(view, network),
     )
+
+
+def network_keys_view(view: View) -> NetworkKeysView:
+    """A node that is down gets its new key when it is back."""
+    key_round = view.cluster.key_round if view.cluster is not None else 0
+    nodes = [status for status in encrypting(view) if status.state is not NodeState.DOWN]
+    waiting = (node_name(view, status.id) for status in nodes if round_of(status) < key_round)
+    return NetworkKeysView(nodes=len(nodes), waiting=tuple(sorted(waiting)))
 
 
 def config_view(view: View, config: Config, users: Users) -> ConfigView:

@@ -90,7 +90,7 @@ def _service_plans(before: View, result: Forecast, stacks: set[str], asked: Aske
 
 def _services(view: View, stacks: set[str]) -> dict[str, Service]:
     """The services of the stacks by name; those already being removed have lost theirs."""
-    return {row.name: row for stack in stacks for row in view.services_of_stack(stack) if not row.removing}
+    return {row.name: row.submitted for stack in stacks for row in view.services_of_stack(stack) if not row.removing}
 
 
 def _service_plan(
@@ -122,6 +122,7 @@ def _service_plan(
         duration_seconds=round(max((result.settled_after.get(service, 0) for service in services), default=0) / SECOND, 1),
         placement=_placement(result.view, new.id) if new else {},
         blocked=_blocked(result, new) if new and not asked.brief else "",
+        waits=next((why.partition(" (")[0] for one in services if (why := result.waits.get(one))), ""),
         on_node_files=_on_node_files(result.view, new) if new else (),
     )
 
@@ -146,7 +147,7 @@ def _action(old: Service | None, new: Service | None, changes: list[ChangeView])
     if new is None:
         return "remove"
     if not changes:
-        return "unchanged"
+        return "unchanged" if old.iteration == new.iteration else "update"  # a job that runs with each deployment
     return "scale" if all(change.field == "replicas" for change in changes) else "update"
 
 

@@ -2,23 +2,24 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Awaitable, Callable, Collection, Iterator, Sequence
 
 from stackd.api.calls import answers
 from stackd.api.method import Caller
 from stackd.api.revisions import DIFF, GO_BACK, DiffRequest, DiffView, GoBackRequest, GoneBack, RevisionChangeView
 from stackd.base.errors import NotFound, Refused
 from stackd.engine.admit.inputs import DeployRevision
-from stackd.engine.admit.revisions import latest_of
+from stackd.engine.admit.revisions import last_good, latest_of
+from stackd.engine.state.dirty import JOBS
 from stackd.engine.state.manifest import FileManifest, ServiceManifest, StackManifest
 from stackd.engine.state.model import Revision
-from stackd.engine.state.values import RevisionState
 from stackd.engine.state.view import View
 from stackd.gitops.sync import reason_to_hold
 from stackd.manager.present.revisions import revision_view
 from stackd.manager.reply import accepted
 from stackd.manager.writer import Writer
 from stackd.spec.changes import changed_fields, told_change
+from stackd.spec.mounts import contents_of
 
 SHORTEST_NAME = 4
 """Characters of a commit that name it, if no other begins so."""
@@ -26,11 +27,16 @@ SHORTEST_NAME = 4
 _LIST_HINT = "`stackd history` lists the latest"
 
 
+HaveContents = Callable[[Collection[str]], Awaitable[None]]
+
+
 class RevisionDesk:
     """The part of the control service that looks at earlier revisions and goes back to them."""
 
-    def __init__(self, writer: Writer) -> None:
+    def __init__(self, writer: Writer, have_contents: HaveContents) -> None:
+        """`have_contents` returns once nodes can fetch these contents from here (`contents.Contents`)."""
         self._writer = writer
+        self._have_contents = have_contents
 
     @property
     def _view(self) -> View:
@@ -38,18 +44,19 @@ class RevisionDesk:
 
     @answers(DIFF)
     async def diff(self, request: DiffRequest, caller: Caller) -> DiffView:
-        before = revision_named(self._view, request.before)
+        before = revision_named(self._view, request.before) if request.before else _last_good(self._view, "")
         after = revision_named(self._view, request.after) if request.after else latest_of(self._view, before.source)
         assert after is not None  # there is `before`
         old, new = (_manifests(self._view, row) for row in (before, after))
         if not (before.source and before.source == after.source):  # what people apply is no whole
             old, new = {name: old[name] for name in old if name in new}, {name: new[name] for name in new if name in old}
         changes = tuple(change for name in sorted(old | new) for change in _changes(self._view, old.get(name), new.get(name)))
-        return DiffView(before=revision_view(before), after=revision_view(after), changes=changes)
+        return DiffView(before=revision_view(self._view, before), after=revision_view(self._view, after), changes=changes)
 
     @answers(GO_BACK)
     async def go_back(self, request: GoBackRequest, caller: Caller) -> GoneBack:
-        """Raises NotFound("revision.unknown"), or Refused where it isn't kept or most stacks would go."""
+        """Raises NotFound("revision.unknown"), or Refused where it isn't kept or most stacks would go; Unavailable if the files
+        that it mounts are gone."""
         view = self._view
         name, source = request.revision, request.source
         target = revision_named(view, name, source) if name else _last_good(view, source)
@@ -60,8 +67,14 @@ class RevisionDesk:
         if reason and not request.approve_prune:
             what = f"{target.label[:12]} lacks {len(gone)} of the {len(owned)} stacks that run: {', '.join(gone)}"
             raise Refused("revision.prune", what, hint="--approve-prune removes them (volumes stay)")
-        services = tuple(f"{stack.name}_{service.name}" for stack in manifests.values() for service in stack.services)
-        leaving = {service.name for stack in (*gone, *manifests) for service in view.services_of_stack(stack)} - set(services)
+        services = tuple(
+            view.called(stack.name, service.name)
+            for stack in manifests.values()
+            for service in stack.services
+            if service.settings.mode not in JOBS  # they stay as they are
+        )
+        kept = {view.called(stack.name, service.name) for stack in manifests.values() for service in stack.services}
+        leaving = {service.name for stack in (*gone, *manifests) for service in view.services_of_stack(stack)} - kept
         left = _present_commit(view, target.source)
         command = DeployRevision(
             label=target.label,
@@ -74,10 +87,12 @@ class RevisionDesk:
             subject=target.subject,
             back_from=left if left != target.label else "",
         )
+        specs = (view.specs.get(service.spec) for stack in manifests.values() for service in stack.services)
+        await self._have_contents({content for row in specs if row is not None for content in contents_of(row.spec)})
         reply = accepted(await self._writer.submit(command))
         revision = self._view.revisions.get(reply.revision) or target
         return GoneBack(
-            revision=revision_view(revision),
+            revision=revision_view(view, revision),
             left=left,
             changed=reply.changed,
             services=services,
@@ -87,7 +102,7 @@ class RevisionDesk:
 
     def _submission(self, name: str) -> int:
         service = self._view.service_named(name)
-        return service.spec_version if service is not None else 0
+        return service.submitted.spec_version if service is not None else 0
 
 
 def revision_named(view: View, name: str, source: str = "") -> Revision:
@@ -119,14 +134,11 @@ def _last_good(view: View, source: str) -> Revision:
         why = f"there are revisions of several sources: {names}" if sources else "no source has deployed anything"
         raise Refused("revision.whose", why, hint=f"name one with --source, or a revision: {_LIST_HINT}")
     (source,) = sources
-    latest = latest_of(view, source)
-    own = [row for row in view.revisions.values() if row.source == source and not row.back_from]
-    first = min((row.created_at for row in own if latest is not None and row.label == latest.label), default=0)
-    good = [row for row in own if row.created_at < first and row.state is RevisionState.CONVERGED and row.manifests]
-    if not good:
+    good = last_good(view, source)
+    if good is None:
         why = f"no earlier revision of {source} that had converged is kept"
         raise NotFound("revision.unknown", why, hint=f"name one: {_LIST_HINT}")
-    return max(good, key=lambda row: (row.created_at, row.id))
+    return good
 
 
 def _manifests(view: View, revision: Revision) -> dict[str, StackManifest]:

@@ -26,6 +26,7 @@ from stackd.engine.state.values import SealedCredentials, SourceKind
 from stackd.engine.state.view import View
 from stackd.gitops.credentials import HOOK, NO_CREDENTIALS, Credentials, check_credentials
 from stackd.gitops.remote import Remote, checked_path, checked_ref, checked_remote
+from stackd.gitops.signatures import checked_signers
 from stackd.manager.intake import SecretKeeper
 from stackd.manager.secretfiles import FileKeeper
 
@@ -103,6 +104,8 @@ class SourceDesk:
             allowed=None if request.default_allowed else base.allowed if request.allowed is None else request.allowed,
             credentials=self._credentials(request, before, remote),
             needs_approval=base.needs_approval if request.needs_approval is None else request.needs_approval,
+            signers=base.signers if request.signers is None else checked_signers(request.signers),
+            reverts=base.reverts if request.reverts is None else request.reverts,
         )
         await self._carry_out(PutSource(source=source, principal=caller.principal, new=request.new, with_credentials=True))
         return self._shown(request.name)
@@ -152,7 +155,9 @@ class SourceDesk:
         status = self._view().source_statuses.get(self._source(request.name).name)
         if status is None or status.seen != request.commit:
             raise Refused("source.stale", f"{request.name} has another commit by now", hint="look at it, and approve that one")
-        await self._carry_out(ApproveSource(name=request.name, commit=request.commit, principal=caller.principal))
+        await self._carry_out(
+            ApproveSource(name=request.name, commit=request.commit, principal=caller.principal, at_once=request.at_once)
+        )
         return self._shown(request.name)
 
     def _source(self, name: str) -> Source:

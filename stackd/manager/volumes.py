@@ -7,13 +7,12 @@ from collections.abc import Awaitable, Callable
 from stackd.api.calls import answers
 from stackd.api.control import RELEASE_VOLUME, REMOVE_VOLUME, VOLUMES, ReleaseVolumeRequest, RemoveVolumeRequest, Volumes
 from stackd.api.method import Caller, Empty
-from stackd.api.views import VolumeView, rfc3339
 from stackd.base.errors import NotFound, Refused
 from stackd.base.ids import NodeId
 from stackd.engine.admit.inputs import ReleaseVolume, RemoveVolume
-from stackd.engine.state.status import Volume
 from stackd.engine.state.view import View
 from stackd.manager.lookup import node_of
+from stackd.manager.present.volumes import volume_view
 
 Command = Callable[..., Awaitable[None]]
 
@@ -49,16 +48,3 @@ class VolumeDesk:
             raise Refused("volume.ambiguous", f"{request.name} is on several nodes: {where}", hint="say which one with --node")
         await self._command(RemoveVolume(name=request.name, node=copies[0].node_id, principal=caller.principal))
         return Empty()
-
-
-def volume_view(view: View, copy: Volume) -> VolumeView:
-    status = view.node_statuses.get(copy.node_id)
-    return VolumeView(
-        name=copy.name,
-        node=copy.hostname or copy.node_id,
-        node_id=copy.node_id,
-        node_state=status.state if status is not None else "removed",
-        state="removing" if copy.removing else "current" if copy.holders else "stale",
-        used_by=tuple(f"{one.service}.{one.slot}" if one.slot else one.service for one in copy.holders),
-        since=rfc3339(copy.since),
-    )

@@ -9,6 +9,7 @@ from __future__ import annotations
 import socket
 import struct
 from collections.abc import Callable, Iterator
+from pathlib import Path
 from typing import NamedTuple
 
 from stackd.net.netlink import Netlink, attribute, message, read_attributes
@@ -21,6 +22,8 @@ _V4_SOURCE, _V4_DESTINATION = 1, 2
 _PROTOCOL_NUMBER, _DESTINATION_PORT = 1, 3
 _NESTED = 0x8000
 _REQUEST, _ACKNOWLEDGED = 0x1, 0x4
+LOOPBACKS = ("7F", "00000000000000000000000001000000")
+"""How addresses of the loopback end in the tables of /proc/net: 127.0.0.0/8, also as IPv6, and ::1."""
 _IPV4 = struct.pack("!BBH", socket.AF_INET, 0, 0)
 
 
@@ -38,6 +41,20 @@ def forget_flows(is_stale: Callable[[Flow], bool]) -> int:
     with _Tracking() as tracking:
         stale = [original for flow, original in tracking.flows() if is_stale(flow)]
         return sum(tracking.forget(original) for original in stale)
+
+
+def has_flows() -> bool:
+    """Whether the kernel follows any connection of this network namespace. It knows that at once, while to look through the
+    table of all takes milliseconds."""
+    count = Path("/proc/sys/net/netfilter/nf_conntrack_count")
+    return not count.exists() or count.read_text().strip() != "0"
+
+
+def has_senders() -> bool:
+    """Whether a program here has a UDP socket with which it may send to others."""
+    tables = (Path("/proc/thread-self/net", name) for name in ("udp", "udp6"))
+    rows = (line.split() for table in tables if table.exists() for line in table.read_text().splitlines()[1:])
+    return any(not row[1].partition(":")[0].endswith(LOOPBACKS) for row in rows)
 
 
 def is_local(address: str) -> bool:

@@ -1,7 +1,8 @@
 """Ports of this host that rules lead to containers on others' bridges, for clients on other machines.
 
-A table of our own, replaced as a whole in one transaction. Nothing else is touched: whoever has the bridge lets the packets
-pass, and brings the answers back. Clients on this host, and in other containers, take the relay that has the port.
+A table of our own, replaced as a whole in one transaction; its rules come before those of an engine, which may lead a port
+elsewhere still (`detours`). Nothing else is touched: whoever has the bridge lets the packets pass, and brings the answers back.
+Clients on this host, and in other containers, take the relay that has the port.
 """
 
 from __future__ import annotations
@@ -55,7 +56,7 @@ def table(name: str, forwards: Sequence[Forward]) -> str:
 table ip {name} {{
 {ports.MAPS}\
     chain prerouting {{
-        type nat hook prerouting priority dstnat
+        type nat hook prerouting priority dstnat - 5
         iifname "docker*" accept
         iifname "br-*" accept
 {ports.LOOKUPS}\

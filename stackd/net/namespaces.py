@@ -68,7 +68,8 @@ def _away() -> Iterator[None]:
     try:
         yield
     finally:
-        if _libc.setns(home, _CLONE_NEWNET) != 0:
+        is_home = os.path.samestat(os.fstat(home), os.stat(_OWN))  # who isn't root gets nowhere, and couldn't come back
+        if not is_home and _libc.setns(home, _CLONE_NEWNET) != 0:
             os.abort()  # can't be; but a thread that went on elsewhere would change the wrong host
         os.close(home)
 

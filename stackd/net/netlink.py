@@ -26,6 +26,7 @@ _REQUEST, _ACK, _DUMP, _CREATE_NEW = 0x1, 0x5, 0x301, 0x605
 _IFF_UP = 1
 _IFLA_ADDRESS, _IFLA_IFNAME, _IFLA_MTU, _IFLA_MASTER = 1, 3, 4, 10
 _IFLA_LINKINFO, _IFLA_IFALIAS, _IFLA_NET_NS_FD, _IFLA_EXT_MASK = 18, 20, 28, 29
+_IFLA_SENDING_QUEUES, _IFLA_RECEIVING_QUEUES = 31, 32
 _SKIP_STATS = 8
 _INFO_KIND, _INFO_DATA, _VETH_PEER = 1, 2, 1
 _IFA_ADDRESS, _IFA_LOCAL = 1, 2
@@ -57,7 +58,7 @@ class Netlink:
         self._socket.bind((0, 0))
 
     @classmethod
-    def inside(cls, namespace: str) -> Netlink:
+    def inside(cls, namespace: str) -> Self:
         """A socket in the network namespace that the file `namespace` stands for."""
         return namespaces.inside(namespace, cls)
 
@@ -127,8 +128,11 @@ class Netlink:
         return self.index(name)
 
     def add_veth(self, name: str, bridge: int, peer: str, namespace: int, hardware_address: bytes, *, mtu: int = 1500) -> None:
-        """Make a pair: `name` here, up, in the bridge; `peer` in the namespace of the open file `namespace`, still down."""
-        size = attribute(_IFLA_MTU, struct.pack("=I", mtu))
+        """Make a pair: `name` here, up, in the bridge; `peer` in the namespace of the open file `namespace`, still down. Each
+        has one queue, which is all that such interfaces use; unasked the kernel makes one for each processor."""
+        one = struct.pack("=I", 1)
+        queues = attribute(_IFLA_SENDING_QUEUES, one) + attribute(_IFLA_RECEIVING_QUEUES, one)
+        size = attribute(_IFLA_MTU, struct.pack("=I", mtu)) + queues
         other = (
             _link_header()
             + _name(peer)
@@ -148,6 +152,10 @@ class Netlink:
 
     def set_alias(self, index: int, alias: str) -> None:
         self._request(message(_NEWLINK, _ACK, _link_header(index) + attribute(_IFLA_IFALIAS, alias.encode())))
+
+    def set_mtu(self, index: int, mtu: int) -> None:
+        """The largest packet that an interface sends."""
+        self._request(message(_NEWLINK, _ACK, _link_header(index) + attribute(_IFLA_MTU, struct.pack("=I", mtu))))
 
     def set_up(self, index: int) -> None:
         self._request(message(_NEWLINK, _ACK, _link_header(index, flags=_IFF_UP)))
@@ -194,6 +202,13 @@ class Netlink:
         """The index of an interface of this namespace; OSError if there is none of that name."""
         body = next(self._replies(message(_GETLINK, _REQUEST, _link_header() + _name(name))))
         return int(struct.unpack_from("=i", body, 4)[0])
+
+    def has(self, name: str) -> bool:
+        """Whether there is an interface of this name."""
+        try:
+            return bool(self.index(name))
+        except OSError:
+            return False
 
     def _request(self, message: bytes) -> None:
         for _ in self._replies(message):

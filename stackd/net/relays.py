@@ -54,15 +54,19 @@ class Relays:
         self._is_closed = False
 
     def reserve(self, name: str, address: str, published: Sequence[PublishedPort]) -> None:
-        """Take these ports for a task, or have it share them; until `publish` it gets no clients. Raises PortUnusable and
-        TaskFault."""
+        """Take these ports for a task, or have it share them; until `publish` it gets no clients. A task that had others before
+        keeps those where these can't be had. Raises PortUnusable and TaskFault."""
         with self._lock:
+            before = self._sharing.published(name)
             self._sharing.hold(name, address, published)
             try:
                 for group in self._groups(published, name):
                     self._tell(group)
             except (PortUnusable, TaskFault):
-                self._drop(name)
+                if before:
+                    self._sharing.hold(name, address, before)
+                else:
+                    self._drop(name)
                 raise
 
     def move(self, name: str, address: str) -> None:
@@ -195,7 +199,9 @@ class Relays:
             return  # the next who has something to tell finds out
 
         def wait() -> None:
-            select.select([process], [], [])
+            ended = select.poll()  # select() knows no descriptor above 1,023
+            ended.register(process, select.POLLIN)
+            ended.poll()
             os.close(process)
             with self._lock:
                 if self._is_closed or self._watched.get(group) != pid:

@@ -13,7 +13,8 @@ import errno
 import logging
 import os
 import threading
-from collections.abc import Callable, Mapping, Sequence, Set
+from collections.abc import Callable, Iterator, Mapping, Sequence, Set
+from contextlib import AbstractContextManager, nullcontext
 from ipaddress import IPv4Address, IPv4Interface, IPv4Network
 from pathlib import Path
 
@@ -21,7 +22,7 @@ from stackd.base.errors import Retry, TaskFault
 from stackd.net import masquerade, passage, pool, ports
 from stackd.net.flows import Flow, forget_flows, is_local
 from stackd.net.netlink import Link, Netlink
-from stackd.net.nftables import NftFailed
+from stackd.net.nftables import NftFailed, Vigil
 from stackd.net.pool import Endpoint
 from stackd.net.ports import Place, PublishedPort
 from stackd.net.publishing import find_publishing
@@ -46,6 +47,7 @@ class HostNetwork:
         self._alias = (_ALIAS + str(owner.resolve()))[-_ALIAS_BYTES:]
         self._pools = pools
         self._lock = threading.Lock()
+        self._vigil = Vigil() if self._nft is not None else None
         self._netlink = Netlink()
         self._bridge: Link | None = None
         self._subnet: IPv4Network | None = None
@@ -169,9 +171,59 @@ class HostNetwork:
             if not self._endpoints:
                 self._take_down()
 
+    def mend(self) -> list[str]:
+        """Put back what somebody else has changed; what that was, in words. An endpoint's interface that is gone stays gone.
+        Raises OSError, NftFailed and TaskFault."""
+        with self._lock:
+            return [*self._mend_bridge(), *self._mend_rules()] if self._bridge is not None else []
+
     def close(self) -> None:
         """Let go; everything stays as it is in the kernel."""
         self._netlink.close()
+        if self._vigil is not None:
+            self._vigil.close()
+
+    def _mend_bridge(self) -> Iterator[str]:
+        assert self._bridge is not None
+        assert self._subnet is not None
+        links = {link.name: link for link in self._netlink.links()}
+        found = links.get(self._bridge.name)
+        if found != self._bridge:
+            yield f"the bridge {self._bridge.name}"
+            self._remove_own()
+            self._make_bridge(self._subnet)
+        elif not found.is_up:
+            yield f"the bridge {found.name}, which was down"
+            self._netlink.set_up(found.index)
+        address = IPv4Interface((pool.gateway(self._subnet), self._subnet.prefixlen))
+        if (self._bridge.index, address) not in self._netlink.addresses():
+            yield f"the address {address} of {self._bridge.name}"
+            self._netlink.add_address(self._bridge.index, address)
+        for name in self._endpoints:
+            link = links.get(name)
+            if link is not None and not (link.is_up and link.master == self._bridge.index):
+                yield f"the connection of {name}"
+                self._netlink.join(link.index, self._bridge.index)
+
+    def _mend_rules(self) -> Iterator[str]:
+        assert self._bridge is not None
+        yield from (f"the setting {name}" for name in self._settings() if _write_setting(name))
+        if self._vigil is None or not self._vigil.is_disturbed():
+            return
+        before = self._listing()
+        self._load_table()
+        passage.grant(self._nft, self._bridge.name)
+        self._vigil.settle()
+        if self._listing() != before:
+            yield f"the rules of {self._bridge.name}"
+
+    def _listing(self) -> list[str]:
+        """Our table, whatever the order in it."""
+        assert self._bridge is not None
+        try:
+            return sorted(self._nft.run(f"list table ip {self._bridge.name}").splitlines()) if self._nft is not None else []
+        except NftFailed:
+            return []  # it is gone
 
     def _vacate(self, name: str) -> None:
         places = [port.place for port in self._sharing.published(name)]
@@ -200,23 +252,33 @@ class HostNetwork:
         if self._nft is None:
             self._load_table()
             return
-        try:
-            self._nft.run(change)
-        except NftFailed:
-            self._load_table()
+        with self._changing():
+            try:
+                self._nft.run(change)
+            except NftFailed:
+                self._load_table()
+
+    def _changing(self) -> AbstractContextManager[None]:
+        return self._vigil.changing() if self._vigil is not None else nullcontext()
 
     def _bring_up(self) -> IPv4Network:
         """The bridge with address, forwarding and rules; its subnet. Made anew if someone has deleted it."""
-        if self._bridge is not None and self._subnet is not None and self._bridge in self._netlink.links():
+        if self._bridge is not None and self._subnet is not None:
+            if self._bridge not in self._netlink.links():
+                for what in self._mend_bridge():
+                    log.warning("network mended, somebody else has changed it: what=%s", what)
             return self._subnet
         self._remove_orphans()
         subnet = pool.choose_subnet(self._netlink.routes(), self._pools)
+        self._make_bridge(subnet)
+        return subnet
+
+    def _make_bridge(self, subnet: IPv4Network) -> None:
         self._bridge = self._new_bridge(pool.hardware_address(pool.gateway(subnet)))
         self._subnet = subnet
         self._netlink.add_address(self._bridge.index, IPv4Interface((pool.gateway(subnet), subnet.prefixlen)))
         self._netlink.set_up(self._bridge.index)
         self._open_passages()
-        return subnet
 
     def _new_bridge(self, hardware_address: bytes) -> Link:
         for name in pool.bridge_names():
@@ -233,13 +295,17 @@ class HostNetwork:
     def _open_passages(self) -> None:
         """Forwarding, and our rules."""
         assert self._bridge is not None
-        assert self._subnet is not None
-        bridge = self._bridge.name
-        _write_setting("net/ipv4/ip_forward")
-        # Answers to clients on 127.0.0.1 come in over the bridge; the table's first chain keeps others from abusing it.
-        _write_setting(f"net/ipv4/conf/{bridge}/route_localnet")
-        self._load_table()
-        passage.grant(self._nft, bridge)
+        for name in self._settings():
+            _write_setting(name)
+        with self._changing():
+            self._load_table()
+            passage.grant(self._nft, self._bridge.name)
+
+    def _settings(self) -> tuple[str, ...]:
+        """Those of the kernel that have to be on. Answers to clients on 127.0.0.1 come in over the bridge; the table's first
+        chain keeps others from abusing that."""
+        assert self._bridge is not None
+        return "net/ipv4/ip_forward", f"net/ipv4/conf/{self._bridge.name}/route_localnet"
 
     def _load_table(self) -> None:
         """Replace our table by what it should be: every port that is published. Without nftables that is the way out alone; a
@@ -258,7 +324,7 @@ class HostNetwork:
     def _take_down(self) -> None:
         if self._bridge is None:
             return
-        self._remove(self._bridge.name)
+        self._remove_own()
         self._bridge = self._subnet = None
         self._sharing.clear()
 
@@ -268,6 +334,13 @@ class HostNetwork:
             directory = link.alias.removeprefix(_ALIAS)
             if link.alias.startswith(_ALIAS + "/") and not os.path.isdir(directory):
                 self._remove(link.name)
+
+    def _remove_own(self) -> None:
+        """Remove our bridge. Where somebody has deleted it, another daemon's may have its name by now: that one stays."""
+        assert self._bridge is not None
+        found = next((link for link in self._netlink.links() if link.name == self._bridge.name), self._bridge)
+        if found.alias == self._alias:
+            self._remove(found.name)
 
     def _remove(self, bridge: str) -> None:
         """Remove a bridge and all that goes with it."""
@@ -290,8 +363,10 @@ def _subnet_around(address: IPv4Address, pools: Sequence[IPv4Network]) -> IPv4Ne
     return IPv4Network((address, pool.prefix_length(next((p for p in pools if address in p), pools[0]))), strict=False)
 
 
-def _write_setting(name: str) -> None:
-    """Turn a kernel setting on; left alone where it is on already (it may be read-only in a container)."""
+def _write_setting(name: str) -> bool:
+    """Turn a kernel setting on; left alone where it is on already (it may be read-only in a container). Whether it was off."""
     path = Path("/proc/sys", name)
-    if path.read_text().strip() != "1":
-        path.write_text("1")
+    if path.read_text().strip() == "1":
+        return False
+    path.write_text("1")
+    return True

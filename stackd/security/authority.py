@@ -10,6 +10,8 @@ from __future__ import annotations
 
 import hashlib
 import hmac
+import ipaddress
+from collections.abc import Sequence
 from dataclasses import dataclass
 from datetime import UTC, datetime, timedelta
 
@@ -140,11 +142,20 @@ class Authority:
             serialization.Encoding.PEM, serialization.PrivateFormat.PKCS8, serialization.NoEncryption()
         )
 
-    def issue(self, request_pem: bytes, identity: Identity, now: Instant, life_ns: Duration = NODE_LIFE_NS) -> bytes:
+    def issue(
+        self,
+        request_pem: bytes,
+        identity: Identity,
+        now: Instant,
+        life_ns: Duration = NODE_LIFE_NS,
+        places: Sequence[str] = (),
+    ) -> bytes:
         """A certificate of a node or a person, in PEM form with the intermediate behind it if there is one. It never
-        outlives the root. Raises StackdError("security.request.bad")."""
+        outlives the root. `places` are addresses and names at which a node is a server, besides those that all nodes know.
+        Raises StackdError("security.request.bad")."""
         request = _checked_request(request_pem)
-        names = [x509.DNSName(name) for name in identity.server_names]
+        names: list[x509.GeneralName] = [x509.DNSName(name) for name in identity.server_names]
+        names += map(_place, places)
         usages = [ExtendedKeyUsageOID.CLIENT_AUTH, *([ExtendedKeyUsageOID.SERVER_AUTH] if names else [])]
         builder = _valid(x509.CertificateBuilder(), now, max(life_ns, LEAST_LIFE_NS), self._certificate.not_valid_after_utc)
         builder = (
@@ -179,6 +190,13 @@ class Authority:
 def key_id(key: ec.EllipticCurvePublicKey) -> str:
     """Names a public key as the certificates that it signed do (RFC 5280, section 4.2.1.2, first method), in hexadecimal."""
     return x509.SubjectKeyIdentifier.from_public_key(key).digest.hex()
+
+
+def _place(text: str) -> x509.GeneralName:
+    try:
+        return x509.IPAddress(ipaddress.ip_address(text))
+    except ValueError:
+        return x509.DNSName(text)
 
 
 def _single(pem: bytes) -> x509.Certificate:

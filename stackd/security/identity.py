@@ -254,6 +254,13 @@ def retry_after(attempt: int) -> Duration:
     return Duration(min(RETRY_MOST_NS, RETRY_FIRST_NS * 2 ** min(attempt - 1, 20)))
 
 
+def issuer_of(root: bytes) -> tuple[bytes, bytes]:
+    """The name and the public key of an authority, by its root certificate, both in DER."""
+    certificate, encoding = _first(root), serialization.Encoding.DER
+    key = certificate.public_key().public_bytes(encoding, serialization.PublicFormat.SubjectPublicKeyInfo)
+    return certificate.subject.public_bytes(), key
+
+
 def _first(pem: bytes) -> x509.Certificate:
     try:
         return x509.load_pem_x509_certificates(pem)[0]

@@ -20,14 +20,14 @@ from stackd.engine.state.ledger import Ledger
 from stackd.engine.state.model import Event, Row, Service, Task
 from stackd.engine.state.status import Rollout, TaskStatus
 from stackd.engine.state.store import Changes, Tables
-from stackd.engine.state.view import TABLE_OF, Buckets, View, buckets_of
+from stackd.engine.state.view import TABLE_OF, View, buckets_of
 from stackd.engine.step import step
 from stackd.simulation.promises import Promises
 
 FULL_CHECK_ENTRIES = 4
 """Every so many entries the rules see the whole state."""
 
-_COUNTED_AS_A_WHOLE = ("nodes", "networks", "network_statuses", "endpoints")
+_COUNTED_AS_A_WHOLE = ("nodes", "networks", "network_statuses", "endpoints", "guests")
 
 FULL_LOOK_ENTRIES = 16
 """Every so many entries it is tried whether the engine, looking at everything, finds something that was left undone."""
@@ -59,15 +59,10 @@ class _Past(View):
                 self._put(row)
 
     @property
-    def buckets(self) -> Buckets:
-        return self
-
-    @property
     def ledger(self) -> Ledger:
         return _UNUSED
 
-    def keys(self, bucket: str) -> Iterable[str]:
-        """The index, as `View` asks for it."""
+    def keys(self, kind: type[Row], bucket: str) -> Iterable[str]:
         return tuple(self._moved.get(bucket, ()))
 
     def follow(self, changes: Changes, present: View) -> None:
@@ -125,9 +120,8 @@ class _Narrow(View):
         self._view = view
         self.now, self.index, self.version, self.event_seq = view.now, view.index, view.version, view.event_seq
 
-    @property
-    def buckets(self) -> Buckets:
-        return self._view.buckets
+    def keys(self, kind: type[Row], bucket: str) -> Iterable[str]:
+        return self._view.keys(kind, bucket)
 
     @property
     def ledger(self) -> Ledger:
@@ -143,6 +137,7 @@ class Checker:
         self.observers: list[Observer] = []
         self.observers.append(Promises(self._report).observe)
         self._past = _Past(start)
+        self._is_suspicious = False
         self._index = start.index
 
     def look(self, present: Tables, changes: Changes) -> None:
@@ -165,7 +160,15 @@ class Checker:
         after = _Narrow(present, tasks, services)
         found = check_transition(_Narrow(self._past, tasks, services), after)
         found += check_state(present if changes.index % FULL_CHECK_ENTRIES == 0 else after)
-        return found + (left_undone(present) if changes.index % FULL_LOOK_ENTRIES == 0 else [])
+        return found + self._look_for_left_undone(present, changes.index)
+
+    def _look_for_left_undone(self, present: Tables, index: int) -> list[str]:
+        """What is left undone has to be so after the next entry, too: a decision may leave a rest to the one that follows."""
+        if index % FULL_LOOK_ENTRIES and not self._is_suspicious:
+            return []
+        found = left_undone(present)
+        is_certain, self._is_suspicious = self._is_suspicious, bool(found) and not self._is_suspicious
+        return found if is_certain else []
 
 
 def left_undone(view: Tables) -> list[str]:

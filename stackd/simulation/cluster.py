@@ -187,7 +187,7 @@ class SimulatedCluster:
         """Commands that are decided in one step."""
         return await self._ask(lambda writer: writer.submit_all(commands))
 
-    async def deploy(self, *stacks: StackSpec, label: str = "", prune: tuple[str, ...] = ()) -> Reply:
+    async def deploy(self, *stacks: StackSpec, label: str = "", prune: tuple[str, ...] = (), reverts: bool = False) -> Reply:
         """Deploy stacks, the way a source does."""
         prepared = prepare([(stack, Owner()) for stack in stacks], self.key)
         command = DeployRevision(
@@ -196,6 +196,7 @@ class SimulatedCluster:
             stacks=prepared.manifests,
             principal=SYSTEM,
             prune=prune,
+            reverts=reverts,
         )
         return await self._ask(lambda writer: deploy(writer, prepared, command))
 

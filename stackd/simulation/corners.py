@@ -17,6 +17,7 @@ from stackd.engine.state.taskstate import TaskState
 from stackd.engine.state.values import SYSTEM, Availability, Owner, RolloutState
 from stackd.manager.intake import prepare
 from stackd.simulation.cluster import Violation
+from stackd.simulation.deployments import DEPLOYMENTS
 from stackd.simulation.fences import EXCUSED_SECONDS
 from stackd.simulation.stacks import a_service, a_stack
 from stackd.simulation.stage import Stage, moved, with_deadline, with_image, with_task
@@ -379,5 +380,6 @@ CORNERS: dict[str, Corner] = {
         a_fenced_task_loses_its_node,
         a_host_reboots_while_a_task_starts,
         content_that_nobody_deploys,
+        *DEPLOYMENTS,
     )
 }

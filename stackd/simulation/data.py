@@ -37,8 +37,8 @@ class Data:
         self._rows: dict[_Place, int] = {}
         self._on: dict[FakeHost, dict[_Place, int]] = defaultdict(dict)
         self._running: dict[tuple[str, _Place], Container] = {}
-        self._left_behind: set[tuple[str, _Place]] = set()
-        """Where a task may go on writing, on a host that nobody reaches, to what was given up."""
+        self._left_behind: dict[tuple[str, _Place], frozenset[str]] = {}
+        """Where tasks may go on writing, or even begin to, on a host that nobody reaches, to what was given up: these."""
         self._is_kept = False
         for host in hosts:
             host.watchers.append(self._look)
@@ -58,11 +58,13 @@ class Data:
             for holder in set(before.holders) - holders:
                 place = _Place(f"{holder.service}.{holder.slot}", before.name)
                 self.given_up += self._rows.pop(place, None) is not None
-                self._left_behind.add((before.hostname, place))
+                self._left_behind[before.hostname, place] = _tasks_of(past, holder.service, holder.slot)
 
     def _look(self, host: FakeHost, container: Container) -> None:
         for volume in container.volumes:
             place = _Place(container.slot, volume)
+            if container.task_id in self._left_behind.get((host.hostname, place), ()):
+                continue
             present, wanted = self._on[host].get(place), self._rows.get(place)
             at = f"{asyncio.get_running_loop().time():.1f} s: {container.task_id} ({container.slot}) starts on {host.hostname}"
             if wanted is not None and present != wanted:
@@ -72,10 +74,15 @@ class Data:
                 self.findings.append(f"{at}, where {other.task_id} still has {volume}")
             self.found_again += wanted is not None
             self._running[host.hostname, place] = container
-            self._left_behind.discard((host.hostname, place))
+            self._left_behind.pop((host.hostname, place), None)
             if self._is_kept:
                 asyncio.get_running_loop().call_later(WRITTEN_SECONDS, self._commit, host, container, container.pid, place)
 
     def _commit(self, host: FakeHost, container: Container, pid: int, place: _Place) -> None:
         if container.running and container.pid == pid and (host.hostname, place) not in self._left_behind:
             self._rows[place] = self._on[host][place] = self._rows.get(place, 0) + 1
+
+
+def _tasks_of(view: View, service: str, slot: int) -> frozenset[str]:
+    row = view.service_named(service)
+    return frozenset(task.id for task in view.tasks_of_service(row.id) if task.slot == slot) if row is not None else frozenset()

@@ -8,16 +8,23 @@ found. So it shows if a worker doesn't look before it acts.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncIterator, Sequence
+from collections.abc import AsyncIterator, Callable, Sequence
+from pathlib import Path
 
 from stackd.agent.executor.base import Controller, Exit, Found, Handle, TaskContext, TaskEnded
+from stackd.agent.executor.pushed import PushedImages
+from stackd.agent.executor.running import Command, Running
 from stackd.api.dispatch import LogLine
+from stackd.api.swarm import SwarmRequest, SwarmView
+from stackd.api.taskrequest import TaskRequest
 from stackd.base.errors import Retry, TaskFault, Unavailable
 from stackd.base.ids import TaskId
 from stackd.base.time import Clock, Instant
 from stackd.engine.slots.volumes import kept_volumes
-from stackd.engine.state.values import NodeDescription, NodeTrouble
-from stackd.net.intent import NodeNetworks
+from stackd.engine.state.status import TaskStatus
+from stackd.engine.state.values import Attachment, NodeDescription, NodeTrouble, PushedImage
+from stackd.images.logins import Logins
+from stackd.net.intent import NetworkSight, NodeNetworks
 from stackd.simulation.host import Container, FakeHost, FencedSlot, behaviour_of
 
 _GONE = Exit(code=137, error="the container is gone")
@@ -52,6 +59,9 @@ class FakeController:
         volumes = kept_volumes(self._context.spec) if assignment.slot else ()
         slot = assignment.name.removesuffix(f".{assignment.id}")
         return _handle(self._host.create(assignment.id, self._fenced(), slot, volumes))
+
+    async def stand_by(self) -> None:
+        """Simulated hosts do nothing ahead."""
 
     async def start(self) -> Handle:
         container = self._container()
@@ -109,6 +119,20 @@ class FakeController:
         if follow and container.exit_code is None:
             await container.ended.wait()
 
+    async def run(self, command: Command) -> Running:
+        raise TaskFault("fake.command", "simulated tasks run no commands")
+
+    async def pause(self) -> None:
+        self._container().paused = True
+
+    async def resume(self) -> None:
+        self._check_engine()
+        if container := self._host.containers.get(self._context.id):
+            container.paused = False
+
+    async def answer(self, request: TaskRequest) -> Running:
+        raise TaskFault("fake.command", "simulated tasks answer nothing")
+
     async def pid(self) -> int:
         container = self._host.containers.get(self._context.id)
         return container.pid if container else 0
@@ -150,6 +174,8 @@ class FakeExecutor:
     def __init__(self, host: FakeHost, clock: Clock) -> None:
         self._host = host
         self._clock = clock
+        self.logins = Logins()
+        self.pushed = PushedImages()
 
     async def start(self) -> None:
         self._host.attend(True)
@@ -177,12 +203,37 @@ class FakeExecutor:
         if not self._host.engine_up:
             raise Unavailable("fake.engine.away", "the engine does not answer")
 
+    async def volume_folder(self, name: str, *, make: bool = False) -> Path | None:
+        """Simulated hosts have no files."""
+        return None
+
     @property
     def mended(self) -> int:
         return 0
 
     def heed_networks(self, message: NodeNetworks) -> None:
         """No manager says anything: simulated hosts have no networks."""
+
+    def tell_of_guests(self, report: Callable[[TaskStatus], None]) -> None:
+        """Simulated hosts have none."""
+
+    async def take(self, image: PushedImage) -> None:
+        """Simulated hosts have every image."""
+
+    async def look_at_networks(self) -> tuple[NetworkSight, ...]:
+        return ()
+
+    def connect_proxy(self, attachments: Sequence[Attachment]) -> Path | None:
+        return None
+
+    async def settle_networks(self) -> None:
+        """There is nothing to wait for."""
+
+    async def take_step(self, asked: SwarmRequest) -> SwarmView:
+        raise NotImplementedError  # its nodes don't have the feature
+
+    def stands_in_for(self, service: str) -> bool:
+        return False
 
     async def close(self) -> None:
         self._host.attend(False)

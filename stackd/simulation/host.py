@@ -82,6 +82,7 @@ class Container:
     volumes: tuple[str, ...] = ()
     pid: int = 0
     running: bool = False
+    paused: bool = False
     exit_code: int | None = None
     healthy_at: float = 0.0
     ended: asyncio.Event = field(default_factory=asyncio.Event)
@@ -97,6 +98,8 @@ class MemoryTaskStates:
         self._tasks: dict[TaskId, bytes] = {}
         self._states: dict[TaskId, TaskState] = {}
         self._lease: LeaseNote | None = None
+        self._paused: tuple[TaskId, ...] = ()
+        self._leaving: tuple[str, ...] = ()
         self._decode = decoder(StoredTask).decode
         self.full = False
 
@@ -130,6 +133,22 @@ class MemoryTaskStates:
         if self.full:
             raise OSError(errno.ENOSPC, "no space left on device")
         self._lease = note
+
+    def load_paused(self) -> tuple[TaskId, ...]:
+        return self._paused
+
+    def save_paused(self, tasks: tuple[TaskId, ...]) -> None:
+        if self.full and tasks:
+            raise OSError(errno.ENOSPC, "no space left on device")
+        self._paused = tasks
+
+    def load_leaving(self) -> tuple[str, ...]:
+        return self._leaving
+
+    def save_leaving(self, volumes: tuple[str, ...]) -> None:
+        if self.full and volumes:
+            raise OSError(errno.ENOSPC, "no space left on device")
+        self._leaving = volumes
 
 
 CAPACITY = Resources(nano_cpus=8_000_000_000, memory_bytes=16 * 1024**3)

@@ -7,6 +7,8 @@ from stackd.spec.digest import blob_digest
 from stackd.spec.stack import (
     ConfigSpec,
     ContainerSpec,
+    Dependency,
+    DependencyCondition,
     FailureAction,
     FileRef,
     Placement,
@@ -50,8 +52,11 @@ def a_service(
     secret: str = "",
     placement: Placement = NOWHERE_SPECIAL,
     reservations: Resources = NOTHING,
+    completed: str = "",
+    healthy: str = "",
 ) -> ServiceSpec:
-    """One service. `config` is the content of a config it mounts, under its `config_name` in the cluster, `secret` the name
+    """One service. `completed` and `healthy` are services that have to be so before it begins or changes. `config` is the
+    content of a config it mounts, under its `config_name` in the cluster, `secret` the name
     of a secret of its stack. `everywhere` is short for the global mode."""
     mode = ServiceMode.GLOBAL if everywhere else mode
     configs = (FileRef(source=config_name, target="/conf", digest=blob_digest(config)),) if config else ()
@@ -63,6 +68,7 @@ def a_service(
         placement=placement,
         reservations=reservations,
     )
+    needs = (completed, DependencyCondition.COMPLETED), (healthy, DependencyCondition.HEALTHY)
     update = UpdateConfig(
         parallelism=parallelism,
         delay_ns=seconds(delay_seconds),
@@ -76,6 +82,7 @@ def a_service(
         replicas=0 if mode is ServiceMode.GLOBAL else replicas,
         update=update,
         rollback=UpdateConfig(parallelism=parallelism, order=order, monitor_ns=seconds(1)),
+        depends_on=tuple(Dependency(service=other, condition=condition) for other, condition in needs if other),
     )
     return ServiceSpec(name=name, task=task, settings=settings)
 

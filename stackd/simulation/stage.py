@@ -34,9 +34,9 @@ class Stage:
         await self.begin(*services)
         await self.cluster.settle()
 
-    async def begin(self, *services: ServiceSpec) -> None:
-        """Deploy the stack."""
-        await self.cluster.deploy(a_stack("shop", *services))
+    async def begin(self, *services: ServiceSpec, reverts: bool = False) -> None:
+        """Deploy the stack; with `reverts` it gives way if it fails."""
+        await self.cluster.deploy(a_stack("shop", *services), reverts=reverts)
 
     async def set_node(self, task: Task, availability: Availability) -> None:
         """Change the task's node."""

@@ -25,11 +25,16 @@ _SECTIONS = {
     "limits": "deploy.resources.limits",
     "reservations": "deploy.resources.reservations",
     "placement": "deploy.placement",
+    "each_deploy": "x-stackd.run",
+    "backup": "x-stackd.backup",
+    "routes": "x-stackd.route",
     "container.env": "environment",
     "container.mounts": "volumes",
     "container.stop_grace_ns": "stop_grace_period",
 }
 """Where a part of the record comes from; the rest of `container` has the names of the file."""
+
+_STOOD_FOR = "container.digest"
 
 FIELDS_TOLD = 4
 VALUES_TOLD = 160
@@ -141,8 +146,12 @@ def _mappings(kind: type[msgspec.Struct]) -> frozenset[str]:
 
 
 def changed_fields(before: msgspec.Struct | None, after: msgspec.Struct | None) -> list[tuple[str, str, str]]:
-    """The fields in which two records differ, as (path, before, after) with texts; contents of secrets are never in them."""
-    return _differences("", as_json(before) if before else {}, as_json(after) if after else {})
+    """The fields in which two records differ, as (path, before, after) with texts; contents of secrets are never in them. What
+    a tag stood for counts as a change of the image, unless that is another one anyway."""
+    found = _differences("", as_json(before) if before else {}, as_json(after) if after else {})
+    if any(field == "container.image" for field, _, _ in found):
+        return [one for one in found if one[0] != _STOOD_FOR]
+    return [("container.image", was, will) if field == _STOOD_FOR else (field, was, will) for field, was, will in found]
 
 
 def _differences(path: str, before: Any, after: Any) -> list[tuple[str, str, str]]:

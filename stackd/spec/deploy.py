@@ -71,6 +71,9 @@ def settings_of(service: ServiceDocument) -> ServiceSettings:
         depends_on=tuple(_dependency(name, said) for name, said in sorted(service.depends_on.items())),
         drain_start_first=extension.drain == "start-first",
         when_lost=word(WhenLost, extension.when_lost, WhenLost.WAIT),
+        each_deploy=extension.run == "each-deploy",
+        backup=extension.backup,
+        routes=tuple(sorted({said.value for said in extension.routes}, key=lambda route: (route.host, route.path))),
     )
 
 

@@ -14,6 +14,7 @@ from msgspec import field
 
 from stackd.base.time import Duration
 from stackd.spec.nodes import Node
+from stackd.spec.stack import BackupSettings, Route
 
 T_co = TypeVar("T_co", covariant=True)
 
@@ -200,13 +201,17 @@ class EnvFileDocument(msgspec.Struct, frozen=True, kw_only=True):
 
 class Extension(msgspec.Struct, frozen=True, kw_only=True):
     """What stands under `x-stackd` of a service. `when_lost` is that of its volumes, `progress_deadline`
-    that of its updates."""
+    that of its updates. `run` says when a job runs. `routes` are the host names that lead to it."""
 
     executor: str = ""
     fence: bool | None = None
     drain: str = ""
+    drain_time: Duration | None = None
     when_lost: str = ""
     progress_deadline: Duration | None = None
+    run: str = ""
+    backup: BackupSettings | None = None
+    routes: tuple[Located[Route], ...] = ()
 
 
 class ServiceDocument(msgspec.Struct, frozen=True, kw_only=True):

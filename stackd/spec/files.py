@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import posixpath
 from collections.abc import Mapping
-from typing import Protocol
+from typing import NamedTuple, Protocol
 
 from stackd.base.errors import StackdError
 
@@ -21,6 +21,23 @@ MAX_SECRET_BYTES = 500 * 1024 - 1
 
 MAX_FILE_BYTES = MAX_CONFIG_BYTES
 """No implementation needs to hand out more than the largest thing that may be made of a file."""
+
+
+class PackedFile(NamedTuple):
+    """One of the files that nodes are to have: its path in the folder that is mounted, "" if it is mounted itself. `link` is
+    where it leads, if it is a symbolic link."""
+
+    path: str
+    data: bytes = b""
+    executable: bool = False
+    link: str = ""
+
+
+class Packed(NamedTuple):
+    """A file or folder as one content, which nodes fetch by its SHA-256."""
+
+    digest: str
+    size_bytes: int
 
 
 class Files(Protocol):

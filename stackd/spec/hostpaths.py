@@ -9,6 +9,11 @@ from stackd.base.errors import StackdError
 from stackd.spec.mounts import is_windows_path
 
 
+def is_relative(source: str) -> bool:
+    """Whether a bind mount's source starts from the project's folder."""
+    return not (source.startswith(("~", "/", "\\")) or is_windows_path(source))
+
+
 def host_path(source: str, directory: str | None, environment: Mapping[str, str]) -> str:
     """The absolute path of `source`: `~` is the home of who deploys, relative paths start from the project's `directory`,
     which is None for a stack from git. Raises StackdError `spec.mount.home` or `spec.mount.relative_in_git`."""
@@ -17,7 +22,7 @@ def host_path(source: str, directory: str | None, environment: Mapping[str, str]
         if not home or source[1:2] not in ("", "/"):
             raise StackdError("spec.mount.home", f'"{source}" means nothing here', hint="write the whole path")
         return home + source[1:]
-    if source.startswith(("/", "\\")) or is_windows_path(source):
+    if not is_relative(source):
         return source
     if directory is None:
         message = f'"{source}" is relative, and a stack from git has no folder on the node'

@@ -157,7 +157,8 @@ class Interpolation:
             return
         self._unset.add(reference.name)
         message = f'the variable "{shortened(reference.name)}" is not set; it is taken as empty'
-        hint = f"give it a default: ${{{shortened(reference.name)}:-value}}"
+        name = shortened(reference.name)
+        hint = f"give it a default: ${{{name}:-value}}; what the program itself is to read is written $${name}"
         self._problems.warning("spec.variable.unset", message, _place(scalar, reference.text), hint)
 
     def _required(self, reference: _Reference, scalar: Scalar) -> None:

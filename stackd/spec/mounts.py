@@ -6,13 +6,13 @@ The source stays as it is written; `resolve` makes a path or a volume of it.
 from __future__ import annotations
 
 import posixpath
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
 
 from stackd.base.errors import StackdError
 from stackd.spec.document import BindDocument, MountDocument, VolumeOptionsDocument
 from stackd.spec.nodes import shortened
-from stackd.spec.stack import MountType
+from stackd.spec.stack import MountType, TaskSpec
 
 _FORM = "the form is SOURCE:TARGET[:ro], such as data:/var/lib/data or ./html:/srv/html:ro"
 
@@ -96,6 +96,11 @@ def stays_on_its_node(driver: str, options: Mapping[str, str]) -> bool:
     """Whether what is written to such a volume lies on the disk of one node. Other drivers, and what the local one mounts from
     the network, have the same data everywhere."""
     return driver in ("", LOCAL_DRIVER) and (not options or options.get("type", "none") in ("", "none"))
+
+
+def contents_of(spec: TaskSpec) -> Iterator[str]:
+    """The names of what the spec mounts that nodes fetch from the managers."""
+    return (mount.content for mount in spec.container.mounts if mount.content)
 
 
 def _bad(text: str, reason: str, hint: str) -> StackdError:

@@ -28,7 +28,7 @@ from stackd.spec.document import (
 from stackd.spec.hostpaths import host_path
 from stackd.spec.interpolate import SECTIONS, escaped
 from stackd.spec.read.value import EXTENSION
-from stackd.spec.stack import MountType
+from stackd.spec.stack import BackupSettings, MountType, Route
 
 _DURATIONS = frozenset(
     {"interval", "timeout", "start_period", "start_interval", "delay", "monitor", "window", "stop_grace_period"}
@@ -117,8 +117,36 @@ class _Renderer:
 def _extension(said: Extension) -> dict[str, Any]:
     deadline = None if said.progress_deadline is None else {"progress_deadline": duration_text(said.progress_deadline)}
     volumes = {"when_lost": said.when_lost} if said.when_lost else None
-    keys = {"executor": said.executor, "fence": said.fence, "drain": said.drain, "volumes": volumes, "update": deadline}
-    return {name: value for name, value in keys.items() if value not in (None, "")}
+    keys = {
+        "executor": said.executor,
+        "fence": said.fence,
+        "drain": said.drain,
+        "drain_time": None if said.drain_time is None else duration_text(said.drain_time),
+        "volumes": volumes,
+        "update": deadline,
+        "run": said.run,
+        "backup": _backup(said.backup) if said.backup is not None else None,
+        "route": [_route(one.value) for one in said.routes],
+    }
+    return {name: value for name, value in keys.items() if value not in (None, "", [])}
+
+
+def _route(route: Route) -> dict[str, Any]:
+    usual = Route(host="", port=0)
+    return {name: getattr(route, name) for name in Route.__struct_fields__ if getattr(route, name) != getattr(usual, name)}
+
+
+def _backup(said: BackupSettings) -> dict[str, Any]:
+    keep = {name: number for name in said.keep.__struct_fields__ if (number := getattr(said.keep, name))}
+    shown = {
+        "to": said.to,
+        "schedule": said.schedule,
+        "keep": keep,
+        "before": said.before,
+        "hold": "stop" if said.stops else "",
+    }
+    zone = {} if said.time_zone == "UTC" else {"time_zone": said.time_zone}
+    return {name: value for name, value in shown.items() if value} | zone
 
 
 def _object(item: Any) -> dict[str, Any]:

@@ -8,16 +8,23 @@ digest (`spec/digest.py`), never field by field.
 from __future__ import annotations
 
 import enum
-from typing import Annotated
+from typing import Annotated, ClassVar
 
 from stackd.base.ids import BlobDigest
-from stackd.base.levels import since
+from stackd.base.levels import since, word_since
 from stackd.base.records import Pairs, Record
 from stackd.base.time import MINUTE, SECOND, Duration
 
 REPLICAS_MAX = 100_000
 """The most replicas of a service: far above what a cluster runs, far below what would fill its memory by a slip of the
 finger. Not a limit of Swarm's."""
+
+
+ROUTES_LEVEL = 5
+"""The feature level with which host names came."""
+
+TLS_AUTO, TLS_OFF = "auto", "off"
+"""Where the certificate of a route comes from: the cluster sees to it; or there is none, and no https."""
 
 
 class PublishMode(enum.StrEnum):
@@ -52,7 +59,8 @@ class Mount(Record):
     """A mount of a task. `source` is a host path (bind, npipe), a volume name (volume; "" is anonymous; cluster), an image,
     or "" (tmpfs). `propagation` is "" or one of the kernel's words (`rprivate`, `rshared`, ...), `subpath` a folder inside
     the volume, `tmpfs_mode` the permission bits of a tmpfs (0: the engine's default), `create_host_path` makes the missing
-    source of a bind mount."""
+    source of a bind mount. `content` names what a node fetches from the managers and mounts read-only (`stackd.content`, its
+    size is `size_bytes`); then `source` is only what the stack file calls it."""
 
     type: MountType
     target: str
@@ -68,6 +76,7 @@ class Mount(Record):
     subpath: str = ""
     tmpfs_mode: int = 0
     create_host_path: bool = False
+    content: Annotated[str, since(4)] = ""
 
 
 SECRETS_FOLDER = "/run/secrets"
@@ -177,7 +186,8 @@ class ContainerSpec(Record):
     """What runs. `entrypoint` and `command` are None where the image's own are meant; `init` None leaves it to the engine.
 
     `hosts` are lines of the hosts file, "ADDRESS NAME". `platform` is `os/arch[/variant]`, `pull_policy` one of Compose's
-    words. `shm_size_bytes` and `oom_score_adj` 0 are the engine's defaults."""
+    words. `shm_size_bytes` and `oom_score_adj` 0 are the engine's defaults. `digest` is what the tag of `image` stood for when
+    the service was last defined, "" if nobody could tell."""
 
     image: str
     entrypoint: tuple[str, ...] | None = None
@@ -216,6 +226,7 @@ class ContainerSpec(Record):
     isolation: str = ""
     credentials: CredentialSpec | None = None
     security_options: tuple[str, ...] = ()
+    digest: Annotated[str, since(4)] = ""
 
 
 class Placement(Record):
@@ -234,9 +245,13 @@ nothing runs on the files of the node where there is no engine."""
 EXECUTORS = ("docker", "process", CONTAINER)
 
 
+USUAL_DRAIN_TIME = Duration(SECOND)
+
+
 class TaskSpec(Record):
     """Everything whose change replaces the task. `force` only counts forced updates. `executor` names the executor that has
-    to run it, "" leaves it to the node; `fence` stops the task on a node cut off past its lease."""
+    to run it, "" leaves it to the node; `fence` stops the task on a node cut off past its lease. Before it is told to stop it
+    may finish what it does for its clients, for `drain_time_ns` at most."""
 
     container: ContainerSpec
     limits: Resources = Resources()
@@ -249,6 +264,7 @@ class TaskSpec(Record):
     log: LogDriver | None = None
     executor: str = ""
     fence: bool = False
+    drain_time_ns: Annotated[Duration, since(4)] = USUAL_DRAIN_TIME
 
 
 class UpdateOrder(enum.StrEnum):
@@ -305,16 +321,61 @@ class Dependency(Record):
 
 
 class WhenLost(enum.StrEnum):
-    """What becomes of a task whose data is on a node that is down: it waits for the node, or starts elsewhere without it."""
+    """What becomes of a task whose data is on a node that is down: it waits for the node, or starts elsewhere without it, or
+    with its last backup."""
 
     WAIT = "wait"
     EMPTY = "empty"
+    RESTORE = "restore"
+
+
+word_since(5, WhenLost.RESTORE)
+
+
+class Keep(Record):
+    """Which backups stay: the last ones, and the last one of each of so many days, weeks and months. All of them, if every
+    number is 0."""
+
+    last: int = 0
+    daily: int = 0
+    weekly: int = 0
+    monthly: int = 0
+
+
+class BackupSettings(Record):
+    """When the volumes of a service are backed up (`spec.cron`), `to` which target ("": the only one). `before` is a command
+    that runs in a task first; without it tasks are paused for a moment, or with `stops` stopped."""
+
+    schedule: str
+    time_zone: str = "UTC"
+    to: str = ""
+    keep: Keep = Keep()
+    before: str = ""
+    stops: bool = False
+
+
+class Route(Record):
+    """Requests for a `host` (or `*.` and a domain) whose path is `path` or lies below it go to the port `port` of the tasks.
+    `tls` is `auto`, `off`, or the secret that holds the certificate. `http2`: the tasks speak HTTP/2 without TLS, as servers of
+    gRPC do."""
+
+    needs_level: ClassVar[int] = ROUTES_LEVEL
+
+    host: str
+    port: int
+    path: str = "/"
+    tls: str = TLS_AUTO
+    http2: bool = False
+
+    def __str__(self) -> str:
+        return self.host if self.path == "/" else f"{self.host}{self.path}"
 
 
 class ServiceSettings(Record):
     """The settings that change in place, without a new task. `replicas` is 0 and unused for global services and jobs; of a
     replicated job it is the number of completions. `max_concurrent` 0 runs all completions of a job at once.
-    `drain_start_first` starts the replacement of a task before it is taken off a drained node."""
+    `drain_start_first` starts the replacement of a task before it is taken off a drained node. `each_deploy` runs a job again
+    whenever something else of its stack is deployed. `routes` are the host names under which entry nodes lead to it."""
 
     mode: ServiceMode = ServiceMode.REPLICATED
     replicas: int = 1
@@ -326,6 +387,9 @@ class ServiceSettings(Record):
     max_concurrent: int = 0
     drain_start_first: bool = False
     when_lost: Annotated[WhenLost, since(2)] = WhenLost.WAIT
+    each_deploy: Annotated[bool, since(4)] = False
+    backup: Annotated[BackupSettings | None, since(5)] = None
+    routes: Annotated[tuple[Route, ...], since(ROUTES_LEVEL)] = ()
 
 
 class ServiceSpec(Record):
@@ -356,6 +420,11 @@ class NetworkSpec(Record):
     ipam_driver: str = ""
     pools: tuple[Pool, ...] = ()
     labels: Pairs = ()
+
+    @property
+    def is_encrypted(self) -> bool:
+        """Whether its packets may go from node to node only where nobody can read them. "" means yes, as in Docker."""
+        return dict(self.driver_options).get("encrypted", "false").lower() not in ("false", "0", "no")
 
 
 class ExternalKind(enum.StrEnum):

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 import posixpath
 from collections import ChainMap
-from collections.abc import Mapping, Sequence, Set
+from collections.abc import Callable, Mapping, Sequence, Set
 from dataclasses import dataclass
 
-from stackd.spec.files import Files
+from stackd.spec.files import Files, Packed
 
 
 @dataclass(frozen=True, slots=True)
@@ -33,6 +33,8 @@ class Surroundings:
     `environment` is what expressions and bare environment keys are looked up in, and has the active profiles in
     COMPOSE_PROFILES, beside `profiles`. What it lacks is taken from `variable_files`, or where that is None from the file
     `.env` of the project's folder, if there is one.
+
+    `pack` makes a content for nodes of the file or folder at a path, where the project's folder is on none of them: in git.
     """
 
     file: str
@@ -42,6 +44,7 @@ class Surroundings:
     variable_files: Sequence[FileText] | None = None
     profiles: Set[str] = frozenset()
     folder: str | None = None
+    pack: Callable[[str], Packed] | None = None
 
     def shown(self, path: str) -> str:
         """How errors show a file that is at `path`, seen from the project's folder."""

@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING
 from stackd.base.errors import StackdError
 
 if TYPE_CHECKING:
+    from stackd.spec.stack import TaskSpec
     from stackd.spec.template.functions import Value
 
 DRIVER = "golang"
@@ -42,8 +43,15 @@ class _AnyLabel(Mapping[str, "Value"]):
 _EXAMPLE: Mapping[str, Value] = {
     "Service": {"ID": "serviceid", "Name": "stack_service", "Labels": _AnyLabel()},
     "Node": {"ID": "nodeid", "Hostname": "node", "Platform": {"OS": "linux", "Architecture": "x86_64"}},
-    "Task": {"ID": "taskid", "Name": "stack_service.1.taskid", "Slot": "1"},
+    "Task": {"ID": "taskid", "Name": "stack_service.1.taskid", "Slot": "1", "Port": "80"},
 }
+
+
+def listens_where_told(spec: TaskSpec) -> bool:
+    """Whether its tasks ask for the port to listen on, so that one without a network of its own can get another than the target
+    of the port that it publishes."""
+    on_host = any(one.network == "host" for one in spec.networks)
+    return len(spec.ports) == 1 and not on_host and any(".Task.Port" in variable for variable in spec.container.env)
 
 
 def check_setting(text: str, *, files: bool = False) -> None:
@@ -58,6 +66,7 @@ def check_setting(text: str, *, files: bool = False) -> None:
         render(parse(text, functions.keys()), _EXAMPLE, functions)
     except TemplateError as error:
         hint = (
-            "there are .Service.ID, .Service.Name, .Service.Labels, .Node.ID, .Node.Hostname, .Task.ID, .Task.Name, .Task.Slot"
+            "there are .Service.ID, .Service.Name, .Service.Labels, .Node.ID, .Node.Hostname, .Task.ID, .Task.Name, .Task.Slot "
+            "and, for a service that publishes a port, .Task.Port"
         )
         raise StackdError("spec.template.bad", str(error), hint=hint) from error

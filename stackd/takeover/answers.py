@@ -22,15 +22,15 @@ Told = Any
 def understood(told: Told, form: type[T]) -> T:
     """JSON of the engine's as records. Raises StackdError("cli.import.answer") where it has another form."""
     try:
-        return msgspec.convert(_without_null(told), form)
+        return msgspec.convert(without_null(told), form)
     except msgspec.ValidationError as error:
         raise StackdError("cli.import.answer", f"Docker's answer has another form than expected: {error}") from error
 
 
-def _without_null(told: Told) -> Told:
+def without_null(told: Told) -> Told:
     if isinstance(told, dict):
-        return {key: _without_null(value) for key, value in told.items() if value is not None}
-    return [_without_null(value) for value in told] if isinstance(told, list) else told
+        return {key: without_null(value) for key, value in told.items() if value is not None}
+    return [without_null(value) for value in told] if isinstance(told, list) else told
 
 
 class Answer(msgspec.Struct, frozen=True, kw_only=True, rename="pascal"):
@@ -60,6 +60,7 @@ class VolumeOptions(Answer, frozen=True):
 
 class BindOptions(Answer, frozen=True):
     propagation: str = ""
+    create_mountpoint: bool = False
 
 
 class TmpfsOptions(Answer, frozen=True):
@@ -120,6 +121,9 @@ class CredentialSpec(Answer, frozen=True):
 class Privileges(Answer, frozen=True):
     credential_spec: CredentialSpec | None = None
     selinux: dict[str, Any] | None = msgspec.field(name="SELinuxContext", default=None)
+    seccomp: dict[str, Any] | None = None
+    app_armor: dict[str, Any] | None = None
+    no_new_privileges: bool = False
 
 
 class Container(Answer, frozen=True):
@@ -189,10 +193,16 @@ class Preference(Answer, frozen=True):
     spread: Spread
 
 
+class Platform(Answer, frozen=True):
+    architecture: str = ""
+    os: str = msgspec.field(name="OS", default="")
+
+
 class Placement(Answer, frozen=True):
     constraints: tuple[str, ...] = ()
     preferences: tuple[Preference, ...] = ()
     max_replicas: int = 0
+    platforms: tuple[Platform, ...] = ()
 
 
 class Attachment(Answer, frozen=True):
@@ -213,6 +223,7 @@ class Task(Answer, frozen=True):
     networks: tuple[Attachment, ...] = ()
     log_driver: Driver | None = None
     runtime: str = ""
+    force_update: int = 0
 
 
 class Replicated(Answer, frozen=True):
@@ -221,6 +232,7 @@ class Replicated(Answer, frozen=True):
 
 class Job(Answer, frozen=True):
     total_completions: int = 1
+    max_concurrent: int = 0
 
 
 class Mode(Answer, frozen=True):
@@ -298,6 +310,7 @@ class ObjectSpec(Answer, frozen=True):
     labels: Labels = {}
     data: bytes = b""
     templating: Driver = Driver()
+    driver: Driver = Driver()
 
 
 class Object(Answer, frozen=True):
@@ -311,10 +324,12 @@ class Cluster(Answer, frozen=True):
 
 
 class Swarm(msgspec.Struct, frozen=True, kw_only=True):
-    """All that was asked for. `places` has the hosts on which each service runs, by the service's name."""
+    """All that was asked for. `places` has the hosts on which each service runs, by the service's name; `values` those of
+    secrets, by their names, None if nobody asked for them."""
 
     services: tuple[Service, ...]
     networks: tuple[Network, ...] = ()
     configs: tuple[Object, ...] = ()
     cluster: Cluster = Cluster()
     places: dict[str, tuple[str, ...]] = {}
+    values: dict[str, bytes] | None = None

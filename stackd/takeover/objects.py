@@ -11,6 +11,9 @@ from stackd.takeover.answers import Cluster, ConfigUse, Labels, Mount, Network, 
 from stackd.takeover.found import Body, Note, given
 from stackd.takeover.names import Keys
 
+SECRETS = "secrets"
+"""The folder for their values, which git leaves alone."""
+
 _OF_THE_ENGINE = "com.docker.network.driver.overlay.vxlanid_list"
 """An option of networks that nobody has set."""
 
@@ -29,6 +32,7 @@ class Objects:
         self.notes: list[Note] = []
         self._stack = stack
         self._cluster = swarm.cluster
+        self._values = swarm.values
         self._keys = {section: Keys(stack, folder) for section in self.sections}
         self._networks = {name: network for network in swarm.networks for name in (network.name, network.id)}
         self._configs = {config.id: config for config in swarm.configs}
@@ -104,17 +108,22 @@ class Objects:
         )
 
     def secret(self, use: SecretUse) -> Body | str:
-        """The same for a secret, which has to be there already: nobody can read what it holds."""
+        """The same for a secret, which has to be there already: only tasks that run can read what it holds."""
         key = self._keys["secrets"].key(use.secret_name)
         self.sections["secrets"][key] = _external(key, use.secret_name)
-        self.notes.append(
-            Note(
-                f"secret {use.secret_name}",
-                "Docker never tells its value",
-                f"stackd secret create {use.secret_name} FILE",
-            )
-        )
+        self.notes.append(self._about_value(key, use.secret_name))
         return _reference(key, use.file)
+
+    def _about_value(self, key: str, name: str) -> Note:
+        subject, create = f"secret {name}", f"stackd secret create {name} FILE"
+        if self._values is None:
+            return Note(subject, "Docker never tells its value", create)
+        if name not in self._values:
+            return Note(subject, "no task on this host shows its value; try where its service runs", create)
+        self.files[f"{SECRETS}/{key}"] = self._values[name]
+        self.files[f"{SECRETS}/.gitignore"] = b"*\n"
+        hint = f"{create}, and remove the file; or keep it for git: stackd secret encrypt FILE"
+        return Note(subject, f"its value is in {SECRETS}/{key}, in clear", hint)
 
     def unused_configs(self) -> None:
         """Configs of the stack that no service uses. One that its file names itself is an earlier version, mostly: contents are

@@ -100,7 +100,7 @@ def _nobody(_right: Any) -> Any:
 
 
 def _all_numbers(_right: Any) -> Any:
-    return lambda filled: count(1)
+    return lambda filled: ((number, "") for number in count(1))
 
 
 def _at_once(_right: Any) -> Any:
@@ -185,6 +185,18 @@ BUGS = (
         found_by=("tests/unit/engine/test_progress.py",),
     ),
     Bug("a spec of the past counts as the wanted one", "stackd.engine.slots.slots:Wanted.is_clean", _always),
+    Bug(
+        "what was rolled back has converged",
+        "stackd.engine.admit.revisions:_was_rolled_back",
+        _never,
+        found_by=("tests/simulation/test_commit_histories.py",),
+    ),
+    Bug(
+        "a source that is read again is deployed as it was",
+        "stackd.gitops.snapshot:_Parsed.still_true",
+        _always,
+        found_by=("tests/simulation/test_commit_histories.py",),
+    ),
     Bug(
         "tasks are not spread",
         "stackd.engine.schedule.spread:rank",

@@ -10,6 +10,7 @@ import shutil
 import subprocess
 import tempfile
 from collections.abc import Sequence
+from functools import partial
 from pathlib import Path
 
 import pytest
@@ -82,6 +83,8 @@ class Upgrade:
         self.old = release.program
         self.unlock_key = ""
         self._changes = 0
+        self._nodes: dict[str, str] = {}
+        """Where the tasks are that nobody changes."""
         for node in cluster.nodes:
             node.program = self.old
 
@@ -106,8 +109,18 @@ class Upgrade:
         self.cluster.eventually(lambda: len(self.steady()) == 8, "the source's tasks run")
 
     def steady(self) -> dict[str, int]:
-        """The tasks that nobody changes, with their processes."""
-        return {task.id: task.pid for task in self.cluster[0].running_tasks() if task.stack == "steady"}
+        """The tasks that nobody changes, with their processes. Those of the job end by themselves."""
+        tasks = [task for name in ("steady_web", "steady_everywhere") for task in self.cluster[0].running_tasks(name)]
+        self._nodes |= {task.id: task.node for task in tasks}
+        return {task.id: task.pid for task in tasks}
+
+    def check_untouched(self, before: dict[str, int]) -> None:
+        """See that these tasks run on. On a busy machine a daemon may start so slowly that its node counts as down: that node's
+        tasks run elsewhere then, as they should."""
+        away = {event.subject for event in self.cluster[0].events() if event.kind == "node.down"}
+        staying = {task: pid for task, pid in before.items() if self._nodes[task] not in away}
+        assert staying, f"all nodes were down at some time: {away}"
+        assert staying.items() <= self.steady().items()
 
     def restart(self, node: ClusterNode, program: Sequence[str]) -> None:
         """Go on with another version on the same data directory."""
@@ -133,10 +146,18 @@ class Upgrade:
             program = (self.old, STACKD)[self._changes % 2]
             text = workers(str(self._changes), name="changing", replicas=2, update="parallelism: 0, monitor: 1ms")
             typed(manager, program, "apply", "-f", file(manager, text))
-            assert f"release {self._changes}" in typed(manager, program, "service", "logs", "changing_job")
+            manager.eventually(partial(self._has_spoken, manager, program), "its words are seen")
+
+    def _has_spoken(self, manager: ClusterNode, program: Sequence[str]) -> bool:
+        return f"release {self._changes}" in typed(manager, program, "service", "logs", "changing_job")
 
     def level(self) -> int:
-        """The feature level in the state, which is the same on all managers: each one's own version applies its own log."""
+        """The feature level in the state, which is the same on all managers: each one's own version applies its own log. A log
+        that was copied in the middle of a write is copied again."""
+        found: int = self.cluster.eventually(self._level, "all logs can be read")
+        return found
+
+    def _level(self) -> int:
         with tempfile.TemporaryDirectory() as place:
             copies = {node: shutil.copytree(node.data, Path(place) / node.name, ignore=NOT_THE_LOG) for node in self.managers}
             index = min(last_entry(copy, self.unlock_key) for copy in copies.values())
@@ -203,12 +224,12 @@ def test_a_cluster_is_brought_up_to_date_node_by_node(release: Release) -> None:
         upgrade.lead_by_a_new_one()
         upgrade.works()
         assert upgrade.level() == release.feature_level
-        assert upgrade.steady() == before
+        upgrade.check_untouched(before)
 
         upgrade.restart(three, STACKD)
         cluster.eventually(lambda: upgrade.level() == FEATURE_LEVEL, "the level has risen")
         upgrade.works()
-        assert upgrade.steady() == before
+        upgrade.check_untouched(before)
         cluster.eventually(lambda: all(one.services()[name].converged for name in ("rolling_job", "steady_web")), "all is done")
         assert {task.spec_version for task in one.tasks("rolling_job")} == {one.services()["rolling_job"].spec_version}
         for program in (upgrade.old, STACKD):
@@ -239,7 +260,7 @@ def test_a_node_by_itself_is_brought_up_to_date(release: Release) -> None:
         node.start()
         node.converged("hello_web", "work_job")
         assert {task.id: task.pid for name in ("hello_web", "work_job") for task in node.tasks(name)} == before
-        assert http(port) == "hello"
+        node.eventually(lambda: http(port) == "hello", "the server answers")
         node.change("hello_web", lambda: node.write("hello.yaml", web(port, "welcome")))
         node.eventually(lambda: http(port) == "welcome", "the new server answers")
         assert "hello_web" in typed(node, release.program, "service", "ls")

@@ -67,6 +67,8 @@ _SETTINGS: dict[str, Callable[[str], Any]] = {
     "restart": RestartCondition,
     "restart_seconds": float,
     "port": int,
+    "completed": str,
+    "healthy": str,
 }
 """What may be said of a service: the arguments of `a_service`."""
 

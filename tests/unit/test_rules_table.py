@@ -1,4 +1,4 @@
-"""The table of rules in docs/rules.md names tests that exist."""
+"""The table of rules in tests/rules.md names tests that exist."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ import re
 from pathlib import Path
 
 TESTS = Path(__file__).resolve().parents[1]
-PAGE = TESTS.parent / "docs" / "rules.md"
+PAGE = TESTS / "rules.md"
 
 _DEFINED = re.compile(r"^ *(?:async )?def (test_\w+)", re.MULTILINE)
 _NAMED = re.compile(r"`(test_\w+)`")

@@ -1,7 +1,6 @@
 # yaml-language-server: $schema=../../../schemas/stack.schema.json
 #
-# A web server that reads its program and settings from configs and a password from a secret. Two tasks share its port. With the
-# health check an update loses no request: the old task gets clients until the new one is healthy.
+# A web server that reads its program and settings from configs and a password from a secret, with a health check.
 name: web
 
 services:
@@ -25,9 +24,6 @@ services:
       retries: 3
     stop_grace_period: 5s
     deploy:
-      replicas: 2
-      update_config:
-        order: start-first
       resources:
         limits:
           memory: 128M

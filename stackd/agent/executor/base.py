@@ -8,18 +8,25 @@ passing fault. Texts of faults are the engine's own words.
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator, Mapping, Sequence
+from collections.abc import AsyncIterator, Callable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
+from pathlib import Path
 from typing import Protocol
 
 import msgspec
 
+from stackd.agent.executor.pushed import PushedImages
+from stackd.agent.executor.running import Command, Running
 from stackd.api.dispatch import Assignment, LogLine
+from stackd.api.swarm import SwarmRequest, SwarmView
+from stackd.api.taskrequest import TaskRequest
 from stackd.base.errors import TaskFault
 from stackd.base.ids import BlobDigest, TaskId
 from stackd.base.time import Instant
-from stackd.engine.state.values import NodeDescription, NodeTrouble
-from stackd.net.intent import NodeNetworks
+from stackd.engine.state.status import TaskStatus
+from stackd.engine.state.values import Attachment, NodeDescription, NodeTrouble, PushedImage
+from stackd.images.logins import Logins
+from stackd.net.intent import NetworkSight, NodeNetworks
 from stackd.spec.stack import CONTAINER, ContainerSpec, NetworkSpec, TaskSpec
 
 
@@ -97,6 +104,11 @@ class Controller(Protocol):
         """Pull, create, lay out files and network: all that can be done ahead of the start."""
         ...
 
+    async def stand_by(self) -> None:
+        """It is prepared, and its turn hasn't come: do more ahead, if that helps. None of its own programs may run, and nothing
+        that goes wrong is a fault yet."""
+        ...
+
     async def start(self) -> Handle:
         """Start it and return when it runs (and, with a healthcheck, is healthy)."""
         ...
@@ -116,6 +128,23 @@ class Controller(Protocol):
     def logs(self, *, follow: bool, tail: int, since: Instant) -> AsyncIterator[Sequence[LogLine]]:
         """Lines so far (the last `tail`, all if negative), and with `follow` those to come until it ends; in blocks of what is
         there at once. A line of more than 16 KiB (`monitor.logfile.LINE_BYTES`) comes as several."""
+        ...
+
+    async def run(self, command: Command) -> Running:
+        """Run a command beside it, in its world. Raises TaskFault, and CommandFailed if that can't be started."""
+        ...
+
+    async def pause(self) -> None:
+        """Have nothing run in it until `resume`; a health check that gets no answer meanwhile doesn't count. Raises
+        TaskFault."""
+        ...
+
+    async def resume(self) -> None:
+        """Let it go on; fine if it isn't paused, or has ended. Raises TaskFault."""
+        ...
+
+    async def answer(self, request: TaskRequest) -> Running:
+        """What is asked of it. Raises TaskFault; what can't be answered for another reason has a status that says so."""
         ...
 
     async def pid(self) -> int:
@@ -158,6 +187,11 @@ class Executor(Protocol):
         """Delete a named volume with all that is in it; fine if there is none. Raises TaskFault."""
         ...
 
+    async def volume_folder(self, name: str, *, make: bool = False) -> Path | None:
+        """Where the files of a named volume lie; None if there is none, which `make` changes. The folder has one of its own
+        around it. Raises TaskFault."""
+        ...
+
     @property
     def mended(self) -> int:
         """How often a part of the networks had to be put back here since the start, as somebody else had changed it."""
@@ -166,6 +200,45 @@ class Executor(Protocol):
     def heed_networks(self, message: NodeNetworks) -> None:
         """A manager says how the cluster's networks are to be here. Returns at once. Only for executors whose node has the
         feature `KNOWS_NETWORKS`."""
+        ...
+
+    def tell_of_guests(self, report: Callable[[TaskStatus], None]) -> None:
+        """Whom to tell what becomes of the containers that are no tasks, and on networks of the cluster (`Guest`)."""
+        ...
+
+    async def look_at_networks(self) -> tuple[NetworkSight, ...]:
+        """How each of the cluster's networks is that has tasks here."""
+        ...
+
+    @property
+    def logins(self) -> Logins:
+        """The cluster's logins to the registries that tasks here pull from."""
+        ...
+
+    @property
+    def pushed(self) -> PushedImages:
+        """The images that the cluster has itself."""
+        ...
+
+    async def take(self, image: PushedImage) -> None:
+        """Have one of these ahead of the tasks that need it. Raises StackdError and TaskFault."""
+        ...
+
+    def connect_proxy(self, attachments: Sequence[Attachment]) -> Path | None:
+        """Have the network namespace of the node's proxy on these networks of the cluster, and no others; its file. None if the
+        host can't have that. May be called from any thread. Raises OSError."""
+        ...
+
+    async def settle_networks(self) -> None:
+        """Return once all that managers have said so far of networks is in the kernel."""
+        ...
+
+    async def take_step(self, asked: SwarmRequest) -> SwarmView:
+        """Do what `api.swarm` says. Only for executors whose node has the feature `MOVES_STACKS`. Raises StackdError."""
+        ...
+
+    def stands_in_for(self, service: str) -> bool:
+        """Whether clients of the service are led past a swarm on this host, which may have its ports."""
         ...
 
     async def close(self) -> None:

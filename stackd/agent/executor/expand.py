@@ -34,10 +34,11 @@ class Content:
     secret: bool
 
 
-def expanded(context: TaskContext, node: NodeDescription) -> TaskContext:
-    """The same task with its settings as they are on this node; raises TaskFault if one can't be filled in."""
+def expanded(context: TaskContext, node: NodeDescription, *, port: int = 0) -> TaskContext:
+    """The same task with its settings as they are on this node; raises TaskFault if one can't be filled in. `port` is where it
+    is to listen, if that isn't the target of the port that it publishes."""
     container = context.spec.container
-    values = _values(context, node)
+    values = _values(context, node, port)
     files = _Files(context)
     env = tuple(_after_name(item, values, files) for item in container.env)
     filled = msgspec.structs.replace(
@@ -147,9 +148,10 @@ def _text(data: bytes) -> str:
     return data.decode("utf-8", "surrogateescape")
 
 
-def _values(context: TaskContext, node: NodeDescription) -> Mapping[str, Value]:
+def _values(context: TaskContext, node: NodeDescription, port: int = 0) -> Mapping[str, Value]:
     """What templates can name. The slot of a task that belongs to a node is the node."""
     task = context.assignment
+    ports = {"Port": str(port or context.spec.ports[0].target)} if context.spec.ports else {}
     return {
         "Service": {"ID": task.service_id, "Name": task.service, "Labels": dict(task.service_labels)},
         "Node": {
@@ -157,7 +159,7 @@ def _values(context: TaskContext, node: NodeDescription) -> Mapping[str, Value]:
             "Hostname": node.hostname,
             "Platform": {"OS": node.os, "Architecture": node.arch},
         },
-        "Task": {"ID": task.id, "Name": task.name, "Slot": str(task.slot or task.node_id)},
+        "Task": {"ID": task.id, "Name": task.name, "Slot": str(task.slot or task.node_id), **ports},
     }
 
 

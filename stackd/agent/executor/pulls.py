@@ -13,13 +13,31 @@ import time
 from collections.abc import Callable
 from concurrent.futures import Future
 
-from stackd.spec.stack import ContainerSpec
+import msgspec
+
+from stackd.spec.stack import ContainerSpec, TaskSpec
 
 _SECONDS = {"w": 604_800, "d": 86_400, "h": 3_600, "m": 60, "s": 1}
 _PERIODS = {"": math.inf, "missing": math.inf, "if_not_present": math.inf, "never": math.inf}
 _PERIODS |= {"always": 0, "daily": 86_400, "weekly": 604_800}
 _PART = re.compile(r"(\d+)([wdhms])")
 _EVERY = re.compile(r"every_((?:\d+[wdhms])+)")
+
+
+def named_exactly(spec: TaskSpec) -> TaskSpec:
+    """With the image by what its tag stood for when the service was defined, where that is known."""
+    container = spec.container
+    if not container.digest:
+        return spec
+    image = f"{container.image}@{container.digest}"
+    return msgspec.structs.replace(spec, container=msgspec.structs.replace(container, image=image))
+
+
+def by_tag(spec: ContainerSpec) -> ContainerSpec | None:
+    """The same by the tag that people wrote; None if they wrote something else."""
+    written = spec.image.removesuffix(f"@{spec.digest}")
+    return msgspec.structs.replace(spec, image=written, digest="") if spec.digest and written != spec.image else None
+
 
 Key = tuple[str, str]
 """Image and platform."""

@@ -5,15 +5,29 @@ from __future__ import annotations
 import contextlib
 import time
 from collections.abc import Sequence
+from contextlib import nullcontext
 
 import click
 
-from stackd.api.control import APPLY, PLAN, SERVICES, STACKS, STATUS, ApplyRequest, ApplyResponse, ListRequest, PlanRequest
+from stackd.api.control import (
+    APPLY,
+    PLAN,
+    SERVICES,
+    STACKS,
+    STATUS,
+    ApplyRequest,
+    ApplyResponse,
+    ListRequest,
+    PlanRequest,
+)
 from stackd.api.method import Empty
 from stackd.api.views import PlanView
 from stackd.base.errors import Refused, StackdError
 from stackd.base.sizes import clock_time
 from stackd.base.time import Duration
+from stackd.cli.errors import RolledBack, RolloutFailed, Superseded
+from stackd.cli.fromswarm import SwarmMove
+from stackd.cli.goneback import raise_if_reverted
 from stackd.cli.inplace import containers_in_place, in_place_lines, offered, replaced
 from stackd.cli.invocation import Daemon, Invocation, pass_invocation
 from stackd.cli.options import (
@@ -23,6 +37,7 @@ from stackd.cli.options import (
     host_option,
     in_place_option,
     output_option,
+    resolve_option,
     wait_options,
 )
 from stackd.cli.output import document, warning_lines
@@ -38,6 +53,13 @@ from stackd.spec.places import places_of
 @file_options
 @click.option("--adopt", is_flag=True, help="Take over stacks that belong to a source.")
 @in_place_option
+@click.option(
+    "--on-failure",
+    type=click.Choice(("keep", "revert")),
+    default="keep",
+    help="What becomes of it if it fails: it stays (default), or each stack goes back to what had last converged.",
+)
+@resolve_option
 @click.option("--yes", is_flag=True, help="Don't ask before removals and take-overs, as a script has to.")
 @wait_options
 @output_option("table", "json")
@@ -48,6 +70,8 @@ def apply(
     selection: StackSelection,
     adopt: bool,
     in_place: bool,
+    on_failure: str,
+    resolve_image: str,
     yes: bool,
     detach: bool,
     timeout: Duration,
@@ -63,9 +87,13 @@ def apply(
     with invocation.daemon() as daemon:
         plan = _plan(daemon, files, adopt=adopt)
         containers = containers_in_place(daemon, files, plan) if in_place else ()
-        for line in in_place_lines(containers, invocation.now()):
+        move = SwarmMove(daemon, files) if in_place else None
+        if move and detach:
+            raise click.UsageError("--detach: what a swarm runs comes here while this command waits")
+        present = (*containers, *(move.containers if move else ()))
+        for line in in_place_lines(present, invocation.now()):
             click.echo(line, err=True)
-        asked = _confirm(daemon, invocation, files, plan, replaced(containers), adopt=adopt, yes=yes)
+        asked = _confirm(daemon, invocation, files, plan, replaced(present), adopt=adopt, yes=yes)
         names = tuple(f"{file.spec.name}_{service.name}" for file in files for service in file.spec.services)
         earlier = daemon.call(SERVICES, ListRequest(names=names)).items
         request = ApplyRequest(
@@ -73,9 +101,12 @@ def apply(
             files=tuple(file.path for file in files),
             adopt=adopt,
             base_version=plan.base_version if asked else 0,
+            reverts=on_failure == "revert",
+            as_written=bool(present) or resolve_image == "never",
             places=tuple(place for file in files for place in places_of(file.spec, file.position)),
+            homes=move.homes if move else (),
         )
-        with offered(daemon, files if containers else ()):
+        with offered(daemon, files if containers else ()), move.agreed() if move else nullcontext():
             response = daemon.call(APPLY, request)
         _say_stored(response, plan)
         for line in warning_lines(plan.warnings):
@@ -88,7 +119,15 @@ def apply(
                 earlier_refusals=refusals_of(earlier),
                 submissions=dict(zip(response.services, response.submissions, strict=False)),
             )
-            wait_for(daemon, display_of(invocation), expectation, timeout)
+            try:
+                with move.handing_over(invocation) if move else nullcontext():
+                    wait_for(daemon, display_of(invocation), expectation, timeout)
+            except (RolloutFailed, RolledBack, Superseded):
+                if request.reverts:
+                    raise_if_reverted(daemon, lambda one: one.id == response.revision)
+                raise
+            if move is not None:
+                move.finish()
             _say_held_back(daemon)
     _print_result(invocation, response, waited=None if detach else time.monotonic() - started)
 

@@ -155,6 +155,7 @@ def _sight(daemon: Daemon) -> Sight:
         "stackd cluster ca user ann --role deployer --out ann.json",
         "stackd cluster ca user ann --role viewer --out ~/.config/stackd/contexts/shop.json",
         "stackd cluster ca user ci --role deployer --token --expiry 720h",
+        "stackd cluster ca user ann --role deployer --docker-certs ~/.docker",
         "stackd cluster ca user ann --rm",
     )
 )
@@ -164,6 +165,12 @@ def _sight(daemon: Daemon) -> Sight:
 )
 @click.option("--expiry", type=DURATION, help="How long the certificate lives (default: a year).")
 @click.option("--out", type=click.Path(path_type=Path, dir_okay=False), help="Write the context there, for its owner alone.")
+@click.option(
+    "--docker-certs",
+    type=click.Path(path_type=Path, file_okay=False),
+    metavar="DIR",
+    help="Write what $DOCKER_CERT_PATH wants there instead: ca.pem, cert.pem and key.pem.",
+)
 @click.option("--token", "as_token", is_flag=True, help="One line for $STACKD_CONTEXT instead, for a CI job's secrets.")
 @click.option("--rm", "remove", is_flag=True, help="Let that one in no longer; what is open ends at once.")
 @host_option
@@ -174,6 +181,7 @@ def user(
     role: str | None,
     expiry: Duration | None,
     out: Path | None,
+    docker_certs: Path | None,
     as_token: bool,
     remove: bool,
 ) -> None:
@@ -183,7 +191,9 @@ def user(
     """
     if remove is (role is not None):
         raise click.UsageError("give either --role or --rm")
-    if remove and (as_token or out is not None or expiry):
+    if docker_certs is not None and (as_token or out is not None):
+        raise click.UsageError("--docker-certs goes without --out and --token")
+    if remove and (as_token or out is not None or docker_certs is not None or expiry):
         raise click.UsageError("--rm goes alone")
     if out is not None and out.exists():
         raise _not_written(out, "there is a file already")
@@ -198,6 +208,10 @@ def user(
         )
         issued = daemon.call(ISSUE_USER, request)
     context = _context(name, role, key, issued)
+    if docker_certs is not None:
+        for file, text in (("ca.pem", context.roots), ("cert.pem", context.certificate), ("key.pem", context.key)):
+            _hand_over(text, docker_certs / file)
+        return
     _hand_over(f"{encode_token(context)}\n" if as_token else encode_context(context), out)
 
 

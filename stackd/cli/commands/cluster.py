@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from typing import IO
+
 import click
 
 from stackd.api.cluster import CHANGE_CERTIFICATES, CLUSTER_INFO, SET_AUTOLOCK, AutolockRequest, ChangeCertificatesRequest
@@ -82,8 +84,10 @@ def info(invocation: Invocation) -> None:
     epilog=example(
         "stackd cluster update --rebalance 2",
         "stackd cluster update --autolock",
+        "stackd cluster update --backup-to nas",
         "stackd cluster update --default-addr-pool 10.64.0.0/12 --default-addr-pool-mask-length 22",
         "stackd cluster update --allow-rm host --allow-add /srv --allow-add /dev/dri",
+        "stackd cluster update --acme-email ops@example.com",
     )
 )
 @click.option("--rebalance", type=int, metavar="N", help="Move N tasks at a time to a node that joins or comes back; 0: none.")
@@ -105,7 +109,26 @@ def info(invocation: Invocation) -> None:
     metavar="PATH",
     help="A path of hosts that stack files of deployers and git sources may use; `host` is everything (repeatable).",
 )
+@click.option("--backup-to", metavar="TARGET", help="Back up the cluster's own state there on a schedule. `off`: no more.")
+@click.option("--backup-schedule", metavar="CRON", help='When, in UTC (default: "0 4 * * *").')
 @click.option("--allow-rm", "disallow", multiple=True, metavar="PATH", help="One that they may not any more (repeatable).")
+@click.option(
+    "--acme-email",
+    metavar="ADDRESS",
+    help="Get certificates for public host names, and agree to the authority's terms; it writes to ADDRESS. `off`: no more.",
+)
+@click.option("--acme-directory", default="", metavar="URL", help="Of another authority than Let's Encrypt.")
+@click.option("--acme-roots", type=click.File("rb"), help="Root certificates to trust for it, beside the system's.")
+@click.option(
+    "--acme-challenge",
+    type=click.Choice(("http-01", "tls-alpn-01", "dns-01")),
+    help="How it sees that names are yours: it asks at port 80, at port 443, or in DNS (default: http-01).",
+)
+@click.option(
+    "--acme-hook",
+    metavar="PROGRAM",
+    help="A program on all managers that changes DNS, for dns-01 and names with a *. `off`: none any more.",
+)
 @output_option("table", "json")
 @host_option
 @pass_invocation
@@ -119,8 +142,17 @@ def update(
     autolock: bool | None,
     allow: tuple[str, ...],
     disallow: tuple[str, ...],
+    acme_email: str | None,
+    acme_directory: str,
+    acme_roots: IO[bytes] | None,
+    acme_challenge: str | None,
+    acme_hook: str | None,
+    backup_to: str | None,
+    backup_schedule: str | None,
 ) -> None:
     """Change settings of the cluster, and show them."""
+    if acme_email is None and (acme_directory or acme_roots):
+        raise click.UsageError("an authority needs --acme-email, too")
     request = ClusterRequest(
         history=history,
         rebalance=rebalance,
@@ -128,6 +160,13 @@ def update(
         subnet_bits=mask_length,
         allow=allow,
         disallow=disallow,
+        acme_email="" if acme_email == "off" else acme_email,
+        acme_directory=acme_directory,
+        acme_roots=acme_roots.read() if acme_roots is not None else b"",
+        acme_challenge=acme_challenge,
+        acme_hook="" if acme_hook == "off" else acme_hook,
+        backup_to="" if backup_to == "off" else backup_to,
+        backup_schedule=backup_schedule,
     )
     with invocation.daemon() as daemon:
         settings = daemon.call(UPDATE_CLUSTER, request)

@@ -7,10 +7,9 @@ from typing import Any
 import click
 
 from stackd.cli.commands.apply import apply
-from stackd.cli.options import example, host_option, not_here, output_option, wait_options
+from stackd.cli.options import example, host_option, not_here, output_option, resolve_option, wait_options
 
-_CREDENTIALS = "each node pulls with the credentials of the user that runs stackd there; `docker login` on the nodes"
-_AS_WRITTEN = "images are taken as they are written; name a digest where it matters"
+_CREDENTIALS = "the cluster logs in for all nodes: `stackd registry login HOST`"
 
 
 @click.command(epilog=example("stackd stack deploy -c compose.yaml shop"))
@@ -26,7 +25,7 @@ _AS_WRITTEN = "images are taken as they are written; name a digest where it matt
 )
 @click.option("--prune", "yes", is_flag=True, help="Don't ask before services are removed that the file no longer has.")
 @click.option("--with-registry-auth", is_flag=True, hidden=True, expose_value=False, callback=not_here(_CREDENTIALS))
-@click.option("--resolve-image", hidden=True, expose_value=False, callback=not_here(_AS_WRITTEN))
+@resolve_option
 @wait_options
 @output_option("table", "json")
 @host_option

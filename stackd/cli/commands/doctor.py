@@ -8,10 +8,10 @@ from typing import TYPE_CHECKING
 
 import click
 
-from stackd.api.control import SERVICES, VERSION, ListRequest
+from stackd.api.control import NETWORK_NODES, SERVICES, VERSION, ListRequest, NameRequest
 from stackd.api.locations import default_data_dir, socket_path
 from stackd.api.method import Empty
-from stackd.api.views import ServiceView
+from stackd.api.views import NetworkNodeView, ServiceView
 from stackd.base.errors import StackdError
 from stackd.cli.commands.local import DATA_DIR, DOCKER_HOST
 from stackd.cli.invocation import Invocation, pass_invocation
@@ -42,7 +42,7 @@ def doctor(
     Works with and without a running daemon. With -f it also looks at the ports that these stacks publish. Exit code 1: there
     is a problem, so that tasks won't run; warnings are no problem.
     """
-    from stackd.daemon.doctor.checks import Level, examine
+    from stackd.daemon.doctor.checks import Level, examine, of_networks
     from stackd.daemon.doctor.look import look
 
     where = data_dir or default_data_dir(invocation.environment)
@@ -50,6 +50,7 @@ def doctor(
     wanted = _ports_of_files(invocation, selection, services) if selection.paths else []
     wanted += _ports_of_idle(services)
     findings = examine(look(where, docker_address=docker_host, wanted=wanted, daemon_version=version))
+    findings += of_networks(_networks(invocation) if version else ())
     click.echo(list_document("CheckList", map(_record, findings)) if invocation.as_json else _page(findings))
     if any(one.level is Level.PROBLEM for one in findings):
         ctx.exit(PROBLEMS)
@@ -65,6 +66,15 @@ def _daemon(invocation: Invocation, data_dir: Path) -> tuple[str, tuple[ServiceV
             return version, daemon.call(SERVICES, ListRequest()).items
     except StackdError:
         return version, ()
+
+
+def _networks(invocation: Invocation) -> tuple[NetworkNodeView, ...]:
+    """The networks of all nodes, if this is a manager that can ask them."""
+    try:
+        with invocation.daemon() as daemon:
+            return daemon.call(NETWORK_NODES, NameRequest(name="")).items
+    except StackdError:
+        return ()
 
 
 def _ports_of_idle(services: Sequence[ServiceView]) -> list[WantedPort]:

@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+import posixpath
+from collections.abc import Collection, Iterator, Sequence
 from pathlib import Path
 
 import click
+import msgspec
 
 from stackd.base.errors import NotFound
 from stackd.cli.composefile import own_file
@@ -14,6 +16,7 @@ from stackd.cli.groups import Group
 from stackd.cli.importfiles import write_stacks
 from stackd.cli.invocation import Invocation, pass_invocation
 from stackd.cli.options import example, output_option
+from stackd.spec.docker.body import NAMESPACE_LABEL
 from stackd.takeover import answers, containers
 from stackd.takeover.compose import project_of
 from stackd.takeover.swarm import stacks_of
@@ -40,22 +43,30 @@ def import_() -> None:
 
 @import_.command(
     epilog=example(
-        "stackd import swarm --to stacks/", "stackd import swarm shop --to stacks/ -o json", "stackd plan -f stacks/"
+        "stackd import swarm --to stacks/", "stackd import swarm shop --to stacks/ --read-secrets", "stackd plan -f stacks/"
     )
 )
 @click.argument("stacks", nargs=-1, metavar="[STACK]...")
 @_TO
+@click.option(
+    "--read-secrets",
+    is_flag=True,
+    help="Also write what secrets hold, as tasks on this host have it: in clear, in files that only you can read.",
+)
 @_DOCKER_HOST
 @output_option("table", "json")
 @pass_invocation
-def swarm(invocation: Invocation, stacks: tuple[str, ...], folder: Path, docker_host: str) -> None:
+def swarm(invocation: Invocation, stacks: tuple[str, ...], folder: Path, read_secrets: bool, docker_host: str) -> None:
     """Write a stack file for each stack of a Docker swarm.
 
     Type it on a manager of the swarm. The files deploy the same with `stackd apply` and with `docker stack deploy`. What they
     can't hold is listed, with the next step for each: values of secrets, folders of hosts, passwords in clear. Only you can
     read the files, because there may be passwords in them.
     """
-    answer = _swarm(Docker(invocation.environment, docker_host))
+    docker = Docker(invocation.environment, docker_host)
+    answer = _swarm(docker)
+    if read_secrets:
+        answer = msgspec.structs.replace(answer, values=dict(_values(docker, answer, stacks)))
     found = tuple(stacks_of(answer, stacks))
     if missing := sorted(set(stacks) - {stack.origin for stack in found}):
         raise NotFound("cli.import.unknown", f"no stack {', '.join(missing)} in the swarm", hint="`docker stack ls` lists them")
@@ -99,6 +110,19 @@ def _swarm(docker: Docker) -> answers.Swarm:
         "places": _places(docker, names["service"]),
     }
     return answers.understood(told, answers.Swarm)
+
+
+def _values(docker: Docker, swarm: answers.Swarm, stacks: Collection[str]) -> Iterator[tuple[str, bytes]]:
+    """What secrets hold: tasks that run here have them as files."""
+    for service in swarm.services:
+        container = service.spec.task_template.container_spec
+        if container is None or (stacks and service.spec.labels.get(NAMESPACE_LABEL) not in stacks):
+            continue
+        tasks = docker.lines("ps", "--quiet", "--filter", f"label=com.docker.swarm.service.id={service.id}")
+        for use in container.secrets if tasks else ():
+            place = posixpath.join("/run/secrets", use.file.name if use.file is not None else use.secret_name)
+            if (value := docker.content("exec", tasks[0], "cat", place)) is not None:
+                yield use.secret_name, value
 
 
 def _places(docker: Docker, services: Sequence[str]) -> dict[str, list[str]]:

@@ -134,6 +134,13 @@ def up(
     help="Where to answer Prometheus (default: nowhere).",
 )
 @click.option(
+    "--docker-addr",
+    "docker_address",
+    default="",
+    metavar="HOST[:PORT]",
+    help="Where a manager answers Docker's clients that have a certificate of `cluster ca user` (default: nowhere).",
+)
+@click.option(
     "--hooks-addr",
     "hooks_address",
     default="",
@@ -148,6 +155,20 @@ def up(
 )
 @click.option(
     "--hooks-key", type=click.Path(path_type=Path, exists=True, dir_okay=False), help="Its key, if that is another file."
+)
+@click.option(
+    "--ui-addr",
+    "page_address",
+    default="",
+    metavar="HOST:PORT",
+    help="Where a manager serves the page to who is invited (`stackd ui invite`; default: nowhere).",
+)
+@click.option(
+    "--ui-url",
+    "page_url",
+    default="",
+    metavar="URL",
+    help="The page's address for people, if that is another one: a proxy's, for example.",
 )
 @click.option(
     "--listen-addr",
@@ -180,6 +201,9 @@ def daemon(
     executor: str,
     docker_host: str,
     metrics_address: str,
+    docker_address: str,
+    page_address: str,
+    page_url: str,
     hooks_address: str,
     hooks_certificate: Path | None,
     hooks_key: Path | None,
@@ -201,6 +225,9 @@ def daemon(
         executor=executor,
         docker_host=docker_host,
         metrics_address=metrics_address,
+        docker_address=docker_address,
+        page_address=page_address,
+        page_url=page_url,
         hooks_address=hooks_address,
         hooks_certificate=hooks_certificate,
         hooks_key=hooks_key,

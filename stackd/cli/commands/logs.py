@@ -4,40 +4,27 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Iterator, Sequence
-from datetime import UTC, datetime
+from datetime import datetime
 from itertools import groupby
-from typing import Any
 
 import click
 import msgspec
 
 from stackd.api.control import LOGS, LogsRequest
 from stackd.api.views import LogLineView
-from stackd.base.time import MILLISECOND, SECOND, Duration, Instant
+from stackd.base.time import MILLISECOND, Duration
 from stackd.cli.invocation import Daemon, Invocation, pass_invocation
 from stackd.cli.lasting import lasting
-from stackd.cli.options import DURATION, example, host_option, output_option
+from stackd.cli.moments import SINCE, since_ns
+from stackd.cli.options import example, host_option, output_option
 from stackd.cli.output import json_line
-
-
-class SinceType(click.ParamType):  # type: ignore[type-arg]  # generic only since click 8.4
-    """A time: how long ago (`10m`), or an RFC 3339 time (`2026-05-01T12:00:00Z`, UTC where no zone is given)."""
-
-    name = "time"
-
-    def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> Duration | datetime:
-        try:
-            at = datetime.fromisoformat(str(value))
-        except ValueError:
-            return DURATION.convert(value, param, ctx)
-        return at if at.tzinfo else at.replace(tzinfo=UTC)
 
 
 @click.command(epilog=example("stackd service logs hello_web --follow --tail 20", "stackd service logs hello_web --since 10m"))
 @click.argument("name", metavar="SERVICE|TASK")
 @click.option("-f", "--follow", is_flag=True, help="Go on with lines as they are written.")
 @click.option("--tail", type=click.IntRange(min=0), metavar="N", help="Only the last N lines of each task, and what follows.")
-@click.option("--since", type=SinceType(), help="Only lines since then: 10m, or 2026-05-01T12:00:00Z.")
+@click.option("--since", type=SINCE, help="Only lines since then: 10m, or 2026-05-01T12:00:00Z.")
 @click.option("-t", "--timestamps", is_flag=True, help="Begin each line with its time.")
 @output_option("table", "json")
 @host_option
@@ -59,7 +46,7 @@ def logs(
         name=name,
         follow=follow,
         tail=-1 if tail is None else tail,
-        since_ns=_since_ns(since, invocation.now()),
+        since_ns=since_ns(since, invocation.now()),
         blocks=True,
     )
     printer = _Json() if invocation.as_json else _Text(timestamps=timestamps)
@@ -131,11 +118,3 @@ class _Text:
             return f"warning: {origin}: {line.warning}"
         time = f"{line.at} " if self._timestamps else ""
         return f"{time}{origin.ljust(self._width)} | {line.line}"
-
-
-def _since_ns(since: Duration | datetime | None, now: Instant) -> int:
-    if since is None:
-        return 0
-    if isinstance(since, datetime):
-        return round(since.timestamp() * SECOND)
-    return max(0, now - since)

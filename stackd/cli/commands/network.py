@@ -3,17 +3,30 @@
 from __future__ import annotations
 
 import click
+import msgspec
 
-from stackd.api.control import CREATE_NETWORK, NETWORKS, NetworkRequest
+from stackd.api.control import (
+    CREATE_NETWORK,
+    NETWORK_KEYS,
+    NETWORK_NODES,
+    NETWORKS,
+    RENEW_NETWORK_KEYS,
+    NameRequest,
+    NetworkRequest,
+)
+from stackd.api.local import ATTACH, DETACH, AttachRequest
 from stackd.api.method import Empty
+from stackd.api.views import NetworkKeysView
 from stackd.base.records import pairs
+from stackd.base.time import Duration
 from stackd.cli.commands.objects import key_values, label_option, one_named, remove_command
 from stackd.cli.groups import Group
 from stackd.cli.invocation import Invocation, pass_invocation
 from stackd.cli.listing import print_list
-from stackd.cli.objectpages import network_page, network_table
-from stackd.cli.options import example, host_option, output_option
+from stackd.cli.objectpages import network_node_table, network_page, network_table
+from stackd.cli.options import example, host_option, output_option, wait_options
 from stackd.cli.output import document
+from stackd.cli.settling import Sight, settle
 from stackd.spec.stack import ExternalKind, NetworkSpec, Pool
 
 
@@ -36,16 +49,61 @@ def ls(invocation: Invocation) -> None:
     print_list(invocation, "NetworkList", found, lambda wide: network_table(found, wide=wide))
 
 
-@network.command(epilog=example("stackd network inspect common", "stackd network inspect shop_default -o json"))
+@network.command(
+    epilog=example(
+        "stackd network inspect common",
+        "stackd network inspect shop_default --verbose",
+        "stackd network inspect common -o json",
+    )
+)
 @click.argument("name")
+@click.option("-v", "--verbose", is_flag=True, help="Also ask each node how it has the network.")
 @output_option("table", "json")
 @host_option
 @pass_invocation
-def inspect(invocation: Invocation, name: str) -> None:
+def inspect(invocation: Invocation, name: str, verbose: bool) -> None:
     """Show one network: its subnets, who is attached, how many addresses are left."""
     with invocation.daemon() as daemon:
         one = one_named(daemon.call(NETWORKS, Empty()).items, ExternalKind.NETWORK, name)
-    click.echo(document("Network", one) if invocation.as_json else network_page(one, invocation.now()))
+        nodes = daemon.call(NETWORK_NODES, NameRequest(name=one.name)).items if verbose else ()
+    if invocation.as_json:
+        click.echo(document("Network", msgspec.to_builtins(one) | {"nodes": nodes} if verbose else one))
+        return
+    click.echo(network_page(one, invocation.now()))
+    if verbose:
+        click.echo(f"\n{network_node_table(nodes)}")
+
+
+@network.command(epilog=example("stackd network attach common my-shell", "stackd network attach -o json common 3f2a9c"))
+@click.argument("name", metavar="NETWORK")
+@click.argument("container")
+@output_option("table", "json")
+@host_option
+@pass_invocation
+def attach(invocation: Invocation, name: str, container: str) -> None:
+    """Let a container that is no task join a network.
+
+    It is one of this node's Docker engine, by name or id, made with `docker run` for example. The network has to be attachable.
+    Tasks and other containers there find it by its name, and it finds them. Prints its address.
+    """
+    with invocation.own_daemon() as daemon:
+        found = daemon.call(ATTACH, AttachRequest(network=name, container=container))
+    if invocation.as_json:
+        click.echo(document("Attachment", found))
+        return
+    click.echo(f"{found.container} is on {found.network} as {', '.join(one.partition('/')[0] for one in found.addresses)}")
+
+
+@network.command(epilog=example("stackd network detach common my-shell"))
+@click.argument("name", metavar="NETWORK")
+@click.argument("container")
+@host_option
+@pass_invocation
+def detach(invocation: Invocation, name: str, container: str) -> None:
+    """Take a container off a network that it was attached to. It runs on."""
+    with invocation.own_daemon() as daemon:
+        daemon.call(DETACH, AttachRequest(network=name, container=container))
+    click.echo(f"{container} is not on {name} any more")
 
 
 @network.command(
@@ -89,6 +147,30 @@ def create(
     )
     with invocation.daemon() as daemon:
         click.echo(daemon.call(CREATE_NETWORK, NetworkRequest(spec=spec)).name)
+
+
+@network.command("renew-keys", epilog=example("stackd network renew-keys", "stackd network renew-keys --detach"))
+@wait_options
+@host_option
+@pass_invocation
+def renew_keys(invocation: Invocation, detach: bool, timeout: Duration) -> None:
+    """Have the nodes of encrypted networks change their keys now.
+
+    They do so by themselves every week. Connections go on.
+    """
+    with invocation.daemon() as daemon:
+        found = daemon.call(RENEW_NETWORK_KEYS, Empty())
+        if not found.nodes:
+            click.echo("no node is on an encrypted network: each gets a new key before it needs one")
+            return
+        if not detach:
+            goes_on = "nodes go on changing their keys; `stackd node ls` shows those that are out of touch"
+            settle(invocation, lambda: _key_sight(daemon.call(NETWORK_KEYS, Empty())), timeout, goes_on)
+            click.echo(f"{found.nodes} node{'s have' if found.nodes > 1 else ' has'} new keys")
+
+
+def _key_sight(found: NetworkKeysView) -> Sight:
+    return Sight({name: f"{name} is to get a new key" for name in found.waiting}, done=not found.waiting)
 
 
 def _pools(subnets: tuple[str, ...], gateways: tuple[str, ...], ranges: tuple[str, ...]) -> tuple[Pool, ...]:

@@ -74,10 +74,11 @@ def new(name: str, directory: Path | None) -> None:
         click.echo("It needs Docker, because this host has no python3.", err=True)
 
 
-@click.command(epilog=example("stackd schema > stack.schema.json"))
-def schema() -> None:
-    """Print the JSON schema of the stack file (draft-07), for editors and other tools."""
-    click.echo(schema_text(), nl=False)
+@click.command(epilog=example("stackd schema > stack.schema.json", "stackd schema settings > settings.schema.json"))
+@click.argument("of", type=click.Choice(("stack", "settings")), default="stack")
+def schema(of: str) -> None:
+    """Print the JSON schema of the stack file (draft-07), for editors and other tools; or of a source's settings."""
+    click.echo(schema_text(of), nl=False)
 
 
 def _write(path: Path, text: str) -> None:

@@ -24,6 +24,7 @@ from stackd.cli.options import example, host_option, output_option, wait_options
 from stackd.cli.output import document
 from stackd.cli.settling import Sight, settle
 from stackd.cli.wording import count
+from stackd.engine.state.model import ENTRY_LABEL
 from stackd.engine.state.taskstate import TaskState, is_terminal
 from stackd.engine.state.values import Availability, Role
 
@@ -92,6 +93,7 @@ def ps(invocation: Invocation, names: tuple[str, ...], no_history: bool, no_trun
     epilog=example(
         "stackd node update --availability drain east",
         "stackd node update --label-add disk=ssd --label-rm old east",
+        "stackd node update --entry on east",
     )
 )
 @click.argument("name")
@@ -103,6 +105,11 @@ def ps(invocation: Invocation, names: tuple[str, ...], no_history: bool, no_trun
 @click.option("--role", type=click.Choice([one.value for one in Role]), help="What it shall be, as `promote` and `demote`.")
 @click.option("--label-add", "labels", multiple=True, metavar="KEY[=VALUE]", help="Add or replace a label (repeatable).")
 @click.option("--label-rm", "labels_removed", multiple=True, metavar="KEY", help="Remove a label (repeatable).")
+@click.option(
+    "--entry",
+    metavar="on|off|HTTP:HTTPS",
+    help="Take requests for host names, at ports 80 and 443 or at these; or no more.",
+)
 @click.option("--yes", is_flag=True, help="Drain without asking, also where that stops services whose data is on the node.")
 @wait_options
 @host_option
@@ -114,6 +121,7 @@ def update(
     role: str | None,
     labels: tuple[str, ...],
     labels_removed: tuple[str, ...],
+    entry: str | None,
     yes: bool,
     detach: bool,
     timeout: Duration,
@@ -122,8 +130,11 @@ def update(
 
     With `--availability drain` that is when nothing runs there any more. Services whose data lies on the node stop with it.
     """
+    if entry is not None:
+        _check_entry(entry)
+        labels, labels_removed = (*labels, f"{ENTRY_LABEL}={entry}"), tuple({*labels_removed} - {ENTRY_LABEL})
     if not (availability or role or labels or labels_removed):
-        raise click.UsageError("say what to change: --availability, --role, --label-add or --label-rm")
+        raise click.UsageError("say what to change: --availability, --role, --label-add, --label-rm or --entry")
     with invocation.daemon() as daemon:
         present = _node(daemon, name)
         if availability == Availability.DRAIN and present.availability != Availability.DRAIN:
@@ -144,23 +155,37 @@ def update(
     click.echo(changed.hostname)
 
 
+def _check_entry(value: str) -> None:
+    """Raises BadParameter for what is neither on, off nor two ports."""
+    ports = [int(part) for part in value.split(":") if part.isdecimal()]
+    if value not in ("on", "off") and (value.count(":") != 1 or len(ports) != 2 or not all(0 < port < 65536 for port in ports)):
+        raise click.BadParameter(f'"{value}" is neither on, off nor two ports such as 8080:8443', param_hint="--entry")
+
+
 def _tell_what_stops(invocation: Invocation, daemon: Daemon, target: NodeView, *, yes: bool) -> None:
-    """Say which tasks can't go elsewhere. A person is asked; a script that drained nodes before goes on."""
+    """Say which tasks can't go elsewhere, and how they could. A person is asked; a script that drained nodes before goes on."""
     try:
         volumes = daemon.call(VOLUMES, Empty()).items
     except StackdError as error:
         if error.code == "api.method.unknown":
             return  # an older manager: it moves every task
         raise
-    held = [(slot, one.name) for one in volumes if one.node_id == target.id for slot in one.used_by]
-    stopping = [f"{slot} (its data is in {name})" for slot, name in held if slot.rpartition(".")[2].isdigit()]
+    held = ((one.name, [slot for slot in one.used_by if _is_one_of_some(slot)]) for one in volumes if one.node_id == target.id)
+    stopping = {name: slots for name, slots in held if slots}
     if not stopping:
         return
-    what = f"Until {target.hostname} takes tasks again, these stop: {', '.join(stopping)}."
-    if yes or not invocation.interactive:
-        click.echo(what, err=True)
-    elif not click.confirm(f"{what} Go ahead?", err=True):
+    takers = [one.hostname for one in _nodes(daemon) if one.id != target.id and (one.state, one.availability) == _TAKES_TASKS]
+    to = takers[0] if len(takers) == 1 else "NODE"
+    click.echo(f"These stop until {target.hostname} takes tasks again, unless you move their data first:", err=True)
+    for name, slots in stopping.items():
+        click.echo(f"  {', '.join(slots)}: `stackd volume move {name} --to {to}`", err=True)
+    if invocation.interactive and not yes and not click.confirm("Drain it now?", err=True):
         raise Refused("node.drain.declined", "nothing was changed")
+
+
+def _is_one_of_some(slot: str) -> bool:
+    """Whether this is one of the tasks of a service, and not the one that a global service has on each node."""
+    return slot.rpartition(".")[2].isdigit()
 
 
 @node.command(epilog=example("stackd node promote east west"))
@@ -232,6 +257,8 @@ def _change_role(invocation: Invocation, names: Sequence[str], role: Role, *, de
                 waiting.until(one, _has_role)
             click.echo(f"{changed.hostname} is {'to be ' if detach else ''}a {role}")
 
+
+_TAKES_TASKS = ("ready", Availability.ACTIVE)
 
 _Judge = Callable[[NodeView], tuple[str, bool]]
 """How far a node is, in words, and whether it is there."""

@@ -11,7 +11,9 @@ from stackd.api.control import PLAN, PlanRequest
 from stackd.api.local import ContainerView
 from stackd.api.views import PlanView
 from stackd.base.errors import Refused
+from stackd.cli.committed import as_committed
 from stackd.cli.errors import CHANGES
+from stackd.cli.fromswarm import SwarmMove
 from stackd.cli.inplace import containers_in_place, in_place_lines
 from stackd.cli.invocation import Invocation, pass_invocation
 from stackd.cli.options import StackSelection, example, file_options, host_option, in_place_option, output_option
@@ -48,14 +50,16 @@ def plan(
     would not fit.
     """
     files = read_stacks(selection, invocation.environment)
-    request = PlanRequest(
-        stacks=tuple(file.spec for file in files),
-        files=tuple(file.path for file in files),
-        adopt=adopt,
-    )
     with invocation.daemon() as daemon:
+        request = PlanRequest(
+            stacks=as_committed(files, daemon),
+            files=tuple(file.path for file in files),
+            adopt=adopt,
+        )
         found = annotated(daemon.call(PLAN, request), files)
-        containers = containers_in_place(daemon, files, found) if in_place and not found.refused else ()
+        containers: tuple[ContainerView, ...] = ()
+        if in_place and not found.refused:
+            containers = (*containers_in_place(daemon, files, found), *SwarmMove(daemon, files).containers)
     _print(invocation, found, containers if in_place else None)
     if (refused := refusal(found, files, "plan.refused")) is not None:
         raise refused

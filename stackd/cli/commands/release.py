@@ -4,10 +4,12 @@ from __future__ import annotations
 
 import click
 
-from stackd.api.control import REMOVE_STACK, NameRequest
+from stackd.api.control import NODES, REMOVE_STACK, NameRequest
 from stackd.api.local import RELEASE, ReleaseRequest, ReleaseView
+from stackd.api.method import Empty
 from stackd.base.errors import NotFound
 from stackd.base.time import Duration
+from stackd.cli.fromswarm import SwarmReturn
 from stackd.cli.invocation import Invocation, pass_invocation
 from stackd.cli.options import DEFAULT_WAIT, DURATION, example, output_option, override_option, own_host_option
 from stackd.cli.output import document
@@ -25,28 +27,36 @@ def release(invocation: Invocation, stack: str, override: bool, timeout: Duratio
     """Give the containers of STACK back to Compose or Swarm.
 
     Undoes `stackd apply --in-place`. Containers that were taken over go on without a restart, with their old names and restart
-    policies. Those that had been replaced start again once their replacements are gone, as do a swarm's services. stackd then
-    has no such stack; volumes stay. If it is interrupted, type it again.
+    policies. Those that had been replaced start again once their replacements are gone. A swarm runs its services again: those
+    without data before stackd's tasks go, so that no request is lost. stackd then has no such stack; volumes stay. If it is
+    interrupted, type it again.
     """
     with invocation.own_daemon() as daemon:
-        begun = daemon.call(RELEASE, ReleaseRequest(stack=stack, step="begin"))
-        if not begun.kept and not begun.restored:
+        swarm = SwarmReturn(daemon, stack)
+        alone = len(daemon.call(NODES, Empty()).items) == 1
+        begun = daemon.call(RELEASE, ReleaseRequest(stack=stack, step="begin")) if alone else ReleaseView()
+        if not (begun.kept or begun.restored or swarm.services):
             hint = f"`stackd stack rm {stack}` removes a stack with its containers"
             raise NotFound("cli.release.nothing", f"nothing was taken over for the stack {stack}", hint=hint)
+        swarm.begin()
         try:
             daemon.call(REMOVE_STACK, NameRequest(name=stack, override=override))
         except NotFound:
             pass  # an earlier call has come as far as this
         except BaseException:
-            daemon.call(RELEASE, ReleaseRequest(stack=stack, step="undo"))
+            swarm.undo()
+            if alone:
+                daemon.call(RELEASE, ReleaseRequest(stack=stack, step="undo"))
             raise
 
         def look() -> Sight:
-            left = daemon.call(RELEASE, ReleaseRequest(stack=stack, step="finish")).waiting
+            left = swarm.go_on()
+            if alone and not left:
+                left = daemon.call(RELEASE, ReleaseRequest(stack=stack, step="finish")).waiting
             return Sight({one: f"{one}: not given back yet" for one in left}, done=not left)
 
         settle(invocation, look, timeout, f"type `stackd release {stack}` again")
-    _print(invocation, begun)
+    _print(invocation, ReleaseView(kept=begun.kept, restored=(*begun.restored, *swarm.services)))
 
 
 def _print(invocation: Invocation, found: ReleaseView) -> None:

@@ -34,6 +34,12 @@ _OPTIONS = (
         type=click.Choice(("automatic", "manual")),
         help="Whether commits are deployed at once (default) or after `stackd approve`.",
     ),
+    click.option("--signers", metavar="FILE", help="Deploy only commits that one of these has signed (ssh or PGP keys)."),
+    click.option(
+        "--on-failure",
+        type=click.Choice(("keep", "revert")),
+        help="What becomes of a commit that fails: it stays (default), or the last one that had converged takes its place.",
+    ),
     click.option("--hook-secret-file", metavar="FILE", help="File with the secret that the forge's webhook has."),
     click.option("--ca", "authority", metavar="FILE", help="Root certificate (PEM) of the server, if it is a private one."),
 )
@@ -49,6 +55,8 @@ _NAMES = (
     "authority",
     "hook_secret_file",
     "approval",
+    "signers",
+    "on_failure",
     "allowed",
 )
 
@@ -77,6 +85,8 @@ def _said(
     authority: str | None,
     hook_secret_file: str | None,
     approval: str | None,
+    signers: str | None,
+    on_failure: str | None,
     allowed: tuple[str, ...],
 ) -> dict[str, Any]:
     from stackd.gitops.credentials import Credentials
@@ -86,6 +96,12 @@ def _said(
         said["allowed"] = allowed
     if approval:
         said["needs_approval"] = approval == "manual"
+    if signers:
+        said["signers"] = _text_of(signers)
+        if not said["signers"].strip():
+            raise click.BadParameter(f"{signers}: it names nobody; --no-signers lets everybody in", param_hint="--signers")
+    if on_failure:
+        said["reverts"] = on_failure == "revert"
     if ssh_key or known_hosts or token_file or username or authority or hook_secret_file:
         said["credentials"] = Credentials(
             ssh_key=_text_of(ssh_key),
@@ -111,10 +127,12 @@ def check_repository(url: str, said: dict[str, Any]) -> None:
     """Raise StackdError `source.*` for what can't be followed, before anything is asked for."""
     from stackd.gitops.credentials import NO_CREDENTIALS, check_credentials
     from stackd.gitops.remote import checked_path, checked_ref, checked_remote
+    from stackd.gitops.signatures import checked_signers
 
     check_credentials(said.get("credentials", NO_CREDENTIALS), checked_remote(url, allow_local=True))
     checked_ref(said.get("ref", ""))
     checked_path(said.get("path", ""))
+    checked_signers(said.get("signers", ""))
 
 
 def typed_url(url: str) -> str:

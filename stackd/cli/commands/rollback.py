@@ -21,8 +21,8 @@ from stackd.cli.wording import count
 _REVISION = 12
 
 
-@click.command(epilog=example("stackd diff 8c0d2e1f", "stackd diff 8c0d2e1f 3f2a91c0"))
-@click.argument("before", metavar="A")
+@click.command(epilog=example("stackd diff", "stackd diff 8c0d2e1f", "stackd diff 8c0d2e1f 3f2a91c0"))
+@click.argument("before", metavar="[A]", required=False, default="")
 @click.argument("after", metavar="[B]", required=False, default="")
 @output_option("table", "json")
 @host_option
@@ -30,7 +30,8 @@ _REVISION = 12
 def diff(invocation: Invocation, before: str, after: str) -> None:
     """Show what changed from revision A to B, over all stacks.
 
-    Both are commits of `stackd history`, or the beginning of one. Without B it is what was deployed last.
+    Both are commits of `stackd history`, or the beginning of one. Without B it is what was deployed last, without A the last
+    one before the present that had converged.
     """
     with invocation.daemon() as daemon:
         found = daemon.call(DIFF, DiffRequest(before=before, after=after))

@@ -6,22 +6,23 @@ import click
 
 from stackd.api.control import (
     INSPECT,
+    PAUSE,
     REMOVE_SERVICE,
     ROLLBACK,
     SCALE,
     SERVICES,
     TASKS,
-    UPDATE,
     ListRequest,
     NameRequest,
+    PauseRequest,
     ScaleRequest,
     ServiceDetail,
-    UpdateRequest,
 )
 from stackd.api.views import ServiceView
 from stackd.base.time import Duration
 from stackd.cli.changing import change_services
 from stackd.cli.commands.logs import logs
+from stackd.cli.commands.serviceedit import create, update
 from stackd.cli.groups import Group
 from stackd.cli.invocation import Daemon, Invocation, pass_invocation
 from stackd.cli.listing import print_services, print_tasks, services_of
@@ -35,6 +36,8 @@ def service() -> None:
     """Show and change services."""
 
 
+service.add_command(create)
+service.add_command(update)
 service.add_command(logs)
 
 
@@ -126,63 +129,6 @@ def _scale_target(text: str) -> tuple[str, int]:
     return name, int(number)
 
 
-@service.command(
-    epilog=example(
-        "stackd service update hello_web --image python:3.12-alpine",
-        "stackd service update hello_web --force",
-    )
-)
-@click.argument("name")
-@click.option("--image", metavar="IMAGE", help="Run this image.")
-@click.option("--env-add", multiple=True, metavar="KEY=VALUE", help="Set an environment variable (repeatable).")
-@click.option("--env-rm", multiple=True, metavar="KEY", help="Remove an environment variable (repeatable).")
-@click.option("--update-parallelism", type=click.IntRange(min=0), help="Tasks replaced at once; 0 means all.")
-@click.option(
-    "--update-order",
-    type=click.Choice(("stop-first", "start-first")),
-    help="Whether the old task stops before the new one starts.",
-)
-@click.option("--force", is_flag=True, help="Replace all tasks even if nothing has changed.")
-@override_option
-@wait_options
-@host_option
-@pass_invocation
-def update(
-    invocation: Invocation,
-    name: str,
-    image: str | None,
-    env_add: tuple[str, ...],
-    env_rm: tuple[str, ...],
-    update_parallelism: int | None,
-    update_order: str | None,
-    force: bool,
-    override: bool,
-    detach: bool,
-    timeout: Duration,
-) -> None:
-    """Change one service by hand, and wait until its tasks are replaced."""
-    request = UpdateRequest(
-        name=name,
-        image=image,
-        env_add=_assignments(env_add),
-        env_remove=env_rm,
-        parallelism=update_parallelism,
-        order=update_order,
-        force=force,
-        override=override,
-    )
-    if request == UpdateRequest(name=name, override=override):
-        raise click.UsageError("nothing to change: give --image, --env-add, --env-rm, --update-... or --force")
-    change_services(invocation, (name,), lambda daemon: [daemon.call(UPDATE, request)], detach=detach, timeout=timeout)
-
-
-def _assignments(entries: tuple[str, ...]) -> tuple[str, ...]:
-    for entry in entries:
-        if not entry.partition("=")[0] or "=" not in entry:
-            raise click.UsageError(f"--env-add: {entry!r} is not of the form KEY=VALUE")
-    return entries
-
-
 @service.command(epilog=example("stackd service rollback hello_web"))
 @click.argument("name")
 @override_option
@@ -195,6 +141,34 @@ def rollback(invocation: Invocation, name: str, override: bool, detach: bool, ti
     change_services(
         invocation, (name,), lambda daemon: [daemon.call(ROLLBACK, request)], detach=detach, timeout=timeout, is_rollback=True
     )
+
+
+@service.command(epilog=example("stackd service pause hello_web", "stackd service resume hello_web"))
+@click.argument("name")
+@host_option
+@pass_invocation
+def pause(invocation: Invocation, name: str) -> None:
+    """Stop the rollout of one service where it is.
+
+    Its tasks run on, old and new ones, and those that fail are replaced. `stackd service resume` goes on, and so does the next
+    deployment. New commits are still deployed: `stackd source suspend` stops that, for all stacks of a source.
+    """
+    _pause(invocation, name, resume=False)
+
+
+@service.command(epilog=example("stackd service resume hello_web"))
+@click.argument("name")
+@host_option
+@pass_invocation
+def resume(invocation: Invocation, name: str) -> None:
+    """Go on with a rollout that is paused, by hand or because tasks failed."""
+    _pause(invocation, name, resume=True)
+
+
+def _pause(invocation: Invocation, name: str, *, resume: bool) -> None:
+    with invocation.daemon() as daemon:
+        one = daemon.call(PAUSE, PauseRequest(name=name, resume=resume))
+    click.echo(f"{one.name}: {one.rollout.message if one.rollout else one.message}")
 
 
 @service.command(epilog=example("stackd service rm hello_web --override"))

@@ -15,10 +15,12 @@ from stackd.api.sources import (
     RESUME_SOURCE,
     SOURCES,
     SUSPEND_SOURCE,
+    TRY_NEWS,
     PutSourceRequest,
     RemoveSourceRequest,
     ResumeSourceRequest,
     SuspendSourceRequest,
+    TryNewsRequest,
 )
 from stackd.api.views import SourceView
 from stackd.base.errors import NotFound, StackdError
@@ -28,7 +30,7 @@ from stackd.cli.groups import Group
 from stackd.cli.invocation import Daemon, Invocation, pass_invocation
 from stackd.cli.listing import print_list
 from stackd.cli.options import DurationType, example, host_option, output_option
-from stackd.cli.output import list_document
+from stackd.cli.output import list_document, table
 from stackd.cli.sourcepages import source_page, source_table
 from stackd.gitops.credentials import NO_CREDENTIALS
 
@@ -100,6 +102,7 @@ def add(invocation: Invocation, name: str, git: str, said: dict[str, Any], detac
 @click.option("--git", metavar="URL", help="Another repository; stacks that it lacks are kept until that is approved.")
 @repository_options
 @click.option("--no-credentials", is_flag=True, help="Forget the key, token or certificate.")
+@click.option("--no-signers", is_flag=True, help="Commits need no signature any more.")
 @click.option("--no-allow", is_flag=True, help="Its stacks may use of hosts what the cluster allows, and nothing else.")
 @_DETACH
 @output_option("table", "json")
@@ -111,6 +114,7 @@ def update(
     git: str | None,
     said: dict[str, Any],
     no_credentials: bool,
+    no_signers: bool,
     no_allow: bool,
     detach: bool,
 ) -> None:
@@ -119,6 +123,10 @@ def update(
         raise click.UsageError("--no-credentials goes without a key, token or certificate")
     if no_credentials:
         said["credentials"] = NO_CREDENTIALS
+    if no_signers and "signers" in said:
+        raise click.UsageError("--no-signers goes without --signers")
+    if no_signers:
+        said["signers"] = ""
     if no_allow and "allowed" in said:
         raise click.UsageError("--no-allow goes without --allow")
     if no_allow:
@@ -171,7 +179,8 @@ class _Until(DurationType):
 def suspend(invocation: Invocation, name: str, reason: str, until: Duration | None) -> None:
     """Follow a source no longer for a while.
 
-    New commits wait. Rollouts that have begun go on, and tasks that fail are replaced as always.
+    New commits wait. Rollouts that have begun go on (`stackd service pause` stops one), and tasks that fail are replaced as
+    always.
     """
     with invocation.daemon() as daemon:
         _show(invocation, daemon.call(SUSPEND_SOURCE, SuspendSourceRequest(name=name, reason=reason, span_ns=until or 0)))
@@ -186,6 +195,28 @@ def resume(invocation: Invocation, name: str) -> None:
     """Follow a suspended source again, from its newest commit on."""
     with invocation.daemon() as daemon:
         _show(invocation, daemon.call(RESUME_SOURCE, ResumeSourceRequest(name=name)))
+
+
+@source.command(epilog=example("stackd source notify infra"))
+@click.argument("name")
+@output_option("table", "json")
+@host_option
+@pass_invocation
+@click.pass_context
+def notify(ctx: click.Context, invocation: Invocation, name: str) -> None:
+    """Send a test message to everybody whom the settings of a source name.
+
+    These are the secrets under `notify` in its .stackd.yaml. Exit code 1 if somebody can't be told.
+    """
+    with invocation.daemon() as daemon:
+        found = daemon.call(TRY_NEWS, TryNewsRequest(name=name)).items
+    if invocation.as_json:
+        click.echo(list_document("ToldList", found))
+    else:
+        rows = [(one.name, f"{one.error}{f' ({one.hint})' if one.hint else ''}" or "told") for one in found]
+        click.echo(table(("TARGET", "RESULT"), rows))
+    if any(one.error for one in found):
+        ctx.exit(1)
 
 
 def _put(invocation: Invocation, request: PutSourceRequest, *, detach: bool) -> None:

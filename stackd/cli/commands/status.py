@@ -3,15 +3,18 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
+from functools import partial
 
 import click
 
 from stackd.api.control import SERVICES, STATUS, SYNC, ListRequest, SyncRequest
 from stackd.api.method import Empty
-from stackd.api.views import ServiceView, SourceView, StatusView
-from stackd.base.errors import StackdError
+from stackd.api.revisions import RevisionView
+from stackd.api.views import BackupView, NameView, NewerImageView, ServiceView, SourceView, StatusView
+from stackd.base.errors import Refused, StackdError
 from stackd.base.time import Duration, Instant
-from stackd.cli.errors import RolledBack
+from stackd.cli.errors import RolledBack, RolloutFailed, Superseded
+from stackd.cli.goneback import raise_if_reverted
 from stackd.cli.invocation import Daemon, Invocation, pass_invocation
 from stackd.cli.options import example, host_option, output_option, timeout_option
 from stackd.cli.output import both_ends, document, table
@@ -19,7 +22,7 @@ from stackd.cli.problems import problem_blocks
 from stackd.cli.progress import display_of, wait_for
 from stackd.cli.rollout import Expectation, refusals_of, rollouts_of
 from stackd.cli.sourcepages import source_row
-from stackd.cli.wording import count, yes_no
+from stackd.cli.wording import ago, count, instant, until, yes_no
 
 _REVISION = 12
 _MESSAGE = 80
@@ -62,13 +65,17 @@ def sync(invocation: Invocation, source: str, approve_prune: bool, adopt: bool, 
     for one in found.sources:
         if one.error and source in ("", one.name):
             raise StackdError(one.error_code or "source.error", f"source {one.name}: {one.error}")
+        if wait and (one.awaits or one.waits) and source in ("", one.name):
+            what = ", ".join(waiting.stack for waiting in one.waits if waiting.stack) or one.awaits[:_REVISION]
+            hint = f"`stackd source inspect {one.name}` says for what; `stackd approve {one.name}` lets it go ahead"
+            raise Refused("source.waits", f"source {one.name}: {what} waits", hint=hint)
 
 
 def wait_for_sources(
     daemon: Daemon, invocation: Invocation, source: str, earlier: Sequence[ServiceView], timeout: Duration
 ) -> None:
     """Return once the services of the source ("": of all) run as it says. Raises as `wait_for` does, and RolledBack where the
-    present commit was rolled back before: that isn't tried again."""
+    present commit gives way to an earlier one, or was rolled back before: that isn't tried again."""
     owned = {stack.name for stack in daemon.call(STATUS, Empty()).stacks if stack.source and source in ("", stack.source)}
     services = [service for service in daemon.call(SERVICES, ListRequest()).items if service.stack in owned]
     expectation = Expectation(
@@ -77,23 +84,46 @@ def wait_for_sources(
         earlier_refusals=refusals_of(earlier),
         submissions={service.name: service.spec_version for service in services},
     )
-    wait_for(daemon, display_of(invocation), expectation, timeout)
+    try:
+        wait_for(daemon, display_of(invocation), expectation, timeout)
+    except (RolloutFailed, RolledBack, Superseded):
+        for one in daemon.call(STATUS, Empty()).sources:
+            if one.reverts and source in ("", one.name):
+                raise_if_reverted(daemon, partial(_is_of, one.name, one.seen))
+        raise
     for one in daemon.call(STATUS, Empty()).sources:
-        if source in ("", one.name) and one.state == "rolled_back":
-            why = f"source {one.name}: {one.label[:_REVISION]} was rolled back"
-            raise RolledBack("rollout.rolled_back", why, hint=f"`stackd history {one.label[:_REVISION]}` says why")
+        has_given_way = one.hold is not None and one.hold.commit == one.seen and one.hold.principal.startswith("system:")
+        if source in ("", one.name) and (one.state == "rolled_back" or has_given_way):
+            commit = (one.seen if has_given_way else one.label)[:_REVISION]
+            back = f", and the source went back to {one.label[:_REVISION]}" if has_given_way else ""
+            why = f"source {one.name}: {commit} was rolled back{back}"
+            raise RolledBack("rollout.rolled_back", why, hint=f"`stackd history {commit}` says why")
+
+
+def _is_of(source: str, commit: str, revision: RevisionView) -> bool:
+    return (revision.source, revision.commit) == (source, commit)
 
 
 def status_page(status: StatusView, now: Instant) -> str:
     """The whole status as one page of text."""
-    blocks = [_head(status), *problem_blocks(status, now)]
+    blocks = [_head(status, now), *problem_blocks(status, now)]
     if status.sources:
         blocks.append(_source_table(status.sources, now))
     blocks.append(_stack_table(status) if status.stacks else "No stacks are deployed.")
+    if status.newer_images:
+        blocks.append("\n".join(map(_newer, status.newer_images)))
+    if status.names:
+        blocks.append(table(("NAME", "SERVICE", "HTTPS", "MESSAGE"), [_name_row(one, now) for one in status.names]))
     return "\n\n".join(blocks)
 
 
-def _head(status: StatusView) -> str:
+def _newer(image: NewerImageView) -> str:
+    """The image, who runs the older one, and how the first of them gets the newer."""
+    command = f"`stackd service update --image {image.image} {image.services[0]}`"
+    return f"Newer image: {image.image} ({', '.join(image.services)}); {command} takes it"
+
+
+def _head(status: StatusView, now: Instant) -> str:
     nodes = f"{count(status.nodes, 'node')}, {status.nodes_ready} ready"
     leader = f", leader {status.leader}" if status.leader else ""
     held = f" (held back: the removal of {', '.join(status.held_back)})" if status.held_back else ""
@@ -103,12 +133,30 @@ def _head(status: StatusView) -> str:
             f"Sync       {status.sync}{held}",
             f"Health     {status.health}",
             f"Converged  {yes_no(status.converged)}",
+            *([f"Backups    {_backups(status.backups, now)}"] if status.backups else []),
         )
     )
 
 
+def _backups(backups: tuple[BackupView, ...], now: Instant) -> str:
+    """How old the last good ones are."""
+    never = sum(one.at is None for one in backups)
+    made = [one.at for one in backups if one.at is not None]
+    words = [count(len(backups), "volume")]
+    words += [f"the oldest made {ago(min(made), now)}"] if made else []
+    return ", ".join([*words, f"{never} never made"] if never else words)
+
+
 def _source_table(sources: tuple[SourceView, ...], now: Instant) -> str:
     return table(("SOURCE", "KIND", "LOCATION", "REVISION", "STATE", "LAST LOOK"), [source_row(one, now) for one in sources])
+
+
+def _name_row(one: NameView, now: Instant) -> tuple[str, ...]:
+    """The day on which the certificate ends is that of its authority, in UTC."""
+    is_good = one.https_until is not None and instant(one.https_until) > now
+    https = f"until {one.https_until[:10]}" if is_good and one.https_until else until(one.https_until, now) or yes_no(one.https)
+    renews = f"renews about {one.https_renews_at[:10]}" if is_good and one.https_renews_at else ""
+    return one.name, f"{one.service}:{one.port}", https, one.message or renews
 
 
 def _stack_table(status: StatusView) -> str:

@@ -2,13 +2,15 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
+
 import click
 
 from stackd.base.errors import Position, Problem
 from stackd.cli.invocation import Invocation, pass_invocation
 from stackd.cli.options import StackSelection, example, file_options, output_option
 from stackd.cli.output import document
-from stackd.cli.stackfiles import Findings, check_stacks
+from stackd.cli.stackfiles import Findings, check_stacks, settings_problems
 from stackd.cli.wording import count
 from stackd.spec.report import format_problems, problem_record
 
@@ -21,9 +23,10 @@ from stackd.spec.report import format_problems, problem_record
 def validate(ctx: click.Context, invocation: Invocation, selection: StackSelection) -> None:
     """Check stack files and show every problem.
 
-    Needs no daemon. Exit code 1 if there is an error.
+    Of a directory also the settings that it has as a source (.stackd.yaml). Needs no daemon. Exit code 1 if there is an error.
     """
     findings = check_stacks(selection, invocation.environment)
+    findings = replace(findings, problems=(*findings.problems, *settings_problems(selection, findings)))
     match invocation.output:
         case "json":
             click.echo(document("ValidationReport", _report(findings)))

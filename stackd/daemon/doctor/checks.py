@@ -10,6 +10,7 @@ import enum
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 
+from stackd.api.views import NetworkNodeView
 from stackd.base.errors import StackdError
 from stackd.daemon.doctor.facts import Engine, HostFacts, PortWay, Room
 from stackd.gitops.git import check_version
@@ -61,6 +62,7 @@ def examine(facts: HostFacts) -> tuple[Finding, ...]:
         _files(facts),
         _processes(facts),
         _git(facts),
+        _haproxy(facts),
     )
 
 
@@ -127,7 +129,9 @@ def _instead(facts: HostFacts) -> str:
     """What becomes of tasks without an engine."""
     if facts.executor == "docker":
         return "this node's tasks are containers, and none can be started or stopped"
-    return "tasks run as processes of this host, without images"
+    if facts.images_trouble:
+        return f"tasks run as processes of this host, without images: {facts.images_trouble}"
+    return "tasks run as processes of this host, and images with `x-stackd: {executor: container}`"
 
 
 def _kernel(facts: HostFacts) -> Finding:
@@ -212,12 +216,23 @@ def _ports(facts: HostFacts) -> Iterator[Finding]:
 
 def _networks(facts: HostFacts) -> Iterator[Finding]:
     """Nothing where no task is on a network that stackd itself makes."""
+    if facts.uses_docker and facts.engine_networks:
+        yield _ok("networks", f"those of Docker: {facts.engine_networks}")
     if facts.interfaces and not facts.network_faults:
         yield _ok("networks", f"as they are to be: {facts.interfaces} interfaces of tasks")
     for fault in facts.network_faults:
         remedy = "" if facts.daemon_version else "start the daemon"
         after = "; the daemon mends it within seconds" if facts.daemon_version else ""
         yield Finding(name="networks", level=Level.WARNING, message=f"{fault}{after}", remedy=remedy)
+
+
+def of_networks(nodes: Sequence[NetworkNodeView]) -> tuple[Finding, ...]:
+    """How the cluster's networks are on all nodes; nothing if there are none, or nobody can ask the nodes."""
+    faults = [f"{one.network} on {one.node}: {fault}" for one in nodes for fault in one.faults]
+    if nodes and not faults:
+        count = len({one.node for one in nodes})
+        return (_ok("all nodes", f"networks are as they are to be on {count} node{'s' if count > 1 else ''}"),)
+    return tuple(Finding(name="all nodes", level=Level.WARNING, message=fault) for fault in faults)
 
 
 def _clock(facts: HostFacts) -> Finding:
@@ -283,6 +298,14 @@ def _git(facts: HostFacts) -> Finding:
         text = f"{facts.git} is too old to follow a repository"
         return Finding(name="git", level=Level.WARNING, message=text, remedy=error.hint or "")
     return _ok("git", facts.git)
+
+
+def _haproxy(facts: HostFacts) -> Finding:
+    """Only entry nodes need it, and those that lack it say so themselves."""
+    if facts.haproxy:
+        return _ok("haproxy", "installed: this can be an entry node, which takes requests for host names")
+    text = f"not installed; only an entry node needs it: {_install(facts, 'haproxy', 'HAProxy')}"
+    return _ok("haproxy", text)
 
 
 def _install(facts: HostFacts, package: str, name: str) -> str:

@@ -54,11 +54,12 @@ class TakenPort:
 class HostFacts:
     """One host, as the user sees it who asks. Where something can't be told it is None.
 
-    `executor` is what the node runs tasks with, "" while there is no node. `confined`: root that may make no namespaces, as in
-    most containers. `isolation` says why tasks can't have a network of their own, "" if they can; `port_reason` why ports go
-    the way they go. `groups` is the version of control groups (0: none to write to), `unlimited` names what they can't limit.
-    `open_files` and `processes` are the hard limits, -1 for none. `ports_seen` counts those that were looked at,
-    `interfaces` those that tasks are to have on networks, and `network_faults` says what they lack."""
+    `executor` is what the node runs tasks with, "" while there is no node. `confined`: root that may make no namespaces, as
+    in most containers. `isolation` says why tasks can't have a network of their own, "" if they can; `images_trouble` why
+    process tasks can't run images, `port_reason` why ports go the way they go. `groups` is the version of control groups (0:
+    none to write to), `unlimited` names what they can't limit. `open_files` and `processes` are the hard limits, -1 for none.
+    `ports_seen` counts those that were looked at, `interfaces` those that tasks are to have on networks, and `network_faults`
+    says what they lack. `engine_networks` says why containers are on networks of the engine, "" if they are on stackd's."""
 
     root: bool
     system: str = "Linux"
@@ -71,6 +72,7 @@ class HostFacts:
     engine_error: str = ""
     confined: bool = False
     isolation: str = ""
+    images_trouble: str = ""
     port_way: PortWay = PortWay.RULES
     port_reason: str = ""
     has_nftables: bool = True
@@ -84,10 +86,12 @@ class HostFacts:
     open_files: int = -1
     processes: int = -1
     git: str = ""
+    haproxy: str = ""
     ports_seen: int = 0
     taken_ports: tuple[TakenPort, ...] = ()
     interfaces: int = 0
     network_faults: tuple[str, ...] = ()
+    engine_networks: str = ""
     version: str = ""
     daemon_version: str = ""
 

@@ -23,12 +23,14 @@ from stackd.agent.executor.monitor.kernel import CLONE_NEWIPC, CLONE_NEWNET, CLO
 from stackd.agent.executor.process import way_of_ports
 from stackd.agent.executor.process.clusternetworks import look_at_networks
 from stackd.agent.executor.process.listeners import listener
+from stackd.agent.executor.process.rootless import trouble_with_images
 from stackd.api.addresses import DEFAULT_PORT
 from stackd.base.errors import StackdError, TaskFault
 from stackd.daemon.doctor.facts import Engine, HostFacts, PortWay, Room, TakenPort, WantedPort
 from stackd.daemon.executors import docker_host
 from stackd.daemon.identity import Identity, load_identity
 from stackd.daemon.options import UpOptions
+from stackd.entry.proxy import haproxy
 from stackd.net.netlink import Netlink
 from stackd.net.nftables import open_nft
 from stackd.spec.stack import Resources
@@ -64,19 +66,22 @@ def look(
     place = _existing(data_dir)
     disk = os.statvfs(place)
     system, is_debian = _system()
-    interfaces, faults = look_at_networks(data_dir / "process") if isolated else (0, [])
+    executor = identity.executor if identity else ""
+    uses_docker = executor == "docker" or (not executor and engine is Engine.ANSWERS)
+    interfaces, faults = look_at_networks(data_dir / ("docker" if uses_docker else "process")) if isolated else (0, [])
     return HostFacts(
         root=root,
         system=system,
         is_debian=is_debian,
         kernel=platform.release(),
-        executor=identity.executor if identity else "",
+        executor=executor,
         engine=engine,
         engine_address=address,
         engine_version=version,
         engine_error=error,
         confined=root and not isolated,
         isolation=_why_not_isolated() if isolated else "",
+        images_trouble=trouble_with_images(place),
         port_way=PortWay(way),
         port_reason=reason,
         has_nftables=open_nft() is not None,
@@ -90,10 +95,12 @@ def look(
         open_files=resource.getrlimit(resource.RLIMIT_NOFILE)[1],
         processes=resource.getrlimit(resource.RLIMIT_NPROC)[1],
         git=_git(),
+        haproxy=haproxy() or "",
         ports_seen=len(ports),
         taken_ports=tuple(TakenPort(port, listener(port.protocol, port.number)) for port in ports if _is_taken(port)),
         interfaces=interfaces,
         network_faults=tuple(faults),
+        engine_networks=_engine_networks(address, place) if engine is Engine.ANSWERS else "",
         version=__version__,
         daemon_version=daemon_version,
     )
@@ -125,6 +132,15 @@ def _engine(address: str) -> tuple[Engine, str, str]:
         return Engine.ANSWERS, engine_version(address), ""
     except TaskFault as fault:
         return Engine.SILENT, "", fault.message
+
+
+def _engine_networks(address: str, place: Path) -> str:
+    from stackd.agent.executor.docker import way_of_networks
+
+    try:
+        return way_of_networks(address, place)
+    except TaskFault as fault:
+        return fault.message
 
 
 def _why_not_isolated() -> str:

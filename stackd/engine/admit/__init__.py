@@ -10,29 +10,42 @@ from typing import assert_never
 
 from stackd.base.levels import FEATURE_LEVEL, need_of
 from stackd.engine.admit.authority import finish_root_rotation, found_authority, rotate_root, rotate_token
+from stackd.engine.admit.backups import move_volumes, note_restored, report_backup, restart_users, set_backup_target
+from stackd.engine.admit.byhand import create_service, note_command
+from stackd.engine.admit.certificates import put_certificates
 from stackd.engine.admit.cluster import add_file_key, put_user, raise_level, remove_user, update_cluster
 from stackd.engine.admit.contents import update_file
 from stackd.engine.admit.deploy import deploy_revision, stage_content
+from stackd.engine.admit.guests import attach_container, detach_container
 from stackd.engine.admit.inputs import (
     OBSERVATIONS,
     AddFileKey,
     AdmitNode,
     Applied,
     ApproveSource,
+    AttachContainer,
     CreateFile,
     CreateNetwork,
+    CreateService,
     DeployRevision,
+    DetachContainer,
     FinishRootRotation,
     ForceUpdate,
     FoundAuthority,
     FullPass,
     Input,
     LeaveCluster,
+    MoveVolumes,
+    NoteCommand,
+    NoteRestored,
+    PauseService,
+    PutCertificates,
     PutSource,
     PutUser,
     RaiseLevel,
     RegisterNode,
     Rejected,
+    RelabelFile,
     ReleaseVolume,
     RemoveNode,
     RemoveObject,
@@ -41,16 +54,23 @@ from stackd.engine.admit.inputs import (
     RemoveStack,
     RemoveUser,
     RemoveVolume,
+    RenewNetworkKeys,
     Reply,
+    ReportBackup,
     ReportManagers,
+    ReportNews,
     ReportNode,
     ReportSource,
     ReportTasks,
     ReportVolumes,
+    RestartUsers,
     RollbackService,
     RotateRoot,
     RotateToken,
     ScaleService,
+    SetBackupTarget,
+    SetImages,
+    SetLogin,
     SetSpec,
     StageContent,
     SuspendSource,
@@ -60,12 +80,15 @@ from stackd.engine.admit.inputs import (
     Wake,
 )
 from stackd.engine.admit.membership import admit_node, leave_cluster, report_managers, update_node
+from stackd.engine.admit.nodekeys import renew_network_keys
 from stackd.engine.admit.nodes import lose_sight, register_node, remove_node, report_node, report_tasks
-from stackd.engine.admit.objects import create_file, create_network, remove_object
+from stackd.engine.admit.objects import create_file, create_network, relabel_file, remove_object
+from stackd.engine.admit.pausing import pause_service
 from stackd.engine.admit.refusal import Refusal
+from stackd.engine.admit.registries import set_images, set_login
 from stackd.engine.admit.removal import remove_service, remove_stack
 from stackd.engine.admit.services import force_update, rollback_service, scale_service, set_spec
-from stackd.engine.admit.sources import approve_source, put_source, remove_source, report_source, suspend_source
+from stackd.engine.admit.sources import approve_source, put_source, remove_source, report_news, report_source, suspend_source
 from stackd.engine.admit.volumes import release_volume, remove_volume, report_volumes
 from stackd.engine.slots.rollout import grant_time
 from stackd.engine.state.dirty import UNFILLED, Dirty
@@ -110,6 +133,16 @@ def _dispatch(draft: Draft, dirty: Dirty, given: Input) -> Applied:
             return remove_volume(draft, given)
         case ReportVolumes():
             return report_volumes(draft, dirty, given)
+        case SetBackupTarget():
+            return set_backup_target(draft, given)
+        case ReportBackup():
+            return report_backup(draft, given)
+        case NoteRestored():
+            return note_restored(draft, given)
+        case MoveVolumes():
+            return move_volumes(draft, dirty, given)
+        case RestartUsers():
+            return restart_users(draft, dirty, given)
         case RaiseLevel():
             return raise_level(draft, dirty, given)
         case StageContent():
@@ -124,8 +157,14 @@ def _dispatch(draft: Draft, dirty: Dirty, given: Input) -> Applied:
             return force_update(draft, dirty, given)
         case SetSpec():
             return set_spec(draft, dirty, given)
+        case CreateService():
+            return create_service(draft, dirty, given)
+        case NoteCommand():
+            return note_command(draft, given)
         case RollbackService():
             return rollback_service(draft, dirty, given)
+        case PauseService():
+            return pause_service(draft, dirty, given)
         case RemoveService():
             return remove_service(draft, dirty, given)
         case RegisterNode():
@@ -152,6 +191,12 @@ def _dispatch(draft: Draft, dirty: Dirty, given: Input) -> Applied:
             return finish_root_rotation(draft, given)
         case AddFileKey():
             return add_file_key(draft, given)
+        case SetLogin():
+            return set_login(draft, given)
+        case SetImages():
+            return set_images(draft, given)
+        case PutCertificates():
+            return put_certificates(draft, given)
         case PutUser():
             return put_user(draft, given)
         case RemoveUser():
@@ -160,10 +205,18 @@ def _dispatch(draft: Draft, dirty: Dirty, given: Input) -> Applied:
             return update_cluster(draft, dirty, given)
         case CreateNetwork():
             return create_network(draft, dirty, given)
+        case AttachContainer():
+            return attach_container(draft, dirty, given)
+        case DetachContainer():
+            return detach_container(draft, dirty, given)
+        case RenewNetworkKeys():
+            return renew_network_keys(draft, given)
         case CreateFile():
             return create_file(draft, given)
         case UpdateFile():
             return update_file(draft, dirty, given)
+        case RelabelFile():
+            return relabel_file(draft, given)
         case RemoveObject():
             return remove_object(draft, dirty, given)
         case PutSource():
@@ -176,6 +229,8 @@ def _dispatch(draft: Draft, dirty: Dirty, given: Input) -> Applied:
             return approve_source(draft, given)
         case ReportSource():
             return report_source(draft, given)
+        case ReportNews():
+            return report_news(draft, given)
         case other:
             assert_never(other)
 

@@ -8,7 +8,7 @@ from itertools import combinations
 
 import msgspec
 
-from stackd.base.time import DAY, HOUR, Duration
+from stackd.base.time import DAY, HOUR, Duration, Instant
 from stackd.engine.admit.inputs import AddFileKey, Applied, PutUser, RaiseLevel, RemoveUser, UpdateCluster
 from stackd.engine.admit.policy import changed_list
 from stackd.engine.admit.refusal import Refusal
@@ -16,6 +16,7 @@ from stackd.engine.state.dirty import Dirty
 from stackd.engine.state.draft import Draft
 from stackd.engine.state.model import Cluster, User
 from stackd.engine.state.policy import in_words
+from stackd.engine.state.values import Acme
 
 HISTORY_MAX = 100
 """The most records per slot: what a person would look through, times a thousand services."""
@@ -55,9 +56,16 @@ def update_cluster(draft: Draft, dirty: Dirty, given: UpdateCluster) -> Applied:
         changed = msgspec.structs.replace(changed, rebalance_tasks=given.rebalance_tasks)
     if given.sealed_unlock_key is not None:
         changed = msgspec.structs.replace(changed, sealed_unlock_key=given.sealed_unlock_key)
+    if given.backup is not None or given.no_backup:
+        changed = msgspec.structs.replace(changed, backup=given.backup)
+    if given.docker_settings is not None:
+        changed = msgspec.structs.replace(changed, docker_settings=given.docker_settings)
     changed = _with_pools(changed, given)
     if given.allow or given.disallow:
         changed = msgspec.structs.replace(changed, allowed=changed_list(changed.allowed, given.allow, given.disallow))
+    if given.acme is not None:
+        changed = msgspec.structs.replace(changed, acme=given.acme if given.acme.email else None)
+        _begin_orders_anew(draft, given.acme, present.acme)
     lives_otherwise = _set_certificate_life(draft, given.certificate_life_ns)
     if changed == present and not lives_otherwise:
         return Applied(changed=False)
@@ -66,6 +74,15 @@ def update_cluster(draft: Draft, dirty: Dirty, given: UpdateCluster) -> Applied:
     rights = f": stacks may use {in_words(changed.allowed)} of hosts" if changed.allowed != present.allowed else ""
     draft.event("cluster.changed", "cluster", f"settings changed{rights}", principal=given.principal)
     return Applied(changed=True, version=draft.next_version)
+
+
+def _begin_orders_anew(draft: Draft, acme: Acme, former: Acme | None) -> None:
+    """What kept names from their certificates may be right now. Another authority knows nothing of orders at the last one."""
+    is_same = former is not None and former.directory == acme.directory
+    for order in tuple(draft.name_orders.values()):
+        changed = msgspec.structs.replace(order, next_try=Instant(0), url=order.url if is_same else "")
+        if changed != order:
+            draft.put(changed)
 
 
 def _with_pools(cluster: Cluster, given: UpdateCluster) -> Cluster:

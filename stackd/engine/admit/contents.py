@@ -5,11 +5,11 @@ A service names the content that it runs with, so nothing changes below a runnin
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Container, Iterable, Mapping
 
 import msgspec
 
-from stackd.base.ids import BlobDigest
+from stackd.base.ids import BlobDigest, SpecDigest
 from stackd.engine.admit.inputs import Applied, UpdateFile
 from stackd.engine.admit.objects import check_file, find
 from stackd.engine.admit.refusal import Refusal
@@ -45,20 +45,39 @@ def update_file(draft: Draft, dirty: Dirty, given: UpdateFile) -> Applied:
     return Applied(changed=True, version=draft.next_version)
 
 
-def follow_contents(draft: Draft, dirty: Dirty, renewed: Iterable[tuple[ExternalKind, str]], principal: Principal) -> None:
-    """Have all services that use one of these configs and secrets run with the content that it has now. A job would run once
-    more for it, so that has to wait for its next deployment."""
+def follow_contents(
+    draft: Draft,
+    dirty: Dirty,
+    renewed: Iterable[tuple[ExternalKind, str]],
+    principal: Principal,
+    but: Container[str] = (),
+) -> None:
+    """Have all services that use one of these configs and secrets run with the content that it has now, `but` those of some
+    stacks. A job would run once more for it, so that has to wait for its next deployment."""
     contents = {(kind, name): _digest_of(draft, kind, name) for kind, name in renewed}
     for service in list(draft.services.values()) if contents else ():
-        if service.removing or service.settings.mode in JOBS:
+        if service.removing or service.settings.mode in JOBS or service.stack in but:
             continue
-        spec = existing_spec(draft, service.spec)
-        changed = _with_contents(spec, contents)
-        if changed is not spec:
-            digest = spec_digest(changed)
-            if digest not in draft.specs:
-                draft.put(SpecRow(digest=digest, spec=changed, staged_at=draft.now))
+        if (version := service.next) is not None:
+            later = msgspec.structs.replace(version, spec=_renewed_spec(draft, version.spec, contents))
+            if later != version:
+                service = msgspec.structs.replace(service, next=later)
+                draft.put(service)
+        digest = _renewed_spec(draft, service.spec, contents)
+        if digest != service.spec:
             change_service(draft, dirty, service, digest, service.settings, principal=principal)
+
+
+def _renewed_spec(draft: Draft, digest: SpecDigest, contents: Mapping[tuple[ExternalKind, str], BlobDigest]) -> SpecDigest:
+    """The spec with these contents, stored if it is new; the same one if it has them already."""
+    spec = existing_spec(draft, digest)
+    changed = _with_contents(spec, contents)
+    if changed is spec:
+        return digest
+    digest = spec_digest(changed)
+    if digest not in draft.specs:
+        draft.put(SpecRow(digest=digest, spec=changed, staged_at=draft.now))
+    return digest
 
 
 def _digest_of(draft: Draft, kind: ExternalKind, name: str) -> BlobDigest:

@@ -6,11 +6,13 @@ Only what differs from the state is touched; a manifest that says what is alread
 from __future__ import annotations
 
 from collections import Counter
+from collections.abc import Collection
 
 import msgspec
 
 from stackd.base.ids import ManifestDigest, RevisionId, ServiceId, SpecDigest
 from stackd.base.time import after
+from stackd.engine.admit.certificates import check_routes
 from stackd.engine.admit.changes import Changes
 from stackd.engine.admit.contents import follow_contents
 from stackd.engine.admit.inputs import Applied, DeployRevision, StageContent
@@ -21,22 +23,25 @@ from stackd.engine.admit.refusal import Refusal
 from stackd.engine.admit.removal import drop_stack
 from stackd.engine.admit.revisions import keep_manifests, latest_of
 from stackd.engine.admit.services import change_service, drop_service, existing_spec
-from stackd.engine.admit.sources import approver_of, check_followed, hold_source
+from stackd.engine.admit.sources import approver_of, check_followed, hold_source, reverts
 from stackd.engine.admit.stack_objects import (
     StackObjects,
     check_externals,
     check_networks,
     with_contents,
 )
+from stackd.engine.admit.turns import may_wait
+from stackd.engine.admit.volumes import note_homes
 from stackd.engine.slots.reap import STAGED_FOR
 from stackd.engine.state.dirty import CONTENT, JOBS, Dirty
 from stackd.engine.state.draft import Draft
 from stackd.engine.state.manifest import ServiceManifest, StackManifest
 from stackd.engine.state.model import Revision, Service, SpecRow, Stack
-from stackd.engine.state.values import PrincipalKind, RevisionState
+from stackd.engine.state.values import NextVersion, PrincipalKind, RevisionState
 from stackd.engine.state.view import View
 from stackd.engine.state.written import base_version
 from stackd.spec.digest import blob_digest, spec_digest
+from stackd.spec.stack import ServiceSettings
 
 
 def stage_content(draft: Draft, given: StageContent) -> Applied:
@@ -66,6 +71,8 @@ def deploy_revision(draft: Draft, dirty: Dirty, given: DeployRevision) -> Applie
     if (held := _rolled_back_before(draft, given)) is not None:
         return Applied(changed=False, revision=held.id)
     check_followed(draft, given)
+    if given.alone:
+        _check_new(draft, given)
     _check_manifest(draft, given)
     deployment = _Deployment(draft, dirty, given)
     for stack in given.stacks:
@@ -74,6 +81,7 @@ def deploy_revision(draft: Draft, dirty: Dirty, given: DeployRevision) -> Applie
         check_externals(draft, stack)
         deployment.put_stack(stack)
     deployment.rights.check()
+    note_homes(draft, given.homes)
     for name in given.prune:
         deployment.prune_stack(name)
     deployment.follow_contents()
@@ -81,6 +89,7 @@ def deploy_revision(draft: Draft, dirty: Dirty, given: DeployRevision) -> Applie
     if not deployment.touched and (present := _present_revision(draft, given)) is not None:
         return Applied(changed=False, revision=present)
     check_ports(draft, deployment.written)
+    check_routes(draft, deployment.written)
     draft.put(deployment.revision(keep_manifests(draft, given.stacks)))
     dirty.mark(deployment.services)
     return Applied(changed=True, version=draft.next_version, revision=deployment.revision_id)
@@ -103,6 +112,15 @@ def _rolled_back_before(view: View, given: DeployRevision) -> Revision | None:
     latest = latest_of(view, given.source)
     again = latest is not None and latest.label == given.label and latest.state is RevisionState.ROLLED_BACK
     return latest if again else None
+
+
+def _check_new(view: View, given: DeployRevision) -> None:
+    """What is made by itself takes nobody's name."""
+    for stack in given.stacks:
+        if stack.name in view.stacks or view.service_named(stack.name) is not None:
+            kind = "stack" if stack.name in view.stacks else "service"
+            hint = "give it another name; `stackd service update` changes one that is there"
+            raise Refusal("service.exists", f'there is a {kind} "{stack.name}" already', hint)
 
 
 def _check_manifest(view: View, given: DeployRevision) -> None:
@@ -169,8 +187,9 @@ class _Deployment:
             self._changed_objects.add(manifest.name)
 
     def follow_contents(self) -> None:
-        """Other stacks may use what this revision has renewed."""
-        follow_contents(self._draft, self._dirty, self._objects.renewed, self._given.principal)
+        """Other stacks may use what this revision has renewed. Its own have it in their manifests, and may have to wait."""
+        own = {stack.name for stack in self._given.stacks}
+        follow_contents(self._draft, self._dirty, self._objects.renewed, self._given.principal, but=own)
 
     def put_stack(self, manifest: StackManifest) -> None:
         draft = self._draft
@@ -178,16 +197,44 @@ class _Deployment:
         wrote = manifest.name in self._changed_objects
         for one in manifest.services:
             one = self._resolved(manifest, one)
-            service = present.pop(f"{manifest.name}_{one.name}", None)
+            name = self._name_of(manifest.name, one.name, present)
+            service = present.pop(name, None)
             if service is not None and service.settings.mode is not one.settings.mode:
                 self._drop(service, "its mode changes, which makes it another service")
                 service = None
-            wrote = self._put_service(manifest, one, service) or wrote
+            wrote = self._put_service(manifest, one, service, name) or wrote
+        self._run_again(manifest)
         for service in present.values():
             self._drop(service, "no longer in the stack")
             wrote = True
         wrote = self._objects.drop_unlisted(manifest) or wrote
         self._put_stack_row(manifest, wrote)
+
+    def _name_of(self, stack: str, key: str, present: Collection[str]) -> str:
+        """The name of the service that the file has under `key`. One that was made by itself keeps its short one."""
+        scoped = f"{stack}_{key}"
+        is_alone = key == stack and (self._given.alone or (stack in present and scoped not in present))
+        return stack if is_alone else scoped
+
+    def _run_again(self, manifest: StackManifest) -> None:
+        """The jobs that run with each deployment do so although they are as before."""
+        changed = {service.id for service in self.written if service.stack == manifest.name}
+        for one in manifest.services if changed and not self._given.back_from else ():
+            service = self._draft.service_named(f"{manifest.name}_{one.name}")
+            if service is None or not (service.iteration and one.settings.each_deploy) or service.id in changed:
+                continue
+            version = self._draft.next_version
+            again = msgspec.structs.replace(
+                service,
+                iteration=service.iteration + 1,
+                revision=self.revision_id,
+                version=version,
+                spec_version=version,
+                updated_at=self._draft.now,
+            )
+            self._draft.put(again, "its stack is deployed")
+            self.services.append(again.id)
+            self.written.append(again)
 
     def _drop(self, service: Service, why: str) -> None:
         drop_service(self._draft, self._dirty, service, why)
@@ -238,37 +285,60 @@ class _Deployment:
         message = f"{self._given.label}: {self._given.subject}" if self._given.subject else self._given.label
         self._tell(kind, manifest.name, message, manifest.name)
 
-    def _put_service(self, stack: StackManifest, one: ServiceManifest, service: Service | None) -> bool:
+    def _put_service(self, stack: StackManifest, one: ServiceManifest, service: Service | None, name: str) -> bool:
         """Create or change one service; returns whether anything was written."""
-        wanted, name = existing_spec(self._draft, one.spec), f"{stack.name}_{one.name}"
+        wanted = existing_spec(self._draft, one.spec)
         allowed = self.rights.granted(stack.name, name, wanted, service, source=stack.owner.source)
         if service is None:
-            service = self._create(stack, one, allowed)
+            service = self._create(stack, one, allowed, name)
+        elif self._given.back_from and service.iteration:
+            return False  # what a job has done stays done, and no earlier version of it has to cope with that
         else:
-            spec = self._keep_force(service, one.spec)
-            if spec == service.spec and one.settings == service.settings:
-                as_submitted = msgspec.structs.replace(service, override=False, allowed=allowed)
-                if service == as_submitted:
+            as_wanted = self._confirmed(service, self._keep_force(service, one.spec), one.settings, allowed)
+            if as_wanted is not None:
+                if service == as_wanted:
                     return False
                 self.services.append(service.id)
-                self._draft.put(as_submitted)
+                self._draft.put(as_wanted)
                 return True
-            before = service
-            service = change_service(
-                self._draft,
-                self._dirty,
-                service,
-                spec,
-                one.settings,
-                principal=self._given.principal,
-                revision=self.revision_id,
-                override=False,
-                allowed=allowed,
-            )
-            self._changes.updated(self._draft, before, service)
+            before, service = service, self._change(service, one, allowed)
+            self._changes.updated(self._draft, before.submitted, service.submitted)
         self.services.append(service.id)
         self.written.append(service)
         return True
+
+    def _confirmed(
+        self, service: Service, spec: SpecDigest, settings: ServiceSettings, allowed: tuple[str, ...]
+    ) -> Service | None:
+        """The service without what was changed by hand, if it is, or waits to be, what is wanted; None if that is new."""
+        version = service.next
+        if (spec, settings) == (service.spec, service.settings):
+            return msgspec.structs.replace(service, override=False, allowed=allowed, next=None)
+        if version is None or (spec, settings) != (version.spec, version.settings):
+            return None
+        return msgspec.structs.replace(service, override=False, next=msgspec.structs.replace(version, allowed=allowed))
+
+    def _change(self, service: Service, one: ServiceManifest, allowed: tuple[str, ...]) -> Service:
+        """Submit another version of the service, or let it wait for its turn: whether it has to is seen once all is there."""
+        draft, spec = self._draft, self._keep_force(service, one.spec)
+        version = NextVersion(spec=spec, settings=one.settings, spec_version=draft.next_version, at=draft.now, allowed=allowed)
+        if not self._given.back_from and may_wait(draft, service, version):
+            service = msgspec.structs.replace(
+                service, next=version, revision=self.revision_id, override=False, version=draft.next_version
+            )
+            draft.put(service)
+            return service
+        return change_service(
+            draft,
+            self._dirty,
+            msgspec.structs.replace(service, next=None),
+            spec,
+            one.settings,
+            principal=self._given.principal,
+            revision=self.revision_id,
+            override=False,
+            allowed=allowed,
+        )
 
     def _keep_force(self, service: Service, wanted: SpecDigest) -> SpecDigest:
         """The service's present spec, if it differs from the wanted one only by updates forced by hand."""
@@ -278,12 +348,12 @@ class _Deployment:
         forced = msgspec.structs.replace(existing_spec(self._draft, wanted), force=present.force)
         return service.spec if forced == present else wanted
 
-    def _create(self, stack: StackManifest, one: ServiceManifest, allowed: tuple[str, ...]) -> Service:
+    def _create(self, stack: StackManifest, one: ServiceManifest, allowed: tuple[str, ...], name: str) -> Service:
         draft = self._draft
         service = Service(
             id=ServiceId(draft.new_id()),
             stack=stack.name,
-            name=f"{stack.name}_{one.name}",
+            name=name,
             spec=one.spec,
             settings=one.settings,
             created_at=draft.now,
@@ -327,4 +397,6 @@ class _Deployment:
             unlisted=self._changes.unlisted,
             back_from=given.back_from,
             approved_by=approver_of(self._draft, given),
+            left=given.left,
+            reverts=given.reverts or reverts(self._draft, given),
         )

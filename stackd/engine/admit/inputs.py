@@ -6,30 +6,39 @@ conflict are answered with a `Rejected` and change nothing. Inputs are not store
 
 from __future__ import annotations
 
-from typing import Annotated
+from typing import Annotated, ClassVar
 
-from stackd.base.ids import NodeId, RevisionId, ServiceId, SpecDigest
+from stackd.base.ids import NodeId, RevisionId, ServiceId, SpecDigest, TaskId
 from stackd.base.levels import since
 from stackd.base.records import Pairs, Record
 from stackd.base.time import Duration
 from stackd.engine.state.manifest import FileManifest, StackManifest
-from stackd.engine.state.model import Authority, Blob, Node, Source, SpecRow
-from stackd.engine.state.status import TaskStatus
+from stackd.engine.state.model import Authority, Blob, Certificate, NameOrder, Node, Source, SpecRow
+from stackd.engine.state.status import TaskStatus, VolumeBackup
 from stackd.engine.state.values import (
+    Acme,
     Availability,
+    BackupTarget,
     FileKey,
     ManagerStatus,
     NodeCertificate,
     NodeDescription,
     NodeState,
     NodeTrouble,
+    Outlets,
+    PassedCommit,
     Principal,
+    PushedImage,
     Role,
     RootRotation,
+    SealedLogin,
+    Told,
     UserRole,
+    VolumeHome,
+    Wait,
 )
 from stackd.spec.places import Place
-from stackd.spec.stack import ExternalKind, NetworkSpec, ServiceSettings
+from stackd.spec.stack import ROUTES_LEVEL, BackupSettings, ExternalKind, NetworkSpec, ServiceSettings
 
 
 class StageContent(Record):
@@ -42,10 +51,13 @@ class StageContent(Record):
 class DeployRevision(Record):
     """Flip to a whole revision, over all its stacks, or change nothing.
 
-    `prune` names stacks to remove because the source no longer has them. `adopt` allows taking over stacks of another
-    owner. `principal` is who asked, and `role` how far the certificate of a person reaches. `base_version` is that of the state
-    it was planned on (`written`), 0 any. `places` are where things are written, as far as that is known. `back_from`: these are
-    kept manifests of an earlier revision, and the source stays at them until it has another commit than this."""
+    `prune` names stacks to remove because the source no longer has them. `adopt` allows taking over stacks of another owner.
+    `principal` is who asked, and `role` how far the certificate of a person reaches. `base_version` is that of the state it was
+    planned on (`written`), 0 any. `places` are where things are written, as far as that is known. `back_from`: these are kept
+    manifests of an earlier revision, and the source stays at them until it has another commit than this. `left` are stacks that
+    the source has changed, and that stay as they were for now. `reverts`: if it ends badly, it gives way to what had converged
+    before; its source may say so as well. `alone`: these are new stacks of one service each, which is called as its stack.
+    `homes`: where their data is already."""
 
     label: str
     source: str
@@ -59,6 +71,10 @@ class DeployRevision(Record):
     role: UserRole = UserRole.ADMIN
     places: tuple[Place, ...] = ()
     back_from: Annotated[str, since(2)] = ""
+    left: Annotated[tuple[str, ...], since(4)] = ()
+    reverts: Annotated[bool, since(4)] = False
+    alone: Annotated[bool, since(4)] = False
+    homes: Annotated[tuple[VolumeHome, ...], since(5)] = ()
 
 
 class ScaleService(Record):
@@ -89,6 +105,27 @@ class SetSpec(Record):
     role: UserRole = UserRole.ADMIN
 
 
+class CreateService(Record):
+    """Make one service. `name` is its whole name, and `stack` "" for one that belongs to none; `spec` was staged before. `role`
+    is as in `DeployRevision`."""
+
+    name: str
+    stack: str
+    spec: SpecDigest
+    settings: ServiceSettings
+    principal: Principal
+    role: UserRole = UserRole.ADMIN
+    override: bool = False
+
+
+class NoteCommand(Record):
+    """Somebody runs a program beside a task, or asks something of it: `deed` says what. Changes nothing; it is on record."""
+
+    task: TaskId
+    deed: str
+    principal: Principal
+
+
 class RollbackService(Record):
     name: str
     principal: Principal
@@ -96,10 +133,21 @@ class RollbackService(Record):
     override: bool = False
 
 
+class PauseService(Record):
+    """Stop the rollout of a service, or `resume` it."""
+
+    name: str
+    principal: Principal
+    resume: bool = False
+
+
 class RemoveService(Record):
+    """`keeps_objects`: the networks, configs and secrets of its stack stay, also if it was the last service."""
+
     name: str
     principal: Principal
     override: bool = False
+    keeps_objects: bool = False
 
 
 class RemoveStack(Record):
@@ -110,7 +158,8 @@ class RemoveStack(Record):
 
 class UpdateCluster(Record):
     """Change settings of the cluster; None leaves one as it is. `address_pools` and `subnet_bits` count for networks that get
-    their subnets from now on. `allow` is added to what stack files may ask of hosts, after `disallow` was taken away."""
+    their subnets from now on. `allow` is added to what stack files may ask of hosts, after `disallow` was taken away.
+    `no_backup`: the state is backed up no longer."""
 
     principal: Principal
     history_limit: int | None = None
@@ -121,21 +170,57 @@ class UpdateCluster(Record):
     subnet_bits: int | None = None
     allow: Annotated[tuple[str, ...], since(2)] = ()
     disallow: Annotated[tuple[str, ...], since(2)] = ()
+    acme: Annotated[Acme | None, since(ROUTES_LEVEL)] = None
+    backup: Annotated[BackupSettings | None, since(5)] = None
+    no_backup: Annotated[bool, since(5)] = False
+    docker_settings: Annotated[str | None, since(5)] = None
 
 
 class CreateNetwork(Record):
-    """Make a network by hand."""
+    """Make a network by hand, for a `stack` or for none."""
 
     spec: NetworkSpec
+    principal: Principal
+    stack: str = ""
+
+
+class AttachContainer(Record):
+    """Give a container that is no task an address on a network. `container` is the id that its engine gave it."""
+
+    needs_level: ClassVar[int] = 5
+
+    network: str
+    container: TaskId
+    name: str
+    node_id: NodeId
+    principal: Principal
+
+
+class DetachContainer(Record):
+    """Take a container off a network, or off all (""). `container` is its name or its id, or how that begins; if several have
+    the name, the one of the node `node_id` is meant."""
+
+    network: str
+    container: str
+    node_id: NodeId
+    principal: Principal
+
+
+class RenewNetworkKeys(Record):
+    """Have the nodes of encrypted networks change their keys."""
+
+    needs_level: ClassVar[int] = 5
+
     principal: Principal
 
 
 class CreateFile(Record):
-    """Make a config or secret by hand; its content was staged before."""
+    """Make a config or secret by hand, for a `stack` or for none; its content was staged before."""
 
     kind: ExternalKind
     file: FileManifest
     principal: Principal
+    stack: str = ""
 
 
 class UpdateFile(Record):
@@ -145,6 +230,17 @@ class UpdateFile(Record):
     kind: ExternalKind
     file: FileManifest
     principal: Principal
+
+
+class RelabelFile(Record):
+    """Give a config or secret other labels. `version` is what the client has seen."""
+
+    kind: ExternalKind
+    name: str
+    labels: Pairs
+    version: int
+    principal: Principal
+    override: bool = False
 
 
 class RemoveObject(Record):
@@ -174,11 +270,12 @@ class RemoveSource(Record):
 
 
 class ApproveSource(Record):
-    """Let this commit of a source go ahead."""
+    """Let this commit of a source go ahead, `at_once`: also outside of its windows."""
 
     name: str
     commit: str
     principal: Principal
+    at_once: Annotated[bool, since(4)] = False
 
 
 class SuspendSource(Record):
@@ -192,7 +289,8 @@ class SuspendSource(Record):
 
 
 class ReportSource(Record):
-    """The result of looking at a source; with an error, nothing else of the state changes."""
+    """The result of looking at a source; with an error, nothing else of the state changes. Since when something `waits`, the
+    state knows. `outlets` None: where news go stays as it is. `passed` are commits of which nothing was deployed."""
 
     name: str
     seen: str
@@ -201,6 +299,17 @@ class ReportSource(Record):
     error_code: str = ""
     held_prune: tuple[str, ...] = ()
     warnings: tuple[str, ...] = ()
+    waits: tuple[Wait, ...] = ()
+    outlets: Outlets | None = None
+    passed: tuple[PassedCommit, ...] = ()
+
+
+class ReportNews(Record):
+    """People and the forge were told what has become of a source; `untold` is why somebody was not, "" if all were."""
+
+    name: str
+    told: tuple[Told, ...]
+    untold: str = ""
 
 
 class RegisterNode(Record):
@@ -305,6 +414,22 @@ class AddFileKey(Record):
     only_first: bool = False
 
 
+class SetLogin(Record):
+    """Open a registry with this from now on, or with nothing any more (None)."""
+
+    registry: str
+    login: SealedLogin | None
+    principal: Principal
+
+
+class SetImages(Record):
+    """Have these images in the cluster, in place of others of the same name, or (`removed`) have them no longer."""
+
+    principal: Principal
+    images: tuple[PushedImage, ...] = ()
+    removed: tuple[str, ...] = ()
+
+
 class PutUser(Record):
     """Let a person call from afar, or give one another role."""
 
@@ -357,6 +482,63 @@ class ReportVolumes(Record):
     removed: tuple[str, ...]
 
 
+class SetBackupTarget(Record):
+    """Keep backups in this target from now on, or know the one of this `name` no longer (None)."""
+
+    name: str
+    target: BackupTarget | None
+    principal: Principal
+
+
+class ReportBackup(Record):
+    """A copy of a volume was backed up, or ("" as `name`) the cluster's own state, or that has failed: then `backup` has no
+    snapshot. Its times are those of the decision."""
+
+    name: str
+    node: NodeId
+    backup: VolumeBackup
+    principal: Principal
+
+
+class NoteRestored(Record):
+    """A node has laid out this `backup` in its volume `name`. What was there before is in the volume `kept` ("": nothing
+    was)."""
+
+    name: str
+    node: NodeId
+    backup: VolumeBackup
+    principal: Principal
+    kept: str = ""
+
+
+class RestartUsers(Record):
+    """Stop the tasks on a node that use a volume. Others take their place there, which the node starts when it is done."""
+
+    name: str
+    node: NodeId
+    reason: str
+    principal: Principal
+
+
+class PutCertificates(Record):
+    """Certificates of host names that were made, and names that need theirs no longer. `orders` are how far those are that are
+    asked for, `finished` those that are over."""
+
+    certificates: tuple[Certificate, ...] = ()
+    removed: tuple[str, ...] = ()
+    orders: tuple[NameOrder, ...] = ()
+    finished: tuple[str, ...] = ()
+
+
+class MoveVolumes(Record):
+    """What these volumes have on a `node` is on the node `to` by now. The slots whose data that is run there from now on."""
+
+    names: tuple[str, ...]
+    node: NodeId
+    to: NodeId
+    principal: Principal
+
+
 class FullPass(Record):
     """Look at everything: the first input of a new leader."""
 
@@ -375,19 +557,27 @@ Input = (
     | ScaleService
     | ForceUpdate
     | SetSpec
+    | CreateService
+    | NoteCommand
     | RollbackService
+    | PauseService
     | RemoveService
     | RemoveStack
     | UpdateCluster
     | CreateNetwork
+    | AttachContainer
+    | DetachContainer
+    | RenewNetworkKeys
     | CreateFile
     | UpdateFile
+    | RelabelFile
     | RemoveObject
     | PutSource
     | RemoveSource
     | SuspendSource
     | ApproveSource
     | ReportSource
+    | ReportNews
     | RegisterNode
     | ReportNode
     | RemoveNode
@@ -400,6 +590,8 @@ Input = (
     | RotateRoot
     | FinishRootRotation
     | AddFileKey
+    | SetLogin
+    | SetImages
     | PutUser
     | RemoveUser
     | ReportTasks
@@ -409,10 +601,28 @@ Input = (
     | ReleaseVolume
     | RemoveVolume
     | ReportVolumes
+    | SetBackupTarget
+    | ReportBackup
+    | NoteRestored
+    | RestartUsers
+    | PutCertificates
+    | MoveVolumes
 )
 
 
-OBSERVATIONS = (ReportTasks, ReportNode, RegisterNode, ReportManagers, ReportSource, Wake, FullPass, RaiseLevel, ReportVolumes)
+OBSERVATIONS = (
+    ReportTasks,
+    ReportNode,
+    RegisterNode,
+    ReportManagers,
+    ReportSource,
+    ReportNews,
+    Wake,
+    FullPass,
+    RaiseLevel,
+    ReportVolumes,
+    ReportBackup,
+)
 """Inputs that say what is so, and not what somebody wants."""
 
 

@@ -6,7 +6,9 @@ import msgspec
 
 from stackd.base.ids import NodeId
 from stackd.base.time import Instant
+from stackd.engine.admit.guests import forget_guests, report_guest
 from stackd.engine.admit.inputs import Applied, RegisterNode, RemoveNode, ReportNode, ReportTasks
+from stackd.engine.admit.nodekeys import take_up_keys
 from stackd.engine.admit.refusal import Refusal
 from stackd.engine.slots.tasks import task_name
 from stackd.engine.state.dirty import Dirty, key_of
@@ -38,6 +40,7 @@ def register_node(draft: Draft, dirty: Dirty, given: RegisterNode) -> Applied:
         manager=before.manager if before is not None else None,
         version=given.version,
         trouble=given.trouble.reason if given.trouble is not None and _gives_up(draft, before, given) else "",
+        next_key=before.next_key if before is not None else "",
     )
     return _put_status(draft, dirty, before, status)
 
@@ -77,6 +80,7 @@ def _put_status(draft: Draft, dirty: Dirty, before: NodeStatus | None, status: N
     if status == before:
         return Applied(changed=False)
     draft.put(status)
+    take_up_keys(draft, status)
     dirty.mark_node(draft, status.id)
     sighted = before is not None and before.state is NodeState.UNKNOWN and status.state is NodeState.READY
     if not sighted and (before is None or before.state is not status.state):
@@ -129,6 +133,7 @@ def forget(draft: Draft, dirty: Dirty, node: Node) -> None:
                 present, state=TaskState.ORPHANED, at=draft.now, message="orphaned", error="its node was removed", reason=""
             )
             draft.put(orphaned)
+    forget_guests(draft, dirty, node.id)
     draft.delete(NodeStatus, node.id)
     draft.delete(Node, node.id)
 
@@ -140,6 +145,8 @@ def report_tasks(draft: Draft, dirty: Dirty, given: ReportTasks) -> Applied:
         task = draft.tasks.get(reported.id)
         if task is not None and task.node_id == given.node_id:
             changed = _report_task(draft, dirty, given.node_id, task, reported) or changed
+        elif task is None:
+            changed = report_guest(draft, dirty, given.node_id, reported) or changed
     return Applied(changed=changed)
 
 

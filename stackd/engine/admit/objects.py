@@ -7,9 +7,12 @@ from __future__ import annotations
 
 import re
 
+import msgspec
+
 from stackd.base.ids import NetworkId
-from stackd.engine.admit.inputs import Applied, CreateFile, CreateNetwork, RemoveObject
-from stackd.engine.admit.references import NamedObject, delete_object, services_attached, services_using
+from stackd.engine.admit.founding import found_stack
+from stackd.engine.admit.inputs import Applied, CreateFile, CreateNetwork, RelabelFile, RemoveObject
+from stackd.engine.admit.references import NamedObject, delete_object, guests_on, services_attached, services_using
 from stackd.engine.admit.refusal import Refusal, check_not_owned
 from stackd.engine.allocate.ipmath import Range, space_of, subnet_range
 from stackd.engine.allocate.networks import PREDEFINED, unallocated
@@ -138,14 +141,18 @@ def put_file(draft: Draft, kind: ExternalKind, file: FileManifest, stack: str) -
 
 def create_network(draft: Draft, dirty: Dirty, given: CreateNetwork) -> Applied:
     _check_new(draft, ExternalKind.NETWORK, given.spec.name)
-    put_network(draft, dirty, given.spec, "")
+    check_not_owned(draft, given.stack, override=False)
+    found_stack(draft, given.stack, given.principal)
+    put_network(draft, dirty, given.spec, given.stack)
     return _created(draft, ExternalKind.NETWORK, given.spec.name, given.principal)
 
 
 def create_file(draft: Draft, given: CreateFile) -> Applied:
     _check_new(draft, given.kind, given.file.name)
     check_file(draft, given.kind, given.file)
-    put_file(draft, given.kind, given.file, "")
+    check_not_owned(draft, given.stack, override=False)
+    found_stack(draft, given.stack, given.principal)
+    put_file(draft, given.kind, given.file, given.stack)
     return _created(draft, given.kind, given.file.name, given.principal)
 
 
@@ -160,6 +167,21 @@ def _created(draft: Draft, kind: ExternalKind, name: str, principal: Principal) 
     return Applied(changed=True, version=draft.next_version)
 
 
+def relabel_file(draft: Draft, given: RelabelFile) -> Applied:
+    """Give a config or secret other labels; the services that use it don't notice."""
+    row = find(draft, given.kind, given.name)
+    if row is None or isinstance(row, Network):
+        raise Refusal("object.unknown", f'no {given.kind} named "{given.name}"', f"`stackd {given.kind} ls` lists them")
+    if row.version != given.version:
+        raise Refusal("object.stale", f'{given.kind} "{given.name}" has changed since', "read it again")
+    check_not_owned(draft, row.stack, override=given.override)
+    if row.labels == given.labels:
+        return Applied(changed=False, version=row.version)
+    draft.put(msgspec.structs.replace(row, labels=given.labels, version=draft.next_version, updated_at=draft.now))
+    draft.event(f"{given.kind}.changed", row.name, "has other labels", principal=given.principal)
+    return Applied(changed=True, version=draft.next_version)
+
+
 def remove_object(draft: Draft, dirty: Dirty, given: RemoveObject) -> Applied:
     """Remove an object; refused, naming the users, while a service uses it (semantics 26, 27), or a task that is to run is in
     the network: the service may be in the middle of leaving it, and go back."""
@@ -169,8 +191,8 @@ def remove_object(draft: Draft, dirty: Dirty, given: RemoveObject) -> Applied:
     if row.stack and not row.removing:
         check_not_owned(draft, row.stack, override=given.override)
     users = services_using(draft, given.kind, given.name)
-    if given.kind is ExternalKind.NETWORK:
-        users = sorted({*users, *services_attached(draft, given.name)})
+    if isinstance(row, Network):
+        users = sorted({*users, *services_attached(draft, given.name), *guests_on(draft, row)})
     if users:
         verb = "is" if len(users) == 1 else "are"
         raise Refusal(

@@ -59,5 +59,7 @@ def _taken(view: View) -> Iterator[tuple[Service, Port]]:
 
 
 def _published(view: View, service: Service) -> tuple[Port, ...]:
-    row = view.specs.get(service.spec)
-    return row.spec.ports if row is not None else ()
+    """What it publishes, and what it will."""
+    digests = dict.fromkeys((service.spec, service.submitted.spec))
+    rows = (view.specs.get(digest) for digest in digests)
+    return tuple(dict.fromkeys(port for row in rows if row is not None for port in row.spec.ports))

@@ -81,15 +81,22 @@ def _leaving(view: View) -> Iterator[tuple[ExternalKind, NamedObject]]:
 
 
 def _needed(view: View) -> dict[ExternalKind, set[str]]:
-    """What services, present and previous, and tasks name."""
+    """What services, as they are, were or will be, and tasks name."""
     digests = {task.spec for task in view.tasks.values() if not is_terminal(view.status_of(task.id).state)}
     for service in view.services.values():
         if not service.removing:
-            digests.add(service.spec)
+            digests.update((service.spec, service.submitted.spec))
             if service.previous is not None:
                 digests.add(service.previous.spec)
     specs = [row.spec for digest in digests if (row := view.specs.get(digest)) is not None]
-    return {kind: set().union(*(names_in(spec, kind) for spec in specs)) for kind in ExternalKind}
+    needed = {kind: set().union(*(names_in(spec, kind) for spec in specs)) for kind in ExternalKind}
+    needed[ExternalKind.NETWORK] |= {network.name for network in view.networks.values() if guests_on(view, network)}
+    return needed
+
+
+def guests_on(view: View, network: Network) -> list[str]:
+    """The names of the containers on a network that are no tasks, in order."""
+    return sorted(one.name for one in view.guests.values() if any(held.network == network.id for held in one.attachments))
 
 
 def delete_object(draft: Draft, row: NamedObject) -> None:

@@ -29,7 +29,7 @@ def remove_service(draft: Draft, dirty: Dirty, given: RemoveService) -> Applied:
     draft.event("service.removing", service.name, "removed by hand", stack=service.stack, principal=given.principal)
     stack = draft.stacks.get(service.stack)
     is_empty = all(other.removing for other in draft.services_of_stack(service.stack))
-    if stack is not None and is_empty and not stack.owner.source:
+    if stack is not None and is_empty and not stack.owner.source and not given.keeps_objects:
         drop_objects_of(draft, dirty, stack.name)
     return Applied(changed=True, version=draft.next_version)
 

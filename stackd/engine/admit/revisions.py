@@ -13,8 +13,9 @@ import msgspec
 
 from stackd.base.ids import ManifestDigest, ServiceId
 from stackd.base.records import encode
+from stackd.engine.admit.evidence import evidence_of
 from stackd.engine.slots.explain import FAILED, service_health
-from stackd.engine.state.dirty import Dirty
+from stackd.engine.state.dirty import REVERTING, Dirty
 from stackd.engine.state.draft import Draft
 from stackd.engine.state.manifest import StackManifest, manifest_of
 from stackd.engine.state.model import Revision, Service
@@ -32,6 +33,17 @@ def latest_of(view: View, source: str) -> Revision | None:
         key=lambda revision: (revision.created_at, revision.id),
         default=None,
     )
+
+
+def last_good(view: View, source: str, *, stack: str = "") -> Revision | None:
+    """The last revision of a source before its present one that had converged and is kept; of what people apply, the last that
+    had this `stack`. Going back again leads further back."""
+    own = [row for row in view.revisions.values() if row.source == source and (not stack or stack in row.stacks)]
+    latest = max(own, key=lambda row: (row.created_at, row.id), default=None)
+    own = [row for row in own if not row.back_from]
+    first = min((row.created_at for row in own if latest is not None and row.label == latest.label), default=0)
+    good = [row for row in own if row.created_at < first and row.state is RevisionState.CONVERGED and row.manifests]
+    return max(good, key=lambda row: (row.created_at, row.id), default=None)
 
 
 def trim_revisions(draft: Draft) -> None:
@@ -120,9 +132,9 @@ def _outcome(view: View, revision: Revision, services: Container[ServiceId], dir
 
 def _was_rolled_back(view: View, service: Service, revision: Revision) -> bool:
     rollout = view.rollouts.get(service.id)
-    return (
-        rollout is not None and rollout.state is RolloutState.ROLLBACK_COMPLETED and rollout.started_at >= revision.created_at
-    )
+    if rollout is None or service.next is not None:
+        return False  # what waits has not been tried
+    return rollout.state is RolloutState.ROLLBACK_COMPLETED and rollout.started_at >= revision.created_at
 
 
 def _is_rolling_back(view: View, service: Service) -> bool:
@@ -136,6 +148,10 @@ def _rollout_message(view: View, service: Service) -> str:
 
 
 def _finish(draft: Draft, revision: Revision, state: RevisionState, message: str) -> None:
-    draft.put(msgspec.structs.replace(revision, state=state, message=message, finished_at=draft.now))
+    is_bad = state in (RevisionState.FAILED, RevisionState.ROLLED_BACK)
+    evidence = evidence_of(draft, revision) if is_bad else ()
+    draft.put(msgspec.structs.replace(revision, state=state, message=message, finished_at=draft.now, evidence=evidence))
+    if revision.reverts and is_bad:
+        draft.more[REVERTING] = None
     stack = revision.stacks[0] if len(revision.stacks) == 1 else ""
     draft.event(f"revision.{state}", revision.label, message, stack=stack, principal=revision.principal, revision=revision.id)

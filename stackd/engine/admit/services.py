@@ -119,6 +119,9 @@ def scale_service(draft: Draft, dirty: Dirty, given: ScaleService) -> Applied:
     if given.replicas == service.settings.replicas:
         return Applied(changed=False, version=service.version)
     settings = msgspec.structs.replace(service.settings, replicas=given.replicas)
+    if (version := service.next) is not None:
+        later = msgspec.structs.replace(version.settings, replicas=given.replicas)
+        service = msgspec.structs.replace(service, next=msgspec.structs.replace(version, settings=later))
     return _submit(draft, dirty, service, service.spec, settings, given.principal)
 
 
@@ -142,6 +145,7 @@ def set_spec(draft: Draft, dirty: Dirty, given: SetSpec) -> Applied:
         raise Refusal("service.mode", f"the mode of {service.name} can't be changed", "remove the service and deploy it again")
     if given.spec == service.spec and given.settings == service.settings:
         return Applied(changed=False, version=service.version)
+    service = msgspec.structs.replace(service, next=None)  # this is newer
     rights = Rights(draft, given.principal, given.role)
     allowed = rights.granted(service.stack, service.name, existing_spec(draft, given.spec), service)
     rights.check()
@@ -172,6 +176,8 @@ def _is_owned(view: View, service: Service) -> bool:
 def rollback_service(draft: Draft, dirty: Dirty, given: RollbackService) -> Applied:
     service = service_of(draft, given.name, given.version)
     check_not_owned(draft, service.stack, override=given.override)
+    if service.next is not None:
+        return _withdraw(draft, dirty, service, given.principal)
     if service.previous is None:
         raise Refusal("service.rollback.none", f"{service.name} has no previous spec to go back to")
     existing_spec(draft, service.previous.spec)
@@ -183,3 +189,13 @@ def rollback_service(draft: Draft, dirty: Dirty, given: RollbackService) -> Appl
     dirty.mark([service.id])
     draft.event("service.changed", service.name, "rolled back by hand", stack=service.stack, principal=given.principal)
     return Applied(changed=True, version=restored.version)
+
+
+def _withdraw(draft: Draft, dirty: Dirty, service: Service, principal: Principal) -> Applied:
+    """The last change waits for its turn, so going back from it replaces nothing."""
+    override = _is_owned(draft, service) or service.override
+    draft.put(msgspec.structs.replace(service, next=None, override=override, version=draft.next_version, updated_at=draft.now))
+    dirty.mark([service.id])
+    message = "the version that waited is taken back"
+    draft.event("service.changed", service.name, message, stack=service.stack, principal=principal)
+    return Applied(changed=True, version=draft.next_version)

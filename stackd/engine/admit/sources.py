@@ -12,6 +12,7 @@ from stackd.engine.admit.inputs import (
     DeployRevision,
     PutSource,
     RemoveSource,
+    ReportNews,
     ReportSource,
     SuspendSource,
 )
@@ -21,14 +22,28 @@ from stackd.engine.admit.revisions import latest_of
 from stackd.engine.state.draft import Draft
 from stackd.engine.state.model import Source
 from stackd.engine.state.status import SourceStatus
-from stackd.engine.state.values import Approval, Hold, PrincipalKind, SealedCredentials, Suspension
+from stackd.engine.state.values import (
+    Approval,
+    Hold,
+    Outlets,
+    PassedCommit,
+    PrincipalKind,
+    SealedCredentials,
+    Suspension,
+    Wait,
+    WaitReason,
+)
 from stackd.engine.state.view import View
 
-HELD, UNAPPROVED = "source.held", "source.unapproved"
-"""What a source meets that is kept at an earlier revision, or whose commit somebody has to approve."""
+HELD, UNAPPROVED, WAITING = "source.held", "source.unapproved", "source.waiting"
+"""What a source meets that is kept at an earlier revision, or whose commit somebody has to approve, or of which every change
+waits by the source's own settings."""
 
-PATIENCE = (HELD, UNAPPROVED)
+PATIENCE = (HELD, UNAPPROVED, WAITING)
 """Refusals that are no errors: the source asks again at its next look."""
+
+PASSED_KEPT = 30
+"""Commits on record of which nothing was deployed; they are written with each result of a look."""
 
 
 def put_source(draft: Draft, given: PutSource) -> Applied:
@@ -48,7 +63,9 @@ def put_source(draft: Draft, given: PutSource) -> Applied:
         suspension=before.suspension if before is not None else None,
         hold=before.hold if before is not None and not has_moved else None,
         needs_approval=given.source.needs_approval if given.with_credentials or before is None else before.needs_approval,
+        signers=given.source.signers if given.with_credentials or before is None else before.signers,
         approval=before.approval if before is not None else None,
+        reverts=given.source.reverts if given.with_credentials or before is None else before.reverts,
     )
     if source.needs_approval and source.approval is None and (latest := latest_of(draft, source.name)) is not None:
         # What runs has needed none.
@@ -101,12 +118,14 @@ def suspend_source(draft: Draft, given: SuspendSource) -> Applied:
 def approve_source(draft: Draft, given: ApproveSource) -> Applied:
     """Let a commit go ahead, also one from which somebody went back."""
     source = _source(draft, given.name)
-    if not source.needs_approval:
+    status = draft.source_statuses.get(given.name)
+    if not source.needs_approval and not (status is not None and status.waits):
         hint = f"`stackd source update {given.name} --approval manual` changes that"
         raise Refusal("source.automatic", f'source "{given.name}" needs no approval', hint)
-    if source.approval is not None and source.approval.commit == given.commit and source.hold is None:
+    approval = Approval(commit=given.commit, at=draft.now, principal=given.principal, at_once=given.at_once)
+    before = source.approval
+    if before is not None and source.hold is None and msgspec.structs.replace(before, at=draft.now) == approval:
         return Applied(changed=False)
-    approval = Approval(commit=given.commit, at=draft.now, principal=given.principal)
     hold = source.hold if source.hold is not None and source.hold.commit != given.commit else None
     draft.put(msgspec.structs.replace(source, approval=approval, hold=hold))
     draft.event("source.approved", source.name, f"{given.commit} may be deployed", principal=given.principal)
@@ -135,7 +154,14 @@ def check_followed(view: View, given: DeployRevision) -> None:
 def approver_of(view: View, given: DeployRevision) -> str:
     """Who has let this commit go ahead, "" where nobody has to."""
     source = view.sources.get(given.source) if given.principal.kind is PrincipalKind.SOURCE else None
-    return str(source.approval.principal) if source is not None and source.needs_approval and source.approval else ""
+    approval = source.approval if source is not None else None
+    return str(approval.principal) if approval is not None and approval.commit == given.label else ""
+
+
+def reverts(view: View, given: DeployRevision) -> bool:
+    """Whether the source wants this commit to give way if it fails."""
+    source = view.sources.get(given.source) if given.principal.kind is PrincipalKind.SOURCE else None
+    return source is not None and source.reverts
 
 
 def hold_source(draft: Draft, given: DeployRevision) -> None:
@@ -174,15 +200,53 @@ def report_source(draft: Draft, given: ReportSource) -> Applied:
         error_code=given.error_code,
         held_prune=given.held_prune,
         warnings=given.warnings,
+        waits=tuple(_waiting_since(wait, before, draft.now) for wait in given.waits),
+        outlets=given.outlets if given.outlets is not None else before.outlets if before is not None else Outlets(),
+        told=before.told if before is not None else (),
+        untold=before.untold if before is not None else "",
+        passed=_passed(draft, before.passed if before is not None else (), given),
     )
     source = draft.sources.get(given.name)
     if source is not None and source.moved and given.revision and not (given.error or given.held_prune):
         draft.put(msgspec.structs.replace(source, moved=False))  # all that it owns is there, or was let go
-    if status == before:
+    if lowered(status, draft.level) == before:
         return Applied(changed=source != draft.sources.get(given.name))
     draft.put(msgspec.structs.replace(status, at=draft.now))
     _announce(draft, before, status)
     return Applied(changed=True)
+
+
+def report_news(draft: Draft, given: ReportNews) -> Applied:
+    """Remember what people were told of a source, so that nobody tells them again."""
+    status = draft.source_statuses.get(given.name)
+    if status is None or (status.told, status.untold) == (given.told, given.untold):
+        return Applied(changed=False)
+    draft.put(msgspec.structs.replace(status, told=given.told, untold=given.untold))
+    return Applied(changed=True)
+
+
+def _waiting_since(wait: Wait, before: SourceStatus | None, now: Instant) -> Wait:
+    """The wait with the time at which it began: a newer commit doesn't begin it anew."""
+    earlier = before.waits if before is not None else ()
+    began = (one.since for one in earlier if (one.stack, one.reason) == (wait.stack, wait.reason))
+    return msgspec.structs.replace(wait, since=next(began, now))
+
+
+def _passed(view: View, known: tuple[PassedCommit, ...], given: ReportSource) -> tuple[PassedCommit, ...]:
+    """The commits of which nothing was deployed, the latest last. What waited has been overtaken by a newer one."""
+    found = {one.commit: one for one in known}
+    deployed = {row.label for row in view.revisions.values() if row.source == given.name} if given.passed else set()
+    for one in given.passed:
+        if one.error or one.commit not in deployed:  # a look that wasn't reported may have deployed it
+            found[one.commit] = msgspec.structs.replace(one, at=found[one.commit].at if one.commit in found else view.now)
+    if not given.error and all(one.commit != given.seen for one in given.passed):
+        found.pop(given.seen, None)  # it was deployed after all
+    return tuple(
+        msgspec.structs.replace(one, newer=given.seen)
+        if given.seen not in ("", one.commit) and not (one.error or one.newer)
+        else one
+        for one in list(found.values())[-PASSED_KEPT:]
+    )
 
 
 def _held_back(status: SourceStatus) -> str:
@@ -196,6 +260,11 @@ def _announce(draft: Draft, before: SourceStatus | None, status: SourceStatus) -
         draft.event("source.error", status.name, status.error)
     elif had_error and not status.error:
         draft.event("source.recovered", status.name, "can be read again")
+    known = {(wait.stack, wait.reason) for wait in before.waits} if before is not None else set()
+    for wait in status.waits:
+        if (wait.stack, wait.reason) not in known:
+            what = "an approval" if wait.reason is WaitReason.APPROVAL else "its window"
+            draft.event("source.waits", status.name, f"{wait.stack or 'a commit'} waits for {what}", stack=wait.stack)
     held = before.held_prune if before is not None else ()
     if status.held_prune and status.held_prune != held:
         draft.event("source.prune_held", status.name, _held_back(status))

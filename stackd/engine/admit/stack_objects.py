@@ -44,6 +44,9 @@ class StackObjects:
         return wrote
 
     def _put_network(self, stack: StackManifest, spec: NetworkSpec) -> bool:
+        known = self._draft.networks.get(spec.name)
+        if known is not None and known.stack == stack.name and known.spec == spec and not known.removing:
+            return False  # nearly always: of hundreds of stacks one has changed
         present = self._present(stack, ExternalKind.NETWORK, spec.name)
         assert present is None or isinstance(present, Network)
         if present is None:
@@ -111,12 +114,11 @@ class StackObjects:
 
     def drop_unlisted(self, stack: StackManifest) -> bool:
         """Let go of the objects that the stack had and no longer lists; whether there are any."""
-        gone = [
-            row
-            for kind in ExternalKind
-            for row in objects_of(self._draft, kind, stack.name)
-            if not row.removing and row.name not in _listed_names(stack, kind)
-        ]
+        gone: list[NamedObject] = []
+        for kind in ExternalKind:
+            if present := objects_of(self._draft, kind, stack.name):
+                listed_names = _listed_names(stack, kind)
+                gone += (row for row in present if not row.removing and row.name not in listed_names)
         drop_objects(self._draft, self._dirty, gone)
         return bool(gone)
 

@@ -3,17 +3,20 @@ copy which nobody needs is to be deleted."""
 
 from __future__ import annotations
 
+from collections.abc import Iterable
+
 import msgspec
 
-from stackd.base.ids import NodeId
 from stackd.engine.admit.inputs import Applied, ReleaseVolume, RemoveVolume, ReportVolumes
 from stackd.engine.admit.refusal import Refusal
 from stackd.engine.slots.slots import is_lost
 from stackd.engine.slots.volumes import kept_volumes, release
 from stackd.engine.state.dirty import EVERYWHERE, Dirty
 from stackd.engine.state.draft import Draft
+from stackd.engine.state.model import Task
 from stackd.engine.state.status import Holder, Volume
 from stackd.engine.state.taskstate import TaskState
+from stackd.engine.state.values import VolumeHome
 from stackd.engine.state.view import View
 
 
@@ -57,6 +60,20 @@ def _take(draft: Draft, given: ReleaseVolume) -> str:
     return hostname or given.to
 
 
+def note_homes(draft: Draft, homes: Iterable[VolumeHome]) -> None:
+    """Of slots that have no data here yet: theirs is on these nodes."""
+    for home in homes:
+        holder, copies = Holder(service=home.service, slot=home.slot), draft.copies_of(home.volume)
+        if home.node_id not in draft.nodes or any(holder in copy.holders or copy.removing for copy in copies):
+            continue
+        status = draft.node_statuses.get(home.node_id)
+        hostname = status.description.hostname if status is not None else ""
+        copy = draft.volumes.get(f"{home.volume}@{home.node_id}") or Volume(
+            name=home.volume, node_id=home.node_id, hostname=hostname
+        )
+        draft.put(msgspec.structs.replace(copy, holders=(*copy.holders, holder), since=copy.since or draft.now))
+
+
 def remove_volume(draft: Draft, given: RemoveVolume) -> Applied:
     """Have a node delete its copy, which no slot needs; that of a node which is gone is only forgotten."""
     copy = next((copy for copy in _copies(draft, given.name) if copy.node_id == given.node), None)
@@ -95,10 +112,17 @@ def _copies(view: View, name: str, *, or_none: bool = False) -> list[Volume]:
 
 
 def _check_idle(view: View, copy: Volume) -> None:
-    """Nobody takes a volume from under a task that runs. What a lost node does, nobody knows."""
-    for task in view.tasks_of_node(NodeId(copy.node_id)):
+    """Nobody takes a volume from under a task that runs."""
+    if user_of(view, copy) is not None:
+        hint = "stop it first: drain the node, or scale the service to 0"
+        raise Refusal("volume.in_use", f"a task on {copy.hostname} runs with {copy.name}", hint)
+
+
+def user_of(view: View, copy: Volume) -> Task | None:
+    """A task that runs with a copy, or is about to. What a lost node does, nobody knows."""
+    for task in view.tasks_of_node(copy.node_id):
         row = view.specs.get(task.spec)
         uses = row is not None and copy.name in kept_volumes(row.spec) and not is_lost(view, task)
         if uses and TaskState.ASSIGNED <= view.status_of(task.id).state <= TaskState.RUNNING:
-            hint = "stop it first: drain the node, or scale the service to 0"
-            raise Refusal("volume.in_use", f"a task on {copy.hostname} runs with {copy.name}", hint)
+            return task
+    return None

@@ -20,7 +20,7 @@ from stackd.engine.slots.tasks import task_name
 from stackd.engine.state.addresses import attachments_held
 from stackd.engine.state.dirty import Dirty
 from stackd.engine.state.draft import Draft
-from stackd.engine.state.model import Service, Task
+from stackd.engine.state.model import Guest, Service, Task
 from stackd.engine.state.status import Endpoint, NetworkStatus, TaskStatus
 from stackd.engine.state.view import View
 from stackd.spec.stack import TaskSpec
@@ -162,8 +162,9 @@ def give_back(draft: Draft) -> None:
 
 
 def _has_freed(draft: Draft) -> bool:
-    """Whether something may be free that was not before this decision: the address of a task, or what an endpoint had."""
-    if draft.changed(Endpoint):
+    """Whether something may be free that was not before this decision: the address of a task or of a container that is none,
+    or what an endpoint had."""
+    if draft.changed(Endpoint) or draft.changed(Guest):
         return True
     return any(
         before != attachments_held(draft.tasks.get(key), draft.statuses.get(key))

@@ -11,6 +11,7 @@ import hashlib
 import msgspec
 
 from stackd.engine.allocate.ipmath import Range, TakenRanges, address_number, space_of, subnet_range
+from stackd.engine.state.addresses import doorways_held, texts
 from stackd.engine.state.draft import Draft
 from stackd.engine.state.model import NODE_LOCAL, OVERLAY, Cluster, Network
 from stackd.engine.state.status import NetworkStatus
@@ -169,9 +170,15 @@ def _vni(spec: NetworkSpec, used: set[int]) -> int:
     return free
 
 
+def _is_used(view: View, status: NetworkStatus) -> bool:
+    """Whether a task or a service has an address there; entry nodes are only there for these."""
+    of_entries = sum(len(tuple(texts(attachment))) for attachment in doorways_held(status))
+    return view.ledger.addresses.population(status.id) > of_entries
+
+
 def release(draft: Draft) -> bool:
     """Forget the removed networks in which nothing has an address any more; whether there was one."""
-    empty = [status for status in draft.leaving_networks() if not draft.ledger.addresses.population(status.id)]
+    empty = [status for status in draft.leaving_networks() if not _is_used(draft, status)]
     for status in empty:
         draft.delete(NetworkStatus, status.id)
     return bool(empty)

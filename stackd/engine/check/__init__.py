@@ -12,7 +12,6 @@ from stackd.base.ids import NodeId
 from stackd.base.levels import FEATURE_LEVEL, need_of
 from stackd.engine.check.allocation import check_allocation, check_placements
 from stackd.engine.check.services import check_services
-from stackd.engine.schedule.filters import shares_ports
 from stackd.engine.schedule.nodes import shared_listeners
 from stackd.engine.slots.move import is_mover
 from stackd.engine.slots.rollout import config_of
@@ -54,6 +53,8 @@ def _check_references(view: View) -> Iterator[str]:
             yield f"{service.name} names the spec {service.spec}, which is missing"
         elif service.previous is not None and service.previous.spec not in view.specs:
             yield f"{service.name} could be rolled back to the spec {service.previous.spec}, which is missing"
+        elif service.submitted.spec not in view.specs:
+            yield f"{service.name} waits to become the spec {service.submitted.spec}, which is missing"
     for task in view.tasks.values():
         if task.service_id not in view.services:
             yield f"task {task.id} belongs to the service {task.service_id}, which is missing"
@@ -84,7 +85,7 @@ def _check_slots(view: View) -> Iterator[str]:
 
 def _check_listeners(view: View) -> Iterator[str]:
     """No port of a node is held twice by tasks that run or start, as far as the node is known to be there; the tasks of one
-    service that share it hold it once."""
+    service that share it hold it once, also on a node that can't do that any more: it could when they were placed."""
     for node in view.nodes.values():
         held: dict[Listener, set[str]] = {}
         for task in view.tasks_of_node(node.id):
@@ -92,18 +93,11 @@ def _check_listeners(view: View) -> Iterator[str]:
             if row is None or not TaskState.STARTING <= view.status_of(task.id).state <= TaskState.RUNNING:
                 continue
             shared = shared_listeners(row.spec)
-            if not _shares_ports(view, node.id, shared):
-                shared = frozenset()
             for listener in listeners(row.spec):
                 held.setdefault(listener, set()).add(task.service_id if listener in shared else task.id)
         for (protocol, port), holders in held.items():
             if len(holders) > 1:
                 yield f"node {node.id} has {len(holders)} tasks on port {port}/{protocol}"
-
-
-def _shares_ports(view: View, node_id: NodeId, ports: frozenset[Listener]) -> bool:
-    status = view.node_statuses.get(node_id)
-    return status is not None and shares_ports(status.description.features, ports)
 
 
 def _check_ledger(view: View) -> Iterator[str]:

@@ -8,7 +8,7 @@ from collections.abc import Iterator, Sequence
 from stackd.base.ids import NetworkId, NodeId
 from stackd.engine.allocate.ipmath import Range, address_number, space_of
 from stackd.engine.schedule.accounts import shared_with_predecessor, takes_over
-from stackd.engine.state.addresses import Attachments, attachments_held, texts
+from stackd.engine.state.addresses import Attachments, attachments_held, doorways_held, texts
 from stackd.engine.state.model import Task
 from stackd.engine.state.resources import NOTHING, minus
 from stackd.engine.state.taskstate import TaskState
@@ -52,6 +52,8 @@ def _check_addresses(view: View) -> Iterator[str]:
 def _held(view: View) -> Iterator[Attachments]:
     yield from (attachments_held(task, view.statuses.get(task.id)) for task in view.tasks.values())
     yield from (endpoint.virtual for endpoint in view.endpoints.values())
+    yield from (guest.attachments for guest in view.guests.values())
+    yield from (doorways_held(status) for status in view.network_statuses.values())
 
 
 def _check_subnets(view: View) -> Iterator[str]:

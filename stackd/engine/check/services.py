@@ -7,11 +7,14 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
+import msgspec
+
 from stackd.engine.slots.dependencies import has_begun, needed_by, obstacles
 from stackd.engine.slots.move import is_mover
 from stackd.engine.slots.rollout import config_of
 from stackd.engine.slots.runs import runs_of
 from stackd.engine.slots.slots import Slot, is_down, is_live, is_lost, slots_of, spec_of
+from stackd.engine.slots.turns import in_the_way
 from stackd.engine.state.model import Service, Task
 from stackd.engine.state.taskstate import TaskState
 from stackd.engine.state.values import Availability
@@ -28,6 +31,7 @@ def check_services(old: View, new: View) -> Iterator[str]:
         yield from _check_moves(old, new, service)
         yield from _check_fences(old, new, service)
         yield from _check_order(old, new, service)
+        yield from _check_turn(old, new, service)
 
 
 def _check_job(old: View, new: View, service: Service) -> Iterator[str]:
@@ -102,3 +106,13 @@ def _check_order(old: View, new: View, service: Service) -> Iterator[str]:
     if begins and not any(_was_told_to_stop(old, task) for task in needed):
         for why in obstacles(new, service):
             yield f"{service.name} has its first tasks although it {why}"
+
+
+def _check_turn(old: View, new: View, service: Service) -> Iterator[str]:
+    """A version that waited takes the place of the one before only when nothing is in its way."""
+    before = old.services.get(service.id)
+    version = before.next if before is not None else None
+    if version is None or service.next is not None or service.spec_version != version.spec_version:
+        return
+    for hurdle in in_the_way(new, msgspec.structs.replace(service, next=version)):
+        yield f"{service.name} has changed although it {hurdle.why}"

@@ -85,7 +85,7 @@ def _assign_group(draft: Draft, service_id: ServiceId, digest: SpecDigest, tasks
             service=service,
             spec=spec,
             tasks=[sent_home(task, homes.get(task.id)) for task in part if task.id not in kept_out],
-            network_drivers=_network_drivers(draft, spec),
+            network_drivers=network_drivers(draft, spec),
             avoids=stale_on(draft, volumes),
         )
         placements = place(group, accounts, discounts)
@@ -116,10 +116,20 @@ def _parts(draft: Draft, service_id: ServiceId, tasks: list[Task]) -> Iterator[l
     yield from draft.budgeted(service_id, [rest[at : at + PART] for at in range(0, len(rest), PART)])
 
 
-def _network_drivers(view: View, spec: TaskSpec) -> list[str]:
+ENCRYPTED = "encrypted"
+"""In place of a driver: the node can encrypt what its networks send to others."""
+
+
+def network_drivers(view: View, spec: TaskSpec) -> list[str]:
     """The drivers that a node needs for the networks of a spec; those that stackd or every node has are not asked for."""
-    rows = (view.networks.get(one.network) for one in spec.networks)
-    return sorted({row.spec.driver for row in rows if row is not None} - {OVERLAY, *NODE_LOCAL})
+    specs = [row.spec for one in spec.networks if (row := view.networks.get(one.network)) is not None]
+    drivers = {one.driver for one in specs} - {OVERLAY, *NODE_LOCAL}
+    return sorted(drivers | ({ENCRYPTED} if any(one.is_encrypted for one in specs) and anybody_encrypts(view) else set()))
+
+
+def anybody_encrypts(view: View) -> bool:
+    """Where no node can, encrypted networks end at each of them, as they always have; else the others are no place for them."""
+    return any(f"network:{ENCRYPTED}" in status.description.features for status in view.node_statuses.values())
 
 
 def _assign_task(draft: Draft, task: Task, node_id: NodeId, given: Generic) -> Task:

@@ -5,281 +5,167 @@ A filter looks at one node and one demand and knows nothing of other nodes. The 
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Sequence
-from typing import Protocol
+from collections.abc import Callable, Collection, Sequence
+from dataclasses import dataclass
 
 from stackd.engine.schedule.nodes import Demand, NodeInfo
 from stackd.engine.state.constraints import matches
-from stackd.engine.state.ledger import Listener
-from stackd.engine.state.resources import NOTHING, covers
+from stackd.engine.state.resources import covers
 from stackd.engine.state.values import Availability, NodeState
 
 SHARES_PORTS = "ports-shared"
 """Said by nodes that lead a published port to several tasks."""
 
-SHARES_HIGH_PORTS = "ports-shared-high"
-"""The same of those that can do it from FIRST_HIGH_PORT on: without root, lower ones are not to be had."""
+SHARES_TOLD_PORTS = "ports-told"
+"""Said by nodes without root: they can do it, and map ports, if a task listens where it is told (`.Task.Port`)."""
 
-FIRST_HIGH_PORT = 1024
+ON_ONE_ADDRESS = "ports-on-one-address"
+"""Said by nodes whose owner has set on which address ports are published that name none. So no other node may lead there."""
+
+FETCHES_FILES = "side-files"
+"""Said by nodes that fetch what a task mounts of its stack's files."""
 
 
-class Filter(Protocol):
-    """One reason to refuse a node. `code` is its dotted error code; `about_usage` filters may change their mind when a
+@dataclass(frozen=True, slots=True, eq=False)
+class Filter:
+    """One reason to refuse a node. `sentence` says it of so many nodes, `check` whether a node passes. A demand that has
+    nothing in the field `of` can't be refused, so no node is asked. A filter that is `about_usage` may change its mind when a
     task on the node comes or goes, the others only when the node itself changes."""
 
     code: str
-    about_usage: bool
-
-    def concerns(self, demand: Demand) -> bool:
-        """Whether this demand can be refused at all; if not, no node is asked."""
-        ...
-
-    def check(self, demand: Demand, info: NodeInfo) -> bool:
-        """Whether the node passes."""
-        ...
+    sentence: str
+    check: Callable[[Demand, NodeInfo], bool]
+    of: str = ""
+    about_usage: bool = False
 
     def explain(self, nodes: int) -> str:
         """The part of a sentence that says why `nodes` nodes were refused."""
-        ...
+        return self.sentence.format("1 node" if nodes == 1 else f"{nodes} nodes")
 
 
-class Ready:
-    code = "schedule.not_ready"
-    about_usage = False
-
-    def concerns(self, demand: Demand) -> bool:
-        return True
-
-    def check(self, demand: Demand, info: NodeInfo) -> bool:
-        return info.status.state is NodeState.READY and info.node.availability is Availability.ACTIVE
-
-    def explain(self, nodes: int) -> str:
-        return f"{_counted(nodes)} not available for new tasks"
+def _is_ready(demand: Demand, info: NodeInfo) -> bool:
+    return info.status.state is NodeState.READY and info.node.availability is Availability.ACTIVE
 
 
-class EnoughResources:
-    code = "schedule.resources"
-    about_usage = True
-
-    def concerns(self, demand: Demand) -> bool:
-        return demand.reservations != NOTHING
-
-    def check(self, demand: Demand, info: NodeInfo) -> bool:
-        return covers(info.available, demand.reservations)
-
-    def explain(self, nodes: int) -> str:
-        return f"insufficient resources on {_counted(nodes)}"
-
-
-class HasExecutor:
-    code = "schedule.executor"
-    about_usage = False
-
-    def concerns(self, demand: Demand) -> bool:
-        return True
-
-    def check(self, demand: Demand, info: NodeInfo) -> bool:
-        return bool(info.status.description.executors)
-
-    def explain(self, nodes: int) -> str:
-        return f"nothing to run tasks with on {_counted(nodes)}"
-
-
-class NamedExecutor:
-    """A service may say which executor has to run it."""
-
-    code = "schedule.executor_missing"
-    about_usage = False
-
-    def concerns(self, demand: Demand) -> bool:
-        return bool(demand.executor)
-
-    def check(self, demand: Demand, info: NodeInfo) -> bool:
-        return demand.executor in info.status.description.executors
-
-    def explain(self, nodes: int) -> str:
-        return f"the executor it asks for is missing on {_counted(nodes)}"
-
-
-class Plugins:
+def _has_plugins(demand: Demand, info: NodeInfo) -> bool:
     """Drivers of volumes, networks and logs. A node that names none of a kind is taken to have them: it doesn't say."""
-
-    code = "schedule.plugin"
-    about_usage = False
-
-    def concerns(self, demand: Demand) -> bool:
-        return bool(demand.plugins)
-
-    def check(self, demand: Demand, info: NodeInfo) -> bool:
-        features = info.status.description.features
-        return all(self._has(word, features) for word in demand.plugins)
-
-    @staticmethod
-    def _has(word: str, features: Sequence[str]) -> bool:
-        kind = word[: word.index(":") + 1]
-        return word in features or f"{word}:latest" in features or not any(one.startswith(kind) for one in features)
-
-    def explain(self, nodes: int) -> str:
-        return f"missing plugin on {_counted(nodes)}"
-
-
-class MapsPorts:
-    """A node without a network namespace for each task can only publish a port under its own number."""
-
-    code = "schedule.ports_map"
-    about_usage = False
-
-    def concerns(self, demand: Demand) -> bool:
-        return demand.maps_ports
-
-    def check(self, demand: Demand, info: NodeInfo) -> bool:
-        return "ports-map" in info.status.description.features
-
-    def explain(self, nodes: int) -> str:
-        return f"published ports have to equal target ports on {_counted(nodes)}"
-
-
-class Constraints:
-    code = "schedule.constraints"
-    about_usage = False
-
-    def concerns(self, demand: Demand) -> bool:
-        return bool(demand.constraints)
-
-    def check(self, demand: Demand, info: NodeInfo) -> bool:
-        return matches(demand.constraints, info.node, info.status)
-
-    def explain(self, nodes: int) -> str:
-        return f"scheduling constraints not satisfied on {_counted(nodes)}"
-
-
-class Platform:
-    """A node that doesn't say what it is suits no demand for a platform; two names of one architecture are the same."""
-
-    code = "schedule.platform"
-    about_usage = False
-
-    def concerns(self, demand: Demand) -> bool:
-        return demand.platform != ("", "")
-
-    def check(self, demand: Demand, info: NodeInfo) -> bool:
-        description = info.status.description
-        return all(
-            not wanted or _architecture(wanted) == _architecture(present)
-            for wanted, present in zip(demand.platform, (description.os, description.arch), strict=True)
-        )
-
-    def explain(self, nodes: int) -> str:
-        return f"unsupported platform on {_counted(nodes)}"
+    features = info.status.description.features
+    return all(
+        word in features
+        or f"{word}:latest" in features
+        or not any(one.startswith(word[: word.index(":") + 1]) for one in features)
+        for word in demand.plugins
+    )
 
 
 _ARCHITECTURES = {"x86_64": "amd64", "aarch64": "arm64"}
+
+
+def _is_platform(demand: Demand, info: NodeInfo) -> bool:
+    """A node that doesn't say what it is suits no demand for a platform; two names of one architecture are the same."""
+    description = info.status.description
+    return all(
+        not wanted or _architecture(wanted) == _architecture(present)
+        for wanted, present in zip(demand.platform, (description.os, description.arch), strict=True)
+    )
 
 
 def _architecture(name: str) -> str:
     return _ARCHITECTURES.get(name.lower(), name.lower())
 
 
-class FreePorts:
+def _has_free_ports(demand: Demand, info: NodeInfo) -> bool:
     """Tasks of one service may share a port in ingress mode where the node says that it can lead it to several."""
-
-    code = "schedule.port_in_use"
-    about_usage = True
-
-    def concerns(self, demand: Demand) -> bool:
-        return bool(demand.ports)
-
-    def check(self, demand: Demand, info: NodeInfo) -> bool:
-        taken = info.used_ports & demand.ports
-        if taken and shares_ports(info.status.description.features, demand.shared_ports):
-            taken -= info.shared_ports & demand.shared_ports
-        return not taken
-
-    def explain(self, nodes: int) -> str:
-        return f"published port already in use on {_counted(nodes)}"
+    taken = info.used_ports & demand.ports
+    if shares_ports(info.status.description.features, told=demand.listens_where_told):
+        taken -= info.shared_ports & demand.shared_ports
+    return not taken
 
 
-def shares_ports(features: Sequence[str], ports: Iterable[Listener]) -> bool:
-    """Whether a node with these features can lead all of the ports to several tasks."""
-    if SHARES_HIGH_PORTS in features:
-        return all(number >= FIRST_HIGH_PORT for _, number in ports)
-    return SHARES_PORTS in features
+def shares_ports(features: Collection[str], *, told: bool) -> bool:
+    """Whether a node with these features leads a port to several tasks. `told`: they listen where they are told."""
+    return SHARES_PORTS in features or (told and SHARES_TOLD_PORTS in features)
 
 
-class MaxPerNode:
-    code = "schedule.max_per_node"
-    about_usage = True
-
-    def concerns(self, demand: Demand) -> bool:
-        return demand.max_per_node > 0
-
-    def check(self, demand: Demand, info: NodeInfo) -> bool:
-        return info.slots_of_service < demand.max_per_node
-
-    def explain(self, nodes: int) -> str:
-        return f"max replicas per node limit exceeded on {_counted(nodes)}"
+def _maps_ports(demand: Demand, info: NodeInfo) -> bool:
+    features = info.status.description.features
+    return "ports-map" in features or (demand.listens_where_told and SHARES_TOLD_PORTS in features)
 
 
-class ClusterVolumes:
-    """Volumes that follow a task need a node that can attach them."""
-
-    code = "schedule.volumes"
-    about_usage = False
-
-    def concerns(self, demand: Demand) -> bool:
-        return demand.cluster_volumes
-
-    def check(self, demand: Demand, info: NodeInfo) -> bool:
-        return "cluster-volumes" in info.status.description.features
-
-    def explain(self, nodes: int) -> str:
-        return f"cluster volumes can't be attached on {_counted(nodes)}"
+def _says(feature: str) -> Callable[[Demand, NodeInfo], bool]:
+    return lambda demand, info: feature in info.status.description.features
 
 
-class NoOldData:
-    """A volume that a slot has given up is kept; another task that found it would take it for its own."""
-
-    code = "schedule.volume_stale"
-    about_usage = False
-
-    def concerns(self, demand: Demand) -> bool:
-        return bool(demand.avoids)
-
-    def check(self, demand: Demand, info: NodeInfo) -> bool:
-        return info.id not in demand.avoids
-
-    def explain(self, nodes: int) -> str:
-        return f"old data in a volume of the same name on {_counted(nodes)} (`stackd volume ls`)"
-
-
-FILTERS: tuple[Filter, ...] = (
-    Ready(),
-    EnoughResources(),
-    HasExecutor(),
-    NamedExecutor(),
-    Plugins(),
-    MapsPorts(),
-    Constraints(),
-    Platform(),
-    FreePorts(),
-    MaxPerNode(),
-    ClusterVolumes(),
-    NoOldData(),
+FILTERS = (
+    Filter("schedule.not_ready", "{} not available for new tasks", _is_ready),
+    Filter(
+        "schedule.resources",
+        "insufficient resources on {}",
+        lambda demand, info: covers(info.available, demand.reservations),
+        of="reservations",
+        about_usage=True,
+    ),
+    Filter(
+        "schedule.executor",
+        "nothing to run tasks with on {}",
+        lambda demand, info: bool(info.status.description.executors),
+    ),
+    Filter(
+        "schedule.executor_missing",
+        "the executor it asks for is missing on {}",
+        lambda demand, info: demand.executor in info.status.description.executors,
+        of="executor",
+    ),
+    Filter("schedule.plugin", "missing plugin on {}", _has_plugins, of="plugins"),
+    # A node without a network namespace for each task can only publish a port under its own number.
+    Filter("schedule.ports_map", "published ports have to equal target ports on {}", _maps_ports, of="maps_ports"),
+    Filter(
+        "schedule.constraints",
+        "scheduling constraints not satisfied on {}",
+        lambda demand, info: matches(demand.constraints, info.node, info.status),
+        of="constraints",
+    ),
+    Filter("schedule.platform", "unsupported platform on {}", _is_platform, of="platform"),
+    Filter(
+        "schedule.port_in_use",
+        "published port already in use on {}",
+        _has_free_ports,
+        of="ports",
+        about_usage=True,
+    ),
+    Filter(
+        "schedule.max_per_node",
+        "max replicas per node limit exceeded on {}",
+        lambda demand, info: info.slots_of_service < demand.max_per_node,
+        of="max_per_node",
+        about_usage=True,
+    ),
+    # Volumes that follow a task need a node that can attach them.
+    Filter("schedule.volumes", "cluster volumes can't be attached on {}", _says("cluster-volumes"), of="cluster_volumes"),
+    # Files that lie beside a stack file in git come from the managers. Nodes of earlier versions don't know that.
+    Filter(
+        "schedule.files",
+        "files from git can't be mounted by the earlier version of stackd on {}",
+        _says(FETCHES_FILES),
+        of="side_files",
+    ),
+    # A volume that a slot has given up is kept; another task that found it would take it for its own.
+    Filter(
+        "schedule.volume_stale",
+        "old data in a volume of the same name on {} (`stackd volume ls`)",
+        lambda demand, info: info.id not in demand.avoids,
+        of="avoids",
+    ),
 )
+
+_NOTHING_ASKED = Demand()
 
 
 def concerned(demand: Demand) -> tuple[Filter, ...]:
     """The filters that can refuse this demand, in order."""
-    return tuple(each for each in FILTERS if each.concerns(demand))
+    return tuple(each for each in FILTERS if not each.of or getattr(demand, each.of) != getattr(_NOTHING_ASKED, each.of))
 
 
 def refusal(filters: Sequence[Filter], demand: Demand, info: NodeInfo) -> Filter | None:
     """The first filter that refuses the node; None if it may take the task."""
-    for each in filters:
-        if not each.check(demand, info):
-            return each
-    return None
-
-
-def _counted(nodes: int) -> str:
-    return "1 node" if nodes == 1 else f"{nodes} nodes"
+    return next((each for each in filters if not each.check(demand, info)), None)

@@ -76,6 +76,8 @@ def verdict_on(draft: Draft, home: Home | None, verdict: Verdict) -> Verdict:
         why = f"its volumes are on two nodes, {name} on {where} and {home.other.name} on {other}"
         return Verdict(ELSEWHERE, f"{why}: `stackd volume release` lets go of one", lacks_room=False)
     if away := why_away(draft, home):
-        ways = f"bring {where} back, or start without the data: `stackd volume release {name}`"
+        has_backup = home.copy.backup is not None and home.copy.backup.at
+        backup = f" restore its backup: `stackd volume restore {name} --to NODE`," if has_backup else ""
+        ways = f"bring {where} back,{backup} or start without the data: `stackd volume release {name}`"
         return Verdict(ELSEWHERE, f"its volume {name} is on {where}, which {away}; {ways}", lacks_room=False)
     return replace(verdict, sentence=f"its volume {name} is on {where}: {verdict.sentence}")

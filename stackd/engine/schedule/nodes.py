@@ -16,8 +16,9 @@ from stackd.engine.state.ledger import Listener, listeners
 from stackd.engine.state.model import Node
 from stackd.engine.state.resources import NOTHING, Generic, beyond, claim, minus, returned, still_offered
 from stackd.engine.state.status import NodeStatus
-from stackd.spec.mounts import LOCAL_DRIVER
+from stackd.spec.mounts import LOCAL_DRIVER, contents_of
 from stackd.spec.stack import MountType, PublishMode, Resources, TaskSpec
+from stackd.spec.templating import listens_where_told
 
 
 @dataclass(frozen=True, slots=True)
@@ -43,6 +44,7 @@ class Demand:
     ports: frozenset[Listener] = frozenset()
     shared_ports: frozenset[Listener] = frozenset()
     maps_ports: bool = False
+    listens_where_told: bool = False
     constraints: tuple[str, ...] = ()
     executor: str = ""
     plugins: tuple[str, ...] = ()
@@ -50,6 +52,7 @@ class Demand:
     max_per_node: int = 0
     cluster_volumes: bool = False
     avoids: frozenset[NodeId] = frozenset()
+    side_files: bool = False
 
     @classmethod
     def of(cls, spec: TaskSpec, network_drivers: Iterable[str] = (), avoids: frozenset[NodeId] = frozenset()) -> Demand:
@@ -60,6 +63,7 @@ class Demand:
             ports=listeners(spec),
             shared_ports=shared_listeners(spec),
             maps_ports=any(port.published != port.target for port in spec.ports),
+            listens_where_told=listens_where_told(spec),
             constraints=spec.placement.constraints,
             executor=spec.executor,
             plugins=_plugins(spec, network_drivers),
@@ -67,6 +71,7 @@ class Demand:
             max_per_node=spec.placement.max_per_node,
             cluster_volumes=any(mount.type is MountType.CLUSTER for mount in spec.container.mounts),
             avoids=avoids,
+            side_files=any(contents_of(spec)),
         )
 
 

@@ -9,7 +9,7 @@ from __future__ import annotations
 from typing import NamedTuple
 
 from stackd.base.time import SECOND, Duration, Instant
-from stackd.engine.schedule.filters import FILTERS, HasExecutor, Ready
+from stackd.engine.schedule.filters import FILTERS
 from stackd.engine.slots.slots import Slot, Wanted, is_live, slots_of
 from stackd.engine.slots.tasks import task_name
 from stackd.engine.state.model import Service
@@ -17,7 +17,7 @@ from stackd.engine.state.status import TaskStatus
 from stackd.engine.state.taskstate import BY_ITSELF, TaskState
 from stackd.engine.state.view import View
 
-LASTING = frozenset(one.code for one in FILTERS if not one.about_usage) - {Ready.code, HasExecutor.code}
+LASTING = frozenset(one.code for one in FILTERS if not one.about_usage) - {"schedule.not_ready", "schedule.executor"}
 """Why no node takes a task, as long as nobody changes a node or the service. Others make room, come back, or get their engine
 back."""
 

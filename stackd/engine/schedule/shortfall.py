@@ -82,7 +82,9 @@ def _constraints(demand: Demand, refused: Refused) -> str:
 
 def _ports(demand: Demand, refused: Refused) -> str:
     taken = {port for info in refused for port in demand.ports & info.used_ports}
-    return f"{_first_of(f'{number}/{protocol}' for protocol, number in sorted(taken))}, which each node has once"
+    by_own = all(demand.ports & info.used_ports <= info.shared_ports & demand.shared_ports for info in refused)
+    why = "by another task of the service, and tasks can't share ports there" if by_own else "which each node has once"
+    return f"{_first_of(f'{number}/{protocol}' for protocol, number in sorted(taken))}, {why}"
 
 
 def _first_of(words: Iterable[str]) -> str:

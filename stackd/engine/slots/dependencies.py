@@ -62,7 +62,7 @@ def _obstacle(view: View, service: Service, dependency: Dependency) -> str:
     other = view.service_named(name)
     if other is None:
         return f"waits for {name}, which does not exist" if dependency.required else ""
-    wanted = _wanted(view, other)
+    wanted = wanted_of(view, other)
     match dependency.condition:
         case DependencyCondition.COMPLETED:
             done, word = _completed(view, other), "has completed"
@@ -78,7 +78,7 @@ def _obstacle(view: View, service: Service, dependency: Dependency) -> str:
     return "" if done >= wanted else f"waits until {name} {word} ({done} of {wanted})"
 
 
-def _wanted(view: View, service: Service) -> int:
+def wanted_of(view: View, service: Service) -> int:
     """How many tasks of the service are to run, or to complete."""
     match service.settings.mode:
         case ServiceMode.REPLICATED:
@@ -112,6 +112,6 @@ def _settled_at(view: View, service: Service, dependency: Dependency) -> Instant
     other = view.service_named(_full_name(service, dependency))
     if other is None or dependency.condition is not DependencyCondition.HEALTHY:
         return Instant(0)
-    if view.ledger.running.count(other.id) < _wanted(view, other):
+    if view.ledger.running.count(other.id) < wanted_of(view, other):
         return Instant(0)
     return min((at for at in _healthy_at(view, other) if at > view.now), default=Instant(0))

@@ -30,6 +30,7 @@ from stackd.engine.slots.slots import (
 )
 from stackd.engine.slots.steady import failures_of, steady_at
 from stackd.engine.slots.tasks import task_name
+from stackd.engine.slots.turns import in_the_way
 from stackd.engine.state.dirty import Scope, SlotKey
 from stackd.engine.state.model import Service, Task
 from stackd.engine.state.status import Rollout
@@ -61,6 +62,7 @@ class Kind(enum.StrEnum):
     FAILING = "failing"
     GIVEN_UP = "given-up"
     WAITING = "waiting"
+    TURN = "turn"
 
 
 class Trouble(NamedTuple):
@@ -105,9 +107,13 @@ def service_trouble(view: View, service: Service, scope: Scope = None) -> Troubl
         return Trouble(PROGRESSING, Kind.UNDERWAY, f"being removed, {_are(left)} left")
     if service.spec not in view.specs:
         return Trouble(FAILED, Kind.FROZEN, f"its spec {service.spec} is missing")
+    if (trouble := _trouble_of_turn(view, service)) is not None:
+        return trouble
     rollout = view.rollouts.get(service.id)
     if rollout is not None and rollout.state in PAUSED:
         what, _, why = rollout.message.partition(": ")
+        if not rollout.cause:  # by hand: nothing has failed, and it goes on when somebody says so
+            return Trouble(PROGRESSING, Kind.PAUSED, what, why)
         return Trouble(FAILED, Kind.PAUSED, what, why, view.tasks.get(rollout.failed[-1]) if rollout.failed else None)
     troubles = _job_troubles(view, service, scope) if service.iteration else _troubles(view, service, scope)
     worst = next((trouble for trouble in troubles if trouble.health == FAILED), None)
@@ -116,6 +122,19 @@ def service_trouble(view: View, service: Service, scope: Scope = None) -> Troubl
         return Trouble(PROGRESSING, Kind.UNDERWAY, rollout.message)
     worst = worst or next(iter(troubles), None)
     return worst.told() if worst is not None else None
+
+
+def _trouble_of_turn(view: View, service: Service) -> Trouble | None:
+    """What the service waits for before it becomes what it was last asked to be. That has failed with what it waits for."""
+    found = in_the_way(view, service)
+    if not found:
+        return Trouble(PROGRESSING, Kind.TURN, "is about to be updated") if service.next is not None else None
+    roots = [one for one in found if not in_the_way(view, one.service)] or found
+    for one in roots:
+        trouble = service_trouble(view, one.service, set())  # what has failed for good is known without looking at all of it
+        if one.is_lost or (trouble is not None and trouble.health == FAILED):
+            return Trouble(FAILED, Kind.TURN, one.why, trouble.sentence if trouble is not None else "it was rolled back")
+    return Trouble(PROGRESSING, Kind.TURN, roots[0].why)
 
 
 def _job_troubles(view: View, service: Service, scope: Scope) -> list[_Trouble]:

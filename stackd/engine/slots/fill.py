@@ -30,6 +30,7 @@ def fill_slot(slots: Slots, key: SlotKey) -> None:
     slot = slots.get(key) or slots.open(key)
     if not slot.tasks:
         slots.make(key, "the slot is empty")
+        draft.opened.add((service.id, *key))
         return
     latest, reason = slot.latest, "the slot has no task that should run"
     same = latest.spec == service.spec and latest.iteration == service.iteration

@@ -6,7 +6,7 @@ Secrets are among them, sealed as always: one that was replaced is gone for good
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 
 import msgspec
 
@@ -22,6 +22,9 @@ REVISIONS_KEPT_WHOLE = 50
 KEPT_BYTES = 16 * 1024 * 1024
 """What may be kept for them alone, beside what is in use: each manager has it in memory, and in its snapshots."""
 
+KEPT_FILES_BYTES = 1024**3
+"""The same of the files that services mount from git: each manager has them on its disk."""
+
 SPEC_BYTES = 1024
 """Estimate for a spec or a manifest."""
 
@@ -29,7 +32,8 @@ SPEC_BYTES = 1024
 def spare_manifests(draft: Draft, specs: set[SpecDigest], blobs: set[BlobDigest]) -> None:
     """Add what the latest revisions need to what is in use; the others give theirs up."""
     kept: set[ManifestDigest] = set()
-    left = KEPT_BYTES
+    left, left_on_disk = KEPT_BYTES, KEPT_FILES_BYTES
+    files = _files_of(draft, specs)
     revisions = [row for row in draft.revisions.values() if row.manifests]
     revisions.sort(key=lambda row: (row.created_at, row.id), reverse=True)
     for number, revision in enumerate(revisions):
@@ -37,13 +41,16 @@ def spare_manifests(draft: Draft, specs: set[SpecDigest], blobs: set[BlobDigest]
         more_specs = {one.spec for row in new for one in row.stack.services} - specs
         more_blobs = {digest for row in new for digest in contents_of(draft, row.stack)} - blobs
         left -= SPEC_BYTES * (len(new) + len(more_specs)) + sum(_size(draft, digest) for digest in more_blobs)
-        if number >= REVISIONS_KEPT_WHOLE or left < 0:
+        more_files = {name: size for name, size in _files_of(draft, more_specs).items() if name not in files}
+        left_on_disk -= sum(more_files.values())
+        if number >= REVISIONS_KEPT_WHOLE or left < 0 or left_on_disk < 0:
             left = -1  # one that is older is of no use without those between
             draft.put(msgspec.structs.replace(revision, manifests=()))
             continue
         kept.update(row.digest for row in new)
         specs |= more_specs
         blobs |= more_blobs
+        files |= more_files
     for row in list(draft.manifests.values()):
         if row.digest not in kept and has_room(draft):
             draft.delete(Manifest, row.digest)
@@ -62,6 +69,13 @@ def contents_of(view: View, stack: StackManifest) -> Iterator[BlobDigest]:
     for service in stack.services:
         if (row := view.specs.get(service.spec)) is not None:
             yield from (ref.digest for ref in (*row.spec.container.configs, *row.spec.container.secrets) if ref.digest)
+
+
+def _files_of(view: View, specs: Iterable[SpecDigest]) -> dict[str, int]:
+    """The contents that these specs mount from git, with their sizes."""
+    rows = (view.specs.get(digest) for digest in specs)
+    mounts = (mount for row in rows if row is not None for mount in row.spec.container.mounts)
+    return {mount.content: mount.size_bytes for mount in mounts if mount.content}
 
 
 def _size(view: View, digest: BlobDigest) -> int:

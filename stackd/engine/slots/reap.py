@@ -50,7 +50,7 @@ def reap(slots: Slots) -> None:
     """Delete the task records of the service that are of no more use; and the service, once it is removed and has none."""
     draft, service = slots.draft, slots.service
     in_scope = slots.in_scope()
-    for task in draft.budgeted(service.id, [task for slot in in_scope for task in slot.tasks]):
+    for task in draft.budgeted(service.id, [task for slot in in_scope for task in slot.tasks if not is_live(task)]):
         _end_unplaced(draft, task)
         if task.desired is TaskState.REMOVE and _may_go(draft, task):
             _delete_task(draft, task)
@@ -67,7 +67,7 @@ def reap(slots: Slots) -> None:
 def _end_unplaced(draft: Draft, task: Task) -> None:
     """A task that was told to stop before any node had it has stopped."""
     status = draft.status_of(task.id)
-    if status.state < TaskState.ASSIGNED and not is_live(task):
+    if status.state < TaskState.ASSIGNED:
         draft.put(
             msgspec.structs.replace(
                 status, state=TaskState.SHUTDOWN, at=draft.now, message="stopped before it was placed", error="", reason=""
@@ -110,13 +110,14 @@ def _history_limit(view: View, service: Service) -> int:
 
 
 def collect_content(draft: Draft) -> None:
-    """Delete specs that no service, previous spec, task or kept revision names, and blobs that no spec, config, secret or kept
-    revision names, except what was staged a moment ago."""
+    """Delete specs that no task, kept revision or service (as it is, was or will be) names, and blobs that no spec, config,
+    secret or kept revision names, except what was staged a moment ago."""
     specs: set[SpecDigest] = {task.spec for task in draft.tasks.values()}
     for service in draft.services.values():
         specs.add(service.spec)
         if service.previous is not None:
             specs.add(service.previous.spec)
+        specs.add(service.submitted.spec)
     blobs: set[BlobDigest] = {row.digest for row in draft.configs.values()}
     blobs.update(row.digest for row in draft.secrets.values())
     spare_manifests(draft, specs, blobs)

@@ -7,15 +7,17 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Container, Iterator, Sequence
-from itertools import count
+from itertools import count, islice
 
 from stackd.base.ids import NodeId
 from stackd.engine.slots.fill import empty_slot, fill_slot, room_to_wait
-from stackd.engine.slots.slots import Slot, is_finished, is_live
+from stackd.engine.slots.slots import Slot, is_finished
 from stackd.engine.slots.tasks import Slots
 from stackd.engine.state.dirty import UNFILLED, SlotKey, key_of
 from stackd.engine.state.taskstate import TaskState
 from stackd.engine.state.view import View
+
+_NO_NODE = NodeId("")
 
 
 def reconcile(slots: Slots) -> None:
@@ -27,14 +29,15 @@ def reconcile(slots: Slots) -> None:
     if slots.scope is not None and UNFILLED not in slots.scope and not _has_lost_any(slots):
         return
     tasks = draft.tasks_of_service(service.id)
-    up = {key_of(task) for task in tasks if is_live(task)}
-    present = slots.grouped([task for task in tasks if key_of(task) not in up])
+    up = {key_of(task) for task in tasks if task.desired <= TaskState.COMPLETE}
+    ended = [task for task in tasks if task.desired > TaskState.COMPLETE]
+    present = slots.grouped([task for task in ended if key_of(task) not in up])
     kept = up | {slot.key for slot in present.values() if is_finished(draft, slot)}
     replicas = service.settings.replicas
     if len(kept) > replicas:
         present = slots.grouped(tasks)
         kept = {slot.key for slot in choose_survivors(draft, [present[key] for key in sorted(kept)], replicas)}
-    missing = [(number, NodeId("")) for number, _ in zip(free_numbers(kept), range(replicas - len(kept)), strict=False)]
+    missing = list(islice(free_numbers(kept), max(0, replicas - len(kept))))
     surplus = [present[key] for key in sorted(present.keys() - kept - set(missing))]
     for slot in draft.budgeted(service.id, surplus):
         empty_slot(slots, slot, f"scaled to {replicas}")
@@ -50,9 +53,9 @@ def _has_lost_any(slots: Slots) -> bool:
     )
 
 
-def free_numbers(filled: Container[SlotKey]) -> Iterator[int]:
-    """The slot numbers that are not filled, lowest first."""
-    return (number for number in count(1) if (number, NodeId("")) not in filled)
+def free_numbers(filled: Container[SlotKey]) -> Iterator[SlotKey]:
+    """The slots that are not filled, lowest first."""
+    return (key for number in count(1) if (key := (number, _NO_NODE)) not in filled)
 
 
 def choose_survivors(view: View, slots: Sequence[Slot], wanted: int) -> list[Slot]:

@@ -6,7 +6,8 @@ stage and the updater write.
 
 from __future__ import annotations
 
-from dataclasses import dataclass, field
+from collections.abc import Iterable
+from operator import attrgetter
 
 from stackd.base.ids import NodeId, SpecDigest
 from stackd.engine.slots.fence import fence_end
@@ -23,26 +24,22 @@ from stackd.spec.digest import without_placement
 from stackd.spec.stack import TaskSpec, UpdateOrder
 
 
-@dataclass(slots=True)
 class Slot:
-    """All tasks on record of one slot, oldest first."""
+    """All tasks on record of one slot, oldest first; `live` are those that should run, now or later (SwarmKit: runnable)."""
 
-    key: SlotKey
-    tasks: list[Task] = field(default_factory=list)
+    __slots__ = ("key", "live", "tasks")
+
+    def __init__(self, key: SlotKey, tasks: Iterable[Task] = ()) -> None:
+        self.key = key
+        self._have(tasks)
 
     def take(self, task: Task) -> None:
         """Have the task as it is by now."""
-        for at, other in enumerate(self.tasks):
-            if other.id == task.id:
-                self.tasks[at] = task
-                return
-        self.tasks.append(task)
-        self.tasks.sort(key=_age)
+        self._have([task, *(other for other in self.tasks if other.id != task.id)])
 
-    @property
-    def live(self) -> list[Task]:
-        """The tasks that should run, now or later (SwarmKit: runnable)."""
-        return [task for task in self.tasks if is_live(task)]
+    def _have(self, tasks: Iterable[Task]) -> None:
+        self.tasks = sorted(tasks, key=_AGE)
+        self.live = [task for task in self.tasks if task.desired <= TaskState.COMPLETE]
 
     @property
     def latest(self) -> Task:
@@ -57,8 +54,7 @@ class Slot:
         return task.gate is None or any(task.replaces == other.id for other in self.live)
 
 
-def _age(task: Task) -> tuple[int, str]:
-    return task.version, task.id
+_AGE = attrgetter("version", "id")
 
 
 def is_live(task: Task) -> bool:
@@ -73,16 +69,11 @@ def slots_of(view: View, service: Service, scope: Scope = None) -> dict[SlotKey,
 
 
 def grouped(tasks: list[Task]) -> dict[SlotKey, Slot]:
-    """Tasks of one service by slot, in the order of the slots' keys and oldest first. Sorts the list it is given."""
-    slots: dict[SlotKey, Slot] = {}
-    tasks.sort(key=lambda task: (key_of(task), task.version, task.id))
+    """Tasks of one service by slot, in the order of the slots' keys."""
+    there: dict[SlotKey, list[Task]] = {}
     for task in tasks:
-        key = key_of(task)
-        slot = slots.get(key)
-        if slot is None:
-            slot = slots[key] = Slot(key)
-        slot.tasks.append(task)
-    return slots
+        there.setdefault(key_of(task), []).append(task)
+    return {key: Slot(key, there[key]) for key in sorted(there)}
 
 
 def nodes_in(view: View, scope: Scope) -> list[Node]:

@@ -111,13 +111,14 @@ def settle_volumes(slots: Slots) -> None:
     to which nothing was ever written. What a node that is out of reach has written, nobody knows."""
     draft, service = slots.draft, slots.service
     for slot in slots:
+        specs = {task.id: draft.specs.get(task.spec) for task in slot.tasks if task.node_id}
+        kept = {task_id: volumes for task_id, row in specs.items() if row is not None and (volumes := kept_volumes(row.spec))}
+        if not kept:
+            continue
         open_at = {task.node_id for task in slot.tasks if not is_terminal(draft.status_of(task.id).state)}
         written = {task.node_id for task in slot.tasks if _may_have_written(draft, task)}
-        for task in slot.tasks:
-            row = draft.specs.get(task.spec) if task.node_id else None
-            if row is None or not (volumes := kept_volumes(row.spec)):
-                continue
-            state = draft.status_of(task.id).state
+        for task in [task for task in slot.tasks if task.id in kept]:
+            volumes, state = kept[task.id], draft.status_of(task.id).state
             if is_live(task) and TaskState.ASSIGNED <= state <= TaskState.FAILED:
                 hold(draft, service, task, volumes)
             elif task.node_id not in open_at:

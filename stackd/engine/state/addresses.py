@@ -10,7 +10,7 @@ from collections.abc import Iterator
 
 from stackd.base.ids import NetworkId
 from stackd.engine.state.model import Task
-from stackd.engine.state.status import TaskStatus
+from stackd.engine.state.status import NetworkStatus, TaskStatus
 from stackd.engine.state.taskstate import TaskState, is_terminal
 from stackd.engine.state.values import Attachment
 
@@ -24,6 +24,11 @@ def attachments_held(task: Task | None, status: TaskStatus | None) -> Attachment
     state = status.state if status is not None else TaskState.NEW
     over = is_terminal(state) or (state < TaskState.ASSIGNED and task.desired > TaskState.COMPLETE)
     return () if over else task.attachments
+
+
+def doorways_held(status: NetworkStatus) -> Attachments:
+    """Those of the entry nodes on a network."""
+    return tuple(doorway.attachment for doorway in status.doorways)
 
 
 def texts(attachment: Attachment) -> Iterator[str]:

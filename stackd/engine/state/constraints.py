@@ -21,7 +21,7 @@ from stackd.spec.constraints import Attribute, Constraint, parse
 def matches(constraints: Iterable[str], node: Node, status: NodeStatus) -> bool:
     """Whether the node satisfies every one of `constraints`. A text that doesn't parse is satisfied by no node."""
     for text in constraints:
-        constraint = _parsed(text)
+        constraint = parsed(text)
         if constraint is None or not satisfies(constraint, node, status):
             return False
     return True
@@ -31,18 +31,20 @@ def satisfies(constraint: Constraint, node: Node, status: NodeStatus) -> bool:
     """Whether the node satisfies one constraint."""
     if constraint.attribute is Attribute.IP:
         return _address_within(status.address, constraint.value) is constraint.equal
-    return (_value(constraint, node, status).lower() == constraint.value.lower()) is constraint.equal
+    return (value_of(constraint, node, status).lower() == constraint.value.lower()) is constraint.equal
 
 
 @functools.lru_cache(maxsize=4096)  # a few per service, asked for once per node
-def _parsed(text: str) -> Constraint | None:
+def parsed(text: str) -> Constraint | None:
+    """None for a text that is no constraint."""
     try:
         return parse(text)
     except StackdError:
         return None
 
 
-def _value(constraint: Constraint, node: Node, status: NodeStatus) -> str:
+def value_of(constraint: Constraint, node: Node, status: NodeStatus) -> str:
+    """What the node has where the constraint looks; "" for nothing."""
     match constraint.attribute:
         case Attribute.NODE_ID:
             return node.id

@@ -20,14 +20,16 @@ SlotKey = tuple[int, NodeId]
 Scope = set[SlotKey] | None
 """The slots of a service that are looked at, besides those that wait for something anyway; None is all of them."""
 
-UNFILLED: SlotKey = (0, NodeId(""))
+_NO_NODE = NodeId("")
+
+UNFILLED: SlotKey = (0, _NO_NODE)
 """Stands for the slots that no task has been made for yet."""
 
 EVERYWHERE = frozenset({ServiceMode.GLOBAL, ServiceMode.GLOBAL_JOB})
 """The modes in which a service has one slot per node."""
 
 
-DEADLINE: SlotKey = (-1, NodeId(""))
+DEADLINE: SlotKey = (-1, _NO_NODE)
 """No slot: in a scope it says that a deadline of the service has come. Most of them are found with what is in flux."""
 
 JOBS = frozenset({ServiceMode.REPLICATED_JOB, ServiceMode.GLOBAL_JOB})
@@ -40,8 +42,11 @@ CONTENT = ServiceId("")
 
 def key_of(task: Task) -> SlotKey:
     """The slot of a task: its number, or its node if it has none."""
-    return task.slot, NodeId("") if task.slot else task.node_id
+    return (task.slot, _NO_NODE) if task.slot else (0, task.node_id)
 
+
+REVERTING = ServiceId("<")
+"""Stands for no service either: what wakes up for it looks for revisions that are to give way to what was before."""
 
 _STEADYING = "~"
 
@@ -55,7 +60,8 @@ def steadying(service: ServiceId) -> ServiceId:
 @dataclass(slots=True)
 class Dirty:
     """`services` in the order they were marked, with the slots to look at; `room`: tasks that wait for a node may fit now;
-    `garbage`: content may have lost its last reference; `steadied`: what runs of these may have run for long enough."""
+    `garbage`: content may have lost its last reference; `steadied`: what runs of these may have run for long enough; `waiting`:
+    these were found to wait for others, which may have got on since."""
 
     services: dict[ServiceId, Scope] = field(default_factory=dict)
     room: bool = False
@@ -63,6 +69,7 @@ class Dirty:
     subnets: bool = False
     unaddressed: set[TaskId] = field(default_factory=set)
     steadied: set[ServiceId] = field(default_factory=set)
+    waiting: set[ServiceId] = field(default_factory=set)
 
     def mark(self, services: Iterable[ServiceId]) -> None:
         """Look at everything of these services."""
@@ -89,9 +96,12 @@ class Dirty:
             self.mark_slot(service, DEADLINE)
 
     def mark_dependents(self, view: View, service: ServiceId) -> list[ServiceId]:
-        """What depends on the service has to be looked at as well; returns those that were not marked before."""
+        """What depends on the service has to be looked at as well, and if it goes what may take its place; returns those that
+        were not marked before."""
         row = view.services.get(service)
         others = view.dependents_of(row) if row is not None else []
+        if row is not None and row.removing and row.stack in view.stacks:
+            others += [one for one in view.services_of_stack(row.stack) if not view.ledger.running.count(one.id)]
         new = [other.id for other in others if other.id not in self.services]
         self.mark_waiting(new)
         return new

@@ -12,16 +12,15 @@ from contextlib import contextmanager
 from dataclasses import dataclass
 from typing import Any, TypeVar
 
-from stackd.base.ids import Entropy, RevisionId, ServiceId, new_id
+from stackd.base.ids import Entropy, NodeId, RevisionId, ServiceId, new_id
 from stackd.base.levels import FEATURE_LEVEL, lowered
 from stackd.base.records import encode
 from stackd.base.time import Instant
-from stackd.engine.state.ledger import Ledger
 from stackd.engine.state.model import Blob, Event, Row, SpecRow, Task
 from stackd.engine.state.status import TaskStatus
 from stackd.engine.state.store import Tables, Transaction
 from stackd.engine.state.values import SYSTEM, Principal
-from stackd.engine.state.view import TABLE_OF, Buckets, View, event_key
+from stackd.engine.state.view import TABLE_OF, event_key
 
 R = TypeVar("R")
 T = TypeVar("T")
@@ -64,38 +63,28 @@ def drafting(state: Tables, now: Instant, entropy: Entropy) -> Iterator[Draft]:
         draft.take_back()
 
 
-class Draft(View):
+class Draft(Tables):
     """See the module. `now` is the cluster time of the decision, `next_version` what a client-visible record written now
     carries. Besides changes a draft gathers `wakeups`, reasons by key, and the services the entry had no room for: `more` have
-    to be looked at again, `unfilled` only lack tasks or addresses. `level` is what every manager can read (`base.levels`)."""
+    to be looked at again, `unfilled` only lack tasks or addresses. `opened` are the slots that have got their first task.
+    `level` is what every manager can read (`base.levels`)."""
 
     def __init__(self, state: Tables, now: Instant, entropy: Entropy) -> None:
-        vars(self).update(state.tables)
-        self.index = state.index
-        self.version = state.version
+        vars(self).update(vars(state))  # its tables, its index and its accounts themselves
         self.next_version = state.version + 1
         self.now = now
-        self.event_seq = self._first_event_seq = state.event_seq
+        self.has_aged = now > state.now
         self.level = state.cluster.feature_level if state.cluster is not None else 1
         self.wakeups: dict[ServiceId, Instant] = {}
         self.reasons: dict[str, str] = {}
         self.more: dict[ServiceId, None] = {}
         self.unfilled: dict[ServiceId, None] = {}
-        self._state = state
-        self._tables = state.tables
+        self.opened: set[tuple[ServiceId, int, NodeId]] = set()
         self._entropy = entropy
         self._undo: list[tuple[str, str, Row | None, bool]] = []
         self._former: dict[str, dict[str, Row | None]] = {name: {} for name in TABLE_OF.values()}
         self._changed = 0
         self._size = 0
-
-    @property
-    def buckets(self) -> Buckets:
-        return self._state.buckets
-
-    @property
-    def ledger(self) -> Ledger:
-        return self._state.ledger
 
     def new_id(self) -> str:
         return new_id(self._entropy)
@@ -109,20 +98,21 @@ class Draft(View):
             if row.needs_level > self.level:
                 return
             row = lowered(row, self.level)
-        name = TABLE_OF[type(row)]
-        if self._tables[name].get(row.key) == row:
+        name, key = TABLE_OF[type(row)], row.key
+        before = self.tables[name].get(key)
+        if before == row:
             return
-        self._note(name, row.key, _weight(row))
-        self._state.put(row)
+        self._note(name, key, before, ROW_BYTES if type(row) not in _HEAVY else _weight(row))
+        self.write(name, key, row)
         if reason:
-            self.reasons[row.key] = reason
+            self.reasons[key] = reason
 
     def delete(self, kind: type[Row], key: str) -> None:
         """Remove a row, if it is there."""
         name = TABLE_OF[kind]
-        if key in self._tables[name]:
-            self._note(name, key, len(key))
-            self._state.delete(name, key)
+        if (before := self.tables[name].get(key)) is not None:
+            self._note(name, key, before, len(key))
+            self.write(name, key, None)
 
     def event(
         self,
@@ -160,10 +150,7 @@ class Draft(View):
     @property
     def full(self) -> bool:
         """Whether the entry has no room for more."""
-        return self._is_filled_to(1)
-
-    def _is_filled_to(self, share: float) -> bool:
-        return self._changed >= share * CHANGES_MAX or self._size >= share * BYTES_MAX
+        return self._changed >= CHANGES_MAX or self._size >= BYTES_MAX
 
     def budgeted(self, service: ServiceId, items: Iterable[T]) -> Iterator[T]:
         """`items`, as long as the entry has room; then the service is left for the next entry."""
@@ -177,7 +164,7 @@ class Draft(View):
         """The empty `slots` of a service, as long as the entry has room for new tasks and for what else follows; then filling
         the others is left for the next entry."""
         for slot in slots:
-            if self._is_filled_to(FILLED_SHARE):
+            if self._changed >= FILLED_SHARE * CHANGES_MAX or self._size >= FILLED_SHARE * BYTES_MAX:
                 self.unfilled[service] = None
                 return
             yield slot
@@ -199,13 +186,8 @@ class Draft(View):
         """The row as it was before this decision."""
         name = TABLE_OF[kind]  # type: ignore[index]  # the kinds of rows are a union
         former: dict[str, Any] = self._former[name]
-        row: R | None = former[key] if key in former else self._tables[name].get(key)
+        row: R | None = former[key] if key in former else self.tables[name].get(key)
         return row
-
-    @property
-    def has_aged(self) -> bool:
-        """Whether time has passed since the last entry."""
-        return self.now > self._state.now
 
     def changed_tasks(self) -> Set[str]:
         """The keys of the tasks of which this decision has written the row or the status."""
@@ -222,23 +204,22 @@ class Draft(View):
             name, key, before, is_first = self._undo.pop()
             if is_first:
                 del self._former[name][key]
-            self._restore(name, key, before)
-        self.event_seq = self._state.event_seq = to.event_seq
+            self.write(name, key, before)
+        self.event_seq = to.event_seq
         self._changed, self._size = to.changed, to.size
 
     def take_back(self) -> None:
         """Leave the state as it was before the decision."""
         for name, former in self._former.items():
             for key, before in former.items():
-                self._restore(name, key, before)
-        self._state.event_seq = self._first_event_seq
+                self.write(name, key, before)
 
     def transaction(self) -> Transaction | None:
         """What has to be written, in the order of tables and keys; None if nothing has changed."""
         puts: list[Row] = []
         deletes: list[tuple[str, str]] = []
         for name, former in self._former.items():
-            table = self._tables[name]
+            table = self.tables[name]
             for key, before in former.items():
                 row = table.get(key)
                 if row is None and before is not None:
@@ -249,15 +230,9 @@ class Draft(View):
             return None
         return Transaction(now=self.now, puts=tuple(puts), deletes=tuple(deletes))
 
-    def _restore(self, name: str, key: str, before: Row | None) -> None:
-        if before is None:
-            self._state.delete(name, key)
-        else:
-            self._state.put(before)
-
-    def _note(self, name: str, key: str, weight: int) -> None:
+    def _note(self, name: str, key: str, before: Row | None, weight: int) -> None:
         """Keep the present row of a key that is about to be written."""
-        former, before = self._former[name], self._tables[name].get(key)
+        former = self._former[name]
         is_first = key not in former
         if is_first:
             former[key] = before
@@ -267,11 +242,8 @@ class Draft(View):
 
 
 def _weight(row: Row) -> int:
-    """About how many bytes `row` adds to the entry."""
-    match row:
-        case Blob():
-            return len(row.data) + ROW_BYTES
-        case SpecRow():
-            return len(encode(row))
-        case _:
-            return ROW_BYTES
+    """About how many bytes a row with content adds to the entry."""
+    return len(row.data) + ROW_BYTES if isinstance(row, Blob) else len(encode(row))
+
+
+_HEAVY = frozenset({Blob, SpecRow})

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from bisect import bisect_right, insort
 from collections.abc import Iterable
-from dataclasses import dataclass
+from typing import NamedTuple
 
 from stackd.base.ids import NodeId, SpecDigest
 from stackd.base.time import Instant
@@ -18,8 +18,7 @@ from stackd.engine.state.tables import Index
 from stackd.engine.state.taskstate import TaskState
 
 
-@dataclass(frozen=True, slots=True)
-class Failure:
+class Failure(NamedTuple):
     """One task that has failed or was rejected."""
 
     spec: SpecDigest

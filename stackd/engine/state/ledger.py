@@ -15,7 +15,7 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Mapping
-from dataclasses import dataclass, field
+from types import MappingProxyType
 from typing import NamedTuple
 
 import msgspec
@@ -51,8 +51,7 @@ def is_open(node: Node | None, status: NodeStatus | None) -> bool:
     return ready and bool(status.description.executors)
 
 
-@dataclass(frozen=True, slots=True)
-class Charge:
+class Charge(NamedTuple):
     """What one task takes up on its node. `live`: it should run, so it counts when tasks are spread."""
 
     service_id: ServiceId
@@ -62,13 +61,12 @@ class Charge:
     live: bool
 
 
-@dataclass(frozen=True, slots=True)
-class Usage:
+class Usage(NamedTuple):
     """What all tasks of one node take up. `ports` counts the tasks on each listener, `live` those that should run, `stopping`
     the others, whose room will be free soon."""
 
     reserved: Resources = NOTHING
-    ports: dict[Listener, int] = field(default_factory=dict)
+    ports: Mapping[Listener, int] = MappingProxyType({})
     live: int = 0
     stopping: int = 0
 
@@ -82,7 +80,7 @@ class Usage:
         live, stopping = (by, 0) if charge.live else (0, by)
         return Usage(reserved, self._counted(charge, by), self.live + live, self.stopping + stopping)
 
-    def _counted(self, charge: Charge, by: int) -> dict[Listener, int]:
+    def _counted(self, charge: Charge, by: int) -> Mapping[Listener, int]:
         if not charge.ports:
             return self.ports
         counts = Counter(self.ports)
@@ -133,11 +131,11 @@ def account_of(task: Task | None, status: TaskStatus | None, specs: Rows[SpecRow
         return NOTHING_KNOWN
     return Account(
         charge_of(task, status, specs),
-        attachments_held(task, status),
-        failure_of(task, status),
+        attachments_held(task, status) if task.attachments else (),
+        failure_of(task, status) if status is not None and status.state > TaskState.RUNNING else None,
         underway_of(task, status),
         running_of(task, status),
-        run_of(task, status),
+        run_of(task, status) if task.iteration else None,
     )
 
 
@@ -154,7 +152,9 @@ class Ledger:
         self._accounts: dict[str, Account] = {}
         self._usage: dict[str, Usage] = {}
         self._members = Counts()
-        self.by_load = Ordered()
+        self._by_load = Ordered()
+        self._moved: dict[str, int] = {}
+        """The nodes whose place in that order is still the one of this load."""
         self.by_id = Ordered()
 
     def fork(self) -> Ledger:
@@ -164,12 +164,21 @@ class Ledger:
         other.underway = self.underway.fork()
         other.running = self.running.fork()
         other.fates = self.fates.fork()
-        other.by_load = self.by_load.fork()
+        other._by_load = self.by_load.fork()
         other.by_id = self.by_id.fork()
         other._members = self._members.fork()
         other._accounts = self._accounts.copy()
         other._usage = self._usage.copy()
         return other
+
+    @property
+    def by_load(self) -> Ordered:
+        """The order is brought up to date when somebody wants it: most nodes that got a task got several by then."""
+        if self._moved:
+            moves = ((before, self._usage[node_id].live, node_id) for node_id, before in self._moved.items())
+            self._by_load.renumber([move for move in moves if move[0] != move[1]])
+            self._moved.clear()
+        return self._by_load
 
     def usage(self, node_id: NodeId) -> Usage:
         return self._usage.get(node_id) or UNUSED
@@ -217,10 +226,8 @@ class Ledger:
             self.by_load.discard(load, node_id)
 
     def _use(self, node_id: NodeId, usage: Usage) -> None:
-        before = self.usage(node_id).live
+        self._moved.setdefault(node_id, self.usage(node_id).live)
         self._usage[node_id] = usage
-        if usage.live != before and self.by_load.discard(before, node_id):
-            self.by_load.add(usage.live, node_id)
 
     def _charge(self, charge: Charge, by: int) -> None:
         usage = self.usage(charge.node_id)

@@ -9,7 +9,9 @@ instants of cluster time; nothing here is a cache.
 
 from __future__ import annotations
 
-from typing import Annotated
+from typing import Annotated, ClassVar
+
+import msgspec
 
 from stackd.base.ids import BlobDigest, ManifestDigest, NetworkId, NodeId, RevisionId, ServiceId, SpecDigest, TaskId
 from stackd.base.levels import since
@@ -17,29 +19,48 @@ from stackd.base.records import Pairs, Record
 from stackd.base.time import DAY, SECOND, Duration, Instant
 from stackd.engine.state.manifest import Manifest
 from stackd.engine.state.policy import EVERYTHING
-from stackd.engine.state.status import Endpoint, NetworkStatus, NodeStatus, Rollout, SourceStatus, TaskStatus, Volume
+from stackd.engine.state.status import (
+    Endpoint,
+    NetworkStatus,
+    NodeStatus,
+    Rollout,
+    SourceStatus,
+    TaskStatus,
+    Volume,
+    VolumeBackup,
+)
 from stackd.engine.state.taskstate import TaskState
 from stackd.engine.state.values import (
+    BACKUPS_LEVEL,
     SYSTEM,
+    Acme,
     Approval,
     Attachment,
     Availability,
+    BackupTarget,
     Change,
+    Evidence,
     FileKey,
     Hold,
+    NextVersion,
     Owner,
     PreviousSpec,
     Principal,
+    PushedImage,
     RevisionState,
     Role,
     RootRotation,
     SealedCredentials,
+    SealedLogin,
     SourceKind,
     StartGate,
     Suspension,
     UserRole,
 )
-from stackd.spec.stack import GenericResource, NetworkSpec, ServiceSettings, TaskSpec, UpdateOrder
+from stackd.spec.stack import ROUTES_LEVEL, BackupSettings, GenericResource, NetworkSpec, ServiceSettings, TaskSpec, UpdateOrder
+
+TURNS_LEVEL = 4
+"""From this feature level on the next version of a service can wait. Before that every change is made at once."""
 
 
 class Cluster(Record, tag="cluster"):
@@ -50,7 +71,10 @@ class Cluster(Record, tag="cluster"):
     `lease_ns` after it last heard from a manager a node has begun to stop the tasks that are to be fenced.
     `sealed_unlock_key` is what managers need to start, sealed with the cluster's key; b"" if they start without.
     `allowed` is what the stack files of deployers and of git sources may ask of hosts (`engine.policy`).
-    `file_keys` open encrypted files of sources; new ones are encrypted for the last."""
+    `file_keys` open encrypted files of sources; new ones are encrypted for the last. `logins` open registries of images,
+    one each; `images` need none. `backup_targets` are where volumes are backed up, `acme` is who signs for public names.
+    `key_round` counts how often nodes were asked for new keys for encrypted networks. `backup` says when this state itself is
+    backed up, and `last_backup` what came of it. `docker_settings` is JSON that only Docker's clients know."""
 
     id: str
     created_at: Instant
@@ -64,6 +88,18 @@ class Cluster(Record, tag="cluster"):
     sealed_unlock_key: bytes = b""
     allowed: Annotated[tuple[str, ...], since(2)] = EVERYTHING
     file_keys: Annotated[tuple[FileKey, ...], since(3)] = ()
+    logins: Annotated[tuple[SealedLogin, ...], since(4)] = ()
+    images: Annotated[tuple[PushedImage, ...], since(4)] = ()
+    backup_targets: Annotated[tuple[BackupTarget, ...], since(BACKUPS_LEVEL)] = ()
+    acme: Annotated[Acme | None, since(ROUTES_LEVEL)] = None
+    key_round: Annotated[int, since(5)] = 0
+    backup: Annotated[BackupSettings | None, since(BACKUPS_LEVEL)] = None
+    last_backup: Annotated[VolumeBackup | None, since(BACKUPS_LEVEL)] = None
+    docker_settings: Annotated[str, since(5)] = ""
+
+
+ENTRY_LABEL = "stackd.entry"
+"""The label that makes a node an entry node. Its value is `on`, or the ports for http and https: `8080:8443`."""
 
 
 class Node(Record, tag="node"):
@@ -102,7 +138,7 @@ class Service(Record, tag="service"):
 
     `version` moves with every write; `spec_version` is the version at which the current spec was submitted. `iteration`
     counts the runs of a job from 1 on: each submission of another spec is another run. 0 for everything else. `allowed` is
-    what whoever submitted the spec might ask of hosts."""
+    what whoever submitted the spec might ask of hosts. `next` has been submitted after that, and waits for its turn."""
 
     id: ServiceId
     stack: str
@@ -120,10 +156,21 @@ class Service(Record, tag="service"):
     override: bool = False
     iteration: int = 0
     allowed: Annotated[tuple[str, ...], since(2)] = EVERYTHING
+    next: Annotated[NextVersion | None, since(TURNS_LEVEL)] = None
 
     @property
     def key(self) -> str:
         return self.id
+
+    @property
+    def submitted(self) -> Service:
+        """The service as it was last asked for, also if that waits for its turn."""
+        version = self.next
+        if version is None:
+            return self
+        return msgspec.structs.replace(
+            self, spec=version.spec, settings=version.settings, spec_version=version.spec_version, allowed=version.allowed
+        )
 
 
 class SpecRow(Record, tag="spec"):
@@ -204,7 +251,9 @@ class Source(Record, tag="source"):
     """Where stacks come from: a directory, or a git repository with ref and path. A directory belongs to the `node` that named
     it: another node's may hold something else under its name. `moved`: it leads to another place than before, and what isn't
     there is removed only once somebody has approved that. `allowed` is what the stack files of a repository may ask of hosts,
-    None: what the cluster says. `credentials` open the repository, None: those of the host that asks."""
+    None: what the cluster says. `credentials` open the repository, None: those of the host that asks. `signers`: one of them
+    has to have signed each commit, "" if nobody has to. `reverts`: a commit that fails gives way to the last one that had
+    converged."""
 
     name: str
     kind: SourceKind
@@ -220,6 +269,8 @@ class Source(Record, tag="source"):
     hold: Annotated[Hold | None, since(2)] = None
     needs_approval: Annotated[bool, since(2)] = False
     approval: Annotated[Approval | None, since(2)] = None
+    signers: Annotated[str, since(4)] = ""
+    reverts: Annotated[bool, since(4)] = False
 
     @property
     def key(self) -> str:
@@ -231,7 +282,9 @@ class Revision(Record, tag="revision"):
 
     `label` is what a person knows it by: the commit id, or a digest of the directory's content. `manifests` are its stacks as
     they were deployed, () if they aren't kept (any more). `changes` are what it changed, and `unlisted` how many more.
-    `back_from`: somebody went back to it, from this commit. `approved_by`: who has let it go ahead, where somebody has to."""
+    `back_from`: somebody went back to it, from this commit. `approved_by`: who has let it go ahead, where somebody has to.
+    `left` are the stacks that it left as they were, because they wait. `reverts`: if it ends badly, it gives way to what had
+    converged before."""
 
     id: RevisionId
     source: str
@@ -250,6 +303,9 @@ class Revision(Record, tag="revision"):
     unlisted: Annotated[int, since(2)] = 0
     back_from: Annotated[str, since(2)] = ""
     approved_by: Annotated[str, since(2)] = ""
+    left: Annotated[tuple[str, ...], since(4)] = ()
+    reverts: Annotated[bool, since(4)] = False
+    evidence: Annotated[tuple[Evidence, ...], since(4)] = ()
 
     @property
     def key(self) -> str:
@@ -373,6 +429,69 @@ class User(Record, tag="user"):
         return self.name
 
 
+class Guest(Record, tag="guest"):
+    """A container that is no task, and that somebody has attached to networks. `id` is the one that its engine gave it; `runs`
+    is what its node says. Its `attachments` are its own until it is detached or gone, also while it doesn't run."""
+
+    needs_level: ClassVar[int] = 5
+
+    id: TaskId
+    name: str
+    node_id: NodeId
+    created_at: Instant
+    attachments: tuple[Attachment, ...] = ()
+    runs: bool = True
+
+    @property
+    def key(self) -> str:
+        return self.id
+
+
+class Certificate(Record, tag="certificate"):
+    """The certificate of a host name: a `chain` in PEM form, and its key as sealed with the cluster's key. That of the host ""
+    is the root of the cluster's own authority, which signs for names that no public one knows."""
+
+    needs_level: ClassVar[int] = ROUTES_LEVEL
+
+    host: str
+    chain: bytes
+    sealed_key: bytes
+    issued_at: Instant
+    renew_at: Instant
+    until: Instant
+
+    @property
+    def key(self) -> str:
+        return self.host
+
+    def __repr__(self) -> str:
+        return f"Certificate(host={self.host!r}, until={self.until})"
+
+
+class NameOrder(Record, tag="name-order"):
+    """A certificate that is being asked for. Entry nodes show the `answer` to whoever asks for the `token`. `url` is the order
+    at the authority, "" before there is one, and `sealed_key` the key that the certificate will have. After `trouble` it is
+    tried again at `next_try`; `attempts` are those that the authority has refused."""
+
+    needs_level: ClassVar[int] = ROUTES_LEVEL
+
+    host: str
+    token: str = ""
+    answer: str = ""
+    url: str = ""
+    sealed_key: bytes = b""
+    attempts: int = 0
+    trouble: str = ""
+    next_try: Instant = Instant(0)
+
+    @property
+    def key(self) -> str:
+        return self.host
+
+    def __repr__(self) -> str:
+        return f"NameOrder(host={self.host!r}, url={self.url!r}, attempts={self.attempts})"
+
+
 Row = (
     Cluster
     | Node
@@ -397,5 +516,8 @@ Row = (
     | User
     | Volume
     | Manifest
+    | Guest
+    | Certificate
+    | NameOrder
 )
 """Any stored record."""

@@ -103,6 +103,8 @@ def lies_in(path: str, folder: str) -> bool:
 
 
 def _wish_of(mount: Mount) -> Iterator[Wish]:
+    if mount.content:
+        return  # the stack's own files
     key = f"volumes.{mount.target}"
     if mount.type in (MountType.BIND, MountType.NPIPE) or mount.source.startswith("/"):
         if not (mount.read_only and mount.source in _TOLD_TO_ALL):

@@ -11,10 +11,22 @@ from typing import Annotated, ClassVar
 from stackd.base.ids import NetworkId, NodeId, RevisionId, ServiceId, SpecDigest, TaskId
 from stackd.base.levels import since
 from stackd.base.records import Record
-from stackd.base.time import Instant
+from stackd.base.time import Duration, Instant
 from stackd.engine.state.taskstate import TaskState
-from stackd.engine.state.values import Attachment, ManagerStatus, NodeCertificate, NodeDescription, NodeState, RolloutState
-from stackd.spec.stack import Pool, Port
+from stackd.engine.state.values import (
+    BACKUPS_LEVEL,
+    Attachment,
+    ManagerStatus,
+    NodeCertificate,
+    NodeDescription,
+    NodeState,
+    Outlets,
+    PassedCommit,
+    RolloutState,
+    Told,
+    Wait,
+)
+from stackd.spec.stack import ROUTES_LEVEL, Pool, Port
 
 TROUBLE_LEVEL = 2
 """From this feature level on managers know of `NodeStatus.trouble`. Before that a node in trouble keeps its tasks."""
@@ -23,7 +35,8 @@ TROUBLE_LEVEL = 2
 class NodeStatus(Record, tag="node-status"):
     """What is known of a node now. `certificate` is None for a node that has none, `manager` for one that is no member of
     consensus: what it is follows what `Node` says that it shall be. `version` is that of its stackd. `trouble` is why tasks
-    leave it although its agent is there: all of them if it is down, else those that don't run yet."""
+    leave it although its agent is there: all of them if it is down, else those that don't run yet. `next_key` is one that it
+    announces for encrypted networks, and that counts already (`nodekeys`)."""
 
     id: NodeId
     state: NodeState
@@ -35,6 +48,7 @@ class NodeStatus(Record, tag="node-status"):
     manager: ManagerStatus | None = None
     version: Annotated[str, since(2)] = ""
     trouble: Annotated[str, since(TROUBLE_LEVEL)] = ""
+    next_key: Annotated[str, since(5)] = ""
 
     @property
     def key(self) -> str:
@@ -109,10 +123,26 @@ class Holder(Record):
     slot: int
 
 
+class VolumeBackup(Record):
+    """The last good backup of a volume: when it was made, as which `snapshot` in which `target`; 0 if there is none. `held_ns`:
+    so long nobody could write. If one has failed since, `error` says why."""
+
+    needs_level: ClassVar[int] = BACKUPS_LEVEL
+
+    target: str
+    at: Instant = Instant(0)
+    snapshot: str = ""
+    size_bytes: int = 0
+    added_bytes: int = 0
+    held_ns: Duration = Duration(0)
+    failed_at: Instant = Instant(0)
+    error: str = ""
+
+
 class Volume(Record, tag="volume"):
     """The copy of a named volume on one node. `holders` are the slots whose data it has; without any it is stale: kept, listed,
     and mounted by nobody. `since` is when a task first ran with it (0: none has, so there is nothing to lose). `hostname` names
-    the node also when it is gone. `removing`: its node is to delete it."""
+    the node also when it is gone. `removing`: its node is to delete it. `backup` is None before the first."""
 
     needs_level: ClassVar[int] = 2
 
@@ -122,6 +152,7 @@ class Volume(Record, tag="volume"):
     holders: tuple[Holder, ...] = ()
     since: Instant = Instant(0)
     removing: bool = False
+    backup: Annotated[VolumeBackup | None, since(BACKUPS_LEVEL)] = None
 
     @property
     def key(self) -> str:
@@ -130,7 +161,8 @@ class Volume(Record, tag="volume"):
 
 class SourceStatus(Record, tag="source-status"):
     """The last look at a source: what was read, and the error if it could not be used (then nothing was changed). `warnings`
-    stop nothing."""
+    stop nothing. `waits` are what of it isn't deployed yet. `outlets` are where news of it go, `told` what went there lately,
+    and `untold` why something didn't. `passed` are the last commits of which nothing was deployed."""
 
     name: str
     at: Instant
@@ -140,10 +172,24 @@ class SourceStatus(Record, tag="source-status"):
     error_code: str = ""
     held_prune: tuple[str, ...] = ()
     warnings: Annotated[tuple[str, ...], since(2)] = ()
+    waits: Annotated[tuple[Wait, ...], since(4)] = ()
+    outlets: Annotated[Outlets, since(4)] = Outlets()
+    told: Annotated[tuple[Told, ...], since(4)] = ()
+    untold: Annotated[str, since(4)] = ""
+    passed: Annotated[tuple[PassedCommit, ...], since(5)] = ()
 
     @property
     def key(self) -> str:
         return self.name
+
+
+class Doorway(Record):
+    """What an entry node has on a network: the address from which its proxy reaches the tasks there."""
+
+    needs_level: ClassVar[int] = ROUTES_LEVEL
+
+    node_id: NodeId
+    attachment: Attachment
 
 
 class NetworkStatus(Record, tag="network-status"):
@@ -152,7 +198,7 @@ class NetworkStatus(Record, tag="network-status"):
     Outlives the `Network` (then it is `removed`) until the last task with an address there has stopped, so that no subnet is
     given out twice. `cursors` are the last address given out in each pool, as an offset into it: addresses are given out in
     turn, so that one that has become free rests before it is used again. `reason` is a code: why there is no subnet yet.
-    `crowded`: people were told that the addresses are running out."""
+    `crowded`: people were told that the addresses are running out. `doorways` are those of entry nodes."""
 
     id: NetworkId
     name: str
@@ -163,6 +209,7 @@ class NetworkStatus(Record, tag="network-status"):
     error: str = ""
     crowded: bool = False
     removed: bool = False
+    doorways: Annotated[tuple[Doorway, ...], since(ROUTES_LEVEL)] = ()
 
     @property
     def key(self) -> str:

@@ -6,7 +6,7 @@ broken, raises; it would stop every manager at each replay.
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from dataclasses import dataclass
 from typing import Any
 
@@ -16,10 +16,11 @@ from stackd.base.errors import StackdError
 from stackd.base.ids import NodeId
 from stackd.base.records import Record, decoder, encode
 from stackd.base.time import Instant
+from stackd.engine.state.addresses import doorways_held
 from stackd.engine.state.entry import pack, unpack
 from stackd.engine.state.ledger import Ledger, account_of, is_open
-from stackd.engine.state.model import Event, Node, Row, Task
-from stackd.engine.state.status import Endpoint, NodeStatus, TaskStatus
+from stackd.engine.state.model import Event, Guest, Node, Row, Task
+from stackd.engine.state.status import Endpoint, NetworkStatus, NodeStatus, TaskStatus
 from stackd.engine.state.tables import Index
 from stackd.engine.state.view import TABLE_OF, View, buckets_of
 
@@ -76,14 +77,15 @@ _decode_rows = decoder(tuple[Row, ...]).decode
 class Tables(View):
     """The state, and how it is written.
 
-    Index and ledger are brought up to date when somebody reads them, row by row that has changed since. So what a decision
-    writes, takes back and writes again once it is stored is accounted for once."""
+    Index and ledger are brought up to date when somebody reads them, table by table and row by row that has changed since. So
+    what a decision writes, takes back and writes again once it is stored is accounted for once."""
 
     def __init__(self) -> None:
         self.hold({name: {} for name in TABLE_OF.values()})
         self._index = Index()
         self._ledger = Ledger()
-        self._unsettled: dict[tuple[str, str], Row | None] = {}
+        self._unsettled: dict[str, dict[str, Row | None]] = {name: {} for name in TABLE_OF.values()}
+        self._uncharged: dict[str, None] = {}
         self.index = 0
         self.version = 0
         self.now = Instant(0)
@@ -95,19 +97,27 @@ class Tables(View):
         self.settle()  # a fork may be read in another thread
         other._index = self._index.fork()
         other._ledger = self._ledger.fork()
-        other._unsettled = {}
+        other._unsettled = {name: {} for name in TABLE_OF.values()}
+        other._uncharged = {}
         other.index, other.version, other.now = self.index, self.version, self.now
         other.event_seq = self.event_seq
         return other
 
-    @property
-    def buckets(self) -> Index:
-        self.settle()
-        return self._index
+    def keys(self, kind: type[Row], bucket: str) -> Iterable[str]:
+        name = TABLE_OF[kind]
+        if self._unsettled[name]:
+            self._settle(name)
+        return self._index.keys(bucket)
 
     @property
     def ledger(self) -> Ledger:
-        self.settle()
+        for name in _CHARGED:
+            if self._unsettled[name]:
+                self._settle(name)
+        for task_id in self._uncharged:
+            account = account_of(self.tasks.get(task_id), self.statuses.get(task_id), self.specs)
+            self._ledger.settle(task_id, account)
+        self._uncharged.clear()
         return self._ledger
 
     def hold(self, tables: dict[str, dict[str, Any]]) -> None:
@@ -115,48 +125,49 @@ class Tables(View):
         self.tables = tables
         vars(self).update(tables)
 
-    def put(self, row: Row) -> None:
-        name = TABLE_OF[type(row)]
-        table, key = self.tables[name], row.key
+    def write(self, name: str, key: str, row: Row | None) -> None:
+        """Put `row` into the table `name`, or take out what is there under the key, if anything."""
+        table = self.tables[name]
         previous = table.get(key)
-        table[key] = row
-        self._unsettled.setdefault((name, key), previous)
-        if isinstance(row, Endpoint):
-            self._reach(previous, row)
-        elif isinstance(row, Node | NodeStatus):
-            self._list(row.id)
+        if row is not None:
+            table[key] = row
+        elif previous is not None:
+            del table[key]
+        self._unsettled[name].setdefault(key, previous)
+        if name in _LISTED:
+            self._list(NodeId(key))
+        elif name in _ADDRESSED:
+            self._count_addresses(previous, -1)
+            self._count_addresses(row, 1)
         elif isinstance(row, Event):
             self.event_seq = max(self.event_seq, row.seq)
 
-    def delete(self, name: str, key: str) -> None:
-        """Remove a row; that it (or the table) doesn't exist is no error."""
-        if name in _NAMES:
-            previous = self.tables[name].pop(key, None)
-            self._unsettled.setdefault((name, key), previous)
-            if name in _LISTED:
-                self._list(NodeId(key))
-            elif name == _ENDPOINTS:
-                self._reach(previous, None)
-
-    def _reach(self, before: Endpoint | None, after: Endpoint | None) -> None:
-        """Count the virtual addresses of a service."""
-        if before is not None:
-            self._ledger.addresses.add(before.virtual, -1)
-        if after is not None:
-            self._ledger.addresses.add(after.virtual, 1)
+    def _count_addresses(self, row: Row | None, by: int) -> None:
+        """Those of services, of containers that are no tasks, and of entry nodes."""
+        match row:
+            case Endpoint(virtual=held) | Guest(attachments=held):
+                self._ledger.addresses.add(held, by)
+            case NetworkStatus() if row.doorways:
+                self._ledger.addresses.add(doorways_held(row), by)
+            case _:
+                pass
 
     def _list(self, node_id: NodeId) -> None:
         node = self.nodes.get(node_id)
         self._ledger.list_node(node_id, is_there=node is not None, is_open=is_open(node, self.node_statuses.get(node_id)))
 
     def settle(self, spared: int = 0) -> None:
-        """Take into index and ledger what has changed since the last time, if that is more than `spared` rows."""
-        if len(self._unsettled) <= spared:
-            return
-        unsettled, self._unsettled = self._unsettled, {}
-        tasks: dict[str, None] = {}
-        for (name, key), before in unsettled.items():
-            after = self.tables[name].get(key)
+        """Take into index and ledger what has changed since they were read, if that is more than `spared` rows."""
+        if sum(map(len, self._unsettled.values())) + len(self._uncharged) > spared:
+            for name in TABLE_OF.values():
+                self._settle(name)
+            _ = self.ledger
+
+    def _settle(self, name: str) -> None:
+        """Take into the index what has changed in one table."""
+        table, unsettled = self.tables[name], self._unsettled[name]
+        for key, before in unsettled.items():
+            after = table.get(key)
             if after is before or after == before:  # a decision is taken back, and applied once it is stored
                 continue
             source = buckets_of(before) if before is not None else ()
@@ -164,16 +175,13 @@ class Tables(View):
             if source != target:
                 self._index.move(key, source, target)
             if name in _CHARGED:
-                tasks[key] = None
-        for task_id in tasks:
-            account = account_of(self.tasks.get(task_id), self.statuses.get(task_id), self.specs)
-            self._ledger.settle(task_id, account)
+                self._uncharged[key] = None
+        unsettled.clear()
 
 
-_NAMES = frozenset(TABLE_OF.values())
-_CHARGED = frozenset({TABLE_OF[Task], TABLE_OF[TaskStatus]})
+_CHARGED = (TABLE_OF[Task], TABLE_OF[TaskStatus])
 _LISTED = frozenset({TABLE_OF[Node], TABLE_OF[NodeStatus]})
-_ENDPOINTS = TABLE_OF[Endpoint]
+_ADDRESSED = frozenset({TABLE_OF[Endpoint], TABLE_OF[Guest], TABLE_OF[NetworkStatus]})
 
 
 @dataclass(frozen=True, slots=True)
@@ -228,9 +236,10 @@ class Store:
         if transaction is None:
             return Changes(index, tables.now)
         for row in transaction.puts:
-            tables.put(row)
+            tables.write(TABLE_OF[type(row)], row.key, row)
         for name, key in transaction.deletes:
-            tables.delete(name, key)
+            if name in tables.tables:  # else a later version has written it
+                tables.write(name, key, None)
         tables.settle(UNSETTLED_MAX)
         tables.version += 1
         tables.now = max(tables.now, transaction.now)
@@ -283,7 +292,7 @@ class Store:
             store = cls()
             for frame in frames:
                 for row in _decode_rows(frame):
-                    store._tables.put(row)
+                    store._tables.write(TABLE_OF[type(row)], row.key, row)
         except (msgspec.MsgspecError, ValueError, StopIteration) as exc:
             raise StackdError("engine.snapshot.damaged", f"the snapshot can't be read: {exc}") from exc
         store._tables.index, store._tables.version, store._tables.now = head.index, head.version, head.now

@@ -115,6 +115,9 @@ class Ordered:
     BLOCK = 64
     """Keys per block: at most twice as many, and two neighbours that become fewer together are joined."""
 
+    _SORTS_AT = 32
+    """A key that moves costs as much as sorting so many."""
+
     def __init__(self) -> None:
         self._blocks: list[tuple[Position, ...]] = []
 
@@ -163,6 +166,18 @@ class Ordered:
             rest, last = rest + self._blocks[last], last + 1
         self._blocks[first:last] = [rest] if rest else []
         return True
+
+    def renumber(self, moves: Collection[tuple[int, int, str]]) -> None:
+        """Have keys under other numbers than before: the former number, the new one, the key. Those that aren't there are none
+        of its business."""
+        if len(moves) * self._SORTS_AT < sum(map(len, self._blocks)):
+            for before, after, key in moves:
+                if self.discard(before, key):
+                    self.add(after, key)
+            return
+        moved = {(before, key): (after, key) for before, after, key in moves}
+        ordered = sorted(moved.get(one, one) for one in self)
+        self._blocks = [tuple(ordered[at : at + self.BLOCK]) for at in range(0, len(ordered), self.BLOCK)]
 
     def _block_of(self, one: Position) -> int:
         """The first block that doesn't end before `one`, or the last of all."""

@@ -9,12 +9,15 @@ from __future__ import annotations
 import enum
 from typing import Annotated, ClassVar
 
-from stackd.base.ids import NetworkId, SpecDigest, TaskId
+from stackd.base.ids import NetworkId, NodeId, SpecDigest, TaskId
 from stackd.base.levels import since
 from stackd.base.records import Pairs, Record
 from stackd.base.time import Instant
 from stackd.engine.state.policy import EVERYTHING
-from stackd.spec.stack import Resources, ServiceSettings
+from stackd.spec.stack import ROUTES_LEVEL, Resources, ServiceSettings
+
+BACKUPS_LEVEL = 5
+"""From this feature level on managers know of backups of volumes."""
 
 
 class PrincipalKind(enum.StrEnum):
@@ -36,6 +39,15 @@ class Principal(Record):
 
 
 SYSTEM = Principal(kind=PrincipalKind.SYSTEM, name="stackd")
+
+
+class VolumeHome(Record):
+    """The data of a service's slot in a volume is on this node, from before the cluster had the service."""
+
+    volume: str
+    service: str
+    slot: int
+    node_id: NodeId
 
 
 class Role(enum.StrEnum):
@@ -115,6 +127,16 @@ class PreviousSpec(Record):
     allowed: Annotated[tuple[str, ...], since(2)] = EVERYTHING
 
 
+class NextVersion(Record):
+    """What a service will be once what it depends on has got there (`slots.turns`); `at` is when that was submitted."""
+
+    spec: SpecDigest
+    settings: ServiceSettings
+    spec_version: int
+    at: Instant
+    allowed: tuple[str, ...] = EVERYTHING
+
+
 class Change(Record):
     """One thing that a revision changed: a service as a whole, or the field of it that the stack file decides with `key`, from
     `before` to `after` as the file says them. `file` and `line` are where the new value is written, where that is known. Lists
@@ -189,11 +211,28 @@ class Suspension(Record):
 
 
 class Approval(Record):
-    """Somebody has let a source's commit go ahead."""
+    """Somebody has let a source's commit go ahead, `at_once`: also outside of its windows."""
 
     commit: str
     at: Instant
     principal: Principal
+    at_once: Annotated[bool, since(4)] = False
+
+
+class WaitReason(enum.StrEnum):
+    APPROVAL = "approval"
+    WINDOW = "window"
+
+
+class Wait(Record):
+    """What a source says of a stack ("": of all) isn't deployed yet. `until` is when its window opens, 0 if nobody knows."""
+
+    needs_level: ClassVar[int] = 4
+
+    stack: str
+    reason: WaitReason
+    until: Instant = Instant(0)
+    since: Instant = Instant(0)
 
 
 class Hold(Record):
@@ -202,6 +241,65 @@ class Hold(Record):
     commit: str
     at: Instant
     principal: Principal
+
+
+class Recipients(Record):
+    """Whom to tell of a stack, "" for all that no other names: secrets by name, each with the address of a target."""
+
+    needs_level: ClassVar[int] = 4
+
+    stack: str
+    secrets: tuple[str, ...]
+
+
+class Outlets(Record):
+    """Where news of a source go, as the settings in it say. `forge` None: no statuses of commits; "": what its host is known
+    for. `token` names a secret, "" is the source's own."""
+
+    needs_level: ClassVar[int] = 4
+
+    recipients: tuple[Recipients, ...] = ()
+    forge: str | None = None
+    token: str = ""
+
+
+class Told(Record):
+    """What people or a forge were told, and when. `is_over`: also that it has passed."""
+
+    needs_level: ClassVar[int] = 4
+
+    key: str
+    subject: str
+    at: Instant
+    is_over: bool = False
+
+
+class PassedCommit(Record):
+    """A commit of a source of which nothing was deployed: it was refused (`error`), a `newer` one has come before that, or it
+    still waits."""
+
+    needs_level: ClassVar[int] = 5
+
+    commit: str
+    author: str = ""
+    subject: str = ""
+    error: str = ""
+    newer: str = ""
+    at: Instant = Instant(0)
+
+
+class Evidence(Record):
+    """How a task has failed: what its node said of it, and what it said itself last. A health check's output and a lack of
+    memory are in the `message`."""
+
+    needs_level: ClassVar[int] = 4
+
+    task: str
+    node: NodeId
+    at: Instant
+    message: str = ""
+    exit_code: int | None = None
+    last_lines: tuple[str, ...] = ()
 
 
 class ChangeAction(enum.StrEnum):
@@ -240,6 +338,69 @@ class FileKey(Record):
     recipient: str
     sealed: bytes
     created_at: Instant
+
+
+class SealedLogin(Record):
+    """What opens a registry of images, sealed with the cluster's key. `parts` says in words what there is."""
+
+    needs_level: ClassVar[int] = 4
+
+    registry: str
+    sealed: bytes
+    created_at: Instant
+    user: str = ""
+    parts: tuple[str, ...] = ()
+
+    def __repr__(self) -> str:
+        return f"SealedLogin({self.registry}: {', '.join(self.parts)})"
+
+
+class BackupTarget(Record):
+    """A place for backups of volumes. `sealed` is what opens it, with the cluster's key; `parts` says in words what there
+    is."""
+
+    needs_level: ClassVar[int] = BACKUPS_LEVEL
+
+    name: str
+    location: str
+    sealed: bytes
+    created_at: Instant
+    parts: tuple[str, ...] = ()
+
+    def __repr__(self) -> str:
+        return f"BackupTarget({self.name}: {self.location})"
+
+
+class Acme(Record):
+    """An authority that signs for public names: its directory, and the key of the cluster's account there as sealed with the
+    cluster's key. `roots` (PEM) are trusted for it beside those of the system. No `email`: none is asked. Names are proved by
+    the `challenge`, "" for http-01; the program `hook` on the managers changes DNS for dns-01, "" for none."""
+
+    needs_level: ClassVar[int] = ROUTES_LEVEL
+
+    email: str
+    directory: str = ""
+    sealed_key: bytes = b""
+    roots: bytes = b""
+    challenge: str = ""
+    hook: str = ""
+
+    def __repr__(self) -> str:
+        return f"Acme({self.directory})"
+
+
+class PushedImage(Record):
+    """An image that the cluster has itself. `content` is the archive that holds it, `ids` are those of its forms for several
+    platforms. `renamed`: the archive has no name for it."""
+
+    needs_level: ClassVar[int] = 4
+
+    name: str
+    content: str
+    size_bytes: int
+    pushed_at: Instant
+    ids: tuple[str, ...] = ()
+    renamed: bool = False
 
 
 class UserRole(enum.StrEnum):

@@ -7,18 +7,22 @@ which. The indexes behind the lookups are maintained by whoever holds the tables
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Set
-from typing import Protocol
+from typing import TypeVar
 
 from stackd.base.ids import NodeId, ServiceId, TaskId
 from stackd.base.time import Instant
 from stackd.engine.state.ledger import Ledger
 from stackd.engine.state.manifest import Manifest
 from stackd.engine.state.model import (
+    ENTRY_LABEL,
     Authority,
     Blob,
+    Certificate,
     Cluster,
     Config,
     Event,
+    Guest,
+    NameOrder,
     Network,
     Node,
     Revision,
@@ -35,6 +39,8 @@ from stackd.engine.state.status import Endpoint, NetworkStatus, NodeStatus, Roll
 from stackd.engine.state.tables import Rows
 from stackd.engine.state.taskstate import TaskState
 from stackd.engine.state.values import NodeState, RevisionState
+
+R = TypeVar("R")
 
 TABLE_OF: dict[type[Row], str] = {
     Cluster: "clusters",
@@ -60,8 +66,13 @@ TABLE_OF: dict[type[Row], str] = {
     User: "users",
     Volume: "volumes",
     Manifest: "manifests",
+    Guest: "guests",
+    Certificate: "certificates",
+    NameOrder: "name_orders",
 }
 """The table of each kind of record: its attribute of `View`, and its name in the deletes of a transaction."""
+
+_NAMED: dict[str, type[Row]] = {"network": Network, "config": Config, "secret": Secret}
 
 SLOTS_PER_BLOCK = 4
 """Numbered slots whose tasks share a bucket of the index."""
@@ -87,10 +98,13 @@ def buckets_of(row: Row) -> tuple[str, ...]:
                 return ()
             return ("waiting", "addressless") if row.reason.startswith(ADDRESSLESS) else ("waiting",)
         case Service():
-            depends = (f"dependents:{row.stack}_{one.service}" for one in row.settings.depends_on)
+            needs = row.settings.depends_on + (row.next.settings.depends_on if row.next is not None else ())
+            depends = {f"dependents:{row.stack}_{one.service}": None for one in needs}
             return (f"stack:{row.stack}", *depends, *(() if row.removing else (f"name:{row.name}",)))
         case Revision():
             return (f"revision:{row.state}",)
+        case Node():
+            return ("entry-nodes",) if any(name == ENTRY_LABEL for name, _ in row.labels) else ()
         case NodeStatus():
             return (f"node-state:{row.state}",)
         case Network():
@@ -101,6 +115,8 @@ def buckets_of(row: Row) -> tuple[str, ...]:
             return f"configs:{row.stack}", f"config-name:{row.name.lower()}"
         case Volume():
             return f"copies:{row.name}", f"volumes-on:{row.node_id}"
+        case Guest():
+            return (f"guests-on:{row.node_id}",)
         case Secret():
             return f"secrets:{row.stack}", f"secret-name:{row.name.lower()}"
         case _:
@@ -110,12 +126,6 @@ def buckets_of(row: Row) -> tuple[str, ...]:
 def slot_block(service: ServiceId, number: int, node: NodeId) -> str:
     """The bucket of a slot's tasks, which neighbouring slots share: one for each would cost more than it saves."""
     return f"slots:{service}:{number // SLOTS_PER_BLOCK}" if number else f"slots:{service}:{node}"
-
-
-class Buckets(Protocol):
-    """The index as readers see it."""
-
-    def keys(self, bucket: str) -> Iterable[str]: ...
 
 
 class View:
@@ -145,14 +155,16 @@ class View:
     users: Rows[User]
     volumes: Rows[Volume]
     manifests: Rows[Manifest]
+    guests: Rows[Guest]
+    certificates: Rows[Certificate]
+    name_orders: Rows[NameOrder]
     index: int
     version: int
     now: Instant
     event_seq: int
 
-    @property
-    def buckets(self) -> Buckets:
-        """The index."""
+    def keys(self, kind: type[Row], bucket: str) -> Iterable[str]:
+        """The keys of the rows of a kind that stand in a bucket of the index."""
         raise NotImplementedError
 
     @property
@@ -181,19 +193,23 @@ class View:
 
     def each_task_of_service(self, service: ServiceId) -> Iterator[Task]:
         """The same, one by one, for who need not see them all."""
-        return (row for key in self.buckets.keys(f"service:{service}") if (row := self.tasks.get(key)))
+        return (row for key in self.keys(Task, f"service:{service}") if (row := self.tasks.get(key)))
 
     def copies_of(self, volume: str) -> list[Volume]:
         """The copies of a named volume, in no particular order."""
-        return [row for key in self.buckets.keys(f"copies:{volume}") if (row := self.volumes.get(key)) is not None]
+        return self._rows(Volume, f"copies:{volume}")
 
     def volumes_on(self, node: NodeId) -> list[Volume]:
         """The copies on one node."""
-        return [row for key in self.buckets.keys(f"volumes-on:{node}") if (row := self.volumes.get(key)) is not None]
+        return self._rows(Volume, f"volumes-on:{node}")
+
+    def guests_on(self, node: NodeId) -> list[Guest]:
+        """The containers of one node that are no tasks, and on networks of the cluster."""
+        return self._rows(Guest, f"guests-on:{node}")
 
     def has_tasks(self, service: ServiceId) -> bool:
         """Whether any task of the service is on record."""
-        return any(True for _ in self.buckets.keys(f"service:{service}"))
+        return any(True for _ in self.keys(Task, f"service:{service}"))
 
     def tasks_of_node(self, node: NodeId) -> list[Task]:
         """All tasks on record that name the node; "" are those that have none."""
@@ -219,11 +235,11 @@ class View:
 
     def waiting_tasks(self) -> list[Task]:
         """The tasks that are not yet placed (or, of global services, not yet confirmed) on a node."""
-        return self._tasks("waiting")
+        return self._tasks("waiting", TaskStatus)
 
     def number_unplaced(self, service: ServiceId) -> int:
         """How many tasks of the service should run and have no node."""
-        return sum(1 for _ in self.buckets.keys(f"unplaced:{service}"))
+        return sum(1 for _ in self.keys(Task, f"unplaced:{service}"))
 
     def succeeding_tasks(self) -> list[Task]:
         """The tasks that take the place of another one, or wait for it."""
@@ -235,50 +251,64 @@ class View:
 
     def addressless_tasks(self) -> list[Task]:
         """The tasks that wait for an address, with a reason."""
-        return self._tasks("addressless")
+        return self._tasks("addressless", TaskStatus)
 
     def subnetless_networks(self) -> list[NetworkStatus]:
         """The networks that have no subnet yet."""
-        return self._network_statuses("subnetless")
+        return self._rows(NetworkStatus, "subnetless")
 
     def leaving_networks(self) -> list[NetworkStatus]:
         """The networks that are gone but for the addresses that tasks still have there."""
-        return self._network_statuses("leaving")
+        return self._rows(NetworkStatus, "leaving")
 
     def networks_of_stack(self, stack: str) -> list[Network]:
         """The networks that a stack owns, also those that are to go (so also the next two)."""
-        return [row for key in self.buckets.keys(f"networks:{stack}") if (row := self.networks.get(key))]
+        return self._rows(Network, f"networks:{stack}")
 
     def configs_of_stack(self, stack: str) -> list[Config]:
-        return [row for key in self.buckets.keys(f"configs:{stack}") if (row := self.configs.get(key))]
+        return self._rows(Config, f"configs:{stack}")
 
     def secrets_of_stack(self, stack: str) -> list[Secret]:
-        return [row for key in self.buckets.keys(f"secrets:{stack}") if (row := self.secrets.get(key))]
+        return self._rows(Secret, f"secrets:{stack}")
 
     def spellings(self, kind: str, name: str) -> list[str]:
         """The names of objects of a `kind` (network, config, secret) that differ from `name` in case at most."""
-        return list(self.buckets.keys(f"{kind}-name:{name.lower()}"))
+        return list(self.keys(_NAMED[kind], f"{kind}-name:{name.lower()}"))
 
     def services_of_stack(self, stack: str) -> list[Service]:
         """The services of a stack, also those being removed."""
-        return [row for key in self.buckets.keys(f"stack:{stack}") if (row := self.services.get(key))]
+        return self._rows(Service, f"stack:{stack}")
 
     def dependents_of(self, service: Service) -> list[Service]:
         """The services of its stack that depend on the service, also those being removed."""
-        rows = (self.services.get(key) for key in self.buckets.keys(f"dependents:{service.name}"))
-        return [row for row in rows if row is not None and row.stack == service.stack]
+        names = (service.name, f"{service.stack}_{service.name}") if service.name == service.stack else (service.name,)
+        return [row for name in names for row in self._rows(Service, f"dependents:{name}") if row.stack == service.stack]
 
     def service_named(self, name: str) -> Service | None:
-        """The service with this scoped name (`shop_web`); one that is being removed has lost its name."""
-        return next((row for key in self.buckets.keys(f"name:{name}") if (row := self.services.get(key))), None)
+        """The service with this scoped name (`shop_web`); one that is being removed has lost its name. One that was made by
+        itself is called as its stack: `web`. It is found as `web_web` too, which is what its file amounts to."""
+        if found := self._rows(Service, f"name:{name}"):
+            return found[0]
+        short = name[: len(name) // 2]
+        alone = self._rows(Service, f"name:{short}") if name == f"{short}_{short}" else []
+        return alone[0] if alone and alone[0].stack == short else None
+
+    def called(self, stack: str, key: str) -> str:
+        """What the service is called that the file of a stack has under `key`, or will be called."""
+        service = self.service_named(f"{stack}_{key}")
+        return service.name if service is not None else f"{stack}_{key}"
 
     def revisions_in(self, state: RevisionState) -> list[Revision]:
         """The revisions that are in `state`."""
-        return [row for key in self.buckets.keys(f"revision:{state}") if (row := self.revisions.get(key))]
+        return self._rows(Revision, f"revision:{state}")
+
+    def entry_nodes(self) -> list[Node]:
+        """The nodes of which somebody has said whether they take requests for host names."""
+        return self._rows(Node, "entry-nodes")
 
     def nodes_in(self, state: NodeState) -> list[NodeStatus]:
         """The nodes that are in `state`."""
-        return [row for key in self.buckets.keys(f"node-state:{state}") if (row := self.node_statuses.get(key))]
+        return self._rows(NodeStatus, f"node-state:{state}")
 
     def status_of(self, task: TaskId) -> TaskStatus:
         """What is observed of a task; a task nobody has reported on is NEW."""
@@ -289,11 +319,13 @@ class View:
         first = max(seq + 1, self.event_seq - len(self.events) + 1)
         return [row for number in range(first, self.event_seq + 1) if (row := self.events.get(event_key(number)))]
 
-    def _network_statuses(self, bucket: str) -> list[NetworkStatus]:
-        return [row for key in self.buckets.keys(bucket) if (row := self.network_statuses.get(key))]
+    def _rows(self, kind: type[R], bucket: str) -> list[R]:
+        table: Rows[R] = getattr(self, TABLE_OF[kind])  # type: ignore[index]  # the kinds of rows are a union
+        return [row for key in self.keys(kind, bucket) if (row := table.get(key)) is not None]  # type: ignore[arg-type]
 
-    def _tasks(self, bucket: str) -> list[Task]:
-        return [row for key in self.buckets.keys(bucket) if (row := self.tasks.get(key))]
+    def _tasks(self, bucket: str, kind: type[Row] = Task) -> list[Task]:
+        """The tasks of a bucket in which they stand themselves, or their statuses."""
+        return [row for key in self.keys(kind, bucket) if (row := self.tasks.get(key))]
 
 
 def event_key(seq: int) -> str:

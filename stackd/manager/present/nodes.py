@@ -12,6 +12,7 @@ from stackd.engine.state.taskstate import is_terminal
 from stackd.engine.state.values import ManagerStatus, NodeState
 from stackd.engine.state.view import View
 from stackd.manager.lookup import node_name
+from stackd.manager.present.volumes import backup_view
 
 
 def node_view(view: View, node: Node, *, leader: NodeId) -> NodeView:
@@ -64,6 +65,13 @@ def cluster_view(view: View) -> ClusterView:
         address_pools=cluster.address_pools,
         subnet_bits=cluster.subnet_bits,
         allowed=cluster.allowed,
+        acme_email=cluster.acme.email if cluster.acme is not None else "",
+        acme_directory=cluster.acme.directory if cluster.acme is not None else "",
+        backup_to=cluster.backup.to if cluster.backup is not None else "",
+        backup_schedule=cluster.backup.schedule if cluster.backup is not None else "",
+        last_backup=backup_view(None, cluster.last_backup) if cluster.last_backup is not None else None,
+        acme_challenge=cluster.acme.challenge if cluster.acme is not None else "",
+        acme_hook=cluster.acme.hook if cluster.acme is not None else "",
     )
 
 

@@ -6,18 +6,28 @@ agent; status, lists, `apply` and whoever notifies people repeat what is said he
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Mapping
 
+from stackd.api.dispatch import TAKES_NO_NAMES
 from stackd.api.views import ProblemView, SourceView, StackView, rfc3339
+from stackd.base.ids import ServiceId
 from stackd.base.time import Instant
 from stackd.engine.schedule.refused import refusal_of
-from stackd.engine.slots.explain import FAILED, PROGRESSING, Kind, Trouble
+from stackd.engine.slots.explain import DEGRADED, FAILED, PROGRESSING, Kind, Trouble
+from stackd.engine.slots.slots import is_live
 from stackd.engine.state.model import Service, Task
 from stackd.engine.state.taskstate import TaskState
-from stackd.engine.state.values import NodeState, RolloutState
+from stackd.engine.state.values import SYSTEM, NodeState, RolloutState, WaitReason
 from stackd.engine.state.view import View
 from stackd.manager.lookup import node_name
+from stackd.manager.present.advice import advice_on, told
+from stackd.manager.present.counts import tasks_that_run
+from stackd.manager.present.placing import change_for
 from stackd.manager.present.revisions import place_in, revision_label
+from stackd.manager.present.tasks import named
+
+Troubles = Mapping[ServiceId, Trouble | None]
+"""What keeps services from being converged; None for those that are."""
 
 COMMIT_DIGITS = 12
 """As much of a commit's id as people are shown."""
@@ -39,7 +49,14 @@ _NEXT_FOR_NO_NODE = {
     "schedule.volume_elsewhere": "bring that node back, or do without the data: `stackd volume release NAME`",
     "schedule.volume_stale": "say which data counts: `stackd volume ls`, then `stackd volume release --to NODE NAME`",
 }
-"""What to do about a task that finds no node, by the reason of that."""
+"""What to do about a task that finds no node, by the reason of that, where the nodes aren't compared."""
+
+_NEXT_FOR_NODE = "`stackd node inspect {}` shows more"
+_NEXT_FOR_NO_NAMES = "mend that, or do without it: `stackd node update --entry off {}`; other entry nodes go on"
+_NEXT_FOR_DOWN = "start it, or its stackd, again; if it is gone for good: `stackd node rm {}`"
+
+_INSTEAD = {"schedule.constraints": "change the constraints", "schedule.volume_elsewhere": "", "schedule.volume_stale": ""}
+"""The other way out; for all that isn't named it is another node."""
 
 
 def by_urgency(problems: Iterable[ProblemView]) -> tuple[ProblemView, ...]:
@@ -56,12 +73,15 @@ def service_problem(view: View, service: Service, trouble: Trouble | None) -> Pr
     well, or on its way to that."""
     if service.removing:
         return None
-    if trouble is None or trouble.health == PROGRESSING:
+    if trouble is not None and trouble.health == PROGRESSING and trouble.kind is Kind.UNDERWAY:
+        trouble = _held_up(view, service)
+    if trouble is None or (trouble.health == PROGRESSING and trouble.kind is not Kind.PAUSED):
         return _difference(view, service)
     task = trouble.task
     file, line = place_in(view, service.revision, service.name)
     is_lasting = trouble.kind is Kind.FAILING and task is not None and task.failures + 1 >= LASTING_FROM
     needs_somebody = is_lasting or trouble.health == FAILED or refusal_of(view, service) is not None
+    needs_somebody = needs_somebody or (trouble.kind is Kind.UNDERWAY and advice_on(trouble.why) is not None)
     return ProblemView(
         level=ACT if needs_somebody else KNOW,
         kind=trouble.kind.value,
@@ -76,7 +96,19 @@ def service_problem(view: View, service: Service, trouble: Trouble | None) -> Pr
         revision=revision_label(view, service.revision),
         file=file,
         line=line,
+        effect=tasks_that_run(view, service),
     )
+
+
+def _held_up(view: View, service: Service) -> Trouble | None:
+    """What a node says of a task that doesn't get on there. It goes on trying, so nothing has failed yet."""
+    if not view.ledger.underway.count(service.id):
+        return None
+    for task in view.tasks_of_service(service.id):
+        status = view.status_of(task.id)
+        if is_live(task) and status.error and TaskState.ASSIGNED <= status.state < TaskState.RUNNING:
+            return Trouble(DEGRADED, Kind.UNDERWAY, f"{named(view, service.name, task)} doesn't get on", status.error, task)
+    return None
 
 
 def _what(service: Service, trouble: Trouble) -> str:
@@ -108,20 +140,45 @@ def _evidence(view: View, task: Task | None) -> tuple[str, ...]:
 
 def _next(view: View, service: Service, trouble: Trouble) -> str:
     logs = f"`stackd service logs {service.name}` shows its log"
+    advice = advice_on(trouble.why) if trouble.kind in (Kind.FAILING, Kind.GIVEN_UP, Kind.UNDERWAY) else None
+    if advice is not None:
+        return told(advice, service, node_name(view, trouble.task.node_id) if trouble.task is not None else "")
     match trouble.kind:
         case Kind.WAITING if trouble.task is not None:
-            code = view.status_of(trouble.task.id).reason
-            return _NEXT_FOR_NO_NODE.get(code, "`stackd node ls` shows the nodes, and why they take nothing")
+            return _next_for_no_node(view, service, trouble.task)
+        case Kind.PAUSED if trouble.health != FAILED:
+            return f"`stackd service resume {service.name}` goes on with it"
         case Kind.PAUSED:
-            return f"deploy a version that works, or go back: `stackd service rollback {service.name}`"
+            return f"deploy a version that works, or go back: `{_way_back(view, service)}`"
+        case Kind.TURN:
+            return "mend what it waits for, or deploy a version that works"
         case Kind.FROZEN:
             return "deploy it again; stackd could not deal with it as it is"
         case Kind.GIVEN_UP:
             return f"{logs}; `stackd service update --force {service.name}` starts it again"
         case _ if trouble.task is not None and view.status_of(trouble.task.id).state is TaskState.REJECTED:
             return f"mend what the message names; `stackd service ps {service.name}` shows where it was tried"
+        case _ if service.previous is not None:
+            return f"{logs}; `stackd service rollback {service.name}` goes back to the version before"
         case _:
             return logs
+
+
+def _way_back(view: View, service: Service) -> str:
+    """To the last revision where a source is followed: else the service would differ from it."""
+    stack = view.stacks.get(service.stack)
+    if stack is None or not stack.owner.source:
+        return f"stackd service rollback {service.name}"
+    return "stackd rollback" + (f" --source {stack.owner.source}" if len(view.sources) > 1 else "")
+
+
+def _next_for_no_node(view: View, service: Service, task: Task) -> str:
+    code = view.status_of(task.id).reason
+    all_nodes = f"`stackd why {service.name}` compares the nodes"
+    if change := change_for(view, service, task):
+        instead = _INSTEAD.get(code, "add a node")
+        return f"{change}{f', or {instead}' if instead else ''}; {all_nodes}"
+    return f"{told}; {all_nodes}" if (told := _NEXT_FOR_NO_NODE.get(code)) else all_nodes
 
 
 def is_rolled_back(view: View, service: Service) -> bool:
@@ -153,6 +210,7 @@ def _difference(view: View, service: Service) -> ProblemView | None:
         evidence=_evidence(view, _last_failed(view, service)) if kind == "rolled-back" else (),
         next=then,
         revision=revision_label(view, service.revision),
+        effect=tasks_that_run(view, service),
     )
 
 
@@ -171,22 +229,33 @@ def node_problems(view: View) -> Iterator[ProblemView]:
     for status in view.node_statuses.values():
         if not status.message:
             continue
-        name, is_ready = node_name(view, status.id), status.state is NodeState.READY
+        name, is_ready, is_down = node_name(view, status.id), status.state is NodeState.READY, status.state is NodeState.DOWN
+        is_shut = TAKES_NO_NAMES in status.message
         yield ProblemView(
-            level=KNOW if is_ready else ACT,
+            level=KNOW if is_ready and not is_shut else ACT,
             kind="node",
             subject=name,
             since=rfc3339(status.at),
             what=f"node {name}{'' if is_ready else f' is {status.state}'}",
             why=status.message,
-            next=f"`stackd node inspect {name}` shows more",
+            next=(_NEXT_FOR_DOWN if is_down else _NEXT_FOR_NO_NAMES if is_shut else _NEXT_FOR_NODE).format(name),
+            effect="other nodes take over its tasks, where they can" if is_down else "",
         )
 
 
 def source_problems(source: SourceView, since: str | None = None) -> Iterator[ProblemView]:
     """What is wrong with a source; `since` is when that was found."""
 
-    def problem(kind: str, level: str, what: str, why: str, then: str = "", code: str = "") -> ProblemView:
+    def problem(
+        kind: str,
+        level: str,
+        what: str,
+        why: str,
+        then: str = "",
+        code: str = "",
+        since: str | None = since,
+        effect: str = "",
+    ) -> ProblemView:
         return ProblemView(
             level=level,
             kind=kind,
@@ -197,6 +266,7 @@ def source_problems(source: SourceView, since: str | None = None) -> Iterator[Pr
             why=why,
             next=then,
             revision=source.seen,
+            effect=effect,
         )
 
     if source.suspended is not None:
@@ -205,20 +275,43 @@ def source_problems(source: SourceView, since: str | None = None) -> Iterator[Pr
         yield problem("suspended", KNOW, f"source {source.name} isn't followed for now", why, then)
         return
     if source.error:
-        then = "mend it there; until then everything stays as it is"
-        yield problem("source", ACT, f"source {source.name} can't be followed", source.error, then, source.error_code)
+        then = "mend it there"
+        if source.error_code.startswith("spec."):
+            then = "mend it there; `stackd validate` shows all errors"
+        what, effect = f"source {source.name} can't be followed", "what runs stays as it is"
+        yield problem("source", ACT, what, source.error, then, source.error_code, effect=effect)
     if source.hold is not None:
         what = f"source {source.name} is held at {source.label[:COMMIT_DIGITS]}"
-        why = f"{source.hold.principal} went back from {source.hold.commit[:COMMIT_DIGITS]}; a newer commit ends that"
-        yield problem("held", KNOW, what, why, f"`stackd source resume {source.name}` follows its present commit again")
+        commit, has_failed = source.hold.commit[:COMMIT_DIGITS], source.hold.principal == str(SYSTEM)
+        went = f"commit {commit} has failed" if has_failed else f"{source.hold.principal} went back from {commit}"
+        why = f"{went}; a newer commit ends that"
+        yield problem(
+            "held",
+            ACT if has_failed else KNOW,
+            what,
+            why,
+            f"`stackd source resume {source.name}` follows its present commit again",
+        )
     if source.awaits:
         what = f"commit {source.awaits[:COMMIT_DIGITS]} of source {source.name} waits for an approval"
-        yield problem("approval", ACT, what, "the source needs one for each commit", f"`stackd approve {source.name}`")
+        waiting = [wait for wait in source.waits if wait.reason == WaitReason.APPROVAL]
+        stacks = ", ".join(wait.stack for wait in waiting if wait.stack)
+        why = f"the source's settings ask for one for {stacks}" if stacks else "the source needs one for each commit"
+        began = min((wait.since for wait in waiting if wait.since), default=since)
+        yield problem("approval", ACT, what, why, f"`stackd approve {source.name}`", since=began)
+    for wait in source.waits:
+        if wait.reason == WaitReason.WINDOW:
+            what = f"changes of {wait.stack} wait for their window"
+            why = f"it opens at {wait.until}" if wait.until else "it never opens"
+            then = f"`stackd approve {source.name} --now` deploys them at once"
+            yield problem("window", KNOW, what, why, then, since=wait.since)
     if source.held_prune:
         lost = "leads to another place than before, which lacks" if source.moved else "no longer has"
         what = f"source {source.name} {lost} {', '.join(source.held_prune)}"
-        then = f"`stackd sync {source.name} --approve-prune` removes them"
-        yield problem("held-back", ACT, what, "the removal is held back until somebody approves it", then)
+        then = f"`stackd sync {source.name} --approve-prune` removes them; bring their files back to keep them"
+        yield problem("held-back", ACT, what, "the removal is held back until somebody approves it", then, effect="they run on")
+    if source.untold:
+        yield problem("news", KNOW, f"news of source {source.name} don't reach everybody", source.untold)
     for warning in source.warnings:
         yield problem("source", KNOW, f"source {source.name}", warning)
 

@@ -2,23 +2,74 @@
 
 from __future__ import annotations
 
-from stackd.api.revisions import RevisionChangeView, RevisionView
+from collections.abc import Iterator
+
+from stackd.api.revisions import EvidenceView, RevisionChangeView, RevisionView
 from stackd.api.views import rfc3339
 from stackd.base.ids import RevisionId
 from stackd.base.time import SECOND
+from stackd.engine.slots.turns import in_the_way
 from stackd.engine.state.model import Revision
-from stackd.engine.state.values import Change
+from stackd.engine.state.values import Change, Evidence, PassedCommit, RevisionState
 from stackd.engine.state.view import View
+from stackd.manager.lookup import node_name
 
 
-def history(view: View, source: str = "", limit: int = 0) -> tuple[RevisionView, ...]:
-    """The revisions on record, the latest first: of one source or of all, and at most `limit` of them (0: all)."""
+def history(view: View, source: str = "", limit: int = 0, *, passed: bool = False) -> tuple[RevisionView, ...]:
+    """The revisions on record, the latest first: of one source or of all, and at most `limit` of them (0: all). `passed`: with
+    the commits of which nothing was deployed."""
     found = [row for row in view.revisions.values() if source in ("", row.source)]
     found.sort(key=lambda row: (row.created_at, row.id), reverse=True)
-    return tuple(map(revision_view, found[: limit or None]))
+    shown = [revision_view(view, row) for row in found[: limit or None]]
+    return tuple(_with_passed(view, source, shown, limit)) if passed else tuple(shown)
 
 
-def revision_view(revision: Revision) -> RevisionView:
+def _with_passed(view: View, source: str, shown: list[RevisionView], limit: int) -> Iterator[RevisionView]:
+    """Refused and waiting commits have their place by time; overtaken ones follow the one that has overtaken them."""
+    statuses = [status for status in view.source_statuses.values() if source in ("", status.name)]
+    others = [_passed_view(status.name, one) for status in statuses for one in reversed(status.passed)]
+    overtaken = {newer: [one for one in others if one.newer == newer] for newer in {one.newer for one in others if one.newer}}
+    rows = [*shown, *(one for one in others if not one.newer)]
+    rows.sort(key=lambda one: one.deployed_at or "", reverse=True)
+    waiting = rows[: limit or None][::-1]
+    while waiting:
+        yield (row := waiting.pop())
+        waiting += reversed(overtaken.pop(row.commit, []))
+
+
+def _passed_view(source: str, one: PassedCommit) -> RevisionView:
+    reasons = (("refused", one.error), ("overtaken", one.newer and f"{one.newer} has come before it was deployed"))
+    result, message = next((known for known in reasons if known[1]), ("waiting", "`stackd status` says for what"))
+    return RevisionView(
+        id="",
+        commit=one.commit,
+        source=source,
+        author=one.author,
+        subject=one.subject,
+        principal="",
+        deployed_at=rfc3339(one.at),
+        finished_at=None,
+        duration_seconds=None,
+        result=result,
+        message=message,
+        stacks=(),
+        changes=(),
+        more_changes=0,
+        kept=False,
+        newer=one.newer,
+    )
+
+
+def _message(view: View, revision: Revision) -> str:
+    """How it ended, or what it waits for."""
+    if revision.state is not RevisionState.ROLLING:
+        return revision.message
+    rows = (view.services.get(service) for service in revision.services)
+    waiting = (f"{row.name} {found[0].why}" for row in rows if row is not None and (found := in_the_way(view, row)))
+    return next(waiting, revision.message)
+
+
+def revision_view(view: View, revision: Revision) -> RevisionView:
     over = revision.finished_at
     return RevisionView(
         id=revision.id,
@@ -31,13 +82,26 @@ def revision_view(revision: Revision) -> RevisionView:
         finished_at=rfc3339(over),
         duration_seconds=round((over - revision.created_at) / SECOND, 1) if over else None,
         result=revision.state.value,
-        message=revision.message,
+        message=_message(view, revision),
         stacks=revision.stacks,
         changes=tuple(map(_change_view, revision.changes)),
         more_changes=revision.unlisted,
         kept=bool(revision.manifests),
         back_from=revision.back_from,
         approved_by=revision.approved_by,
+        left=revision.left,
+        evidence=tuple(_evidence_view(view, one) for one in revision.evidence),
+    )
+
+
+def _evidence_view(view: View, one: Evidence) -> EvidenceView:
+    return EvidenceView(
+        task=one.task,
+        node=node_name(view, one.node) if one.node else "",
+        at=rfc3339(one.at),
+        message=one.message,
+        exit_code=one.exit_code,
+        last_lines=one.last_lines,
     )
 
 

@@ -3,30 +3,32 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
-from typing import Any, assert_never
+from typing import Any
 
 from stackd.api.views import PortView, RefusalView, RolloutView, ServiceView, rfc3339
 from stackd.base.ids import SpecDigest
 from stackd.engine.schedule.refused import refusal_of
 from stackd.engine.slots.explain import HEALTHY, service_trouble
-from stackd.engine.slots.runs import runs_of, wanted_completions
+from stackd.engine.slots.runs import runs_of
 from stackd.engine.slots.slots import is_live
 from stackd.engine.state.model import Service, Task
 from stackd.engine.state.status import Rollout
 from stackd.engine.state.taskstate import TaskState
 from stackd.engine.state.view import View
-from stackd.manager.present.problems import service_problem
+from stackd.manager.present.counts import wanted_tasks
+from stackd.manager.present.problems import Troubles, service_problem
 from stackd.manager.present.tasks import port_view
 from stackd.spec.changes import as_json
 from stackd.spec.hiding import without_values
-from stackd.spec.stack import ServiceMode, TaskSpec
+from stackd.spec.stack import TaskSpec
 
 
-def service_view(view: View, service: Service) -> ServiceView:
+def service_view(view: View, service: Service, troubles: Troubles | None = None) -> ServiceView:
+    """`troubles` has what troubles it, if that is known."""
     row = view.specs.get(service.spec)
     live = [task for task in view.tasks_of_service(service.id) if is_live(task)]
     running = [task for task in live if view.status_of(task.id).state == TaskState.RUNNING]
-    trouble = service_trouble(view, service)
+    trouble = service_trouble(view, service) if troubles is None else troubles[service.id]
     rollout = view.rollouts.get(service.id)
     return ServiceView(
         id=service.id,
@@ -42,7 +44,7 @@ def service_view(view: View, service: Service) -> ServiceView:
         message=trouble.sentence if trouble else "",
         ports=tuple(_ports(view, row.spec, running)) if row else (),
         version=service.version,
-        spec_version=service.spec_version,
+        spec_version=service.submitted.spec_version,
         spec_digest=service.spec,
         rollout=_rollout_view(rollout) if rollout else None,
         frozen=service.frozen,
@@ -81,22 +83,6 @@ def _ports(view: View, spec: TaskSpec, running: Iterable[Task]) -> Iterator[Port
     for port in spec.ports:
         same = [one for one in given if not port.published and (one.protocol, one.target) == (port.protocol, port.target)]
         yield from map(port_view, sorted(same, key=lambda one: one.published) or (port,))
-
-
-def wanted_tasks(view: View, service: Service) -> int:
-    """How many tasks the service should run: its replicas, or for a global service the nodes it has a task on; of a job how
-    many runs have to complete."""
-    if service.removing:
-        return 0
-    match service.settings.mode:
-        case ServiceMode.REPLICATED:
-            return service.settings.replicas
-        case ServiceMode.GLOBAL:
-            return len({task.node_id for task in view.tasks_of_service(service.id) if is_live(task)})
-        case ServiceMode.REPLICATED_JOB | ServiceMode.GLOBAL_JOB:
-            return wanted_completions(view, service)
-        case other:
-            assert_never(other)
 
 
 def spec_json(view: View, digest: SpecDigest, *, values: bool = True) -> Any:

@@ -4,14 +4,14 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
 
-from stackd.api.views import HoldView, SourceView, StackView, SuspensionView, rfc3339
+from stackd.api.views import HoldView, SourceView, StackView, SuspensionView, WaitView, rfc3339
 from stackd.base.time import SECOND, Instant
 from stackd.engine.admit.revisions import latest_of
 from stackd.engine.admit.sources import UNAPPROVED, patience_for
-from stackd.engine.slots.explain import HEALTHY, Trouble, service_trouble
+from stackd.engine.slots.explain import HEALTHY, Kind, Trouble, service_trouble
 from stackd.engine.state.model import Revision, Source, Stack
 from stackd.engine.state.status import SourceStatus
-from stackd.engine.state.values import Hold, RevisionState, Suspension
+from stackd.engine.state.values import Hold, RevisionState, Suspension, Wait, WaitReason
 from stackd.engine.state.view import View
 from stackd.manager.apart import warnings_of
 from stackd.manager.lookup import node_name
@@ -46,10 +46,17 @@ def stack_view(view: View, stack: Stack, troubles: Sequence[Trouble | None] | No
         converged=not any(troubles),
         health=worst([trouble.health if trouble else HEALTHY for trouble in troubles]),
         sync=_stack_sync(view, stack),
-        message=next((trouble.sentence for trouble in troubles if trouble), ""),
+        message=_message(troubles),
         updated_at=rfc3339(stack.updated_at),
         warnings=warnings_of(view, stack.name),
     )
+
+
+def _message(troubles: Iterable[Trouble | None]) -> str:
+    """What keeps the stack from being as wanted: what waits for others says best where it has come to."""
+    found = [trouble for trouble in troubles if trouble is not None]
+    found.sort(key=lambda trouble: trouble.kind is not Kind.TURN)
+    return found[0].sentence if found else ""
 
 
 def _stack_sync(view: View, stack: Stack) -> str:
@@ -66,6 +73,7 @@ def source_view(view: View, source: Source, stacks: Iterable[StackView], looked_
     look found something new."""
     status = view.source_statuses.get(source.name)
     revision: Revision | None = view.revisions.get(status.revision) if status else None
+    reverts = source.reverts or (revision is not None and revision.reverts)  # its settings say so
     if source.hold is not None:  # somebody else than the source has deployed its last revision
         revision = latest_of(view, source.name)
     stacks = list(stacks)
@@ -94,14 +102,26 @@ def source_view(view: View, source: Source, stacks: Iterable[StackView], looked_
         hold=_hold_view(source.hold) if source.hold else None,
         needs_approval=source.needs_approval,
         awaits=_awaits(source, status),
+        reverts=reverts,
         stacks=tuple(stack.name for stack in stacks),
+        needs_signature=bool(source.signers),
+        untold=status.untold if status else "",
+        waits=tuple(map(_wait_view, status.waits)) if status and not source.suspension else (),
     )
 
 
 def _awaits(source: Source, status: SourceStatus | None) -> str:
-    """The commit that somebody has to approve, "" for none."""
-    seen = status.seen if status is not None else ""
-    return seen if seen and patience_for(source, seen) == UNAPPROVED else ""
+    """The commit that somebody has to approve, as a whole or for some of its stacks; "" for none, and for one that was refused:
+    an approval would change nothing."""
+    if status is None or not status.seen or any(one.commit == status.seen and one.error for one in status.passed):
+        return ""
+    approved = source.approval is not None and source.approval.commit == status.seen
+    waits = not approved and any(wait.reason is WaitReason.APPROVAL for wait in status.waits)
+    return status.seen if patience_for(source, status.seen) == UNAPPROVED or waits else ""
+
+
+def _wait_view(wait: Wait) -> WaitView:
+    return WaitView(stack=wait.stack, reason=wait.reason.value, since=rfc3339(wait.since), until=rfc3339(wait.until))
 
 
 def _hold_view(hold: Hold) -> HoldView:
@@ -130,6 +150,9 @@ def _standing(source: Source, status: SourceStatus | None, revision: Revision | 
     if status is not None and status.held_prune:
         return "held-back"
     if revision is None:
-        return ""
-    is_well = revision.state is not RevisionState.CONVERGED or worst(healths) == "healthy"
-    return revision.state.value if is_well else worst(healths)
+        return "waiting" if status is not None and status.waits else ""
+    if revision.state is not RevisionState.CONVERGED:
+        return revision.state.value
+    if (health := worst(healths)) != "healthy":
+        return health
+    return "waiting" if status is not None and status.waits else revision.state.value

@@ -10,14 +10,26 @@ from stackd.engine.slots.explain import service_trouble
 from stackd.engine.state.model import Event
 from stackd.engine.state.values import NodeState
 from stackd.engine.state.view import View
-from stackd.manager.present.problems import by_urgency, node_problems, service_problem, source_problems, stack_problems
+from stackd.manager.present.backups import backup_problems, backup_views
+from stackd.manager.present.names import name_problems, name_views
+from stackd.manager.present.problems import (
+    Troubles,
+    by_urgency,
+    node_problems,
+    service_problem,
+    source_problems,
+    stack_problems,
+)
 from stackd.manager.present.revisions import place_in, revision_label
 from stackd.manager.present.stacks import shown_stacks, source_view, stack_view, worst
 
 
-def status_view(view: View, *, leader: str, version: str, looks: Mapping[str, Instant]) -> StatusView:
-    """`looks` are when the leader last looked at each source."""
-    troubles = {service.id: service_trouble(view, service) for service in view.services.values()}
+def status_view(
+    view: View, *, leader: str, version: str, looks: Mapping[str, Instant], troubles: Troubles | None = None
+) -> StatusView:
+    """`looks` are when the leader last looked at each source, `troubles` those of all services, if they are known."""
+    if troubles is None:
+        troubles = {service.id: service_trouble(view, service) for service in view.services.values()}
     stacks = tuple(
         stack_view(view, stack, [troubles[service.id] for service in view.services_of_stack(stack.name)])
         for stack in shown_stacks(view)
@@ -42,15 +54,19 @@ def status_view(view: View, *, leader: str, version: str, looks: Mapping[str, In
         nodes=len(view.nodes),
         nodes_ready=sum(status.state is NodeState.READY for status in view.node_statuses.values()),
         held_back=held_back,
+        backups=backup_views(view),
         troubles=tuple(f"{one.what}: {one.why}" for one in of_nodes),
         problems=by_urgency(
             (
                 *of_nodes,
+                *name_problems(view),
                 *(problem for source in sources for problem in source_problems(source, found_at.get(source.name))),
                 *filter(None, of_services),
+                *backup_problems(view),
                 *(problem for stack in stacks for problem in stack_problems(stack)),
             )
         ),
+        names=name_views(view),
     )
 
 
@@ -59,7 +75,7 @@ def _sync(sources: tuple[SourceView, ...], stacks: tuple[StackView, ...]) -> str
         return "error"
     if any(not source.seen for source in sources):
         return "unknown"
-    waiting = any(source.held_prune or source.awaits or source.hold for source in sources)
+    waiting = any(source.held_prune or source.awaits or source.hold or source.waits for source in sources)
     return "out-of-sync" if waiting or any(stack.sync != "synced" for stack in stacks) else "synced"
 
 

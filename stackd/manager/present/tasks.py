@@ -18,7 +18,7 @@ def task_view(view: View, task: Task) -> TaskView:
     file, line = place_in(view, task.revision, name)
     return TaskView(
         id=task.id,
-        name=f"{name}.{task.slot or node_name(view, task.node_id)}",
+        name=named(view, name, task),
         service=name,
         stack=service.stack if service else "",
         slot=task.slot,
@@ -42,7 +42,13 @@ def task_view(view: View, task: Task) -> TaskView:
         revision=revision_label(view, task.revision),
         file=file,
         line=line,
+        current=service is not None and task.spec == service.spec,
     )
+
+
+def named(view: View, service: str, task: Task) -> str:
+    """A task as lists show it: by its slot, or its node's name."""
+    return f"{service}.{task.slot or node_name(view, task.node_id)}"
 
 
 def port_view(port: Port) -> PortView:

@@ -18,7 +18,11 @@ from stackd.net.nftables import NftFailed, open_nft
 ADDRESS = "127.0.0.11"
 PORT = 53
 
-_TABLE = "stackd-names"
+TABLE = "ip stackd-names"
+
+PASSING = 0x5364
+"""The mark of questions that are for whoever else answers at ADDRESS: a Docker engine does so on networks of its own."""
+
 _WAITING = 64
 _GET_NAMESPACE = 0x894C
 """SIOCGSKNS of linux/sockios.h."""
@@ -43,12 +47,14 @@ def open_sockets(namespace: str) -> Sockets:
 
 
 def socket_beside(other: socket.socket, family: int, kind: int) -> socket.socket:
-    """A socket in the network namespace of another one."""
+    """A socket in the network namespace of another one. What it asks doesn't come back to us."""
     namespace = fcntl.ioctl(other, _GET_NAMESPACE)
     try:
-        return inside(f"/proc/self/fd/{namespace}", lambda: socket.socket(family, kind))
+        made = inside(f"/proc/self/fd/{namespace}", lambda: socket.socket(family, kind))
     finally:
         os.close(namespace)
+    made.setsockopt(socket.SOL_SOCKET, socket.SO_MARK, PASSING)
+    return made
 
 
 def _open() -> Sockets:
@@ -77,14 +83,15 @@ def _lead(ruleset: str) -> None:
 
 
 def rules(datagrams: int, stream: int) -> str:
-    """The rules that lead questions to these ports, in place of earlier ones. To delete the table first would take ten times
-    as long, also if there is none."""
+    """The rules that lead questions to these ports, in place of earlier ones, and ahead of those of a Docker engine. To delete
+    the table first would take ten times as long, also if there is none."""
     return f"""\
-add table ip {_TABLE}
-flush table ip {_TABLE}
-table ip {_TABLE} {{
+add table {TABLE}
+flush table {TABLE}
+table {TABLE} {{
     chain output {{
-        type nat hook output priority -100
+        type nat hook output priority -101
+        meta mark {PASSING:#x} return
         ip daddr {ADDRESS} udp dport {PORT} dnat to {ADDRESS}:{datagrams}
         ip daddr {ADDRESS} tcp dport {PORT} dnat to {ADDRESS}:{stream}
     }}

@@ -25,11 +25,12 @@ TABLE = "inet stackd"
 @dataclass(frozen=True, slots=True)
 class Presence:
     """What the node knows of a task of its own: whether it `serves` (runs and is healthy), the networks that it has an
-    interface on, and its address in the node's own network ("" for none)."""
+    interface on, its address in the node's own network ("" for none), and its host name if no manager knows that."""
 
     serves: bool
     networks: frozenset[NetworkId]
     address: str = ""
+    hostname: str = ""
 
 
 ABSENT = Presence(serves=False, networks=frozenset())
@@ -47,8 +48,13 @@ def _service_as_found(network: NetworkId, service: NetworkService, own: Mapping[
 
 
 def _member_as_found(network: NetworkId, member: Member, presence: Presence) -> Member:
-    """A task without an interface on the network, as those of earlier versions, is reached through the node's own."""
+    """A task without an interface on the network, as those of earlier versions, is reached through the node's own. Of tasks on
+    other nodes no more is known than what managers say."""
+    if member.host:
+        return member
     balanced = member.balanced and presence.serves
+    if presence.hostname and not member.hostname:
+        member = msgspec.structs.replace(member, hostname=presence.hostname)
     if network not in presence.networks:
         return msgspec.structs.replace(member, v4=presence.address, v6="", balanced=balanced)
     return msgspec.structs.replace(member, balanced=balanced) if balanced != member.balanced else member
@@ -66,14 +72,28 @@ def balance_of(found: NetworkIntent) -> Balance:
     return balance
 
 
-def load(balance: Balance, way_out: str) -> str:
-    """The whole table; replaces one that exists. A task without an interface on the network is reached through `way_out`, the
-    interface to the node's own; its answers have to find the way back."""
-    chains = "".join(_chain_with_rules(address, balance[address]) for address in balance)
+def load(balance: Balance, way_out: str, gate: str = "") -> str:
+    """The whole table, with the chain of the task's `gate` if it has one; replaces a table that exists."""
     return f"""\
 add table {TABLE}
 delete table {TABLE}
 table {TABLE} {{
+{gate}\
+{_virtual(balance, way_out) if balance else ""}\
+}}
+"""
+
+
+def change_gate(gate: str) -> str:
+    """Another gate in a loaded table."""
+    return f"flush chain {TABLE} gate\ntable {TABLE} {{\n{gate}}}\n"
+
+
+def _virtual(balance: Balance, way_out: str) -> str:
+    """A task without an interface on the network is reached through `way_out`, the interface to the node's own; its answers
+    have to find the way back."""
+    chains = "".join(_chain_with_rules(address, balance[address]) for address in balance)
+    return f"""\
 {chains}\
 {_map("services4", "ipv4_addr", [one for one in balance if ":" not in one])}\
 {_map("services6", "ipv6_addr", [one for one in balance if ":" in one])}\
@@ -86,24 +106,24 @@ table {TABLE} {{
         type nat hook postrouting priority srcnat
         oifname "{way_out}" ct status dnat masquerade
     }}
-}}
 """
 
 
 def change(before: Balance, after: Balance) -> str:
-    """From one loaded table to another; "" if nothing has changed."""
+    """From one loaded table to another; "" if nothing has changed.
+    Neither may be empty: such a table has no place for others."""
     return "".join(_changes(before, after))
 
 
 def _changes(before: Balance, after: Balance) -> Iterator[str]:
     for address in before:
         if address not in after:
-            chain = f"{TABLE} {_chain(address)}"
+            chain = f"{TABLE} {chain_of(address)}"
             yield f"delete element {TABLE} {_map_of(address)} {{ {address} }}\nflush chain {chain}\ndelete chain {chain}\n"
     for address, backends in after.items():
         if before.get(address) == backends:
             continue
-        chain = _chain(address)
+        chain = chain_of(address)
         yield f"flush chain {TABLE} {chain}\n" if address in before else f"add chain {TABLE} {chain}\n"
         yield from (f"add rule {TABLE} {chain} {rule}\n" for rule in _rules(address, backends))
         if address not in before:
@@ -112,7 +132,7 @@ def _changes(before: Balance, after: Balance) -> Iterator[str]:
 
 def _chain_with_rules(address: str, backends: Sequence[str]) -> str:
     rules = "".join(f"        {rule}\n" for rule in _rules(address, backends))
-    return f"    chain {_chain(address)} {{\n{rules}    }}\n"
+    return f"    chain {chain_of(address)} {{\n{rules}    }}\n"
 
 
 def _rules(address: str, backends: Sequence[str]) -> Sequence[str]:
@@ -127,7 +147,7 @@ def _rules(address: str, backends: Sequence[str]) -> Sequence[str]:
 
 
 def _map(name: str, kind: str, addresses: Sequence[str]) -> str:
-    elements = ", ".join(f"{address} : goto {_chain(address)}" for address in addresses)
+    elements = ", ".join(f"{address} : goto {chain_of(address)}" for address in addresses)
     content = f"        elements = {{ {elements} }}\n" if elements else ""
     return f"    map {name} {{\n        type {kind} : verdict\n{content}    }}\n"
 
@@ -136,5 +156,6 @@ def _map_of(address: str) -> str:
     return "services6" if ":" in address else "services4"
 
 
-def _chain(address: str) -> str:
+def chain_of(address: str) -> str:
+    """The chain to which the map of a virtual address leads."""
     return f"to_{ip_address(address).packed.hex()}"

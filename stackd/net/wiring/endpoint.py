@@ -6,24 +6,24 @@ An open `Endpoint` keeps the namespace alive, so it is closed as soon as the tas
 from __future__ import annotations
 
 import os
-import socket
 from collections.abc import Container
 from contextlib import suppress
 from functools import partial
 from ipaddress import ip_interface
+from pathlib import Path
 
 from stackd.net import namespaces
-from stackd.net.flows import Flow, forget_flows
+from stackd.net.dns import sockets as names
+from stackd.net.flows import Flow, forget_flows, has_flows, has_senders
 from stackd.net.netlink import Netlink
-from stackd.net.nftables import Nft, NftFailed, generation, open_nft
+from stackd.net.nftables import NftFailed, Vigil, open_nft
 from stackd.net.wiring import balance as rules
 from stackd.net.wiring.balance import Balance
+from stackd.net.wiring.messages import moves
 from stackd.net.wiring.plan import Configure, Interface, subnet_of
 
 GATEWAY_INTERFACE = "eth0"
 """The way out, and to published ports: not ours."""
-
-_NETLINK_NETFILTER = 12
 
 
 class Endpoint:
@@ -32,23 +32,17 @@ class Endpoint:
     def __init__(self, namespace: str) -> None:
         self.descriptor = os.open(namespace, os.O_RDONLY)
         self._path = f"/proc/self/fd/{self.descriptor}"
-        self._netlink, self._reader = namespaces.inside(self._path, lambda: (Netlink(), _generation_reader()))
-        self._nft: Nft | None = None
+        self._netlink, self._vigil = namespaces.inside(self._path, lambda: (Netlink(), Vigil()))
         self._balance: Balance | None = None
-        self._generation = -1
+        self._gate = ""
+        self._left: set[str] = set()
+        """The virtual addresses that have lost tasks, and whose UDP clients may still send to those."""
 
     def close(self) -> None:
         """Let go of the namespace; what is in it stays."""
-        self.rest()
         self._netlink.close()
-        self._reader.close()
+        self._vigil.close()
         os.close(self.descriptor)
-
-    def rest(self) -> None:
-        """Give back what only changes of the rules need: some 100 KB."""
-        if self._nft is not None:
-            self._nft.close()
-            self._nft = None
 
     def interfaces(self) -> dict[str, Interface]:
         """Those that networks may have given it."""
@@ -63,6 +57,10 @@ class Endpoint:
             for index, link in links.items()
         }
 
+    def resize(self, interface: str, mtu: int) -> None:
+        """Have an interface send packets of this size at most. Connections follow."""
+        self._netlink.set_mtu(self._netlink.index(interface), mtu)
+
     def remove(self, interface: str) -> None:
         self._netlink.delete(interface)
 
@@ -70,6 +68,8 @@ class Endpoint:
         """Give an interface what it lacks. Once it is up, the kernel adds the routes of its addresses by itself."""
         index = self._netlink.index(missing.plug.interface)
         self._netlink.set_up(index)
+        if any(":" in address for address in missing.addresses):
+            namespaces.inside(self._path, partial(_allow_v6, missing.plug.interface))
         for address in missing.addresses:
             self._netlink.add_address(index, ip_interface(address))
         for address in missing.plug.addresses:
@@ -77,62 +77,85 @@ class Endpoint:
                 with suppress(FileExistsError):
                     self._netlink.add_subnet_route(index, ip_interface(address))
 
-    def balance(self, wanted: Balance) -> None:
-        """Load these virtual addresses. Raises NftFailed."""
-        if self._balance == wanted or (self._balance is None and not wanted):
+    def balance(self, wanted: Balance, gate: str = "") -> None:
+        """Load these virtual addresses, and with them the chain of the gate. Raises NftFailed."""
+        before, former = self._balance, self._gate
+        if wanted == (before or {}) and gate == former:
             return
-        before, self._balance = self._balance, None
-        self._change(before, wanted)
-        self._balance = wanted
-        self._forget_flows(before or {})
-        self._generation = generation(self._reader)
+        self._balance, self._gate = None, ""  # unless it works
+        with self._vigil.changing():
+            has_place = before and wanted and bool(gate) == bool(former)
+            if not (has_place and self._change(before or {}, wanted, former, gate)):
+                self._run(rules.load(wanted, GATEWAY_INTERFACE, gate))
+        self._balance, self._gate = wanted, gate
+        changed = {address: tasks for address, tasks in (before or {}).items() if tasks != wanted.get(address)}
+        if left := {address for address, tasks in changed.items() if set(tasks) - set(wanted.get(address, ()))}:
+            self._left |= left
+            self.forget_flows(thoroughly=False)
 
-    def _forget_flows(self, before: Balance) -> None:
-        """UDP clients would go on sending to tasks that have gone."""
-        balance = self._balance or {}
-        left = {address for address, backends in before.items() if set(backends) - set(balance.get(address, ()))}
-        if left:
+    def forget_flows(self, *, thoroughly: bool = True) -> None:
+        """Have UDP clients no longer send to tasks that have gone. The kernel takes milliseconds to look for them; if it isn't
+        done `thoroughly`, that is left for later where no program has a socket to go on with."""
+        if self._left:
             with suppress(OSError):  # the kernel doesn't tell: they are forgotten after two minutes
-                stale = partial(_is_stale, balance, left)
-                namespaces.inside(self._path, lambda: forget_flows(stale))
+                namespaces.inside(self._path, partial(self._forget_flows, thoroughly))
+
+    def _forget_flows(self, thoroughly: bool) -> None:
+        if has_flows():
+            if not (thoroughly or has_senders()):
+                return
+            forget_flows(partial(_is_stale, self._balance or {}, self._left))
+        self._left = set()
+
+    def clear(self) -> None:
+        """Remove all rules of ours, those for names as well. What fails stays, and does no harm without a network."""
+        for table in (rules.TABLE, names.TABLE):
+            with suppress(NftFailed):
+                self._run(f"add table {table}\ndelete table {table}\n")
 
     def mend(self) -> bool:
-        """Load the virtual addresses again if somebody has changed them; whether that was so. Raises NftFailed."""
-        if self._balance is None or generation(self._reader) == self._generation:
+        """Load virtual addresses and gate again if somebody has changed them; whether that was so. Raises NftFailed."""
+        if not self._vigil.is_disturbed():
             return False
         before = self._listing()
-        self._run(rules.load(self._balance, GATEWAY_INTERFACE))
-        self._generation = generation(self._reader)
+        self._run(rules.load(self._balance or {}, GATEWAY_INTERFACE, self._gate))
+        self._vigil.settle()
         return self._listing() != before
 
-    def _change(self, before: Balance | None, wanted: Balance) -> None:
-        if before is not None:
-            try:
-                self._run(rules.change(before, wanted))
-                return
-            except NftFailed:
-                pass  # the table isn't what we left: all of it is loaded
-        self._run(rules.load(wanted, GATEWAY_INTERFACE))
+    def _change(self, before: Balance, wanted: Balance, former: str, gate: str) -> bool:
+        """False if the tables aren't what we left: then all of it has to be loaded."""
+        try:
+            if gate == former and (batch := moves(before, wanted)):
+                self._vigil.load(batch)
+            else:
+                self._run(rules.change(before, wanted) + (rules.change_gate(gate) if gate != former else ""))
+        except (NftFailed, OSError):
+            return False
+        return True
 
     def _listing(self) -> str:
         try:
             return self._run(f"list table {rules.TABLE}")
         except NftFailed:
-            return ""  # it is gone
+            return ""  # it is gone, or there never was one
 
     def _run(self, text: str) -> str:
-        if self._nft is None:
-            self._nft = open_nft(self._path)
-        if self._nft is None:
+        """Opens the rules for just this: they would keep the whole table in memory, megabytes if there are many services."""
+        nft = open_nft(self._path)
+        if nft is None:
             raise NftFailed("nftables are gone")
-        return self._nft.run(text)
+        try:
+            return nft.run(text)
+        finally:
+            nft.close()
+
+
+def _allow_v6(interface: str) -> None:
+    """Docker turns IPv6 off in containers; left alone where it is on (the setting may be read-only)."""
+    setting = Path("/proc/sys/net/ipv6/conf", interface, "disable_ipv6")
+    if setting.exists() and setting.read_text().strip() != "0":
+        setting.write_text("0")
 
 
 def _is_stale(balance: Balance, addresses: Container[str], flow: Flow) -> bool:
     return flow.address in addresses and flow.answered_by not in balance.get(flow.address, ())
-
-
-def _generation_reader() -> socket.socket:
-    reader = socket.socket(socket.AF_NETLINK, socket.SOCK_RAW, _NETLINK_NETFILTER)
-    reader.bind((0, 0))
-    return reader

@@ -9,17 +9,20 @@ from __future__ import annotations
 import errno
 import hashlib
 import os
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
+from contextlib import suppress
 from ipaddress import ip_interface
 from pathlib import Path
 from typing import assert_never
 
 from stackd.base.ids import NetworkId
-from stackd.net import namespaces
-from stackd.net.netlink import Netlink
+from stackd.net import namespaces, wireguard
+from stackd.net.forwarding import Forwarding, Reach
 from stackd.net.wiring.endpoint import Endpoint
 from stackd.net.wiring.plan import (
+    TUNNEL,
     AddNetwork,
+    AddTunnel,
     Bridge,
     Configure,
     Connect,
@@ -30,6 +33,7 @@ from stackd.net.wiring.plan import (
     RemoveNetwork,
     RemovePort,
 )
+from stackd.net.wiring.tunnel import PORT, USUAL_MTU, Tunnel, hardware_address, inner_mtu
 
 NAMESPACES = Path("/run/stackd/networks")
 """Not in the data directory: that may be removed while networks are there, and outlives the host's going down."""
@@ -39,8 +43,8 @@ _OWNER = "owner"
 
 _BRIDGE = "bridge"
 
-MTU = 1450
-"""Leaves room for what carries packets between nodes."""
+_TRIAL_VNI = (1 << 24) - 1
+"""The last id that a network would get."""
 
 
 class Kernel:
@@ -49,7 +53,13 @@ class Kernel:
     def __init__(self, owner: Path) -> None:
         self._owner = owner
         self.place = NAMESPACES / hashlib.sha256(os.fsencode(owner)).hexdigest()[:12]
-        self._sockets: dict[NetworkId, Netlink] = {}
+        self.outer_mtu, self.version = USUAL_MTU, 4
+        """The largest packet between the hosts, and their IP version: interfaces leave room for what carries theirs."""
+        self.encrypted: frozenset[NetworkId] = frozenset()
+        """The networks in which there has to be room for encryption as well."""
+        self.has_tunnels = False
+        """Whether networks can lead to other nodes; known once `try_out` has returned."""
+        self._sockets: dict[NetworkId, Forwarding] = {}
 
     def close(self) -> None:
         """Let go; everything stays as it is."""
@@ -65,6 +75,7 @@ class Kernel:
             endpoint = Endpoint(str(probe))
             try:
                 endpoint.balance({"192.0.2.1": (), "192.0.2.2": ("192.0.2.3", "192.0.2.4"), "2001:db8::1": ("2001:db8::2",)})
+                self.has_tunnels = _takes_tunnels(endpoint.descriptor)
             finally:
                 endpoint.close()
         finally:
@@ -100,12 +111,24 @@ class Kernel:
             case Join(network=network, port=port):
                 inside = self._inside(network)
                 inside.join(inside.index(port), inside.index(_BRIDGE))
+            case AddTunnel(network=network, tunnel=tunnel):
+                self._add_tunnel(network, tunnel)
             case Connect(plug=plug):
                 self._connect(plug, endpoints[plug.endpoint])
             case Configure(plug=plug):
                 endpoints[plug.endpoint].configure(operation)
             case unknown:
                 assert_never(unknown)
+
+    def reach(self, network: NetworkId) -> Reach:
+        """What the network's tunnel knows of other nodes. Raises OSError if there is none."""
+        inside = self._inside(network)
+        return inside.reach(inside.index(TUNNEL))
+
+    def change_reach(self, network: NetworkId, before: Reach, after: Reach) -> int:
+        """Have a tunnel that knows `before` know `after`; how many entries it lacked. Raises OSError."""
+        inside = self._inside(network)
+        return inside.change_reach(inside.index(TUNNEL), before, after)
 
     def _bridge(self, network: NetworkId) -> Bridge:
         if not namespaces.is_namespace(self.place / network):
@@ -125,29 +148,65 @@ class Kernel:
             namespaces.make(self.place / network)
         inside = self._inside(network)
         try:
-            index = inside.add_bridge(_BRIDGE, _hardware_address(network.encode()))
+            index = inside.add_bridge(_BRIDGE, hardware_address(network.encode()))
         except FileExistsError:
             index = inside.index(_BRIDGE)
         inside.set_up(index)
 
+    def _add_tunnel(self, network: NetworkId, tunnel: Tunnel) -> None:
+        inside = self._inside(network)
+        inside.delete(TUNNEL)
+        namespace = os.open(self.place / network, os.O_RDONLY)
+        try:
+            with Forwarding() as host:
+                host.add_tunnel(TUNNEL, tunnel.vni, PORT, namespace, mtu=self._mtu(network), is_v6=tunnel.version == 6)
+        finally:
+            os.close(namespace)
+        inside.join(inside.index(TUNNEL), inside.index(_BRIDGE))
+
     def _remove(self, network: NetworkId) -> None:
-        """The kernel takes down what is in it, in the background: one by one each interface would take 10 ms."""
+        """The kernel takes down what is in it, in the background: one by one each interface would take 10 ms. The tunnel goes
+        first: as long as it is there nobody else can have its id."""
+        if namespaces.is_namespace(self.place / network):
+            self._inside(network).delete(TUNNEL)
         self._forget(network)
         namespaces.remove(self.place / network)
         if os.listdir(self.place) == [_OWNER]:
             _remove_place(self.place)
 
     def _connect(self, plug: Plug, endpoint: Endpoint) -> None:
-        inside = self._inside(plug.network)
-        inside.delete(plug.endpoint)
-        endpoint.remove(plug.interface)
-        address = _hardware_address(ip_interface(plug.addresses[0]).packed)
-        bridge = inside.index(_BRIDGE)
-        inside.add_veth(plug.endpoint, bridge, plug.interface, endpoint.descriptor, address, mtu=MTU)
+        """Mostly there is nothing of these names yet, so nobody looks first."""
+        try:
+            self._add_pair(plug, endpoint)
+        except FileExistsError:
+            self._inside(plug.network).delete(plug.endpoint)
+            endpoint.remove(plug.interface)
+            self._add_pair(plug, endpoint)
 
-    def _inside(self, network: NetworkId) -> Netlink:
+    def _add_pair(self, plug: Plug, endpoint: Endpoint) -> None:
+        inside = self._inside(plug.network)
+        address = hardware_address(ip_interface(plug.addresses[0]).packed)
+        bridge = inside.index(_BRIDGE)
+        inside.add_veth(plug.endpoint, bridge, plug.interface, endpoint.descriptor, address, mtu=self._mtu(plug.network))
+
+    def resize(self, network: NetworkId, endpoints: Mapping[str, Endpoint], plugs: Iterable[Plug]) -> None:
+        """Have all interfaces of a network take the largest packets that get through now. Raises OSError."""
+        inside, mtu = self._inside(network), self._mtu(network)
+        for link in inside.links():
+            if link.name != "lo":
+                inside.set_mtu(link.index, mtu)
+        for plug in plugs:
+            if plug.network == network and plug.endpoint in endpoints:
+                endpoints[plug.endpoint].resize(plug.interface, mtu)
+
+    def _mtu(self, network: NetworkId) -> int:
+        if network in self.encrypted:
+            return inner_mtu(min(wireguard.MTU, self.outer_mtu - wireguard.OVERHEAD), 6)
+        return inner_mtu(self.outer_mtu, self.version)
+
+    def _inside(self, network: NetworkId) -> Forwarding:
         if network not in self._sockets:
-            self._sockets[network] = Netlink.inside(str(self.place / network))
+            self._sockets[network] = Forwarding.inside(str(self.place / network))
         return self._sockets[network]
 
     def _forget(self, network: NetworkId) -> None:
@@ -155,18 +214,29 @@ class Kernel:
             netlink.close()
 
 
+def _takes_tunnels(namespace: int) -> bool:
+    """Whether the kernel knows VXLAN, and lets us have it."""
+    try:
+        with Forwarding() as host:
+            host.add_tunnel(TUNNEL, _TRIAL_VNI, PORT, namespace, mtu=USUAL_MTU)
+    except FileExistsError:
+        return True  # another daemon is just trying, too
+    except OSError:
+        return False
+    return True
+
+
 def remove_orphans() -> None:
-    """Remove the networks of data directories that are gone: nobody is left who would."""
+    """Remove the networks of data directories that are gone: nobody is left who would. Where that fails another daemon is just
+    making or removing them, or the next one tries again."""
     for place in NAMESPACES.iterdir() if NAMESPACES.is_dir() else ():
-        try:
+        with suppress(OSError):
             if Path((place / _OWNER).read_text()).is_dir():
                 continue
-        except OSError:
-            continue  # somebody is just making it, or removing it
-        for path in place.iterdir():
-            if path.name != _OWNER:
-                namespaces.remove(path)
-        _remove_place(place)
+            for path in place.iterdir():
+                if path.name != _OWNER:
+                    namespaces.remove(path)
+            _remove_place(place)
 
 
 def _remove_place(place: Path) -> None:
@@ -176,8 +246,3 @@ def _remove_place(place: Path) -> None:
     except OSError as error:
         if error.errno != errno.ENOTEMPTY:  # somebody has just made one again
             raise
-
-
-def _hardware_address(seed: bytes) -> bytes:
-    """A locally administered address. That of a task tells its IPv4 address, as Docker makes them."""
-    return b"\x02\x42" + (seed if len(seed) == 4 else hashlib.sha256(seed).digest()[:4])

@@ -13,6 +13,15 @@ from types import MappingProxyType
 from typing import assert_never
 
 from stackd.base.ids import NetworkId
+from stackd.engine.state.values import Attachment
+from stackd.net.wiring.tunnel import Tunnel
+
+TUNNEL = "vxlan0"
+"""The port of a network's bridge that leads to other nodes."""
+
+Tunnels = Mapping[NetworkId, Tunnel]
+
+NO_TUNNELS: Tunnels = MappingProxyType({})
 
 
 @dataclass(frozen=True, slots=True)
@@ -24,6 +33,20 @@ class Plug:
     network: NetworkId
     interface: str
     addresses: tuple[str, ...]
+
+
+def plugs_of(name: str, attachments: Sequence[Attachment], first: int = 1) -> tuple[Plug, ...]:
+    """A task's interfaces on its networks: eth1, eth2, ... in the order of the attachments; the `first` ones aren't ours. With
+    0 they are called after their networks, so that each may come and go."""
+    return tuple(
+        Plug(
+            name,
+            one.network,
+            f"eth{number}" if first else f"sd{one.network[:13]}",
+            tuple(str(ip_interface(text)) for text in (one.v4, one.v6) if text),
+        )
+        for number, one in enumerate(attachments, start=first)
+    )
 
 
 @dataclass(frozen=True, slots=True)
@@ -79,6 +102,14 @@ class Join:
 
 
 @dataclass(frozen=True, slots=True)
+class AddTunnel:
+    """The port that leads to other nodes, in the bridge and up."""
+
+    network: NetworkId
+    tunnel: Tunnel
+
+
+@dataclass(frozen=True, slots=True)
 class Connect:
     """A new pair of interfaces between bridge and endpoint, in place of what is left of an old one. It has no address yet."""
 
@@ -94,12 +125,15 @@ class Configure:
     subnets: tuple[str, ...]
 
 
-Operation = AddNetwork | RemoveNetwork | RemovePort | Join | Connect | Configure
+Operation = AddNetwork | RemoveNetwork | RemovePort | Join | AddTunnel | Connect | Configure
 
 
-def plan(plugs: Sequence[Plug], found: Found) -> list[Operation]:
-    """What has to be done so that the kernel has these plugs, the networks that they need, and nothing else."""
-    return [*additions(plugs, found), *_leftovers(plugs, found)]
+def plan(plugs: Sequence[Plug], found: Found, tunnels: Tunnels = NO_TUNNELS) -> list[Operation]:
+    """What has to be done so that the kernel has these plugs, the networks that they need, the `tunnels` of those that lead to
+    other nodes, and nothing else."""
+    used = {plug.network for plug in plugs}
+    wanted = {network: tunnel for network, tunnel in tunnels.items() if network in used}
+    return [*additions(plugs, found), *_tunnels(wanted, found), *_leftovers(plugs, found, wanted)]
 
 
 def additions(plugs: Sequence[Plug], found: Found) -> Iterator[Operation]:
@@ -130,14 +164,25 @@ def _connection(plug: Plug, found: Found) -> Iterator[Operation]:
         yield Configure(plug, addresses, subnets)
 
 
-def _leftovers(plugs: Sequence[Plug], found: Found) -> Iterator[Operation]:
+def _tunnels(tunnels: Tunnels, found: Found) -> Iterator[Operation]:
+    for network, tunnel in tunnels.items():
+        if not found.networks.get(network, Bridge()).ports.get(TUNNEL):
+            yield AddTunnel(network, tunnel)
+
+
+def _leftovers(plugs: Sequence[Plug], found: Found, tunnels: Tunnels) -> Iterator[Operation]:
     used = {plug.network for plug in plugs}
-    wanted = {(plug.network, plug.endpoint) for plug in plugs}
+    wanted = {(plug.network, plug.endpoint) for plug in plugs} | {(network, TUNNEL) for network in tunnels}
     for network, bridge in found.networks.items():
         if network not in used:
             yield RemoveNetwork(network)
             continue
         yield from (RemovePort(network, port) for port in bridge.ports if (network, port) not in wanted)
+
+
+def network_of(operation: Operation) -> NetworkId:
+    """The network that an operation is about."""
+    return operation.plug.network if isinstance(operation, Connect | Configure) else operation.network
 
 
 def in_words(operation: Operation, names: Mapping[str, str] = MappingProxyType({})) -> str:
@@ -147,6 +192,10 @@ def in_words(operation: Operation, names: Mapping[str, str] = MappingProxyType({
             return f"the bridge of network {network} is missing or down"
         case RemoveNetwork(network=network):
             return f"network {network} is there, and no task needs it"
+        case RemovePort(network=network, port=port) if port == TUNNEL:
+            return f"network {network} leads to other nodes, and no task there is on it"
+        case AddTunnel(network=network):
+            return f"network {network} doesn't lead to other nodes"
         case RemovePort(network=network, port=port):
             return f"{port} is on network {network}, and is no task's"
         case Join(network=network, port=port):

@@ -57,6 +57,10 @@ class _Checker:
                 path = f"{self._path}.deploy.{name}"
                 message = f"{path} has no effect: a job isn't updated, it runs again"
                 self._problems.key_warning("spec.key.ignored", message, path, "remove it")
+        if self._service.extension.run and mode not in JOB_MODES:
+            path = f"{self._path}.x-stackd.run"
+            message = f"{path} has no effect: the service runs all the time"
+            self._problems.key_warning("spec.key.ignored", message, path, "it is for jobs: deploy.mode: replicated-job")
 
     def check_update(self) -> None:
         """Warns of an update that stops all tasks at once, which nobody means who asked for several."""

@@ -8,6 +8,7 @@ from collections.abc import Mapping
 from stackd.spec import shorthand, templating
 from stackd.spec.check.dependencies import check_dependencies
 from stackd.spec.check.ports import check_ports
+from stackd.spec.check.routes import check_routes
 from stackd.spec.check.service import check_service
 from stackd.spec.check.template import check_template
 from stackd.spec.check.volumes import check_volumes
@@ -24,6 +25,7 @@ def check(document: StackDocument, stack: str, problems: PlacedProblems) -> None
         _check_scoped_name(stack, service.name, problems)
         check_service(service, problems)
     check_ports(document.services.values(), problems)
+    check_routes(document.services.values(), problems)
     check_volumes(document, problems)
     check_dependencies(document, problems)
     sections: tuple[tuple[str, Mapping[str, Named]], ...] = (

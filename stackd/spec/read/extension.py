@@ -9,12 +9,15 @@ from __future__ import annotations
 from msgspec.structs import replace
 
 from stackd.base.time import Duration
-from stackd.spec.document import Extension
+from stackd.spec.document import Extension, Located
 from stackd.spec.read import keys
 from stackd.spec.read.amounts import duration
+from stackd.spec.read.backup import read_backup
+from stackd.spec.read.routes import read_routes
 from stackd.spec.read.value import Fields, Value
-from stackd.spec.stack import EXECUTORS, WhenLost
+from stackd.spec.stack import EXECUTORS, Route, WhenLost
 
+_RUNS = ("on-change", "each-deploy")
 _DRAIN_ORDERS = ("stop-first", "start-first")
 
 
@@ -26,7 +29,11 @@ def read_stack_extension(value: Value) -> Extension:
 def read_service_extension(value: Value) -> Extension:
     fields = value.fields(keys.SERVICE_EXTENSION)
     deadline = fields.read("update", _progress_deadline, None)
-    return replace(_common(fields), progress_deadline=deadline)
+    run = fields.read("run", lambda field: field.choice(_RUNS), "")
+    backup = fields.read("backup", read_backup, None)
+    none: tuple[Located[Route], ...] = ()
+    routes = fields.read("route", read_routes, none)
+    return replace(_common(fields), progress_deadline=deadline, run=run, backup=backup, routes=routes)
 
 
 def check_object_extension(value: Value) -> None:
@@ -39,6 +46,7 @@ def _common(fields: Fields) -> Extension:
         executor=fields.read("executor", lambda field: field.choice(EXECUTORS), ""),
         fence=fields.read("fence", Value.boolean, None),
         drain=fields.read("drain", lambda field: field.choice(_DRAIN_ORDERS), ""),
+        drain_time=fields.read("drain_time", duration, None),
         when_lost=fields.read("volumes", _when_lost, ""),
     )
 

@@ -126,15 +126,41 @@ CONFIG = _keys(f"name file content environment external labels template_driver {
 
 SECRET = _keys(f"name file content environment external labels driver driver_opts template_driver {EXTENSION}")
 
-STACK_EXTENSION = _keys("executor fence drain volumes", "approval health_gate hooks prune wave")
+_APPROVAL = "write it in .stackd.yaml at the source's root: stacks: {STACK: {approval: manual}}"
+_PRUNE = "write it in .stackd.yaml at the source's root: stacks: {STACK: {prune: manual}}; volumes are never removed"
+_JOBS = "write a service with deploy.mode: replicated-job; what comes after it names it in depends_on, with its condition"
+_ORDER = "write depends_on: {SERVICE: {condition: service_healthy}} in what comes later"
 
-SERVICE_EXTENSION = _keys("executor fence drain volumes update", "approval health_gate hooks moved_from prune wave")
+STACK_EXTENSION = _keys(
+    "executor fence drain drain_time volumes", approval=_APPROVAL, health_gate=_ORDER, hooks=_JOBS, prune=_PRUNE, wave=_ORDER
+)
+
+SERVICE_EXTENSION = _keys(
+    "executor fence drain drain_time volumes update run backup route",
+    moved_from="it isn't needed: a service with another name finds the data of its volumes",
+    approval=_APPROVAL,
+    health_gate=_ORDER,
+    hooks=_JOBS,
+    prune=_PRUNE,
+    wave=_ORDER,
+)
 
 UPDATE_EXTENSION = _keys("progress_deadline")
 
+ROUTE = _keys(
+    "host path port tls http2",
+    elsewhere={"drain": "write it beside route, as drain_time", "websocket": "websockets need no setting"},
+)
+
 VOLUMES_EXTENSION = _keys("when_lost")
 
-OBJECT_EXTENSION = _keys("", "moved_from prune")
+BACKUP = _keys("to schedule time_zone keep before hold")
+
+BACKUP_KEEP = _keys("last daily weekly monthly")
+
+OBJECT_EXTENSION = _keys(
+    "", moved_from="name it as before: `name: OLD_NAME`", prune="volumes are never removed, all else goes with its last use"
+)
 
 _DEPLOY = _keys("mode replicas endpoint_mode update_config rollback_config restart_policy resources placement labels")
 

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import posixpath
-from collections.abc import Iterable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 
 import msgspec
 
@@ -25,7 +25,8 @@ from stackd.spec.document import (
     TmpfsDocument,
     VolumeOptionsDocument,
 )
-from stackd.spec.hostpaths import host_path
+from stackd.spec.files import Packed
+from stackd.spec.hostpaths import host_path, is_relative
 from stackd.spec.names import PREDEFINED_NETWORKS, name_of
 from stackd.spec.nodes import nearest
 from stackd.spec.placed import PlacedProblems
@@ -48,13 +49,16 @@ class Links:
         directory: str | None,
         environment: Mapping[str, str],
         problems: PlacedProblems,
+        pack: Callable[[str], Packed] | None = None,
     ) -> None:
+        """`pack`: see `Surroundings`."""
         self.used: set[tuple[str, str]] = set()
         self._document = document
         self._stack = stack
         self._directory = directory
         self._environment = environment
         self._problems = problems
+        self._pack = pack
 
     def is_defined(self, kind: str, key: str, known: Iterable[str], said: Located[object]) -> bool:
         """Whether the top level has the object; reports it if not."""
@@ -112,6 +116,8 @@ class Links:
     def _sourced(self, mount: Mount, said: Located[MountDocument]) -> Mount:
         """The mount with its source as it is on the node or in the cluster."""
         match mount.type:
+            case MountType.BIND if self._pack is not None and is_relative(mount.source):
+                return self._packed(mount, said, self._pack)
             case MountType.BIND:
                 return msgspec.structs.replace(mount, source=posixpath.normpath(self.host_path(said)))
             case MountType.VOLUME if mount.source:
@@ -120,6 +126,19 @@ class Links:
                 return self._of_volume(mount, said)
             case _:
                 return mount
+
+    def _packed(self, mount: Mount, said: Located[MountDocument], pack: Callable[[str], Packed]) -> Mount:
+        """Files beside the stack file that nodes fetch."""
+        try:
+            if not mount.read_only:
+                message = f'"{mount.source}" comes from git, and can only be mounted read-only'
+                hint = "add :ro (read_only: true); what the service writes belongs in a volume"
+                raise StackdError("spec.mount.relative_in_git", message, hint=hint)
+            packed = pack(mount.source)
+        except StackdError as error:
+            self._problems.error_at(error.code, f"{said.path}: {error.message}", said, error.hint)
+            return mount
+        return brought(mount, mount.source, packed)
 
     def host_path(self, said: Located[MountDocument]) -> str:
         """The absolute path of a bind mount's source."""
@@ -198,6 +217,13 @@ class Links:
             hint = _near("config", said.config, list(self._document.configs))
             self._problems.error("spec.reference.undefined", message, f"{path}.config", hint)
         return CredentialSpec(config=name_of(self._stack, said.config, self._document.configs.get(said.config)))
+
+
+def brought(mount: Mount, path: str, packed: Packed) -> Mount:
+    """A mount of what nodes fetch; `path` is where it lies, from the stack file's folder."""
+    source = posixpath.normpath(path)
+    shown = source if source.startswith("..") else f"./{source}"
+    return msgspec.structs.replace(mount, source=shown, content=packed.digest, size_bytes=packed.size_bytes)
 
 
 def networks_of(service: ServiceDocument) -> Mapping[str, AttachmentDocument | None]:

@@ -28,6 +28,7 @@ from stackd.spec.resolve.container import container_of, log_driver_of
 from stackd.spec.resolve.links import DEFAULT_NETWORK, Links
 from stackd.spec.sourcemap import SourceMap
 from stackd.spec.stack import (
+    USUAL_DRAIN_TIME,
     ConfigSpec,
     External,
     ExternalKind,
@@ -95,7 +96,7 @@ class _Resolver:
         self._around = around
         self._stack = stack
         self._problems = problems
-        self._links = Links(document, stack, around.files.directory, around.environment, problems)
+        self._links = Links(document, stack, around.files.directory, around.environment, problems, around.pack)
 
     def spec(self) -> StackSpec:
         configs = self._configs()
@@ -130,6 +131,7 @@ class _Resolver:
             log=log_driver_of(service),
             executor=service.extension.executor,
             fence=bool(service.extension.fence),
+            drain_time_ns=USUAL_DRAIN_TIME if service.extension.drain_time is None else service.extension.drain_time,
         )
         return ServiceSpec(name=service.name, task=task, settings=settings_of(service))
 

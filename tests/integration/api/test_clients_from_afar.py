@@ -26,7 +26,7 @@ from stackd.security.identity import NodeIdentity, NodeKey, UserIdentity
 from cli_control import a_node
 from manager_cluster import SystemClock
 
-WAIT_SECONDS = 10.0
+WAIT_SECONDS = 30.0
 
 
 class Handler:
@@ -116,7 +116,7 @@ def test_a_person_is_known_by_the_certificate(root: Root, manager: str, handler:
 def test_the_next_manager_is_asked_if_one_does_not_answer(
     root: Root, manager: str, silent: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(remote, "TRY_SECONDS", 0.3)
+    monkeypatch.setattr(remote, "TRY_SECONDS", 2.0)
     with Client(silent, manager, material=root.user("ann")) as client:
         assert client.call(NODES, Empty()).items
 

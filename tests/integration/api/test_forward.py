@@ -121,7 +121,7 @@ def call(manager: Manager, method: str, request: object, *, by: TlsMaterial | No
                 await manager.follows.serve(stack)
             async with secure_channel(f"127.0.0.1:{manager.port}", by or material("w1", Role.WORKER)) as channel:
                 answers = channel.unary_stream(f"/{codec.CONTROL_SERVICE}/{method}")(
-                    codec.encode(request), metadata=metadata, timeout=10
+                    codec.encode(request), metadata=metadata, timeout=30
                 )
                 return [answer async for answer in answers]
 
@@ -178,14 +178,14 @@ def test_without_a_leader_the_caller_is_told_so(follower: Manager) -> None:
     assert failure(caught.value).code == "manager.no_leader"
 
 
-def test_a_leader_that_has_gone_is_told(follower: Manager) -> None:
+def test_of_a_leader_that_has_gone_it_is_told_that_it_has_heard_nothing(follower: Manager) -> None:
     gone = leader_of(follower)
     gone.port = 1
     follower.follows = Manager("m3")
     follower.leader = lambda: follower.way_to(1)  # type: ignore[method-assign]
     with pytest.raises(grpc.aio.AioRpcError) as caught:
         call(follower, "Services", ListRequest())
-    assert failure(caught.value).code == "manager.leader_lost"
+    assert failure(caught.value).code == "manager.no_leader"
 
 
 def test_managers_that_take_each_other_for_the_leader_pass_nothing_round(follower: Manager) -> None:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import gc
 from collections.abc import AsyncIterator
 from contextlib import AbstractAsyncContextManager, asynccontextmanager
 from pathlib import Path
@@ -10,11 +11,11 @@ from pathlib import Path
 import grpc.aio
 import pytest
 from stackd.api.dispatch import FromAgent, FromManager, Heartbeat
-from stackd.api.grpc_stream import dispatcher_handlers, open_session
+from stackd.api.grpc_stream import ClientStream, dispatcher_handlers, open_session
 from stackd.api.stream import Stream, StreamClosed
 from stackd.base.errors import Unavailable
 
-from stream_contract import Pair, StreamContract
+from stream_contract import WAIT_SECONDS, Pair, StreamContract
 
 
 @asynccontextmanager
@@ -69,6 +70,47 @@ class TestGrpcStream(StreamContract):
         return a_session(self.path)
 
 
+def test_a_sender_that_is_cancelled_leaves_the_stream_to_the_others(tmp_path: Path) -> None:
+    async def run() -> None:
+        async with a_session(tmp_path / "s") as (agent, manager):
+            for turns in range(6):
+                sending = asyncio.create_task(agent.send(Heartbeat()))
+                for _ in range(turns):
+                    await asyncio.sleep(0)
+                sending.cancel()
+                await asyncio.wait([sending])
+                await agent.send(Heartbeat())
+                assert await manager.receive() == Heartbeat()
+
+    asyncio.run(asyncio.wait_for(run(), WAIT_SECONDS))
+
+
+def test_a_message_that_fails_after_its_sender_has_left_is_no_bug() -> None:
+    class Call:
+        async def write(self, _payload: bytes) -> None:
+            await broken.wait()
+            raise asyncio.InvalidStateError("the call is over")
+
+    async def run() -> None:
+        stream = ClientStream(Call())
+        sending = asyncio.create_task(stream.send(Heartbeat()))
+        await asyncio.sleep(0)
+        await asyncio.sleep(0)
+        sending.cancel()
+        await asyncio.wait([sending])
+        broken.set()
+        await asyncio.sleep(0.01)
+        del sending, stream
+        gc.collect()
+        await asyncio.sleep(0)
+
+    broken, bugs = asyncio.Event(), []
+    with asyncio.Runner() as runner:
+        runner.get_loop().set_exception_handler(lambda _loop, context: bugs.append(context))
+        runner.run(run())
+    assert bugs == []
+
+
 def test_a_manager_that_dies_ends_the_agents_stream(tmp_path: Path) -> None:
     async def run() -> None:
         async def serve(stream: Stream[FromAgent, FromManager], _peer: str) -> None:
@@ -87,7 +129,7 @@ def test_a_manager_that_dies_ends_the_agents_stream(tmp_path: Path) -> None:
                 await agent.receive()
             await agent.close()
 
-    asyncio.run(asyncio.wait_for(run(), 10))
+    asyncio.run(asyncio.wait_for(run(), WAIT_SECONDS))
 
 
 def test_no_manager_at_all_is_unavailable(tmp_path: Path) -> None:
@@ -97,4 +139,4 @@ def test_no_manager_at_all_is_unavailable(tmp_path: Path) -> None:
                 await open_session(channel)
         assert caught.value.code == "api.manager.unreachable"
 
-    asyncio.run(asyncio.wait_for(run(), 10))
+    asyncio.run(asyncio.wait_for(run(), WAIT_SECONDS))

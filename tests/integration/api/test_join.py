@@ -6,7 +6,7 @@ import asyncio
 import ssl
 import time
 from collections.abc import AsyncIterator
-from contextlib import asynccontextmanager
+from contextlib import asynccontextmanager, suppress
 from dataclasses import dataclass, field
 
 import pytest
@@ -23,6 +23,7 @@ from stackd.security.tls import unverified_context
 from stackd.security.tokens import JoinSecrets, JoinToken, new_secret
 
 NOW = Instant(time.time_ns())
+WAIT_SECONDS = 30.0
 
 
 @dataclass
@@ -181,6 +182,19 @@ def test_nobody_there_is_said_with_the_address() -> None:
         asyncio.run(scenario())
 
 
+async def answered(manager: Manager, said: bytes) -> bytes:
+    """What the manager answers to these bytes until it ends the connection, be it in the middle of a slow handshake."""
+    async with asyncio.timeout(WAIT_SECONDS):
+        with suppress(OSError):
+            reader, writer = await asyncio.open_connection("127.0.0.1", manager.port, ssl=unverified_context())
+            try:
+                writer.write(said)
+                return await reader.read()
+            finally:
+                writer.transport.abort()
+    return b""
+
+
 @pytest.mark.parametrize(
     "said",
     [
@@ -193,19 +207,13 @@ def test_nobody_there_is_said_with_the_address() -> None:
     ],
 )
 def test_garbage_is_cut_off_and_the_next_joiner_served(said: bytes, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(joining, "SERVE_SECONDS", 0.3)
     manager = Manager()
 
     async def scenario() -> bytes:
         async with manager.serving():
-            reader, writer = await asyncio.open_connection("127.0.0.1", manager.port, ssl=unverified_context())
-            writer.write(said)
-            try:
-                async with asyncio.timeout(5):
-                    left = await reader.read()
-            except OSError:
-                left = b""
-            writer.transport.abort()
+            with monkeypatch.context() as hurried:
+                hurried.setattr(joining, "SERVE_SECONDS", 1.0)
+                left = await answered(manager, said)
             await join(manager.address, manager.token, a_request(manager.token, NodeKey.create()))
         return left
 
@@ -213,22 +221,17 @@ def test_garbage_is_cut_off_and_the_next_joiner_served(said: bytes, monkeypatch:
 
 
 def test_who_dribbles_bytes_or_never_begins_tls_is_cut_off(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(joining, "SERVE_SECONDS", 0.3)
+    monkeypatch.setattr(joining, "SERVE_SECONDS", 1.0)
     manager = Manager()
 
     async def scenario() -> None:
         async with manager.serving():
-            silent, silent_writer = await asyncio.open_connection("127.0.0.1", manager.port)
-            slow, slow_writer = await asyncio.open_connection("127.0.0.1", manager.port, ssl=unverified_context())
-            slow_writer.write(b"\x00")
-            async with asyncio.timeout(5):
-                for reader in (silent, slow):
-                    try:
-                        assert await reader.read() == b""
-                    except OSError:
-                        pass  # cut off with a reset
-            for writer in (silent_writer, slow_writer):
-                writer.transport.abort()
+            silent, writer = await asyncio.open_connection("127.0.0.1", manager.port)
+            assert await answered(manager, b"\x00") == b""
+            async with asyncio.timeout(WAIT_SECONDS):
+                with suppress(ConnectionResetError):
+                    assert await silent.read() == b""
+            writer.transport.abort()
 
     asyncio.run(scenario())
 
@@ -242,7 +245,7 @@ def test_one_connection_too_many_takes_the_place_of_the_one_that_was_silent_long
     async def scenario() -> None:
         async with manager.serving():
             held = [await asyncio.open_connection("127.0.0.1", manager.port) for _ in range(3)]
-            async with asyncio.timeout(5):
+            async with asyncio.timeout(WAIT_SECONDS):
                 assert await held[0][0].read() == b""
             await join(manager.address, manager.token, a_request(manager.token, NodeKey.create()))
             for _, writer in held:

@@ -22,6 +22,8 @@ from stackd.engine.state.values import Principal, PrincipalKind, Role
 from stackd.security.authority import Authority
 from stackd.security.identity import NodeIdentity, NodeKey
 
+from node import free_port
+
 NOW = Instant(time.time_ns())
 AUTHORITY = Authority.create(NOW)
 SOMEBODY = Caller(principal=Principal(kind=PrincipalKind.LOCAL_USER, name="0"))
@@ -43,7 +45,7 @@ async def _services(_request: bytes, _context: Any) -> bytes:
 
 
 @asynccontextmanager
-async def leader(port: int = 0) -> AsyncIterator[int]:
+async def leader(port: int) -> AsyncIterator[int]:
     """A leader that lists its services; the port that it is reached at."""
     theirs = material("m1")
     handler = grpc.method_handlers_generic_handler(
@@ -89,7 +91,7 @@ def test_calls_share_a_connection_until_another_manager_leads_or_the_certificate
 def test_a_leader_that_is_back_where_it_was_is_reached_again() -> None:
     async def scenario() -> None:
         async with asyncio.TaskGroup() as group:
-            async with leader() as port:
+            async with leader(free_port()) as port:
                 route = LeaderRoute(lambda: ManagerAddress.parse(f"127.0.0.1:{port}"), lambda: OURS, group)
                 assert await answered(route)
             for _ in range(5):

@@ -21,7 +21,7 @@ from stackd.security.identity import NodeIdentity, NodeKey
 from tests.company_roots import a_root
 
 NOW = Instant(time.time_ns())
-CALL_SECONDS = 5
+CALL_SECONDS = 30
 
 
 @pytest.fixture(scope="module")

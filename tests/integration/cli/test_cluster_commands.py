@@ -56,23 +56,28 @@ def from_afar(node: ClusterNode, context: Path | str, *arguments: str) -> subpro
     return subprocess.run(command, capture_output=True, text=True, timeout=WAIT_SECONDS, check=False, env=environment)
 
 
+def until_spoken(node: ClusterNode) -> None:
+    """Wait until the speakers on both nodes have said something."""
+
+    def said() -> set[str]:
+        return {line.partition("@")[2] for line in run(node, "service", "logs", "talk_speaker").splitlines()}
+
+    node.eventually(lambda: said() == {"node1 | hello", "node2 | hello"}, "both are heard")
+
+
 def test_a_cluster_is_formed_used_from_afar_and_taken_apart(cluster: Cluster, tmp_path: Path) -> None:
     one, two = cluster.nodes
     assert one.cli("node", "ls").err.startswith("error[daemon.no_cluster]")
     found(one)
     assert "joined the cluster as a worker." in join(two, one, "worker")
-    _, first, second = run(one, "node", "ls").splitlines()
-    assert first.split()[1:] == ["*", "node1", "Ready", "Active", "Leader"]
-    assert second.split()[1:] == ["node2", "Ready", "Active"]
+    formed = [["*", "node1", "Ready", "Active", "Leader"], ["node2", "Ready", "Active"]]
+    cluster.eventually(lambda: [row.split()[1:] for row in run(one, "node", "ls").splitlines()[1:]] == formed, "both are ready")
     assert two.cli("node", "ls").err.startswith("error[daemon.not_a_manager]")
 
     stack = tmp_path / "talk.yaml"
     stack.write_text(SPEAKERS)
     run(one, "apply", "-f", stack)
-    assert {line.partition("@")[2] for line in run(one, "service", "logs", "talk_speaker").splitlines()} == {
-        "node1 | hello",
-        "node2 | hello",
-    }
+    until_spoken(one)
 
     run(two, "cluster", "info")
     viewer, admin = tmp_path / "viewer.json", tmp_path / "admin.json"
@@ -113,6 +118,7 @@ def test_logs_of_a_node_that_is_away_are_missing_with_a_warning(cluster: Cluster
     stack = tmp_path / "talk.yaml"
     stack.write_text(SPEAKERS)
     run(one, "apply", "-f", stack)
+    until_spoken(one)
     two.kill()
     logs = one.cli("service", "logs", "talk_speaker")
     assert logs.code == 0
@@ -138,7 +144,7 @@ def test_a_cluster_comes_back_from_a_backup_and_its_workers_with_it(cluster: Clu
     assert "daemon.restore.not_empty" in one.cli("cluster", "restore", "--data-dir", one.data, backup).err
     one.start_soon()
     one.wait_started()
-    cluster.eventually(lambda: worker(one, two).state == "ready", "the worker has come back")
+    cluster.eventually(lambda: worker(one, two).state == "ready" and not two.lacks, "the worker has come back")
     assert worker(one, two).labels == {"disk": "ssd"}
 
 

@@ -34,7 +34,7 @@ from control_server import WAIT_SECONDS, Daemon
 
 STACKD = str(Path(sys.executable).with_name("stackd"))
 
-PROMPTLY_SECONDS = 5.0
+PROMPTLY_SECONDS = 15.0
 """For what takes a tenth of a second on a quiet machine."""
 
 SHOP = "name: shop\nservices:\n  web:\n    image: nginx:1.25\n"

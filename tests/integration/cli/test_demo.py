@@ -12,15 +12,14 @@ from pathlib import Path
 
 import pytest
 
+from node import free_port
+
 LIMIT_SECONDS = 90.0
 
 
 @pytest.fixture
 def port() -> int:
-    with socket.socket() as probe:
-        probe.bind(("127.0.0.1", 0))
-        number: int = probe.getsockname()[1]
-        return number
+    return free_port()
 
 
 @pytest.fixture

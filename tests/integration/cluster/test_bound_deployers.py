@@ -60,10 +60,11 @@ services:
         command = [*self.manager.host_of.enter, *STACKD, "apply", "-f", str(file), "--context", str(self._context)]
         return subprocess.run(command, capture_output=True, text=True, timeout=WAIT_SECONDS, check=False)
 
-    def rejections(self, name: str) -> dict[str, str]:
-        """Why the tasks of a service were rejected, by node."""
+    def rejected_everywhere(self, name: str) -> dict[str, str]:
+        """Why the tasks of a service were rejected, by node, once both were."""
         tasks = self.manager.cli("service", "ps", f"{name}_job", "-o", "json").json()["items"]
-        return {task["node"]: task["error"] for task in tasks if task["state"] == "rejected"}
+        found = {task["node"]: task["error"] for task in tasks if task["state"] == "rejected"}
+        return found if found.keys() == {"node1", "node2"} else {}
 
 
 def test_the_daemons_data_stays_out_of_reach(cluster: Cluster) -> None:
@@ -77,8 +78,8 @@ def test_the_daemons_data_stays_out_of_reach(cluster: Cluster) -> None:
 
     for name, source in (("link", ann.open / "link"), ("template", f"{ann.open}/{{{{.Service.Labels.where}}}}")):
         assert ann.apply(name, source).returncode == 5
-        rejections = ann.rejections(name)
-        assert rejections.keys() == {"node1", "node2"}
+        # The command ends with the first task that is rejected; the other node may still be at its own.
+        rejections = cluster.eventually(lambda name=name: ann.rejected_everywhere(name), "both nodes reject it")
         assert all(f"which leads to {data}" in error for error in rejections.values())
 
     allowed = ann.apply("allowed", ann.open / "app")

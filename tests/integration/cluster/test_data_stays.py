@@ -32,7 +32,7 @@ def cluster() -> Iterator[Cluster]:
 
 
 def home_of(cluster: Cluster) -> ClusterNode:
-    (task,) = cluster[0].running_tasks("db_pg")
+    (task,) = cluster.eventually(lambda: cluster[0].running_tasks("db_pg"), "its node has said that it runs")
     return cluster.named(task.node)
 
 

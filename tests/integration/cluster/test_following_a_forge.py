@@ -4,9 +4,10 @@ from __future__ import annotations
 
 import hashlib
 import hmac
+import os
 import sys
 from collections.abc import Iterator
-from contextlib import ExitStack
+from contextlib import ExitStack, suppress
 from pathlib import Path
 from typing import NamedTuple
 
@@ -23,6 +24,18 @@ pytestmark = [pytest.mark.needs("root", "net", "git", "sshd"), pytest.mark.timeo
 
 TOKEN = "t0k3n-that-nobody-sees"
 SECRET = "a-secret-of-the-forge"
+
+
+WALL = """
+services:
+  paper:
+    image: python:3-alpine
+    command: ["sh", "-c", "cat /m/motd; exec sleep 100000"]
+    volumes: ["./posters:/m:ro"]
+    stop_grace_period: 1s
+    deploy: {mode: global, update_config: {parallelism: 0}}
+"""
+"""Shows a file of the repository on each node."""
 
 
 class Forge(NamedTuple):
@@ -65,13 +78,26 @@ def others(cluster: Cluster, node: ClusterNode) -> list[ClusterNode]:
     return [one for one in cluster.nodes if one is not node]
 
 
+def on_the_wall(cluster: Cluster) -> set[str]:
+    """What the running tasks of WALL show, once there is one on each node."""
+    leader = cluster.leader()
+    tasks = leader.running_tasks("wall_paper")
+    said = {line.split()[-1] for task in tasks for line in leader.cli("service", "logs", task.id).out.splitlines()}
+    return said if len(tasks) == len(cluster.nodes) else set()
+
+
+def contents_of(node: ClusterNode) -> frozenset[str]:
+    """What a manager keeps for others."""
+    return frozenset(path.name for path in (node.data / "content").glob("*"))
+
+
 def shown(node: ClusterNode, name: str) -> dict[str, object]:
     return next(one for one in node.cli("source", "ls", "-o", "json").json()["items"] if one["name"] == name)
 
 
 def test_the_next_leader_fetches_with_the_same_key_and_goes_on_with_the_same_revision(cluster: Cluster, forge: Forge) -> None:
     repository = Repository(forge.home / "ops")
-    first = repository.commit({"shop.yaml": workers(name="shop", replicas=1)})
+    first = repository.commit({"shop.yaml": workers(name="shop"), "wall.yaml": WALL, "posters/motd": "one\n"})
     leader = cluster.leader()
     follower = others(cluster, leader)[0]
     hosts = ("--known-hosts", forge.home / "known_hosts")
@@ -83,24 +109,36 @@ def test_the_next_leader_fetches_with_the_same_key_and_goes_on_with_the_same_rev
     assert not cluster.leader().status().stacks
     done = follower.cli("source", "update", "ops", "--ssh-key", forge.home / "deploy", *hosts)
     assert done.code == 0, done.err
-    cluster.eventually(lambda: leader.running_tasks("shop_job"), "the first commit runs")
-    before = [task.id for task in leader.running_tasks()]
-    assert shown(leader, "ops")["label"] == first
+    cluster.eventually(lambda: len(leader.running_tasks("shop_job")) == 3, "the first commit runs")
+    cluster.eventually(lambda: on_the_wall(cluster) == {"one"}, "each node has the files")
+    # The leader's own tasks run elsewhere if it is away for long.
+    before = {task.id for task in leader.running_tasks("shop_job") if task.node != leader.name}
+    assert before
+    cluster.eventually(lambda: shown(leader, "ops")["label"] == first, "the source shows the commit")
 
     leader.kill()
-    second = repository.commit({"blog.yaml": workers(name="blog", replicas=1)})
+    second = repository.commit({"blog.yaml": workers(name="blog", replicas=1), "posters/motd": "two\n"})
     rest = others(cluster, leader)
     cluster.eventually(lambda: shown(cluster.leader(rest), "ops")["label"] == second, "the next leader has fetched")
     leader.start()
     cluster.until_ready(3)
-    now = {task.id for task in cluster.leader().running_tasks()}
-    assert set(before) <= now, "what runs already is left alone"
+    now = {task.id for task in cluster.leader().running_tasks("shop_job")}
+    assert before <= now, "what runs already is left alone"
+    cluster.eventually(lambda: on_the_wall(cluster) == {"two"}, "each node has the changed file")
+    cluster.eventually(lambda: len({contents_of(node) for node in cluster.nodes}) == 1, "the manager that was away has all")
+
+    allowed, key = forge.home / "deploy.pub", (forge.home / "deploy.pub").read_text()
+    allowed.write_text((forge.home / "stranger.pub").read_text())  # the server has another key from now on
+    assert "Permission denied" in follower.cli("sync", "ops").err
+    assert follower.cli("source", "update", "ops", "--ssh-key", forge.home / "stranger").code == 0
+    allowed.write_text(key)
+    assert follower.cli("source", "update", "ops", "--ssh-key", forge.home / "deploy").code == 0
 
     repository.git("reset", "--hard", first)
     forced = repository.commit({"wiki.yaml": workers(name="wiki", replicas=1)})
     cluster.eventually(lambda: shown(cluster.leader(), "ops")["label"] == forced, "what the branch says now counts")
     stacks = {stack.name for stack in cluster.leader().status().stacks}
-    assert stacks == {"shop", "wiki"}
+    assert stacks == {"shop", "wall", "wiki"}
 
 
 def test_a_token_opens_a_repository_behind_a_private_authority_and_is_seen_nowhere(cluster: Cluster, forge: Forge) -> None:
@@ -117,11 +155,22 @@ def test_a_token_opens_a_repository_behind_a_private_authority_and_is_seen_nowhe
 
     pages = [leader.cli(*words).out for words in (("source", "inspect", "site"), ("source", "ls", "-o", "json"), ("events",))]
     for node in cluster.nodes:
-        files = [path for path in node.data.rglob("*") if path.is_file() and "process" not in path.parts]
-        assert files
-        assert not [path for path in files if TOKEN.encode() in path.read_bytes()]
+        files = dict(files_of(node))
+        assert node.data / "node.json" in files
+        assert not [path for path, content in files.items() if TOKEN.encode() in content]
         assert TOKEN not in node.log.read_text()
     assert not [page for page in (done.out, done.err, untrusted.err, *pages) if TOKEN in page]
+
+
+def files_of(node: ClusterNode) -> Iterator[tuple[Path, bytes]]:
+    """What the node keeps, but for its tasks. Files come and go meanwhile."""
+    for folder, folders, names in os.walk(node.data):
+        if "process" in folders:
+            folders.remove("process")
+        for path in (Path(folder) / name for name in names):
+            with suppress(FileNotFoundError):
+                if path.is_file():
+                    yield path, path.read_bytes()
 
 
 def test_two_sources_that_want_one_stack_are_told_and_only_a_person_decides(cluster: Cluster, forge: Forge) -> None:
@@ -161,7 +210,7 @@ def test_going_back_holds_with_another_leader_until_a_push_that_a_follower_hears
     cluster.eventually(lambda: cluster.leader(rest).cli("sync", "cron").code == 0, "the next leader has looked")
     held = shown(cluster.leader(rest), "cron")
     assert (held["standing"], held["label"]) == ("held", first)
-    assert len(cluster.leader(rest).running_tasks("cron_job")) == 1
+    cluster.eventually(lambda: len(cluster.leader(rest).running_tasks("cron_job")) == 1, "one task runs, wherever it was")
     leader.start()
     cluster.until_ready(3)
 

@@ -18,8 +18,9 @@ pytestmark = [pytest.mark.needs("root", "net"), pytest.mark.timeout(240)]
 
 JOB = "work_job"
 MANAGERS = 3
-AWAY_SECONDS = 10.0
-"""How long anybody has to wait for the lines of the nodes that are there."""
+AWAY_SECONDS = 9.0
+"""How much longer anybody waits for the lines of the nodes that are there. From ten seconds on a node that is away is known to
+be."""
 
 
 @pytest.fixture(scope="module")
@@ -31,6 +32,7 @@ def cluster() -> Iterator[Cluster]:
         file.write_text(workers(replicas=MANAGERS + 1))
         done = cluster[0].cli("apply", "-f", file)
         assert done.code == 0, f"{done.err}\n{cluster.report()}"
+        cluster.eventually(lambda: logs(cluster[0]) == (everything(cluster), {}), "each task has said something")
         yield cluster
 
 
@@ -50,6 +52,14 @@ def everything(cluster: Cluster) -> dict[str, list[str]]:
     return {node.name: ["release 1"] for node in cluster.nodes}
 
 
+def asked_together(cluster: Cluster) -> tuple[list[tuple[dict[str, list[str]], dict[str, str]]], float]:
+    """What all managers show when they are asked side by side, and how long that took."""
+    began = time.monotonic()
+    with ThreadPoolExecutor() as pool:
+        shown = list(pool.map(logs, cluster.nodes[:MANAGERS]))
+    return shown, time.monotonic() - began
+
+
 def test_every_manager_shows_the_lines_of_all_nodes(cluster: Cluster) -> None:
     for manager in cluster.nodes[:MANAGERS]:
         assert logs(manager) == (everything(cluster), {})
@@ -57,12 +67,11 @@ def test_every_manager_shows_the_lines_of_all_nodes(cluster: Cluster) -> None:
 
 def test_a_node_that_is_cut_off_costs_a_warning_from_whichever_manager(cluster: Cluster) -> None:
     worker = cluster[MANAGERS]
+    _, usual_seconds = asked_together(cluster)
     cluster.network.pull(worker.host_of)
     try:
-        began = time.monotonic()
-        with ThreadPoolExecutor() as pool:
-            shown = list(pool.map(logs, cluster.nodes[:MANAGERS]))
-        assert time.monotonic() - began < AWAY_SECONDS
+        shown, seconds = asked_together(cluster)
+        assert seconds - usual_seconds < AWAY_SECONDS
         for lines, warnings in shown:
             assert lines == {name: said for name, said in everything(cluster).items() if name != worker.name}
             assert warnings.keys() == {worker.name}

@@ -12,6 +12,7 @@ from contextlib import contextmanager
 from pathlib import Path
 
 import pytest
+from stackd.agent.fitness import REST_FIRST_SECONDS
 from stackd.api.cluster import UPDATE_NODE, UpdateNodeRequest
 from stackd.engine.state.values import Availability
 
@@ -24,8 +25,8 @@ pytestmark = [pytest.mark.needs("root", "net", "docker"), pytest.mark.timeout(30
 
 JOB = "work_job"
 IMAGE = "python:3-alpine"
-ELSEWHERE_SECONDS = 30.0
-"""From the death of an engine until its tasks run elsewhere."""
+DOWN_SECONDS = 28.0
+"""From the death of an engine until its node counts as down, and its tasks are started elsewhere."""
 
 
 @pytest.fixture(scope="module")
@@ -68,13 +69,11 @@ def test_an_engine_that_hangs_for_some_seconds_moves_nothing(cluster: Cluster, e
     before = {task.id for task in cluster[1].running_tasks(JOB)}
     engine.signal(signal.SIGSTOP)
     try:
-        view = cluster.eventually(lambda: (one := cluster[1].nodes()["node1"]).state != "ready" and one, "it says so", 10)
-        assert "Docker engine" in view.message
-        assert "Docker engine" in cluster[1].cli("node", "ls").out
-        assert "Docker engine" in cluster[1].cli("status").out
+        view = cluster.eventually(lambda: (one := cluster[1].nodes()["node1"]).state != "ready" and one, "it says so")
     finally:
-        engine.signal(signal.SIGCONT)
-    cluster.eventually(lambda: cluster[1].nodes()["node1"].state == "ready", "it is back at once", 5)
+        engine.signal(signal.SIGCONT)  # at once: the tasks of an engine that hangs for long run elsewhere
+    assert "Docker engine" in view.message
+    cluster.eventually(lambda: cluster[1].nodes()["node1"].state == "ready", "it isn't watched first", REST_FIRST_SECONDS - 1)
     assert {task.id for task in cluster[1].running_tasks(JOB)} == before
 
 
@@ -83,10 +82,12 @@ def test_an_engine_that_answers_and_runs_nothing_is_found_out(cluster: Cluster, 
     containerd = int((engine.directory / "exec/containerd/containerd.pid").read_text())
     os.kill(containerd, signal.SIGSTOP)
     try:
-        cluster.eventually(lambda: "Docker engine" in cluster[1].nodes()["node1"].message, "it says so", 45)
+        cluster.eventually(lambda: "Docker engine" in cluster[1].nodes()["node1"].message, "it says so", 90)
+        for command in (("node", "ls"), ("status",)):
+            assert "Docker engine" in cluster[1].cli(*command).out
     finally:
         os.kill(containerd, signal.SIGCONT)
-    cluster.eventually(lambda: cluster[1].nodes()["node1"].state == "ready", "it is back", 45)
+    cluster.eventually(lambda: cluster[1].nodes()["node1"].state == "ready", "it is back", 90)
 
 
 @pytest.mark.parametrize("how", [signal.SIGSTOP, signal.SIGKILL])
@@ -100,23 +101,23 @@ def test_the_tasks_of_a_dead_engine_run_elsewhere_and_hold_up_nobody(
     else:
         engine.kill()
     try:
-        cluster.eventually(
-            lambda: where(cluster) in (["node2", "node2", "node3"], ["node2", "node3", "node3"]), "they moved", 60
-        )
-        assert time.monotonic() - began <= ELSEWHERE_SECONDS
-        assert cluster[1].nodes()["node1"].state == "down"
+        cluster.eventually(lambda: cluster[1].nodes()["node1"].state == "down", "its node is down")
+        assert time.monotonic() - began <= DOWN_SECONDS
+        cluster.eventually(lambda: where(cluster) in (["node2", "node2", "node3"], ["node2", "node3", "node3"]), "they moved")
         deploy(cluster, f"during {how.name}")
         with cluster[1].client() as client:
             client.call(UPDATE_NODE, UpdateNodeRequest(name="node3", availability=Availability.DRAIN))
-            cluster.eventually(lambda: where(cluster) == ["node2"] * 3, "another node can be drained", 30)
-            client.call(UPDATE_NODE, UpdateNodeRequest(name="node3", availability=Availability.ACTIVE))
+            try:
+                cluster.eventually(lambda: where(cluster) == ["node2"] * 3, "another node can be drained")
+            finally:
+                client.call(UPDATE_NODE, UpdateNodeRequest(name="node3", availability=Availability.ACTIVE))
     finally:
         if how is signal.SIGSTOP:
             engine.signal(signal.SIGCONT)
         else:
             engine.start()
-    cluster.eventually(lambda: cluster[1].nodes()["node1"].state == "ready", "it is back once it has been well for a while", 60)
-    cluster.eventually(lambda: not engine.docker("ps", "--quiet").strip(), "what was left there is ended", 30)
+    cluster.eventually(lambda: cluster[1].nodes()["node1"].state == "ready", "it is back once it has been well for a while", 90)
+    cluster.eventually(lambda: not engine.docker("ps", "--quiet").strip(), "what was left there is ended")
 
 
 def test_what_a_full_node_cannot_start_runs_elsewhere_and_what_runs_there_stays(tmp_path: Path) -> None:
@@ -131,14 +132,16 @@ def test_what_a_full_node_cannot_start_runs_elsewhere_and_what_runs_there_stays(
 
         filling = disk / "filling"
         fill(filling)
-        assert manager.cli("service", "scale", f"{JOB}=9", "--timeout", "60s").code == 0
+        done = manager.cli("service", "scale", f"{JOB}=9", "--timeout", "100s", seconds=120)
+        assert done.code == 0, f"{done.err}\n{cluster.report()}"
         tasks = manager.running_tasks(JOB)
         assert [task.id for task in tasks if task.node == "node3"] == [there.id]
         assert len(tasks) == 9
-        assert "node3 is disconnected: nothing can be written to its data directory" in manager.cli("status").out
+        why = "node3 is disconnected: nothing can be written to its data directory"
+        cluster.eventually(lambda: why in manager.cli("status").out, "people are told why")
 
         filling.unlink()
-        cluster.eventually(lambda: manager.nodes()["node3"].state == "ready", "it is back", 40)
+        cluster.eventually(lambda: manager.nodes()["node3"].state == "ready", "it is back")
         assert "data directory" not in manager.cli("status").out
 
 

@@ -61,9 +61,11 @@ def test_another_source_typed_on_a_follower_counts_at_once_and_removes_nothing_u
     leader = cluster.leader()
     leader.kill()
     others = [node for node in cluster.nodes if node is not leader]
+    cluster.leader(others)
+    leader.start_soon()  # at once: the tasks of a node that is away for long run elsewhere
     cluster.eventually(lambda: cluster.leader(others).cli("sync").code == 0, "the next leader has looked")
     assert cluster.leader(others).status().held_back == ("shop",)
-    leader.start()
+    leader.wait_started()
     cluster.until_ready(3)
     assert running(cluster) == before
 

@@ -66,11 +66,12 @@ def test_from_init_to_leave(cluster: Cluster) -> None:
     one, two, three = cluster.nodes
     assert "no cluster" in refused(one, "node", "ls")
     form(cluster)
-    assert table(one) == {
+    formed = {
         "node1": ("Ready", "Active", "Leader"),
         "node2": ("Ready", "Active", ""),
         "node3": ("Ready", "Active", ""),
     }
+    cluster.eventually(lambda: table(one) == formed, "all nodes are ready")
     assert "not a manager" in refused(two, "node", "ls") or "worker" in refused(two, "node", "ls")
 
     # create and scale
@@ -81,7 +82,7 @@ def test_from_init_to_leave(cluster: Cluster) -> None:
     ran(one, "service", "scale", f"{JOB}=6")
     assert running_on(cluster, one) == {"node1": 2, "node2": 2, "node3": 2}
     assert len(one.containers()) == 2
-    assert "release 1" in ran(one, "service", "logs", JOB)
+    one.eventually(lambda: "release 1" in ran(one, "service", "logs", JOB), "its words are seen")
 
     # a rolling update leaves nothing of the old release
     stack.write_text(workers("2", replicas=6, update="parallelism: 2, monitor: 100ms"))
@@ -103,7 +104,7 @@ def test_from_init_to_leave(cluster: Cluster) -> None:
     before = {task.id: task.pid for task in one.running_tasks(JOB)}
     ran(one, "node", "promote", "node2", "node3")
     cluster.until_ready(3)
-    assert [row[2] for _, row in sorted(table(three).items())] == ["Leader", "Reachable", "Reachable"]
+    cluster.eventually(lambda: managers_at(three) == ["Leader", "Reachable", "Reachable"], "the third manager says so, too")
     assert {task.id: task.pid for task in two.running_tasks(JOB)} == before
 
     # a demotion that would leave too few is refused, and says what to do
@@ -112,24 +113,33 @@ def test_from_init_to_leave(cluster: Cluster) -> None:
     assert "hint:" in refused(one, "node", "demote", "node2")
     three.start()
     cluster.until_ready(3)
+    one.converged(JOB)  # a node that was away for too long has lost its tasks to others
 
     # demote the leader: another one leads, and the tasks still don't notice
+    before = {task.id: task.pid for task in one.running_tasks(JOB)}
     ran(two, "node", "demote", "node1")
     cluster.eventually(lambda: one.state == "worker", "the first node is a worker")
-    statuses = sorted(row[2] for row in table(two).values())
-    assert statuses == ["", "Leader", "Reachable"]
+    cluster.eventually(lambda: sorted(managers_at(two)) == ["", "Leader", "Reachable"], "one of the others leads")
     assert {task.id: task.pid for task in two.running_tasks(JOB)} == before
     assert all(alive(pid) for pid in before.values())
 
     # leave: what ran there runs elsewhere
     ran(one, "cluster", "leave")
     assert one.state == "idle"
-    cluster.eventually(lambda: sum(running_on(cluster, two).values()) == 9, "the others have taken over")
-    assert "node1" not in running_on(cluster, two)
+    cluster.eventually(lambda: on_two_nodes(running_on(cluster, two), 9), "the others have taken over")
     assert not running_containers(one)
     cluster.eventually(lambda: "node1" not in table(two), "it is no node any more")
     ran(two, "node", "demote", "node3")
     assert "hint:" in refused(two, "cluster", "leave")  # the only manager
+
+
+def managers_at(node: ClusterNode) -> list[str]:
+    """What `node ls` says there of each node as a manager."""
+    return [row[2] for _, row in sorted(table(node).items())]
+
+
+def on_two_nodes(running: Counter[str], number: int) -> bool:
+    return running.keys() == {"node2", "node3"} and running.total() == number
 
 
 def running_containers(node: ClusterNode) -> list[str]:

@@ -36,5 +36,5 @@ def test_a_manager_whose_certificate_runs_out_while_nobody_leads_is_there_as_soo
             node.start()
         cluster.until_ready(3)
         assert [node.pid for node in lives] == pids
-        assert not any(has_expired(node.data) for node in cluster.nodes)
+        cluster.eventually(lambda: not any(has_expired(node.data) for node in cluster.nodes), "all have new certificates")
         assert running(alone) == before

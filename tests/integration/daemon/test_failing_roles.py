@@ -18,7 +18,7 @@ from stackd.daemon.managing import outlive
 from stackd.daemon.node import Node
 from stackd.daemon.options import UpOptions
 
-from node import free_port
+from node import WAIT_SECONDS, free_port
 
 
 async def life_of(node: Node) -> None:
@@ -29,7 +29,7 @@ async def life_of(node: Node) -> None:
 async def codes_of_init(data: Path, place: str) -> tuple[str, str]:
     """What `cluster init` answers, and what the daemon ends with."""
     life = asyncio.create_task(life_of(Node(UpOptions(data_dir=data, executor="process", waits=True))))
-    async with asyncio.timeout(20):
+    async with asyncio.timeout(WAIT_SECONDS):
         while not socket_path(data).exists():
             await asyncio.sleep(0.01)
 
@@ -46,7 +46,7 @@ async def codes_of_init(data: Path, place: str) -> tuple[str, str]:
 def test_who_founds_a_cluster_hears_why_the_node_can_not_be_its_manager(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    base = min(free_port(), 65000)
+    base = free_port(row=3)
     with closing(socket.socket()) as thief:
         thief.bind(("127.0.0.1", base + 2))
 

@@ -65,7 +65,8 @@ def test_a_node_that_leaves_takes_its_tasks_with_it_and_may_join_again(cluster: 
     deploy(manager)
     with worker.client() as client:
         assert client.call(LEAVE_CLUSTER, LeaveClusterRequest()).state == "idle"
-    assert worker.leftovers() == [f"process {worker.pid}: {worker_command(worker)!r}"]
+    daemon = f"process {worker.pid}: {worker_command(worker)!r}"
+    worker.eventually(lambda: worker.leftovers() == [daemon], "only the daemon is left")
     manager.until(lambda services: services["shop_sleeper"].converged, "everything runs on the manager")
     assert {task.node for task in manager.tasks("shop_sleeper")} == {"node1"}
     worker.join(cluster.token(Role.WORKER), manager.join_address)
@@ -102,7 +103,7 @@ def test_a_cluster_of_one_opens_up_without_touching_its_tasks() -> None:
         node.write("stack.yaml", SLEEPERS)
         node.converged("shop_sleeper")
         before = {(task.id, task.pid) for task in node.tasks("shop_sleeper")}
-        place = f"127.0.0.1:{min(free_port(), 65000)}"
+        place = f"127.0.0.1:{free_port(row=3)}"
         with node.client() as client:
             opened = client.call(INIT_CLUSTER, InitRequest(listen=place))
             assert (opened.state, opened.advertise) == ("manager", place)

@@ -64,6 +64,7 @@ def test_a_worker_whose_only_manager_has_moved_is_told_where_it_is(cluster: Clus
     cluster.start()
     cluster.until_ready(1)
     assert running(manager) == before
+    cluster.eventually(partial(remembers, worker, {f"10.213.0.101:{PORT}"}), "the worker knows the address")
     worker.options = ()
     worker.kill()
     worker.start()

@@ -15,7 +15,7 @@ from stackd.api.cluster import (
     UpdateNodeRequest,
 )
 from stackd.api.control import NODES
-from stackd.api.local import LEAVE_CLUSTER, LOCAL_NODE, UNLOCK, LeaveClusterRequest, UnlockRequest
+from stackd.api.local import LEAVE_CLUSTER, UNLOCK, LeaveClusterRequest, UnlockRequest
 from stackd.api.method import Empty
 from stackd.base.errors import StackdError
 from stackd.engine.state.values import Role
@@ -74,9 +74,9 @@ def test_a_manager_leaves_and_the_other_goes_on_alone(cluster: Cluster) -> None:
     deploy(first)
     with first.client() as client:
         assert client.call(LEAVE_CLUSTER, LeaveClusterRequest()).state == "idle"
-    second.until(lambda services: services["shop_sleeper"].converged, "everything runs on the other")
+    cluster.eventually(lambda: set(second.nodes()) == {"node2"}, "the other is alone")
+    second.until(lambda services: services["shop_sleeper"].converged, "everything runs there")
     assert {task.node for task in second.tasks("shop_sleeper")} == {"node2"}
-    assert set(second.nodes()) == {"node2"}
     with second.client() as client, pytest.raises(StackdError) as caught:
         client.call(LEAVE_CLUSTER, LeaveClusterRequest())
     assert caught.value.code == "node.demote.last"
@@ -93,10 +93,9 @@ def test_a_manager_that_reaches_too_few_others_says_that_nobody_leads(cluster: C
             client.call(NODES, Empty())
         return caught.value.code
 
-    cluster.eventually(lambda: trouble() == "manager.no_leader", "it has noticed")
-    with other.client() as client:
-        what = f"a manager that leads: it reaches 1 of 2 managers, itself included, and not {leader.address}"
-        assert client.call(LOCAL_NODE, Empty()).message == what
+    cluster.eventually(lambda: trouble() == "manager.no_leader", "people are told")
+    what = f"a manager that leads: it reaches 1 of 2 managers, itself included, and not {leader.address}"
+    cluster.eventually(lambda: other.lacks == what, "it says what it lacks")
     leader.start()
     cluster.until_ready(2)
 

@@ -12,6 +12,7 @@ import pytest
 from stackd.agent.executor.base import Controller, TaskContext
 from stackd.agent.executor.docker import DockerExecutor
 from stackd.agent.executor.docker.files import memory_directory
+from stackd.agent.executor.docker.tasknetworks import TaskNetworks
 from stackd.net.relays import Relays
 
 from docker_builders import IMAGE
@@ -77,6 +78,16 @@ def bench(dockerd: PrivateDockerd, tmp_path: Path) -> Iterator[Bench]:
             dockerd.docker("rm", "--force", "--volumes", *bench.containers())
         shutil.rmtree(bench.memory, ignore_errors=True)
         Relays(tmp_path / "docker/relays").reopen()  # nobody needs them any more
+        asyncio.run(_without_networks(tmp_path / "docker"))
+
+
+async def _without_networks(state_dir: Path) -> None:
+    """As a later daemon does, which finds no containers."""
+    networks = TaskNetworks(state_dir.resolve())
+    await networks.open()
+    for task_id in networks.tasks():
+        await networks.leave(task_id)
+    networks.close()
 
 
 @pytest.fixture

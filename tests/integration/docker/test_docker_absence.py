@@ -12,7 +12,7 @@ import pytest
 from stackd.agent.executor.docker import DockerExecutor
 from stackd.base.errors import Retry, StackdError, TaskFault
 
-from docker_builders import IMAGE, a_context, shell
+from docker_builders import IMAGE, a_context, shell, until_it_heeds
 from dockerd import PrivateDockerd, private_dockerd
 from images import busybox_archive
 
@@ -36,6 +36,7 @@ def test_a_new_daemon_adopts_a_running_task_and_learns_its_exit(bench: Bench, ru
         async with bench.task(context) as task:
             await task.prepare()
             handle = await task.start()
+            await until_it_heeds(task)
         async with bench.executor() as executor:
             assert await executor.known_tasks() == (context.id,)
             task = executor.controller(context)
@@ -71,6 +72,7 @@ def test_an_exit_while_no_daemon_watched_is_known_with_its_code(bench: Bench, ru
         async with bench.task(context) as task:
             await task.prepare()
             handle = await task.start()
+            await until_it_heeds(task)
         await asyncio.to_thread(bench.dockerd.docker, "stop", handle.container_id)
         async with bench.task(context) as task:
             found = await task.adopt()

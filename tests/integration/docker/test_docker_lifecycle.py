@@ -18,7 +18,7 @@ from stackd.base.ids import BlobDigest
 from stackd.base.time import SECOND, Duration
 from stackd.spec.stack import FileRef, Healthcheck, Mount, MountType, Port, PublishMode, Resources
 
-from docker_builders import SERVING, a_context, shell
+from docker_builders import SERVING, a_context, shell, until_it_heeds
 
 if TYPE_CHECKING:
     from conftest import Bench
@@ -48,6 +48,7 @@ def test_a_task_is_created_ahead_started_stopped_and_removed_without_a_trace(ben
             assert running.container_id == prepared.container_id
             assert running.pid == await task.pid() > 0
             assert Path(f"/proc/{running.pid}").exists()
+            await until_it_heeds(task)
             waiting = asyncio.ensure_future(task.wait())
             stopped = await task.stop()
             assert stopped is not None
@@ -98,7 +99,9 @@ def test_an_exit_is_reported_with_its_code(bench: Bench, run: Run, line: str, co
             ended = await task.wait()
             assert (ended.code, ended.error, ended.oom) == (code, error, False)
             assert before < ended.at < time.time_ns()
-            assert await task.stop() == ended
+            stopped = await task.stop()
+            assert stopped is not None
+            assert (stopped.code, stopped.error) == (code, error)
 
     run(scenario)
 
@@ -332,7 +335,7 @@ def test_a_stop_may_be_cancelled_and_asked_for_again(bench: Bench, run: Run) -> 
 def test_a_start_that_is_cancelled_is_finished_before_the_task_is_stopped(bench: Bench, run: Run) -> None:
     async def scenario() -> None:
         for pause in (0.0, 0.01, 0.05):
-            async with bench.task(a_context()) as task:
+            async with bench.task(a_context(stop_grace_ns=Duration(SECOND))) as task:
                 await task.prepare()
                 starting = asyncio.ensure_future(task.start())
                 await asyncio.sleep(pause)
@@ -420,7 +423,7 @@ def test_logs_tell_the_two_outputs_apart_and_can_be_cut(bench: Bench, run: Run) 
 
 def test_a_followed_log_goes_on_until_the_task_ends(bench: Bench, run: Run) -> None:
     async def scenario() -> None:
-        command = shell("echo first; trap 'echo last; exit 0' TERM; sleep 1000000 & wait")
+        command = shell("trap 'echo last; exit 0' TERM; echo first; sleep 1000000 & wait")
         async with bench.task(a_context(command)) as task:
             await task.prepare()
             following = task.logs(follow=True, tail=-1, since=0)  # type: ignore[arg-type]
@@ -451,6 +454,7 @@ def test_starting_many_tasks_at_once_starts_them_all(bench: Bench, run: Run) -> 
         task = executor.controller(context)  # type: ignore[attr-defined]
         await task.prepare()
         await task.start()
+        await until_it_heeds(task)
         ended = await task.stop()
         await task.remove()
         return int(ended.code)
@@ -458,7 +462,7 @@ def test_starting_many_tasks_at_once_starts_them_all(bench: Bench, run: Run) -> 
     async def scenario() -> None:
         async with bench.executor() as executor:
             codes = await asyncio.gather(*(life(executor, a_context(SERVING)) for _ in range(12)))
-            assert set(codes) <= {0, 143}
+            assert set(codes) == {0}
             assert await executor.known_tasks() == ()
 
     run(scenario)
@@ -475,3 +479,36 @@ def eventually(answer: Callable[[], bytes]) -> bytes:
             pass
         assert time.monotonic() < deadline, "no answer"
         time.sleep(0.05)
+
+
+def test_a_container_is_paused_and_its_volume_lies_where_we_can_see_it(bench: Bench, run: Run) -> None:
+    mount = Mount(type=MountType.VOLUME, source="paused_data", target="/data")
+    context = a_context(
+        shell("while :; do date >> /data/file; sleep 0.01; done"), mounts=(mount,), stop_grace_ns=Duration(SECOND)
+    )
+
+    async def scenario() -> None:
+        async with bench.executor() as executor:
+            task = executor.controller(context)
+            assert await executor.volume_folder("paused_data") is None
+            await task.prepare()
+            await task.start()
+            folder = await executor.volume_folder("paused_data")
+            assert folder is not None
+            file = folder / "file"
+            while not file.exists():
+                await asyncio.sleep(0.01)
+            await task.pause()
+            size = file.stat().st_size
+            await asyncio.sleep(0.2)
+            assert file.stat().st_size == size
+            await task.resume()
+            await task.resume()
+            while file.stat().st_size == size:
+                await asyncio.sleep(0.01)
+            await task.pause()
+            assert await task.stop() is not None, "a paused one can be stopped as well"
+            await task.remove()
+            await executor.remove_volume("paused_data")
+
+    run(scenario)

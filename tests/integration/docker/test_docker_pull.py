@@ -58,6 +58,7 @@ class Registry:
             }
         ).encode()
         self.manifests_served = 0
+        self.digest = digest(manifest)
         self._blobs = {digest(config): config, digest(layer): layer}
         self._manifests = {"1": manifest, digest(manifest): manifest}
         self._server = ThreadingHTTPServer(("127.0.0.1", 0), self._handler())
@@ -132,6 +133,22 @@ def test_tasks_with_a_missing_image_pull_it_once_together_and_later_ones_not_at_
             assert registry.manifests_served == 1
             await tasks[0].start()
             assert await tasks[0].pid() > 0
+
+    run(scenario)
+
+
+def test_a_task_runs_what_its_tag_stood_for_or_else_what_is_here_under_it(bench: Bench, registry: Registry, run: Run) -> None:
+    tag, gone = f"{registry.address}/shop:1", f"sha256:{'0' * 64}"
+
+    async def scenario() -> None:
+        async with bench.executor() as executor:
+            for wanted in (registry.digest, gone):
+                task = executor.controller(a_context(image=f"{tag}@{wanted}", digest=wanted))
+                if wanted == gone:
+                    await executor.controller(a_context(image=tag)).prepare()
+                await task.prepare()
+                await task.start()
+                assert await task.pid() > 0
 
     run(scenario)
 

@@ -69,7 +69,7 @@ def all_typed(machine: BareDebian, user: int, text: str) -> dict[str, str]:
     """Type every command of a page, one after the other. None may fail; what each says."""
     blocks = re.findall(r"^```\n(.*?)^```$", text, re.DOTALL | re.MULTILINE)
     steps = [line for block in blocks for line in block.splitlines() if line]
-    ended = machine.run("\n".join(map(typed, steps)), user=user, seconds=180)
+    ended = machine.run("\n".join(map(typed, steps)), user=user, seconds=600)
     seen = answers(ended.stdout)
     said = "\n".join(map(str, seen)) + ended.stderr
     assert [step.line for step in seen] == steps, said

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import os
-import time
 from collections.abc import Callable
 from pathlib import Path
 
@@ -106,6 +105,32 @@ def test_the_newest_commit_is_read_and_an_unmoved_ref_costs_one_look(repository:
     )
     assert same is first
     assert image(newest, "shop") == "app:3"
+
+
+def test_commits_that_came_together_are_known_by_name(repository: Repository) -> None:
+    first = repository.commit({"shop.yaml": a_stack_file("app:1")})
+    source, made = a_source(repository), []
+
+    def push(*subjects: str) -> None:
+        made[:] = [repository.commit({"shop.yaml": a_stack_file(f"app:{subject}")}, subject) for subject in subjects]
+
+    async def main() -> None:
+        known = (await source.snapshot()).label
+        for subjects in (("2",), ("3", "4", "5")):
+            push(*subjects)
+            snapshot = await source.snapshot()
+            assert snapshot.overtaken is not None
+            found = await snapshot.overtaken(known)
+            assert [(one.commit, one.subject, one.newer) for one in found] == [
+                (commit, subject, snapshot.label) for commit, subject in zip(made[:-1], subjects[:-1], strict=True)
+            ]
+            known = snapshot.label
+        assert await snapshot.overtaken("0" * 40) == (), "a branch that was rewritten leads from nowhere"
+        repository.git("reset", "--quiet", "--hard", first)
+        push("6", "7")
+        assert image(await source.snapshot(), "shop") == "app:7", "the mirror has what it needs"
+
+    asyncio.run(main())
 
 
 def test_a_rewritten_branch_is_followed(repository: Repository) -> None:
@@ -328,11 +353,10 @@ def test_a_git_that_hangs_is_killed_with_its_children(tmp_path: Path, monkeypatc
 
     async def main() -> None:
         git = Git(tmp_path / "mirror", remote, timeout_seconds=1)
-        began = time.monotonic()
-        with pytest.raises(StackdError) as caught:
-            await git.prepare()
-        assert caught.value.code == "source.git.timeout"
-        assert time.monotonic() - began < 10
+        while not pids.exists():  # on a busy machine it may be killed before it has said who it is
+            with pytest.raises(StackdError) as caught:
+                await git.prepare()
+            assert caught.value.code == "source.git.timeout"
         await until(lambda: all(gone(pid) for pid in pids.read_text().split()))
 
     asyncio.run(main())

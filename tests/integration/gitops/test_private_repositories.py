@@ -12,7 +12,8 @@ from stackd.gitops.credentials import Credentials
 from stackd.gitops.source_git import GitLocation, GitSource
 
 from certificates import Authority
-from git_servers import HTTPS_PORT, https_server
+from git_servers import https_server
+from node import free_port
 from source_builders import Repository, a_stack_file
 
 pytestmark = pytest.mark.needs("git", "net")
@@ -21,11 +22,16 @@ TOKEN = "t0k3n"
 
 
 @pytest.fixture
-def authority(tmp_path: Path) -> Iterator[Authority]:
+def port() -> int:
+    return free_port()
+
+
+@pytest.fixture
+def authority(tmp_path: Path, port: int) -> Iterator[Authority]:
     """Of the server of a repository with one stack."""
     Repository(tmp_path / "served" / "infra").commit({"shop.yaml": a_stack_file()})
     authority = Authority(tmp_path)
-    with https_server((), tmp_path / "served", authority.issue("server"), TOKEN):
+    with https_server((), tmp_path / "served", authority.issue("server"), TOKEN, port):
         yield authority
 
 
@@ -40,8 +46,8 @@ def stacks(home: Path, url: str, credentials: Credentials) -> set[str]:
     return asyncio.run(main())
 
 
-def test_a_token_and_a_root_certificate_open_it_and_lie_on_no_disk(authority: Authority, tmp_path: Path) -> None:
-    root, url, home = authority.certificate.read_text(), f"https://127.0.0.1:{HTTPS_PORT}/infra/.git", tmp_path / "mirror"
+def test_a_token_and_a_root_certificate_open_it_and_lie_on_no_disk(authority: Authority, port: int, tmp_path: Path) -> None:
+    root, url, home = authority.certificate.read_text(), f"https://127.0.0.1:{port}/infra/.git", tmp_path / "mirror"
     with pytest.raises(StackdError, match="certificate"):
         stacks(home, url, Credentials(user="deploy", token=TOKEN))
     with pytest.raises(StackdError, match="Authentication failed"):

@@ -6,16 +6,19 @@ import asyncio
 import os
 import shutil
 import subprocess
-from collections.abc import Callable
+from collections.abc import Callable, Iterator, Sequence
 from pathlib import Path
 
 import pytest
 from stackd.base.errors import SpecErrors, StackdError
+from stackd.content.store import ContentStore
 from stackd.daemon.clock import SystemClock
-from stackd.gitops.git import BlobReader, Git
+from stackd.daemon.sources import ContentShelf
+from stackd.gitops.git import LARGEST_FILE_BYTES, BlobReader, Git
 from stackd.gitops.remote import checked_remote
 from stackd.gitops.runner import SourceRunner
 from stackd.gitops.source_git import GitLocation, GitSource
+from stackd.gitops.worktree import worktree
 
 from source_builders import MemoryCluster, Repository, a_stack_file
 
@@ -159,9 +162,9 @@ def test_a_repository_of_twenty_thousand_files_is_read_for_its_stacks_alone(repo
     reads: list[str] = []
 
     class Counting(BlobReader):
-        def read(self, object_id: str) -> bytes:
-            reads.append(object_id)
-            return super().read(object_id)
+        def read_all(self, object_ids: Sequence[str]) -> Iterator[bytes]:
+            reads.extend(object_ids)
+            return super().read_all(object_ids)
 
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr("stackd.gitops.git.BlobReader", Counting)
@@ -176,7 +179,10 @@ def size_of(folder: Path) -> int:
     return sum(path.stat().st_size for path in folder.rglob("*") if path.is_file())
 
 
-def test_files_that_are_too_large_to_be_read_are_not_fetched(repository: Repository, mirrors: Path) -> None:
+def test_files_that_are_too_large_to_be_read_are_not_fetched(
+    repository: Repository, mirrors: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("stackd.gitops.git.LARGEST_FILE_BYTES", 4 << 20)
     (repository.path / "video.bin").write_bytes(os.urandom(5 << 20))
     repository.commit({"web.yaml": WITH_CONFIG, "site.conf": "x"})
     source = a_source(repository, mirrors)
@@ -185,7 +191,7 @@ def test_files_that_are_too_large_to_be_read_are_not_fetched(repository: Reposit
 
 
 def test_a_file_that_was_too_large_can_be_read_once_it_is_small(repository: Repository, mirrors: Path) -> None:
-    data = os.urandom(3 << 20).hex()
+    data = os.urandom((LARGEST_FILE_BYTES >> 1) + 1).hex()
     repository.commit({"web.yaml": a_stack_file(), "site.conf": data})
     cluster = synced(
         a_source(repository, mirrors), lambda: repository.commit({"web.yaml": WITH_CONFIG, "site.conf": data[: 900 * 1024]})
@@ -253,3 +259,24 @@ def test_a_git_that_is_too_old_is_named(tmp_path: Path, monkeypatch: pytest.Monk
     with pytest.raises(StackdError, match="git version 2") as caught:
         asyncio.run(git.prepare())
     assert caught.value.code == "source.git.old"
+
+
+def test_a_checkout_is_planned_with_the_same_files_as_its_commit_has(repository: Repository, mirrors: Path) -> None:
+    """Also with links, programs and hidden files."""
+    stack = a_stack_file(extra="    volumes: ['./html:/www:ro']\n")
+    repository.commit(
+        {"shop/stack.yaml": stack, "shop/html/a b/ö.html": "x", "shop/html/.htaccess": "y", "theme/site.css": "z"}
+    )
+    (repository.path / "shop/html/theme").symlink_to("../../theme")
+    (repository.path / "shop/html/current").symlink_to("a b")
+    (repository.path / "shop/html/run").write_text("#!/bin/sh\n")
+    (repository.path / "shop/html/run").chmod(0o755)
+    repository.commit({})
+    shelf = ContentShelf(ContentStore(mirrors / "content"))
+    where = GitLocation(url=str(repository.path), allow_local=True)
+    snapshot = asyncio.run(GitSource(where, home=mirrors / "infra", environment={}, shelf=shelf).snapshot())
+    (mount,) = snapshot.stacks[0].spec.services[0].task.container.mounts
+    assert shelf.has(mount.content)
+    packer = worktree(repository.path, shelf).files("shop").packer
+    assert packer is not None
+    assert packer.pack("html") == (mount.content, mount.size_bytes)

@@ -282,13 +282,13 @@ def test_who_has_ended_its_input_still_gets_the_answer() -> None:
 
 
 def test_who_only_listens_may_do_so_as_long_as_there_is_news(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(stream, "LISTENS_SECONDS", 0.2)
+    monkeypatch.setattr(stream, "LISTENS_SECONDS", 1.0)
 
     async def scenario(client: Client) -> None:
         await client.say(get())
         client.writer.write_eof()
         begin = asyncio.get_running_loop().time()
-        while asyncio.get_running_loop().time() < begin + 0.5:
+        while asyncio.get_running_loop().time() < begin + 1.5:
             assert await client.reader.readline()
 
     talk(Endless().follow, scenario)
@@ -390,7 +390,7 @@ def test_a_server_that_ends_lets_answers_under_way_be_finished_and_waits_for_no_
             await waiting.say(get("/wait"))
             await begun.wait()
             await endless.begun.wait()
-            asyncio.get_running_loop().call_later(0.1, ending.set)
+            asyncio.get_running_loop().call_soon(ending.set)  # once the server waits for its answers
         status, headers, body = await busy.response()
         assert (status, headers["Connection"], body) == (200, "close", b"done")
         assert endless.left.is_set()

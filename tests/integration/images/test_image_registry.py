@@ -7,9 +7,11 @@ import json
 import os
 from pathlib import Path
 
+import msgspec
 import pytest
 from stackd.base.errors import Retry, StackdError
 from stackd.images import registry as door
+from stackd.images.logins import RegistryLogin
 from stackd.images.model import Image, Platform
 from stackd.images.store import ImageStore
 
@@ -110,6 +112,27 @@ def test_a_private_authority_and_a_password(store: ImageStore, tmp_path: Path) -
             pull(store, name, tmp_path)
         log_in(tmp_path, address, auth=auth("ann:s3cret:with:colons"))  # read anew at each pull
         assert machine_of(store, pull(store, name, tmp_path)) == "amd64"
+
+
+@pytest.mark.parametrize("tokens", [False, True])
+def test_the_clusters_login_is_tried_first_and_needs_no_file_on_the_node(
+    store: ImageStore, tmp_path: Path, tokens: bool
+) -> None:
+    authority = Authority(tmp_path)
+    registry = filled(Registry("ann:s3cret", tokens=tokens))
+    with registry.serving(authority.issue("registry")) as address:
+        log_in(tmp_path, address, auth=auth("ann:of the node"))
+        login = RegistryLogin(registry=address, user="ann", password="s3cret", authority=authority.certificate.read_text())
+        door.try_login(login, tmp_path)
+        with pytest.raises(StackdError, match="doesn't take this login") as refused:
+            door.try_login(msgspec.structs.replace(login, password="wrong"), tmp_path)
+        assert refused.value.code == "image.registry.denied"
+        with pytest.raises(StackdError) as untrusted:
+            door.try_login(msgspec.structs.replace(login, authority=""), tmp_path)
+        assert untrusted.value.code == "image.registry.certificate"
+        door.try_login(RegistryLogin(registry=address, authority=login.authority), tmp_path)  # it is there, that's all
+        image = door.pull(store, f"{address}/shop/web:1", AMD, lambda _: None, tmp_path, login)
+        assert machine_of(store, image) == "amd64"
 
 
 @pytest.mark.parametrize("entry", [{"auth": auth("ann:s3cret")}, {"identitytoken": "ann:s3cret"}])

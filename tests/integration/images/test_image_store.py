@@ -14,11 +14,12 @@ from pathlib import Path
 
 import pytest
 from stackd.base.errors import NotFound, Refused, Retry, StackdError
-from stackd.images import archive
+from stackd.images import archive, packing, registry
 from stackd.images.model import Image, Platform
 from stackd.images.store import ImageStore
 
 from image_archives import Blobs, Entry, an_archive, digest_of, docker_archive, entry, layer, oci_archive, tar_of
+from image_registry import Registry
 
 pytestmark = pytest.mark.needs("root")
 
@@ -65,6 +66,36 @@ def test_an_image_is_the_same_from_every_form_of_archive(tmp_path: Path) -> None
         found.append((image.id, image.layers, image.settings, image.is_loaded))
     assert found[0] == found[1] == found[2]
     assert found[0][2].command == ("sh",)
+
+
+def test_an_image_that_is_saved_is_the_same_when_it_is_loaded(tmp_path: Path) -> None:
+    here, there = (a_store(folder) for folder in (tmp_path / "here", tmp_path / "there") if not folder.mkdir())
+    user = entry("etc/user", b"x", uid=33, gid=34, mode=0o4751)
+    lower = layer(entry("etc", kind=tarfile.DIRTYPE), entry("etc/old", b"old"), user)
+    marks = entry("etc/.wh.old"), entry("srv", kind=tarfile.DIRTYPE), entry("srv/.wh..wh..opq")
+    upper = layer(*marks, entry("srv/link", kind=tarfile.SYMTYPE, link="/etc/user"))
+    blobs = Blobs()
+    check = {"Test": ["CMD", "true"], "Interval": 5_000_000_000}
+    settings = {"Cmd": ["sh"], "Env": ["A=1"], "User": "33", "Healthcheck": check}
+    top = blobs.put_image([lower, upper], settings)
+    image = load(here, oci_archive(blobs, top, "shop/web:1"))
+    archived = io.BytesIO()
+    packing.save(here, image, archived, lambda _: None)
+    again = load(there, archived.getvalue())
+    assert (again.name, again.settings, again.platform) == (image.name, image.settings, image.platform)
+    for before, after in zip(here.trees(image), there.trees(again), strict=True):
+        assert what_is_in(Path(after)) == what_is_in(Path(before))
+
+
+def what_is_in(tree: Path) -> dict[str, tuple[object, ...]]:
+    """Everything that a task could see, and how overlayfs takes it."""
+    found = {}
+    for path in sorted(tree.rglob("*")):
+        status = path.lstat()
+        content = os.readlink(path) if path.is_symlink() else path.read_bytes() if path.is_file() else b""
+        marks = os.listxattr(path, follow_symlinks=False)
+        found[str(path.relative_to(tree))] = (status.st_mode, status.st_uid, status.st_gid, status.st_rdev, content, marks)
+    return found
 
 
 def test_layers_may_be_compressed_with_zstd(store: ImageStore) -> None:
@@ -124,6 +155,21 @@ def test_what_a_task_uses_stays(store: ImageStore, tmp_path: Path) -> None:
         store.claim(image, task, "shop_web.2")
 
 
+def test_what_a_task_that_has_ended_used_is_there_for_a_rollback_unless_somebody_removes_it(
+    store: ImageStore, tmp_path: Path
+) -> None:
+    image = load(store, an_archive(tar_of({"a": b"1"})))
+    task = tmp_path / "tasks" / "t1"
+    task.mkdir()
+    store.claim(image, task, "shop_web.1")
+    (task / "exit").write_text("code=0")
+    (kept,) = store.kept()
+    assert (kept.used_by, kept.ended) == ((), ("shop_web.1",))
+    assert store.prune(loaded=True) == ((), 0)
+    assert store.remove("app:1") == image
+    assert (top_of(store, image) / "a").read_bytes() == b"1", "its files go with the task"
+
+
 def test_pruning_keeps_what_nobody_could_pull_again(store: ImageStore) -> None:
     image = load(store, an_archive(tar_of({"a": b"1"})))
     assert store.prune() == ((), 0)
@@ -160,6 +206,18 @@ def test_hostile_layers_are_refused(store: ImageStore, tmp_path: Path, case: str
     assert not list(tmp_path.rglob("escaped"))
     store.collect()
     assert list((tmp_path / "images/layers").iterdir()) == []
+
+
+@pytest.mark.parametrize("name", ["manifest.json", "index.json"])
+def test_an_archive_whose_links_lead_in_a_circle_is_refused(store: ImageStore, tmp_path: Path, name: str) -> None:
+    data = layer(entry(name, kind=tarfile.SYMTYPE, link="other"), entry("other", kind=tarfile.SYMTYPE, link=name))
+    with pytest.raises(StackdError) as refused:
+        load(store, data)
+    assert refused.value.code == "image.archive.bad"
+    file = io.BufferedReader(io.BytesIO(data))
+    with pytest.raises(StackdError) as pushed, archive.opened(file, tmp_path) as found:
+        list(found.names())
+    assert pushed.value.code == "image.archive.bad"
 
 
 def test_an_absolute_link_leads_to_the_images_own_files(store: ImageStore, tmp_path: Path) -> None:
@@ -306,6 +364,21 @@ def test_a_full_disk_leaves_no_half_of_an_image(tmp_path: Path) -> None:
         assert not any((disk / "images/new").iterdir())
         image = load(store, an_archive(small))
         assert (top_of(store, image) / "a").read_bytes() == b"1"
+
+
+def test_a_disk_that_gets_full_in_the_middle_of_a_pull_leaves_no_half_either(tmp_path: Path) -> None:
+    server = Registry()
+    layers = [tar_of({"a": b"1"}), tar_of({"b": os.urandom(60 << 20)})]
+    with small_disk(tmp_path / "disk", "40m") as disk, server.serving() as address:
+        store, name = a_store(disk), f"{address}/shop/web:1"
+        server.tag("1", server.blobs.put_image(layers, {}))
+        with pytest.raises(StackdError) as full:
+            registry.pull(store, name, HERE, lambda _: None, tmp_path)
+        assert (full.value.code, full.value.retry) == ("image.no_room", Retry.LATER)
+        assert store.kept() == ()
+        assert not any((disk / "images/new").iterdir())
+        server.tag("1", server.blobs.put_image(layers[:1], {}))
+        assert registry.pull(store, name, HERE, lambda _: None, tmp_path).layers
 
 
 def test_what_a_dead_daemon_left_half_done_is_swept(store: ImageStore, tmp_path: Path) -> None:

@@ -66,7 +66,7 @@ async def serving(host: Host) -> AsyncIterator[str]:
 async def call(channel: grpc.aio.Channel, name: str, request: msgspec.Struct) -> Any:
     method = METHOD[name]
     try:
-        answer = await channel.unary_unary(method.path)(codec.encode(request), timeout=10)
+        answer = await channel.unary_unary(method.path)(codec.encode(request), timeout=30)
     except grpc.aio.AioRpcError as exc:
         raise _error(exc) from None
     return codec.decode(answer, method.response)
@@ -135,7 +135,7 @@ def test_a_person_that_is_taken_away_is_cut_off_in_the_middle_of_a_stream() -> N
     async def story(hosts: Hosts, host: Host, address: str) -> None:
         key, issued = await let_in(host, "bob", UserRole.VIEWER)
         async with secure_channel(address, TlsMaterial(issued.certificate, key.pem(), issued.roots)) as channel:
-            stream = channel.unary_stream(EVENTS.path)(codec.encode(EventsRequest(follow=True)), timeout=10)
+            stream = channel.unary_stream(EVENTS.path)(codec.encode(EventsRequest(follow=True)), timeout=30)
             first = codec.decode(await stream.read(), EventView)
             assert first.message == "certificate:bob"
             await host.manager.cluster.remove_user(UserRequest(name="bob"), ANN)

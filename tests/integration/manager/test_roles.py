@@ -51,7 +51,7 @@ def test_a_promoted_worker_gets_a_managers_certificate_and_then_a_vote() -> None
         await hosts.renew(worker)
         assert worker.role is Role.MANAGER
         await hosts.enter(worker)
-        assert len(hosts.voters()) == 2
+        await hosts.until(lambda: len(hosts.voters()) == 2)
 
     play(story)
 
@@ -86,7 +86,7 @@ def test_the_leader_is_demoted_by_handing_the_leadership_on_first() -> None:
         leader = await hosts.leader()
         assert leader is not old
         await hosts.until(lambda: len(hosts.voters()) == 2)
-        assert role_now(leader.manager.writer.view, old.node_id) is Role.WORKER
+        await hosts.until(lambda: role_now(leader.manager.writer.view, old.node_id) is Role.WORKER)
         await hosts.renew(old)
         assert old.role is Role.WORKER
 

@@ -40,9 +40,8 @@ def test_a_rotation_goes_on_under_the_next_leader_and_ends_when_the_last_node_ha
         await hosts.renew(first)
         verify_certificate(first.certificate, old.root_pem, SystemClock().now())  # who trusts only the old one accepts it
         assert not told_to_renew(leader, first)
-        assert first.member is not None
 
-        await (await hosts.leader()).member.transfer_leadership()  # type: ignore[union-attr]
+        await hosts.hand_over()
         for host in others:
             assert authority(first.manager).rotation is not None
             await hosts.renew(host)

@@ -31,9 +31,7 @@ def test_leaders_whose_clocks_are_an_hour_apart_tell_one_time(off: Duration) -> 
         former = await hosts.leader()
         for host in hosts.hosts:
             host.clock.off = Duration(0) if host is former else off
-        assert former.member is not None
-        await former.member.transfer_leadership()
-        assert await hosts.leader() is not former
+        assert await hosts.hand_over() is not former
         last = await make_an_entry(hosts, "after")
         assert 0 < last - first < 1.5 * (time.monotonic() - began) + 0.1
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import subprocess
+import threading
 import time
 from collections.abc import Callable, Iterator
 from pathlib import Path
@@ -10,10 +11,15 @@ from pathlib import Path
 import pytest
 from stackd.base.ids import NetworkId, NodeId, ServiceId, TaskId
 from stackd.engine.state.values import Attachment
-from stackd.net import intent
+from stackd.net import intent, namespaces
 from stackd.net.intent import NetworkIntent, NetworkService, NodeNetworks
+from stackd.net.nftables import Vigil
 from stackd.net.wiring import kernel
-from stackd.net.wiring.wiring import Member, Wiring, plugs_of
+from stackd.net.wiring.balance import Balance
+from stackd.net.wiring.endpoint import Endpoint
+from stackd.net.wiring.messages import moves
+from stackd.net.wiring.plan import plugs_of
+from stackd.net.wiring.wiring import Member, Wiring
 
 pytestmark = pytest.mark.needs("root", "net")
 
@@ -33,7 +39,7 @@ CLIENT = """
 import socket, sys
 for _ in range(int(sys.argv[2])):
     try:
-        print(socket.create_connection((sys.argv[1], 80), timeout=3).recv(99).decode())
+        print(socket.create_connection((sys.argv[1], 80), timeout=10).recv(99).decode())
     except OSError as error:
         print(type(error).__name__)
 """
@@ -126,7 +132,7 @@ def a_service(virtual: str, **members: str) -> NodeNetworks:
     return NodeNetworks(generation=1, complete=True, networks=(NetworkIntent(id=FRONT, name="front", services=(web,)),))
 
 
-def until(true: Callable[[], object], what: str, seconds: float = 15.0) -> None:
+def until(true: Callable[[], object], what: str, seconds: float = 60.0) -> None:
     deadline = time.monotonic() + seconds
     while not true():
         assert time.monotonic() < deadline, f"not within {seconds} s: {what}"
@@ -161,22 +167,55 @@ def test_the_same_subnet_may_be_there_twice(ground: Ground) -> None:
 def test_a_virtual_address_leads_to_the_tasks_that_serve(ground: Ground) -> None:
     wiring = ground.wiring()
     wiring.open([])
-    wiring.heed(a_service("10.9.0.100", a="10.9.0.2", b="10.9.0.3"))
-    for name, address in (("a", "10.9.0.2"), ("b", "10.9.0.3"), ("client", "10.9.0.4")):
+    wiring.heed(a_service("10.9.0.100", a="10.9.0.2", b="10.9.0.3", c="10.9.0.5"))
+    for name, address in (("a", "10.9.0.2"), ("b", "10.9.0.3"), ("c", "10.9.0.5"), ("client", "10.9.0.4")):
         wiring.attach(*ground.member(name, front=address))
     assert ground.ask("client", "10.9.0.100", 3) == ["ConnectionRefusedError"] * 3
     assert ground.ask("client", "fd00:9::100") == ["ConnectionRefusedError"]
-    for name in "ab":
+    for name in "abc":
         ground.serve(name, "0.0.0.0")
         ground.serve(name, "::")
         wiring.serve(TaskId(name), serves=True)
-    assert set(ground.ask("client", "fd00:9::100", 20)) == {"a", "b"}
-    answers = ground.ask("client", "10.9.0.100", 200)
-    assert {answers.count("a") + answers.count("b")} == {200}
-    assert 60 < answers.count("a") < 140  # 5.6 standard deviations
-    assert set(ground.ask("a", "10.9.0.100", 20)) == {"a", "b"}  # also itself
+    assert set(ground.ask("client", "fd00:9::100", 40)) == {"a", "b", "c"}
+    answers = ground.ask("client", "10.9.0.100", 300)
+    counts = [answers.count(name) for name in "abc"]
+    assert sum(counts) == 300
+    assert sum((count - 100) ** 2 / 100 for count in counts) < 27.6, (
+        counts
+    )  # chi-square: one in a million is as uneven by chance
+    assert set(ground.ask("a", "10.9.0.100", 40)) == {"a", "b", "c"}  # also itself
     wiring.serve(TaskId("a"), serves=False)
-    assert set(ground.ask("client", "10.9.0.100", 20)) == {"b"}
+    assert set(ground.ask("client", "10.9.0.100", 40)) == {"b", "c"}
+
+
+def test_messages_make_the_same_rules_as_text(ground: Ground) -> None:
+    _, namespace = ground.member("a")
+    endpoint, vigil = Endpoint(namespace), namespaces.inside(namespace, Vigil)
+
+    def behind(tasks: int) -> Balance:
+        return {
+            prefix + "100": tuple(f"{prefix}{number}" for number in range(1, tasks + 1)) for prefix in ("10.9.0.", "fd00::")
+        }
+
+    def rules() -> str:
+        return ground.inside("a", "nft", "list", "table", "inet", "stackd")
+
+    def loaded(balance: Balance) -> str:
+        endpoint.balance({})
+        endpoint.balance(balance)
+        return rules()
+
+    for tasks in (1, 2, 40):
+        wanted = loaded(behind(tasks))
+        assert loaded(behind(3)) != wanted
+        vigil.load(moves(behind(3), behind(tasks)))
+        assert rules() == wanted
+    endpoint.balance({})
+    with pytest.raises(FileNotFoundError):
+        vigil.load(moves(behind(3), behind(2)))
+    vigil.settle()  # reads the next answer: nothing is left of those before
+    vigil.close()
+    endpoint.close()
 
 
 UDP_SERVER = """
@@ -192,7 +231,7 @@ while True:
 UDP_CLIENT = """
 import socket, sys
 client = socket.socket(socket.AF_INET, socket.SOCK_DGRAM)
-client.settimeout(3)
+client.settimeout(10)
 client.connect((sys.argv[1], 80))
 for _ in sys.stdin:
     client.send(b"who?")
@@ -248,6 +287,62 @@ def test_what_somebody_deletes_comes_back_and_is_counted(ground: Ground) -> None
         until(lambda: wiring.mended > before, f"{' '.join(harm)} is noticed")  # noqa: B023
         until(lambda: ground.ask("a", "10.9.0.100") == ["b"], f"{' '.join(harm)} is mended")
         assert wiring.mended > number
+
+
+def test_it_comes_back_also_while_managers_say_something_new_all_the_time(ground: Ground) -> None:
+    wiring, news = ground.wiring(), a_service("10.9.0.100", b="10.9.0.3")
+    wiring.open([])
+    wiring.attach(*ground.member("a", front="10.9.0.2"))
+    over = threading.Event()
+
+    def say() -> None:
+        while not over.wait(0.2):
+            wiring.heed(news)
+
+    speaker = threading.Thread(target=say)
+    speaker.start()
+    try:
+        with wiring._lock:  # or it may be back at once
+            ground.inside("a", "ip", "link", "delete", "eth1")
+            assert wiring.differences() != []
+        until(lambda: wiring.differences() == [], "the interface is back")
+    finally:
+        over.set()
+        speaker.join()
+
+
+def test_two_daemons_may_sweep_the_same_at_once(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(kernel, "NAMESPACES", tmp_path)
+    for network in ("front", "back"):
+        namespaces.make(tmp_path / "one" / network)
+    (tmp_path / "one" / "owner").write_text(str(tmp_path / "gone"))
+    remove = namespaces.remove
+
+    def remove_late(path: Path) -> None:
+        monkeypatch.setattr(namespaces, "remove", remove)
+        kernel.remove_orphans()  # the other one is quicker
+        remove(path)
+
+    monkeypatch.setattr(namespaces, "remove", remove_late)
+    kernel.remove_orphans()
+    assert not list(tmp_path.iterdir())
+
+
+def test_a_look_that_had_to_wait_is_followed_by_the_next_one_soon(tmp_path: Path) -> None:
+    """As on a busy host, where it would be slow and rare."""
+    looks: list[float] = []
+
+    def wait() -> tuple[str, ...]:
+        looks.append(time.monotonic())
+        time.sleep(1)
+        return ()
+
+    wiring = Wiring(tmp_path, mend_others=wait)
+    wiring.open([])
+    try:
+        until(lambda: len(looks) == 3, "it looks again", 30)
+    finally:
+        wiring.close()
 
 
 def test_a_new_daemon_takes_up_what_lives_and_sweeps_the_rest(ground: Ground) -> None:

@@ -69,4 +69,5 @@ def _engine_for(executor: str, request: pytest.FixtureRequest) -> PrivateDockerd
     if executor != "docker":
         return None
     engine: PrivateDockerd = request.getfixturevalue("engine")
+    engine.revive()  # a test that has ended it may have failed
     return engine

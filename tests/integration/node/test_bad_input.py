@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from node import NOBODY, RunningNode, http, running_node
+from node import NOBODY, WAIT_SECONDS, RunningNode, http, running_node
 from node_stacks import web, workers
 
 
@@ -53,7 +53,7 @@ def test_apply_refuses_a_bad_file_with_all_its_errors_and_changes_nothing(node: 
 
 def test_a_data_directory_in_use_is_refused_and_the_one_who_has_it_goes_on(process_node: RunningNode) -> None:
     second = process_node.launch()
-    assert second.wait(30) == 1
+    assert second.wait(WAIT_SECONDS) == 1
     log = (process_node.home / "daemon.log").read_text()
     assert "is in use" in log
     assert f"process {process_node.pid}" in log
@@ -63,7 +63,7 @@ def test_a_data_directory_in_use_is_refused_and_the_one_who_has_it_goes_on(proce
 def test_a_source_that_can_never_work_ends_the_daemon_with_one_clear_line() -> None:
     with running_node("process", uid=None if os.geteuid() else NOBODY, started=False) as node:
         node.follows = ("--git", "https://ann:hunter2@git.example.org/ops.git")
-        assert node.launch().wait(30) == 1
+        assert node.launch().wait(WAIT_SECONDS) == 1
         said = (node.home / "daemon.log").read_text()
     assert "error[source.url.secret]: the URL of the source" in said
     assert "Traceback" not in said
@@ -97,10 +97,12 @@ def small_disk(idle_node: RunningNode) -> Iterator[RunningNode]:
     try:
         yield idle_node.start()
     finally:
-        (data / BALLAST).unlink(missing_ok=True)
-        idle_node.close()
-        subprocess.run(["umount", "--lazy", data], check=True)
-        data.rmdir()
+        try:
+            (data / BALLAST).unlink(missing_ok=True)
+            idle_node.close()
+        finally:
+            subprocess.run(["umount", "--lazy", data], check=True)
+            data.rmdir()
 
 
 def _fill(path: Path) -> Path:

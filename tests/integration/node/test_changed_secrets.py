@@ -20,9 +20,9 @@ def test_a_service_follows_a_secret_that_gets_another_content(process_node: Runn
     file.write_text("second\n")
     done = node.cli("secret", "update", "greeting", file)
     assert (done.code, done.out) == (0, "hello_web converged\n"), done.err
-    assert http(port) == "second"
+    node.eventually(lambda: http(port) == "second", "the new task listens")
     assert before.isdisjoint(task.id for task in node.tasks("hello_web"))
     assert node.cli("sync").code == 0
-    assert http(port) == "second"
+    assert node.eventually(lambda: http(port), "it answers") == "second"
     assert "second" not in node.cli("service", "inspect", "hello_web", "-o", "json").out
     assert node.cli("secret", "rm", "greeting").code != 0

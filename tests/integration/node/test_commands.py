@@ -125,8 +125,7 @@ def test_logs_and_events_are_followed(node: RunningNode) -> None:
         assert node.cli("apply", "-f", _file(node, workers("2", replicas=2))).code == 0
         news = _lines_until(events.stdout, lambda seen: seen[-1]["kind"] == "revision.converged")
         assert {"service.changed", "rollout.updating", "rollout.completed"} <= {event["kind"] for event in news}
-    done = node.cli("service", "logs", "work_job", "--tail", "1")
-    assert "release 2" in done.out
+    node.eventually(lambda: "release 2" in node.cli("service", "logs", "work_job", "--tail", "1").out, "the new tasks' words")
 
 
 def test_a_change_by_hand_to_what_a_source_owns_names_the_file_or_is_shown_as_drift(node: RunningNode) -> None:

@@ -2,11 +2,10 @@
 
 from __future__ import annotations
 
-import urllib.request
 from pathlib import Path
 
 from image_archives import busybox_image, docker_archive, entry, layer
-from node import RunningNode
+from node import RunningNode, free_port, http
 from node_stacks import web
 
 SAID = {
@@ -25,26 +24,30 @@ x-stackd:
 services:
   web:
     image: shop/web:1
-    ports: ["18431:8080"]
+    ports: ["PORT:8080"]
 """
 
 
 def test_an_image_runs_the_same_with_and_without_an_engine(node: RunningNode, tmp_path: Path) -> None:
     archive = tmp_path / "web.tar"
     archive.write_bytes(busybox_image(layer(entry("srv/index.html", b"hello")), form=docker_archive, name="shop/web:1", **SAID))
-    if node.engine is not None:
-        node.engine.docker("load", "-i", str(archive))
+    if node.engine is not None:  # which gets it from the cluster
         assert "error[image.engine]" in node.cli("image", "ls").err
+        pushed = node.cli("image", "push", "--file", archive)
+        assert "shop/web:1" in pushed.out, pushed.err
     else:
         loaded = node.cli("image", "load", archive, "-o", "json")
         assert [one["name"] for one in loaded.json()["items"]] == ["shop/web:1"], loaded.err
+        pushed = node.cli("image", "push", "shop/web:1")
+        assert "shop/web:1" in pushed.out, pushed.err
+        assert node.cli("image", "rm", "shop/web:1").code == 0  # it comes back with the task
     file = node.home / "shop.yaml"
-    file.write_text(SHOP)
+    port = free_port()
+    file.write_text(SHOP.replace("PORT", str(port)))
     assert "files " not in node.cli("plan", "-f", file).out
     applied = node.cli("apply", "-f", file)
     assert applied.code == 0, applied.err
-    with urllib.request.urlopen("http://127.0.0.1:18431/", timeout=10) as answer:
-        assert answer.read() == b"hello"
+    assert node.eventually(lambda: http(port), "it answers") == "hello"
     node.eventually(lambda: "started red 33 /srv" in node.cli("service", "logs", "shop_web").out, "the log")
     if node.engine is None:
         assert [one["used_by"] for one in node.cli("image", "ls", "-o", "json").json()["items"]] == [["shop_web.1"]]
@@ -53,7 +56,7 @@ def test_an_image_runs_the_same_with_and_without_an_engine(node: RunningNode, tm
 
 def test_a_plan_says_where_a_service_runs_on_the_nodes_files(process_node: RunningNode) -> None:
     file = process_node.home / "hello.yaml"
-    file.write_text(web(18432, "hello"))
+    file.write_text(web(free_port(), "hello"))
     assert "as it doesn't ask for its image" in process_node.cli("plan", "-f", file).out
     file.write_text("name: hello\nservices: {web: {image: nginx}}\n")
     refused = process_node.cli("apply", "-f", file, "--timeout", "20s")

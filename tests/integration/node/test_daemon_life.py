@@ -9,7 +9,7 @@ from collections.abc import Sequence
 from stackd.api.views import TaskView
 
 from node import RunningNode, alive, free_port, http
-from node_stacks import web, workers
+from node_stacks import at_work, web, workers
 
 
 def _identities(tasks: Sequence[TaskView]) -> list[tuple[str, str, int]]:
@@ -37,7 +37,7 @@ def test_after_kill_9_the_same_tasks_go_on_and_nothing_is_restarted(node: Runnin
 def test_an_end_while_the_daemon_was_away_is_known_with_its_exit_code_and_the_task_is_replaced(node: RunningNode) -> None:
     node.write("work.yaml", workers())
     node.converged("work_job")
-    first, second, third = node.tasks("work_job")
+    first, second, third = at_work(node)
 
     node.kill()
     os.kill(first.pid, signal.SIGUSR1)
@@ -99,7 +99,7 @@ def test_down_removes_everything_with_a_daemon_and_without_one(node: RunningNode
     done = node.down()
     assert (done.code, node.ended()) == (0, 0), done.err
     assert not any(alive(task.pid) for task in before)
-    assert node.leftovers() == []
+    node.eventually(lambda: not node.leftovers(), "the kernel has taken down what was theirs")
 
     node.start().converged("work_job")
     again = node.tasks("work_job")
@@ -107,13 +107,13 @@ def test_down_removes_everything_with_a_daemon_and_without_one(node: RunningNode
     done = node.down()
     assert done.code == 0, done.err
     assert not any(alive(task.pid) for task in again)
-    assert node.leftovers() == []
+    node.eventually(lambda: not node.leftovers(), "the kernel has taken down what was theirs")
 
 
 def test_a_normal_users_tasks_outlive_the_daemon_as_well(plain_node: RunningNode) -> None:
     plain_node.write("work.yaml", workers())
     plain_node.converged("work_job")
-    before = plain_node.tasks("work_job")
+    before = at_work(plain_node)
     plain_node.kill()
     os.kill(before[0].pid, signal.SIGUSR1)
     plain_node.start()

@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+from stackd.api.views import TaskView
+
 from node import RunningNode
-from node_stacks import workers
+from node_stacks import at_work, workers
 
 
 def test_an_engine_that_is_stopped_and_started_again_loses_nothing(docker_node: RunningNode) -> None:
@@ -12,7 +14,7 @@ def test_an_engine_that_is_stopped_and_started_again_loses_nothing(docker_node: 
     assert engine is not None
     node.write("work.yaml", workers())
     node.converged("work_job")
-    before = {task.id for task in node.tasks("work_job")}
+    before = {task.id for task in at_work(node)}
 
     engine.stop()
     try:
@@ -28,7 +30,12 @@ def test_an_engine_that_is_stopped_and_started_again_loses_nothing(docker_node: 
         engine.start()
 
     node.until(lambda services: services["work_job"].converged and services["work_job"].running == 4, "all run again")
-    ended = [task for task in node.history("work_job") if task.id in before]
+
+    def all_ended() -> list[TaskView]:
+        tasks = [task for task in node.history("work_job") if task.id in before]
+        return tasks if all(task.exit_code is not None for task in tasks) else []
+
+    ended = node.eventually(all_ended, "how those of before have ended is known")
     assert {task.exit_code for task in ended} == {0}, "the engine stops its containers with SIGTERM"
     assert {task.state for task in ended} == {"complete"}
 

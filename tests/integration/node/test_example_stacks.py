@@ -11,14 +11,15 @@ from pathlib import Path
 from node import RunningNode, free_port, http
 
 EXAMPLES = Path(__file__).parents[3] / "examples" / "stacks"
-SERVICES = ("agent_probe", "broken_web", "hello_web", "web_server", "work_worker")
+SERVICES = ("agent_probe", "broken_web", "hello_web", "notes_migrate", "notes_web", "web_server")
+"""All but work_worker, whose tasks crash now and then: in no moment may all of them have run for long enough."""
 
 
-def _take_over(node: RunningNode, ports: dict[str, str]) -> None:
+def _take_over(node: RunningNode, changes: dict[str, str]) -> None:
     """Make the examples the node's source, on other ports: theirs may be taken on this machine."""
     for example in sorted(EXAMPLES.iterdir()):
         text = (example / "stack.yaml").read_text()
-        for before, after in ports.items():
+        for before, after in changes.items():
             text = text.replace(before, after)
         (node.source / example.name).mkdir()
         for file in example.iterdir():
@@ -35,7 +36,9 @@ def _rename(node: RunningNode, before: str, after: str) -> None:
 
 def test_all_examples_deploy_and_the_broken_update_rolls_back_and_is_not_tried_again(node: RunningNode) -> None:
     hello, web = free_port(), free_port()
-    _take_over(node, {'"8080:8080"': f'"{hello}:8080"', '"8081:80"': f'"{web}:80"'})
+    patience = {"timeout: 3s": "timeout: 30s"}  # for the health check, as this machine may be busy
+    _take_over(node, {'"8080:8080"': f'"{hello}:8080"', '"8081:80"': f'"{web}:80"'} | patience)
+    node.until(lambda services: services["work_worker"].running == 4, "the workers run")
     node.converged(*SERVICES)
     node.eventually(lambda: http(hello) == "Hello from stackd\n", "hello answers")
     assert _ask(web, "me:open sesame") == (200, "Hello, you know the password")
@@ -73,11 +76,12 @@ def test_a_normal_user_runs_all_examples_but_the_one_that_needs_root_which_says_
     hello = free_port()
     _take_over(plain_node, {"8080": str(hello)})
     rest = [name for name in SERVICES if name != "web_server"]
+    plain_node.until(lambda services: services["work_worker"].running == 4, "the workers run")
     services = plain_node.until(
         lambda services: all(services[name].converged for name in rest), "all but web_server have converged"
     )
     plain_node.eventually(lambda: http(hello) == "Hello from stackd\n", "hello answers")
-    task, _ = plain_node.tasks("web_server")
+    (task,) = plain_node.tasks("web_server")
     assert (task.state, services["web_server"].health) == ("pending", "degraded")
     assert "published ports have to equal target ports" in task.error
     assert task.error in services["web_server"].message

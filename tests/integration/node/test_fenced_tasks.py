@@ -67,13 +67,14 @@ def test_a_fenced_task_goes_on_through_a_quick_restart_and_ends_when_the_daemon_
 ) -> None:
     (before,) = fenced_node.tasks("db_one")
     fenced_node.kill()
+    age_lease(fenced_node.data / "agent" / "lease", -MINUTE)  # on a busy machine no restart is quick
     fenced_node.start()
     fenced_node.converged("db_one")
     assert [(task.id, task.pid) for task in fenced_node.history("db_one")] == [(before.id, before.pid)]
 
     fenced_node.kill()
     assert alive(before.pid)
-    age_lease(fenced_node.data / "agent" / "lease", MINUTE)
+    age_lease(fenced_node.data / "agent" / "lease", 2 * MINUTE)
     fenced_node.start()
     fenced_node.eventually(lambda: not alive(before.pid), "the task has ended")
     fenced_node.eventually(lambda: len(fenced_node.history("db_one")) == 2, "another one runs")

@@ -44,7 +44,7 @@ def test_containers_of_a_lost_data_directory_are_named_with_the_command_that_rem
     left = set(node.engine.docker("ps", "--quiet", "--no-trunc").split())
     assert not before & left
     assert {task.container_id for task in node.tasks("work_job")} <= left
-    node.eventually(lambda: "earlier life" not in node.cli("status").out, "nothing is said any more", 40)
+    node.eventually(lambda: "earlier life" not in node.cli("status").out, "nothing is said any more")
 
 
 def test_a_second_stackd_on_the_same_engine_is_nobodys_earlier_life(docker_node: RunningNode, second_node: RunningNode) -> None:

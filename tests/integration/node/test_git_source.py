@@ -2,11 +2,14 @@
 
 from __future__ import annotations
 
+import json
+
 import pytest
 
 from node import RunningNode, free_port, http
 from node_stacks import web
 from source_builders import Repository
+from web_builders import listening
 
 pytestmark = pytest.mark.needs("git")
 
@@ -40,10 +43,66 @@ def test_a_commit_is_deployed_a_push_rolls_and_a_bad_commit_changes_nothing(idle
     repository.commit({"stacks/hello.yaml": relative})
     done = node.cli("sync")
     assert done.code == 1
-    assert '"./data" is relative, and a stack from git has no folder' in done.err
+    assert '"./data" comes from git, and can only be mounted read-only' in done.err
     assert node.tasks("hello_web") == before
-    assert http(port) == "second"
+    assert node.eventually(lambda: http(port), "it answers") == "second"
 
     repository.commit({"stacks/hello.yaml": web(port, "fifth")})
     assert node.cli("sync").code == 0
     node.eventually(lambda: http(port) == "fifth", "the repaired commit answers")
+
+
+def test_files_beside_the_stack_file_are_mounted_and_a_changed_one_rolls(idle_node: RunningNode) -> None:
+    node = idle_node
+    node.follows = ("--git", str(node.home / "infra"), "--interval", "1h")
+    repository = Repository(node.home / "infra")
+    show = "cat /m/site/index.html /m/motd; echo x > /m/site/index.html || echo read-only; exec sleep 10000"
+    stack = {
+        "services": {
+            "web": {
+                "image": "python:3-alpine",
+                "command": ["sh", "-c", show],
+                "volumes": ["./site:/m/site:ro", "../common/motd:/m/motd:ro"],
+                "stop_grace_period": "1s",
+            }
+        }
+    }
+
+    def said(text: str) -> bool:
+        return text in node.cli("service", "logs", "shop_web").out
+
+    repository.commit({"shop/stack.yaml": json.dumps(stack), "shop/site/index.html": "one\n", "common/motd": "hello\n"})
+    node.start().converged("shop_web")
+    node.eventually(lambda: said("one") and said("hello") and said("read-only"), "the files are mounted")
+    repository.commit({"shop/site/index.html": "two\n"})
+    assert node.cli("sync").code == 0
+    node.eventually(lambda: said("two"), "a task has the changed file")
+    node.converged("shop_web")
+    node.stop()
+    node.start().converged("shop_web")
+    assert len([task for task in node.tasks("shop_web") if task.state == "running"]) == 1
+
+
+def test_a_commit_that_waits_is_told_and_deployed_once_somebody_approves(idle_node: RunningNode) -> None:
+    node, port = idle_node, free_port()
+    node.follows = ("--git", str(node.home / "infra"), "--interval", "1h")
+    repository = Repository(node.home / "infra")
+    repository.commit({"hello.yaml": web(port, "first")})
+    node.start().converged("hello_web")
+    with listening() as listener:
+        (node.home / "chat").write_text(f"{listener.address}/hook\n")
+        assert node.cli("secret", "create", "chat", str(node.home / "chat")).code == 0
+        settings = "{notify: [chat], stacks: {hello: {approval: manual}}}"
+        repository.commit({".stackd.yaml": settings, "hello.yaml": web(port, "second")})
+        assert node.cli("sync").code == 0
+        node.eventually(lambda: bool(listener.heard), "somebody is told that it waits")
+    assert "changes of hello wait for an approval" in listener.heard[0].body["text"]
+    assert node.eventually(lambda: http(port), "it answers") == "first"
+    done = node.cli("approve")
+    assert done.code == 0, done.err
+    node.eventually(lambda: http(port) == "second", "the approved commit answers")
+
+    (node.home / "signers").write_text("ann@example.com ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAA\n")
+    done = node.cli("source", "update", "main", "--signers", str(node.home / "signers"))
+    assert "isn't signed by anybody who may" in done.err
+    assert node.cli("source", "update", "main", "--no-signers").code == 0

@@ -9,13 +9,13 @@ from pathlib import Path
 from stackd.api.views import TaskView
 
 from node import RunningNode
-from node_stacks import workers
+from node_stacks import at_work, workers
 
 
 def _deployed(node: RunningNode) -> list[TaskView]:
     node.write("work.yaml", workers(replicas=2))
     node.converged("work_job")
-    return node.tasks("work_job")
+    return at_work(node)
 
 
 def _replaced(node: RunningNode, lost: TaskView, kept: TaskView) -> TaskView:
@@ -62,4 +62,4 @@ def test_a_task_whose_monitor_was_killed_is_healed(process_node: RunningNode) ->
     ended = _replaced(process_node, first, second)
     assert (ended.state, ended.exit_code) == ("failed", 137)
     assert "monitor was killed" in ended.error
-    assert not Path(f"/proc/{first.pid}").exists()
+    process_node.eventually(lambda: not Path(f"/proc/{first.pid}").exists(), "its process is gone")

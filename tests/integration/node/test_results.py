@@ -42,8 +42,9 @@ def test_a_program_that_ends_again_and_again_never_counts_as_deployed(process_no
     file = node.home / "shop.yaml"
     file.write_text(CRASHING)
     assert node.cli("apply", "-f", file, "--timeout", "4s").code == 4
+    node.until(lambda services: services["shop_web"].failures, "it has failed")
     with node.watching() as seen:
-        node.until(lambda services: services["shop_web"].failures > 3, "it fails")
+        node.until(lambda services: services["shop_web"].failures > 3, "it fails again and again")
         node.until(lambda services: services["shop_web"].running, "it runs in between")
         assert "Converged  no" in node.cli("status").out
         assert "failures)" in node.cli("service", "ls").out

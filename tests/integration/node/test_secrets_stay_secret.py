@@ -4,9 +4,10 @@ from __future__ import annotations
 
 import secrets
 import subprocess
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from pathlib import Path
 
+from dockerd import PrivateDockerd
 from node import RunningNode
 
 PAGES = (
@@ -79,6 +80,14 @@ def files_with(text: str, *places: Path) -> list[str]:
     return found.stdout.splitlines()
 
 
+def inspected_by(engine: PrivateDockerd, containers: Sequence[str]) -> str:
+    """What the engine says of these containers; "" if one of them is gone."""
+    try:
+        return engine.docker("inspect", *containers)
+    except RuntimeError:
+        return ""
+
+
 def shown(node: RunningNode, *options: str) -> Iterator[tuple[str, str]]:
     """What each page says, by its command."""
     for command in PAGES:
@@ -104,7 +113,7 @@ def test_secrets_are_nowhere_in_clear_but_where_they_belong(node: RunningNode) -
         places = [node.data, node.home / "daemon.log"]
         if node.engine is not None:
             places.append(node.engine.directory)
-            inspected = node.engine.docker("inspect", *node.containers())
+            inspected = node.eventually(lambda: inspected_by(node.engine, node.containers()), "none is removed meanwhile")
             assert not any(secret.text in inspected for secret in kept), when
         for secret in kept:
             assert files_with(secret.text, *places) == [], when

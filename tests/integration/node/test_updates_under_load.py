@@ -17,13 +17,16 @@ def test_no_request_fails_while_a_service_is_updated_on_one_node(node: RunningNo
     assert done.code == 0, done.err
     before = {task.id for task in node.tasks("hello_web")}
 
+    first = file.read_text()
     with Requests(port, page=b"hello") as asked:
         node.eventually(lambda: asked.answered > 20, "there are answers")
-        # What is asked for is the same, so that each answer is right; the label makes it another release.
-        file.write_text(file.read_text().replace("    command:\n", "    labels: {release: '2'}\n    command:\n"))
-        done = node.cli("apply", "-f", file)
-        assert done.code == 0, done.err
+        release = 1
+        while release == 1 or asked.answered < 100:  # on a busy machine one update may be over sooner
+            release += 1
+            # What is asked for is the same, so that each answer is right; the label makes it another release.
+            file.write_text(first.replace("    command:\n", f"    labels: {{release: '{release}'}}\n    command:\n"))
+            done = node.cli("apply", "-f", file)
+            assert done.code == 0, done.err
 
     assert not before & {task.id for task in node.tasks("hello_web")}
     assert asked.failed == []
-    assert asked.answered > 100

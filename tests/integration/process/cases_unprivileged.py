@@ -2,20 +2,30 @@
 
 from __future__ import annotations
 
+import io
 import os
 import signal
 import socket
+import tarfile
 from pathlib import Path
+from typing import Any
 
+import msgspec
 import pytest
-from stackd.agent.executor.process import ProcessExecutor
+from stackd.agent.executor.base import TaskContext
 from stackd.agent.executor.process.directory import TaskDirectory
+from stackd.agent.executor.process.rootless import trouble_with_images
 from stackd.base.errors import TaskFault
 from stackd.base.ids import BlobDigest
 from stackd.base.time import SECOND, Duration
+from stackd.images import archive
+from stackd.images.model import Platform
 from stackd.spec.stack import FileRef, Mount, MountType, Port, Resources
 
+from image_archives import busybox_image, entry, layer
 from process_host import Bench, a_task, drive, sh, until, until_logged
+
+HERE = Platform("linux", "amd64")
 
 
 def test_a_task_runs_as_a_plain_process_with_a_directory_of_its_own(tmp_path: Path) -> None:
@@ -69,8 +79,7 @@ def test_a_later_daemon_adopts_the_task(tmp_path: Path) -> None:
     async def script(bench: Bench) -> None:
         context = sh("sleep 60")
         task = await bench.running(context)
-        later = ProcessExecutor(tmp_path)
-        await later.start()
+        later = await bench.a_later_daemon()
         found = await later.controller(context).adopt()
         assert found is not None
         assert (found.running, found.handle.pid) == (True, await task.pid())
@@ -85,6 +94,50 @@ def test_a_published_port_that_is_the_tasks_own_is_fine(tmp_path: Path) -> None:
 
     async def script(bench: Bench) -> None:
         await bench.running(a_task("sleep", "60", ports=(Port(target=port, published=port),)))
+
+    drive(tmp_path, script)
+
+
+GREETER = """
+import os, socket, sys
+with socket.create_server(("", int(os.environ["PORT"]))) as server:
+    print("up", flush=True)
+    while True:
+        client, _ = server.accept()
+        client.sendall(sys.argv[1].encode())
+        client.close()
+"""
+
+
+def test_tasks_that_listen_where_they_are_told_share_a_port(tmp_path: Path) -> None:
+    with socket.socket() as probe:
+        probe.bind(("", 0))
+        published = probe.getsockname()[1]
+
+    def greeters() -> set[str]:
+        found = set()
+        for _ in range(10):
+            with socket.create_connection(("127.0.0.1", published), 10) as client:
+                found.add(client.recv(9).decode())
+        return found
+
+    async def script(bench: Bench) -> None:
+        assert "ports-told" in (await bench.executor.describe()).features
+        ports = (Port(target=80, published=published),)
+        greeter = ("python3", "-c", GREETER)
+        contexts = [a_task(*greeter, name, ports=ports, env=("PORT={{.Task.Port}}",)) for name in "ab"]
+        tasks = [await bench.running(context) for context in contexts]
+        for task in tasks:
+            await until_logged(task, "up")
+        assert greeters() == {"a", "b"}
+        await bench.executor.close()
+        await bench.executor.start()
+        assert greeters() == {"a", "b"}
+        await tasks[0].stop()
+        assert greeters() == {"b"}
+        await tasks[1].stop()
+        with pytest.raises(ConnectionRefusedError):
+            greeters()
 
     drive(tmp_path, script)
 
@@ -144,6 +197,54 @@ def test_the_node_does_not_claim_what_it_can_not_do(tmp_path: Path) -> None:
         assert not {"ports-map", "namespaces", "limits"} & set((await bench.executor.describe()).features)
 
     drive(tmp_path, script)
+
+
+SAID = """
+id -u; cat /proc/1/comm; cat /etc/old /run/secrets/key; stat -c %u /etc/shared
+echo new > /etc/new; touch /data/kept; grep Seccomp: /proc/self/status; ls /home || echo no home
+"""
+
+
+def test_an_image_runs_in_a_user_namespace(tmp_path: Path) -> None:
+    """Where the kernel allows one. Its files are root's there, and ours on the host."""
+    assert trouble_with_images(tmp_path) == ""
+    old = layer(
+        entry("etc/old", b"old\n"),
+        entry("etc/shared", b"", uid=33, gid=33),
+        entry("locked", kind=tarfile.DIRTYPE, mode=0o500),
+    )
+    new = layer(entry("etc/old", b"newer\n"), entry("locked/.wh..wh..opq"))
+    file = io.BufferedReader(io.BytesIO(busybox_image(old, new, Cmd=["sh", "-c", SAID])))
+
+    async def script(bench: Bench) -> None:
+        images = bench.executor._host.images  # type: ignore[attr-defined]
+        archive.load(images.store, file, HERE, "", print)
+        secret = FileRef(source="key", target="key", digest=BlobDigest("k"))
+        volume = Mount(type=MountType.VOLUME, target="/data", source="data")
+        task = an_image_task("app:1", files={"k": b"a secret\n"}, secrets=(secret,), mounts=(volume,))
+        ended, output = await bench.ended(task)
+        user, first, *said = output.splitlines()[:5]
+        assert (user, said) == ("0", ["newer", "a secret", "0"]), output
+        assert first.startswith("python"), "the host's processes can't be seen"
+        assert "Seccomp:\t2" in output
+        assert "no home" in output
+        assert ended.code == 0
+        assert (tmp_path / "volumes/data/_data/kept").stat().st_uid == os.geteuid()
+        with pytest.raises(TaskFault, match="user 33 needs root"):
+            await bench.running(an_image_task("app:1", user="33"))
+        for controller in bench.controllers:
+            await controller.remove()
+        images.store.remove("app:1")
+        assert not list((tmp_path / "images/layers").iterdir())
+
+    drive(tmp_path, script)
+
+
+def an_image_task(image: str, **more: Any) -> TaskContext:
+    context = a_task(**more)
+    container = msgspec.structs.replace(context.spec.container, image=image, command=None)
+    spec = msgspec.structs.replace(context.spec, container=container, executor="container")
+    return TaskContext(context.assignment, spec, context.files, context.networks)
 
 
 def running(argument: str) -> bool:

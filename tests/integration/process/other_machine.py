@@ -23,12 +23,14 @@ from process_host import Bench, a_task, drive
 
 FETCH = """
 import sys, time, urllib.request
-for _ in range(100):
+deadline = time.monotonic() + 30
+while True:
     try:
-        sys.exit(urllib.request.urlopen("http://10.99.0.1:8080/", timeout=2).status != 200)
+        sys.exit(urllib.request.urlopen("http://10.99.0.1:8080/", timeout=5).status != 200)
     except OSError as error:
+        if time.monotonic() > deadline:
+            sys.exit(str(error))
         time.sleep(0.05)
-sys.exit(str(error))
 """
 
 GREET = """
@@ -49,8 +51,10 @@ def run(*command: str) -> str:
 @contextmanager
 def other_machine() -> Iterator[tuple[str, ...]]:
     """The words to put before a command that is to run there."""
-    with subprocess.Popen(["unshare", "--net", "sleep", "60"]) as client:
+    with subprocess.Popen(["unshare", "--net", "sh", "-c", "echo; exec sleep 120"], stdout=subprocess.PIPE) as client:
         try:
+            assert client.stdout is not None
+            assert client.stdout.readline(), "it has a network of its own"
             run("ip", "link", "set", "lo", "up")
             run("ip", "link", "add", "lan", "type", "veth", "peer", "name", "eth0", "netns", str(client.pid))
             run("ip", "addr", "add", "10.99.0.1/24", "dev", "lan")

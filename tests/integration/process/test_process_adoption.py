@@ -10,12 +10,12 @@ import sys
 from pathlib import Path
 
 import pytest
-from stackd.agent.executor.process import ProcessExecutor
 from stackd.agent.executor.process.channel import Monitor
 from stackd.agent.executor.process.directory import TaskDirectory
 from stackd.base.records import encode
-from test_process_ports import a_free_port, a_server, answers
+from test_process_ports import a_server, answers
 
+from node import free_port
 from process_host import Bench, drive, no_traces, output_of, sh, traces, until, until_logged
 
 STARTER = Path(__file__).with_name("start_and_wait.py")
@@ -23,20 +23,14 @@ STARTER = Path(__file__).with_name("start_and_wait.py")
 pytestmark = pytest.mark.needs("root", "net")
 
 
-async def a_later_daemon(bench: Bench) -> ProcessExecutor:
-    later = ProcessExecutor(bench.state_dir)
-    await later.start()
-    return later
-
-
 def test_a_later_daemon_adopts_a_running_task(tmp_path: Path) -> None:
-    port = a_free_port()
+    port = free_port()
 
     async def script(bench: Bench) -> None:
         context = a_server(port)
         task = await bench.running(context)
         await until(lambda: answers(port), "the task answers")
-        later = await a_later_daemon(bench)
+        later = await bench.a_later_daemon()
         assert await later.known_tasks() == (context.id,)
         adopted = later.controller(context)
         found = await adopted.adopt()
@@ -60,12 +54,12 @@ def with_no_traces(tmp_path: Path, script: object) -> None:
 
 
 def test_a_later_daemon_adopts_a_prepared_task_and_starts_it(tmp_path: Path) -> None:
-    port = a_free_port()
+    port = free_port()
 
     async def script(bench: Bench) -> None:
         context = a_server(port)
         await bench.controller(context).prepare()
-        later = await a_later_daemon(bench)
+        later = await bench.a_later_daemon()
         adopted = later.controller(context)
         found = await adopted.adopt()
         assert found is not None
@@ -83,7 +77,7 @@ def test_an_exit_while_no_daemon_ran_is_known_with_its_code(tmp_path: Path) -> N
         await bench.running(context)
         directory = TaskDirectory(tmp_path / "tasks" / context.id)
         await until(lambda: not directory.monitor_pid(), "the task has ended")
-        later = await a_later_daemon(bench)
+        later = await bench.a_later_daemon()
         adopted = later.controller(context)
         found = await adopted.adopt()
         assert found is not None
@@ -100,15 +94,16 @@ def test_tasks_survive_the_death_of_the_daemon_that_started_them(tmp_path: Path)
     arguments = [str(tmp_path), encode(context.assignment).hex(), encode(context.spec).hex()]
     with subprocess.Popen([sys.executable, str(STARTER), *arguments], stdout=subprocess.PIPE) as daemon:
         assert daemon.stdout is not None
-        assert daemon.stdout.readline() == b"up\n"
+        said = daemon.stdout.readline()
         daemon.kill()
+    assert said == b"up\n"
 
     async def script(bench: Bench) -> None:
         adopted = bench.controller(context)
         found = await adopted.adopt()
         assert found is not None
         assert found.running
-        assert await output_of(adopted) == "alive"
+        assert await until_logged(adopted, "alive") == "alive"
         os.kill(found.handle.pid, signal.SIGTERM)
         assert (await adopted.wait()).code == 143
 
@@ -145,7 +140,7 @@ def test_what_was_half_prepared_is_prepared_anew(tmp_path: Path) -> None:
         context = sh("echo ran")
         await bench.controller(context).prepare()
         (tmp_path / "tasks" / context.id / "record").unlink()
-        later = await a_later_daemon(bench)
+        later = await bench.a_later_daemon()
         adopted = later.controller(context)
         assert await adopted.adopt() is None
         await adopted.prepare()
@@ -172,12 +167,12 @@ def test_a_cancelled_prepare_leaves_nothing_that_a_remove_does_not_find(tmp_path
 
 def test_a_new_daemon_sweeps_the_network_of_tasks_that_are_gone(tmp_path: Path) -> None:
     async def script(bench: Bench) -> None:
-        context = a_server(a_free_port())
+        context = a_server(free_port())
         task = await bench.running(context)
         os.kill(TaskDirectory(tmp_path / "tasks" / context.id).monitor_pid(), signal.SIGKILL)
         await task.wait()
         assert traces(tmp_path)["links"]
-        await a_later_daemon(bench)
+        await bench.a_later_daemon()
         assert not traces(tmp_path)["links"]
         assert not traces(tmp_path)["rules"]
 

@@ -31,7 +31,6 @@ from process_host import Bench, drive, joined, no_traces, output_of, sh, until_l
 pytestmark = pytest.mark.needs("root", "net")
 
 STAY = "echo up; sleep 100 & wait"
-GATEWAY = "10.213.0.1"
 
 
 def on(
@@ -57,7 +56,7 @@ async def ask(task: ProcessController, name: str, *, tcp: bool = False) -> list[
     namespace = f"/proc/{await task.pid()}/ns/net"
     send = dns.query.tcp if tcp else dns.query.udp
     query = dns.message.make_query(name, "A")
-    answer = await asyncio.to_thread(inside, namespace, lambda: send(query, "127.0.0.11", timeout=8))
+    answer = await asyncio.to_thread(inside, namespace, lambda: send(query, "127.0.0.11", timeout=20))
     if answer.rcode():
         return dns.rcode.to_text(answer.rcode())
     return sorted(str(item) for group in answer.answer for item in group)
@@ -70,13 +69,12 @@ def address_of(bench: Bench, context: TaskContext) -> str:
 
 
 @contextmanager
-def a_resolver() -> Iterator[set[str]]:
-    """Knows 192.0.2.7 under every name, at the address where tasks reach the host; the names that it was asked for."""
+def a_resolver(address: str) -> Iterator[set[str]]:
+    """Knows 192.0.2.7 under every name; the names that it was asked for."""
     asked: set[str] = set()
     done = threading.Event()
     with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as listener:
-        listener.setsockopt(socket.SOL_IP, 15, 1)  # IP_FREEBIND: the bridge comes with the first task
-        listener.bind((GATEWAY, 53))
+        listener.bind((address, 53))
         listener.settimeout(0.1)
 
         def answer() -> None:
@@ -157,8 +155,14 @@ def test_a_task_that_is_told_to_stop_finds_others_and_is_found_no_more(tmp_path:
 
 def test_names_are_answered_without_a_daemon_and_by_the_next_one(tmp_path: Path) -> None:
     async def script(bench: Bench) -> None:
-        context, asking = on(STAY, "db"), on(STAY, "web", dns=(GATEWAY,))
+        context = on(STAY, "db")
         await bench.running(context)
+        gateway = str(bench.executor._host.network().gateway)
+        with a_resolver(gateway) as asked:
+            await names_are_known(bench, context, on(STAY, "web", dns=(gateway,)))
+        assert asked == {"a.example", "b.example"}
+
+    async def names_are_known(bench: Bench, context: TaskContext, asking: TaskContext) -> None:
         web = await bench.running(asking)
         await bench.executor.close()
         assert await ask(web, "db") == [address_of(bench, context)]
@@ -166,19 +170,14 @@ def test_names_are_answered_without_a_daemon_and_by_the_next_one(tmp_path: Path)
         later = asyncio.create_task(ask(web, "db", tcp=True))  # waits for a daemon
         await asyncio.sleep(0.1)
         assert not later.done()
-        second = Bench(bench.state_dir)
-        await second.executor.start()
+        await bench.a_later_daemon()
         assert await later == await ask(web, "db") == [address_of(bench, context)]
         assert await ask(web, "b.example") == ["192.0.2.7"]
-        await second.running(on(STAY, "late"))
+        await bench.running(on(STAY, "late"))
         assert len(await ask(web, "late")) == 1
-        for found in (*second.controllers, second.controller(context), second.controller(asking)):
-            await found.remove()
-        await second.executor.close()
 
-    with a_resolver() as asked, no_traces(tmp_path):
+    with no_traces(tmp_path):
         drive(tmp_path, script)
-    assert asked == {"a.example", "b.example"}
 
 
 def test_on_a_network_of_the_cluster_a_service_is_its_virtual_address(tmp_path: Path) -> None:
@@ -207,13 +206,8 @@ def test_virtual_addresses_are_known_without_a_daemon_and_by_the_next_one(tmp_pa
         asking = await bench.running(client)
         await bench.executor.close()
         assert await ask(asking, "web") == ["10.0.0.9"]
-        later = Bench(bench.state_dir)
-        await later.executor.start()
+        await bench.a_later_daemon()
         assert await ask(asking, "web", tcp=True) == ["10.0.0.9"]
-        found = later.controller(client)
-        await found.adopt()
-        await found.remove()
-        await later.executor.close()
 
     with no_traces(tmp_path):
         drive(tmp_path, script)
@@ -221,7 +215,7 @@ def test_virtual_addresses_are_known_without_a_daemon_and_by_the_next_one(tmp_pa
 
 def test_a_task_that_ends_by_itself_leaves_nothing_behind(tmp_path: Path) -> None:
     async def script(bench: Bench) -> None:
-        task = await bench.running(on("getent hosts web >/dev/null && echo found", "web"))
+        task = await bench.running(on("until getent hosts web >/dev/null; do sleep 0.05; done; echo found", "web"))
         await task.wait()
         assert await output_of(task) == "found"
 

@@ -80,7 +80,7 @@ def test_tasks_share_an_image_and_write_to_their_own(tmp_path: Path) -> None:
         _, output = await bench.ended(in_container("cat", "/etc/motd"))
         assert output == "plain"
         assert store.find("app:1") is not None
-        assert [len(one.used_by) for one in store.kept()] == [2]
+        assert [(len(one.used_by), len(one.ended)) for one in store.kept()] == [(1, 1)]
 
     with no_traces(tmp_path):
         store = bring(tmp_path, tar_of({"etc/motd": b"plain"}))

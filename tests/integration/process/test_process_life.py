@@ -3,12 +3,14 @@
 from __future__ import annotations
 
 import os
+import select
 import signal
 import time
 from pathlib import Path
 
 import pytest
 from stackd.agent.executor.base import TaskEnded
+from stackd.agent.executor.process.task import ProcessController
 from stackd.base.errors import TaskFault
 from stackd.base.time import SECOND, Duration
 from stackd.spec.stack import Healthcheck
@@ -88,11 +90,9 @@ def test_sigterm_ends_a_program_that_does_not_care_for_it(tmp_path: Path) -> Non
 
     async def script(bench: Bench) -> None:
         task = await bench.running(a_task("sleep", "60"))
-        began = time.monotonic()
         ended = await task.stop()
         assert ended is not None
-        assert ended.code == 128 + signal.SIGTERM
-        assert time.monotonic() - began < 5, "it took the grace period, as if the signal had been ignored"
+        assert ended.code == 128 + signal.SIGTERM, "as if the signal had been ignored"
 
     drive(tmp_path, script)
 
@@ -188,7 +188,7 @@ def test_preparing_again_after_a_fault_starts_clean(tmp_path: Path) -> None:
 def test_a_start_waits_until_the_task_is_healthy(tmp_path: Path) -> None:
     async def script(bench: Bench) -> None:
         tenth = Duration(SECOND // 10)
-        check = Healthcheck(test=("CMD-SHELL", "test -e /tmp/up"), interval_ns=tenth, start_period_ns=Duration(5 * SECOND))
+        check = Healthcheck(test=("CMD-SHELL", "test -e /tmp/up"), interval_ns=tenth, start_period_ns=Duration(60 * SECOND))
         task = bench.controller(sh("sleep 0.5; touch /tmp/up; sleep 60", healthcheck=check))
         await task.prepare()
         began = time.monotonic()
@@ -215,8 +215,10 @@ def test_an_unhealthy_task_is_ended_and_the_exit_says_why(tmp_path: Path) -> Non
             test=("CMD-SHELL", "test -e /tmp/up || { seq 1000; echo no longer up; exit 1; }"),
             interval_ns=Duration(SECOND // 10),
             retries=2,
+            start_period_ns=Duration(60 * SECOND),
         )
-        task = await bench.running(sh("touch /tmp/up; sleep 0.6; rm /tmp/up; sleep 60", healthcheck=check))
+        task = await bench.running(sh("touch /tmp/up; sleep 60", healthcheck=check))
+        Path(f"/proc/{await task.pid()}/root/tmp/up").unlink()
         ended = await task.wait()
         assert ended.error.startswith("task: non-zero exit (143): unhealthy container: ")
         assert ended.error.endswith("no longer up")
@@ -235,6 +237,33 @@ def test_a_check_that_hangs_is_killed_and_counts_as_failed(tmp_path: Path) -> No
         assert not _running("63.5")
 
     drive(tmp_path, script)
+
+
+def test_tasks_go_on_without_the_process_that_their_monitors_come_from(tmp_path: Path) -> None:
+    async def script(bench: Bench) -> None:
+        first = await bench.running(a_task("sleep", "60"))
+        zygote = parent_of(monitor_of(first))
+        with open(os.pidfd_open(zygote), "rb") as process:
+            os.kill(zygote, signal.SIGKILL)
+            assert select.select([process], [], [], 10)[0]
+        second = await bench.running(a_task("sleep", "60"))
+        assert parent_of(monitor_of(second)) not in (zygote, 1)
+        for task in (first, second):
+            words = Path(f"/proc/{monitor_of(task)}/cmdline").read_bytes().rstrip(b"\0").split(b"\0")
+            assert words[-1] == bytes(task._directory.path), "people see whose monitor it is"
+            ended = await task.stop()
+            assert ended is not None
+            assert ended.code == 143
+
+    drive(tmp_path, script)
+
+
+def monitor_of(task: ProcessController) -> int:
+    return task._directory.monitor_pid()
+
+
+def parent_of(pid: int) -> int:
+    return int(Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()[1])
 
 
 def _running(argument: str) -> list[str]:

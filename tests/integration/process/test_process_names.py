@@ -13,6 +13,7 @@ from stackd.agent.executor.process.task import ProcessController
 from stackd.net import publishing
 from stackd.spec.stack import ContainerSpec, NetworkAttachment, NetworkSpec, Port, TaskSpec
 
+from node import free_port
 from process_host import Bench, drive, no_traces, output_of, sh, until_logged
 
 pytestmark = pytest.mark.needs("root", "net")
@@ -95,14 +96,12 @@ def test_a_new_daemon_keeps_the_hosts_files_up_to_date(tmp_path: Path) -> None:
     async def script(bench: Bench) -> None:
         await bench.running(web)
         await bench.running(db)
-        second = Bench(bench.state_dir)
-        await second.executor.start()
-        found = second.controller(db)
+        await bench.a_later_daemon()
+        found = bench.controller(db)
         await found.adopt()
         await found.stop()
         assert "tasks.db" not in hosts_of(bench, web)
         assert "tasks.web" in hosts_of(bench, web)
-        await second.executor.close()
 
     drive(tmp_path, script)
 
@@ -114,9 +113,11 @@ async def seen_by(bench: Bench, context: TaskContext) -> str:
 
 
 def test_internal_networks_have_no_way_out_unless_ports_are_published(tmp_path: Path) -> None:
+    ports = (Port(target=9, published=free_port()),)
+
     async def script(bench: Bench) -> None:
         assert "default via" not in await seen_by(bench, on(LOOK, "back", internal=True))
-        assert "default via" in await seen_by(bench, on(LOOK, "back", internal=True, ports=(Port(target=9, published=39),)))
+        assert "default via" in await seen_by(bench, on(LOOK, "back", internal=True, ports=ports))
         assert "default via" in await seen_by(bench, on(LOOK, "front"))
 
     drive(tmp_path, script)

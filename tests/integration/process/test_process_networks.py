@@ -2,16 +2,13 @@
 
 from __future__ import annotations
 
-import multiprocessing
-import os
-import random
-import time
+import subprocess
+import sys
 from dataclasses import replace
 from pathlib import Path
 
 import msgspec
 import pytest
-from network_churn import live
 from stackd.agent.executor.base import TaskContext
 from stackd.agent.executor.process.directory import TaskDirectory
 from stackd.api.dispatch import KNOWS_NETWORKS
@@ -38,9 +35,9 @@ while True:
 
 CLIENT = f"""
 import socket, time
-for _ in range(100):
+while True:
     try:
-        print("answer:", socket.create_connection(("{VIRTUAL}", 80), timeout=3).recv(9).decode(), flush=True)
+        print("answer:", socket.create_connection(("{VIRTUAL}", 80), timeout=10).recv(9).decode(), flush=True)
         break
     except OSError as error:
         print(type(error).__name__, flush=True)
@@ -108,19 +105,10 @@ def test_a_later_daemon_goes_on_with_the_networks_of_its_tasks(tmp_path: Path) -
         web = on_front(a_task("python3", "-c", SERVER % "one"), "10.9.0.2")
         bench.executor.heed_networks(intent(web=web))
         await until_logged(await bench.running(web), "listens")
-        await bench.executor.close()
-        later = Bench(bench.state_dir)
-        await later.executor.start()
-        try:
-            client = await later.running(on_front(a_task("python3", "-c", CLIENT), "10.9.0.3"))
-            await until_logged(client, "answer: one")
-            assert "Refused" not in await output_of(client)
-            found = later.controller(web)
-            await found.adopt()
-            await found.remove()
-            await client.remove()
-        finally:
-            await later.executor.close()
+        await bench.a_later_daemon()
+        client = await bench.running(on_front(a_task("python3", "-c", CLIENT), "10.9.0.3"))
+        await until_logged(client, "answer: one")
+        assert "Refused" not in await output_of(client)
 
     with no_traces(tmp_path):
         drive(tmp_path, script)
@@ -144,22 +132,9 @@ def test_a_task_without_an_address_on_the_network_is_reached_all_the_same(tmp_pa
         drive(tmp_path, script)
 
 
-CYCLES = int(os.environ.get("STACKD_NETWORK_CYCLES", "5"))
-
-
 def test_daemons_that_are_killed_at_any_moment_leave_nothing_behind(tmp_path: Path) -> None:
-    processes = multiprocessing.get_context("forkserver")
-    processes.set_forkserver_preload(["network_churn"])
-    dice = random.Random(7)
-    with no_traces(tmp_path):
-        for seed in range(1, CYCLES + 1):
-            daemon = processes.Process(target=live, args=(tmp_path, seed))
-            daemon.start()
-            time.sleep(dice.random())
-            assert daemon.is_alive()
-            daemon.kill()
-            daemon.join()
-        last = processes.Process(target=live, args=(tmp_path, 0))
-        last.start()
-        last.join(60)
-        assert last.exitcode == 0
+    """In the long form it is `make churn`."""
+    churn = Path(__file__).with_name("network_churn.py")
+    command = ("unshare", "--net", sys.executable, churn, tmp_path / "state", "15")
+    done = subprocess.run(command, capture_output=True, text=True, check=False, timeout=115)
+    assert done.returncode == 0, done.stdout + done.stderr

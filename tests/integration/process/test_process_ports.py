@@ -15,9 +15,11 @@ import pytest
 from stackd.agent.executor.base import TaskContext
 from stackd.base.errors import TaskFault
 from stackd.net import publishing
+from stackd.net.sandbox import HostNetwork
 from stackd.spec.stack import Port, PublishMode
 
-from process_host import Bench, a_task, drive, no_traces, output_of, sh, traces, until
+from node import free_port
+from process_host import Bench, a_task, drive, no_traces, sh, traces, until, until_logged
 
 pytestmark = pytest.mark.needs("root", "net")
 
@@ -35,13 +37,6 @@ def either_way(request: pytest.FixtureRequest) -> None:
         request.getfixturevalue("relayed")
 
 
-def a_free_port() -> int:
-    with socket.socket() as probe:
-        probe.bind(("127.0.0.1", 0))
-        number: int = probe.getsockname()[1]
-        return number
-
-
 def a_server(published: int, host_ip: str = "", target: int = 80, mode: PublishMode = PublishMode.INGRESS) -> TaskContext:
     """A web server on port 80 of its own that serves its working directory."""
     port = Port(target=target, published=published, host_ip=host_ip, mode=mode)
@@ -49,7 +44,7 @@ def a_server(published: int, host_ip: str = "", target: int = 80, mode: PublishM
 
 
 def answers(port: int, host: str = "127.0.0.1") -> bool:
-    connection = http.client.HTTPConnection(host, port, timeout=2)
+    connection = http.client.HTTPConnection(host, port, timeout=10)
     try:
         connection.request("GET", "/")
         return connection.getresponse().status == 200
@@ -71,7 +66,7 @@ def address_of_this_host() -> str:
 
 @pytest.mark.usefixtures("either_way")
 def test_a_published_port_leads_to_the_tasks_own_port(tmp_path: Path) -> None:
-    port = a_free_port()
+    port = free_port()
 
     async def script(bench: Bench) -> None:
         with no_traces(tmp_path):
@@ -87,7 +82,7 @@ def test_a_published_port_leads_to_the_tasks_own_port(tmp_path: Path) -> None:
 
 @pytest.mark.usefixtures("relayed")
 def test_without_nftables_localhost_may_also_be_an_ipv6_address(tmp_path: Path) -> None:
-    port = a_free_port()
+    port = free_port()
 
     async def script(bench: Bench) -> None:
         await bench.running(a_server(port))
@@ -98,7 +93,7 @@ def test_without_nftables_localhost_may_also_be_an_ipv6_address(tmp_path: Path) 
 
 
 def test_a_port_of_an_ipv6_address_is_published_with_nftables_too(tmp_path: Path) -> None:
-    port = a_free_port()
+    port = free_port()
 
     async def script(bench: Bench) -> None:
         await bench.running(a_server(port, host_ip="::1"))
@@ -112,7 +107,7 @@ def test_a_port_of_an_ipv6_address_is_published_with_nftables_too(tmp_path: Path
 def test_a_relayed_port_survives_the_daemon_also_when_nftables_have_come(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, nftables: bool
 ) -> None:
-    port = a_free_port()
+    port = free_port()
 
     async def script(bench: Bench) -> None:
         with monkeypatch.context() as bare:
@@ -130,7 +125,7 @@ def test_a_relayed_port_survives_the_daemon_also_when_nftables_have_come(
         found = await bench.executor.controller(context).adopt()
         assert found is not None
         assert found.running
-        await bench.running(a_server(a_free_port()))
+        await bench.running(a_server(free_port()))
         assert answers(port)
 
     drive(tmp_path, script)
@@ -138,7 +133,7 @@ def test_a_relayed_port_survives_the_daemon_also_when_nftables_have_come(
 
 @pytest.mark.usefixtures("either_way")
 def test_two_tasks_may_listen_on_the_same_port_of_their_own(tmp_path: Path) -> None:
-    first, second = a_free_port(), a_free_port()
+    first, second = free_port(), free_port()
 
     async def script(bench: Bench) -> None:
         await bench.running(a_server(first))
@@ -150,7 +145,7 @@ def test_two_tasks_may_listen_on_the_same_port_of_their_own(tmp_path: Path) -> N
 
 @pytest.mark.usefixtures("either_way")
 def test_a_port_of_a_host_address_is_published_there_only(tmp_path: Path) -> None:
-    port = a_free_port()
+    port = free_port()
 
     async def script(bench: Bench) -> None:
         await bench.running(a_server(port, host_ip="127.0.0.1"))
@@ -163,12 +158,12 @@ def test_a_port_of_a_host_address_is_published_there_only(tmp_path: Path) -> Non
 
 @pytest.mark.usefixtures("either_way")
 def test_a_task_reaches_another_task_through_the_host(tmp_path: Path) -> None:
-    port = a_free_port()
+    port = free_port()
 
     async def script(bench: Bench) -> None:
         await bench.running(a_server(port))
         await until(lambda: answers(port), "the task answers on localhost")
-        fetch = f"import urllib.request as r; print(r.urlopen('http://{address_of_this_host()}:{port}/', timeout=5).status)"
+        fetch = f"import urllib.request as r; print(r.urlopen('http://{address_of_this_host()}:{port}/', timeout=10).status)"
         _, output = await bench.ended(a_task("python3", "-c", fetch))
         assert output == "200"
 
@@ -193,16 +188,15 @@ def test_a_task_can_not_reach_the_hosts_loopback(tmp_path: Path) -> None:
 
 @pytest.mark.usefixtures("either_way")
 def test_udp_is_published_too(tmp_path: Path) -> None:
-    port = a_free_port()
+    port = free_port()
     echo = "import socket; s = socket.socket(type=socket.SOCK_DGRAM); s.bind(('', 53)); print('up', flush=True)\n"
     echo += "while True:\n    data, who = s.recvfrom(99)\n    s.sendto(data, who)\n"
 
     async def script(bench: Bench) -> None:
         task = await bench.running(a_task("python3", "-c", echo, ports=(Port(target=53, published=port, protocol="udp"),)))
-        while "up" not in await output_of(task):
-            await asyncio.sleep(0.02)
+        await until_logged(task, "up")
         with socket.socket(type=socket.SOCK_DGRAM) as client:
-            client.settimeout(5)
+            client.settimeout(10)
             client.sendto(b"hello", ("127.0.0.1", port))
             assert client.recv(99) == b"hello"
 
@@ -231,7 +225,7 @@ def test_a_port_that_the_host_listens_on_is_a_fault_that_names_it(tmp_path: Path
 @pytest.mark.usefixtures("either_way")
 def test_an_address_that_is_not_this_hosts_is_a_fault_that_says_so(tmp_path: Path) -> None:
     async def script(bench: Bench) -> None:
-        task = bench.controller(a_server(a_free_port(), host_ip="203.0.113.7"))
+        task = bench.controller(a_server(free_port(), host_ip="203.0.113.7"))
         await task.prepare()
         with pytest.raises(TaskFault, match=r"can't be used on 203\.0\.113\.7: cannot assign requested address"):
             await task.start()
@@ -242,7 +236,7 @@ def test_an_address_that_is_not_this_hosts_is_a_fault_that_says_so(tmp_path: Pat
 @pytest.mark.usefixtures("either_way")
 def test_a_port_is_free_again_as_soon_as_its_task_has_stopped(tmp_path: Path) -> None:
     """A stop-first update prepares the successor while its predecessor still has the port; in host mode they don't share it."""
-    port = a_free_port()
+    port = free_port()
 
     async def script(bench: Bench) -> None:
         old = await bench.running(a_server(port, mode=PublishMode.HOST))
@@ -257,24 +251,33 @@ def test_a_port_is_free_again_as_soon_as_its_task_has_stopped(tmp_path: Path) ->
     drive(tmp_path, script)
 
 
-def test_flushed_rules_are_loaded_again_with_the_next_change(tmp_path: Path) -> None:
-    first, second = a_free_port(), a_free_port()
+def test_what_somebody_changes_of_the_nodes_network_is_put_right(tmp_path: Path) -> None:
+    port = free_port()
 
     async def script(bench: Bench) -> None:
-        await bench.running(a_server(first))
+        await bench.running(a_server(port))
+        await until(lambda: answers(port), "the task answers")
         (bridge,) = traces(tmp_path)["links"]
-        await asyncio.to_thread(subprocess.run, ["nft", "delete", "table", "ip", bridge], check=True)
-        await bench.running(a_server(second))
-        await until(lambda: answers(first) and answers(second), "both answer")
+        for harm in (
+            ("nft", "delete", "table", "ip", bridge),
+            ("ip", "address", "flush", "dev", bridge),
+            ("ip", "link", "set", bridge, "down"),
+            ("ip", "link", "delete", bridge),
+        ):
+            before = bench.executor.mended
+            await asyncio.to_thread(subprocess.run, harm, check=True)
+            await until(lambda: bench.executor.mended > before, f"{' '.join(harm)} is noticed")  # noqa: B023
+            await until(lambda: answers(port), f"{' '.join(harm)} is mended")
 
-    drive(tmp_path, script)
+    with no_traces(tmp_path):
+        drive(tmp_path, script)
 
 
 def with_another_machine(*arguments: str) -> None:
     """In a network namespace that stands for the host, or other tests would feel it."""
     inner = Path(__file__).with_name("other_machine.py")
     command = ["unshare", "--net", sys.executable, str(inner), *arguments]
-    done = subprocess.run(command, capture_output=True, text=True, check=False, timeout=60)
+    done = subprocess.run(command, capture_output=True, text=True, check=False, timeout=110)
     assert done.returncode == 0, done.stdout + done.stderr
 
 
@@ -288,3 +291,25 @@ def test_a_host_that_drops_what_it_forwards_lets_our_bridge_through(tmp_path: Pa
 @pytest.mark.parametrize("host", [(), ("bare",)])
 def test_a_task_reaches_other_machines_under_its_hosts_address(tmp_path: Path, host: tuple[str, ...]) -> None:
     with_another_machine("out", str(tmp_path), *host)
+
+
+def test_a_bridge_that_has_taken_the_name_of_ours_stays(tmp_path: Path) -> None:
+    """Two daemons of one host: what the first has lost, it doesn't take from the second."""
+    owners = [tmp_path / "one", tmp_path / "two"]
+    for owner in owners:
+        owner.mkdir()
+    one, two = map(HostNetwork, owners)
+    try:
+        one.allocate("sdone")
+        (bridge,) = traces(owners[0])["links"]
+        subprocess.run(("ip", "link", "delete", bridge), check=True)
+        two.allocate("sdtwo")  # its bridge has that name now
+        theirs = traces(owners[1])
+        assert one.mend()
+        assert traces(owners[1]) == theirs
+        one.release("sdone")
+        assert traces(owners[1]) == theirs
+    finally:
+        for network, endpoint in ((one, "sdone"), (two, "sdtwo")):
+            network.release(endpoint)
+            network.close()

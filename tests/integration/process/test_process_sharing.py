@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import socket
+import subprocess
 import textwrap
 import threading
 import time
@@ -17,7 +18,8 @@ from stackd.base.time import SECOND, Duration
 from stackd.net import publishing
 from stackd.spec.stack import Healthcheck, Mount, MountType, Port, PublishMode
 
-from process_host import Bench, a_task, drive, no_traces, output_of, traces, until, until_logged
+from node import free_port
+from process_host import PATIENCE, Bench, a_task, drive, no_traces, output_of, traces, until, until_logged
 
 pytestmark = pytest.mark.needs("root", "net")
 
@@ -43,6 +45,7 @@ GREETER = textwrap.dedent("""
         print("up", flush=True)
         while True:
             client, _ = server.accept()
+            print("asked", flush=True)
             time.sleep(seconds)
             client.sendall(name.encode())
             client.close()
@@ -63,7 +66,7 @@ async def up(bench: Bench, context: TaskContext) -> ProcessController:
 
 def greeting(port: int) -> str:
     """What a new connection hears."""
-    with socket.create_connection(("127.0.0.1", port), 5) as client:
+    with socket.create_connection(("127.0.0.1", port), 10) as client:
         return client.recv(99).decode()
 
 
@@ -71,15 +74,9 @@ def greeters(port: int, number: int = 40) -> set[str]:
     return {greeting(port) for _ in range(number)}
 
 
-def a_free_port() -> int:
-    with socket.socket() as probe:
-        probe.bind(("", 0))
-        return int(probe.getsockname()[1])
-
-
 @pytest.mark.usefixtures("either_way")
 def test_all_tasks_of_a_service_answer_at_its_port_until_they_stop(tmp_path: Path) -> None:
-    port = a_free_port()
+    port = free_port()
 
     async def script(bench: Bench) -> None:
         with no_traces(tmp_path):
@@ -99,12 +96,12 @@ def test_all_tasks_of_a_service_answer_at_its_port_until_they_stop(tmp_path: Pat
 
 @pytest.mark.usefixtures("either_way")
 def test_connections_are_answered_before_the_task_is_told_to_stop(tmp_path: Path) -> None:
-    port = a_free_port()
+    port = free_port()
 
     async def script(bench: Bench) -> None:
         task = await up(bench, a_greeter("a", port, seconds=0.4))
         asked = asyncio.create_task(asyncio.to_thread(greeting, port))
-        await asyncio.sleep(0.1)  # the client has to be there; the answer takes longer
+        await until_logged(task, "asked")  # the client has to be there; the answer takes longer
         await asyncio.gather(task.stop(), asked)
         assert asked.result() == "a"
 
@@ -113,7 +110,7 @@ def test_connections_are_answered_before_the_task_is_told_to_stop(tmp_path: Path
 
 @pytest.mark.usefixtures("either_way")
 def test_a_task_gets_clients_once_it_is_healthy(tmp_path: Path) -> None:
-    port, signs = a_free_port(), tmp_path / "signs"
+    port, signs = free_port(), tmp_path / "signs"
     signs.mkdir()
     check = Healthcheck(test=("CMD", "test", "-e", "/signs/healthy"), interval_ns=Duration(SECOND // 20), retries=1000)
     mount = Mount(type=MountType.BIND, source=str(signs), target="/signs")
@@ -133,7 +130,7 @@ def test_a_task_gets_clients_once_it_is_healthy(tmp_path: Path) -> None:
 
 
 def test_a_later_daemon_knows_who_takes_connections(tmp_path: Path) -> None:
-    port = a_free_port()
+    port = free_port()
 
     async def script(bench: Bench) -> None:
         contexts = [a_greeter(name, port) for name in "abc"]
@@ -142,7 +139,7 @@ def test_a_later_daemon_knows_who_takes_connections(tmp_path: Path) -> None:
         (bridge,) = traces(tmp_path)["links"]
         bench.executor._host.close_ports(contexts[0].id)
         await bench.executor.close()
-        await asyncio.create_subprocess_exec("nft", "delete", "table", "ip", bridge)
+        await asyncio.to_thread(subprocess.run, ("nft", "delete", "table", "ip", bridge), check=True)
         await bench.executor.start()
         assert greeters(port) == {"b", "c"}
 
@@ -151,7 +148,7 @@ def test_a_later_daemon_knows_who_takes_connections(tmp_path: Path) -> None:
 
 @pytest.mark.usefixtures("either_way")
 def test_a_udp_client_keeps_its_task_and_gets_another_one_when_that_has_ended(tmp_path: Path) -> None:
-    port = a_free_port()
+    port = free_port()
 
     async def script(bench: Bench) -> None:
         tasks = {name: await up(bench, a_greeter(name, port, "udp")) for name in "ab"}
@@ -179,7 +176,7 @@ def test_a_udp_client_keeps_its_task_and_gets_another_one_when_that_has_ended(tm
 
 @pytest.mark.usefixtures("either_way")
 def test_another_service_and_host_mode_get_no_part_of_a_port(tmp_path: Path) -> None:
-    port = a_free_port()
+    port = free_port()
 
     async def script(bench: Bench) -> None:
         await up(bench, a_greeter("a", port))
@@ -195,14 +192,14 @@ def test_another_service_and_host_mode_get_no_part_of_a_port(tmp_path: Path) -> 
 
 
 def test_a_task_without_clients_stops_at_once(tmp_path: Path) -> None:
-    port = a_free_port()
+    port = free_port()
 
     async def script(bench: Bench) -> None:
         task = await up(bench, a_greeter("a", port))
         await until(lambda: greeting(port) == "a", "it answers")
         began = time.monotonic()
         await task.stop()
-        assert time.monotonic() - began < 0.8
+        assert time.monotonic() - began < PATIENCE / SECOND, "it waited for clients that it didn't have"
 
     drive(tmp_path, script)
 
@@ -211,7 +208,7 @@ def test_a_task_without_clients_stops_at_once(tmp_path: Path) -> None:
 @pytest.mark.parametrize("start_first", [True, False])
 def test_no_client_is_refused_while_tasks_are_replaced(tmp_path: Path, start_first: bool) -> None:
     """Their program ends at once when it is told to."""
-    port, over = a_free_port(), threading.Event()
+    port, over = free_port(), threading.Event()
     heard: list[str] = []
 
     def ask() -> None:

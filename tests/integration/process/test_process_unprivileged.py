@@ -70,6 +70,6 @@ def run_cases(
         capture_output=True,
         text=True,
         check=False,
-        timeout=100,
+        timeout=115,
         **person,
     )

@@ -131,7 +131,7 @@ def test_where_the_disk_can_not_hold_an_overlay_memory_does(tmp_path: Path) -> N
 
         drive(tmp_path / "merged/state", script)
     finally:
-        subprocess.run(["umount", str(tmp_path / "merged")], check=True)
+        subprocess.run(["umount", "--lazy", str(tmp_path / "merged")], check=True)  # what has ended may not have let go yet
 
 
 def test_a_file_system_mounted_on_the_host_is_seen_and_not_written(tmp_path: Path) -> None:

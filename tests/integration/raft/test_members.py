@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 import asyncio
+import time
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import asynccontextmanager
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from pathlib import Path
+from typing import Any
 
 import pytest
 from stackd.base.errors import StackdError
@@ -22,7 +24,9 @@ from stackd.raft.settings import DEFAULT_SETTINGS, Settings
 from raft_builders import SEALER
 from raft_streams import Network
 
-WAIT_SECONDS = 15.0
+WAIT_SECONDS = 40.0
+CALM: dict[str, Any] = {"election_min_seconds": 1.5, "election_max_seconds": 2.0}
+"""On a busy machine a sync takes longer than an election usually waits, and nobody here expects another leader."""
 THREE = Membership(epoch=0, voters=pairs({name: f"{name}:1" for name in "abc"}))
 
 
@@ -88,14 +92,21 @@ class Cluster:
         return max(self.running.values(), key=lambda running: running.leads)
 
     async def write(self, *data: bytes) -> None:
-        leader = await self.leader()
-        await asyncio.gather(*(leader.member.propose(one, leader.leads) for one in data))
+        """Have the leader commit these. On a busy machine it may just have lost that role: then nothing was written."""
+        while True:
+            leader = await self.leader()
+            try:
+                await leader.member.propose(data[0], leader.leads)
+                break
+            except NotLeader:
+                await asyncio.sleep(0.01)
+        await asyncio.gather(*(leader.member.propose(one, leader.leads) for one in data[1:]))
 
 
 @asynccontextmanager
 async def a_cluster(path: Path, names: str = "abc", settings: Settings = DEFAULT_SETTINGS) -> AsyncIterator[Cluster]:
     async with asyncio.TaskGroup() as group:
-        cluster = Cluster(path, group, settings)
+        cluster = Cluster(path, group, replace(settings, **CALM))
         try:
             for name in names:
                 await cluster.start(name)
@@ -106,7 +117,7 @@ async def a_cluster(path: Path, names: str = "abc", settings: Settings = DEFAULT
 
 
 def run(story: Callable[[], Awaitable[None]]) -> None:
-    asyncio.run(asyncio.wait_for(story(), 60))  # type: ignore[arg-type]
+    asyncio.run(asyncio.wait_for(story(), 100))  # type: ignore[arg-type]
 
 
 def test_what_is_acknowledged_is_on_every_member_in_one_order(tmp_path: Path) -> None:
@@ -241,8 +252,8 @@ def test_an_idle_cluster_sleeps(tmp_path: Path) -> None:
     async def story() -> None:
         async with a_cluster(tmp_path) as cluster:
             await cluster.write(b"1")
-            before = cluster.network.messages
+            before, began = cluster.network.messages, time.monotonic()
             await asyncio.sleep(1.0)
-            assert cluster.network.messages - before < 60
+            assert cluster.network.messages - before < 60 * (time.monotonic() - began)
 
     run(story)

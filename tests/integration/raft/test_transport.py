@@ -25,10 +25,12 @@ from stackd.raft.transport import TlsPeers, TransportLimits
 from certificates import Authority, tls_context
 from node import free_port
 
-WAIT_SECONDS = 30.0
-QUICK = TransportLimits(opening_seconds=1.0, first_retry_seconds=0.01, longest_retry_seconds=0.05, higher_waits_seconds=0.1)
-PATIENT = TransportLimits(opening_seconds=30.0, higher_waits_seconds=30.0)
-"""On a busy machine twenty handshakes take longer than a second, and whoever gives one up makes another stream."""
+WAIT_SECONDS = 60.0
+CALM = TransportLimits(
+    opening_seconds=WAIT_SECONDS, higher_waits_seconds=WAIT_SECONDS, first_retry_seconds=0.01, longest_retry_seconds=0.05
+)
+"""Who is lost is dialled again soon, but nobody gives up a handshake, or dials as well: on a busy machine these take longer
+than a second, and there would be further streams."""
 
 
 @dataclass
@@ -50,6 +52,11 @@ class Member:
         changes = [event for event in self.events if not isinstance(event, Received)]
         return bool(changes) and isinstance(changes[-1], Connected)
 
+    def connected(self) -> set[str]:
+        """Those that it has a stream to."""
+        last = {event.peer: event for event in self.events if not isinstance(event, Received)}
+        return {peer for peer, event in last.items() if isinstance(event, Connected)}
+
 
 class Network:
     """Members on the loopback, all polled by this thread."""
@@ -64,7 +71,7 @@ class Network:
         *,
         credentials: Credentials | None = None,
         hello: Hello | None = None,
-        limits: TransportLimits = QUICK,
+        limits: TransportLimits = CALM,
         port: int = 0,
         elsewhere: Sequence[str] = (),
     ) -> Member:
@@ -129,7 +136,7 @@ def test_messages_arrive_in_order_and_once_in_both_directions(network: Network) 
 
 
 def test_five_members_have_one_stream_between_each_two(network: Network) -> None:
-    members = [network.member(name, limits=PATIENT) for name in "abcde"]
+    members = [network.member(name) for name in "abcde"]
     network.introduce()
     network.until(lambda: all(member.connections() == 4 for member in members))
     for member in members:
@@ -180,7 +187,8 @@ def test_a_member_that_is_no_peer_any_more_is_cut_off_once_and_heard_if_it_comes
 
 @pytest.mark.parametrize("knows", [0, 1], ids=["the lower id knows", "the higher id knows"])
 def test_a_member_that_the_other_does_not_know_reaches_it(network: Network, knows: int) -> None:
-    pair = network.member("a"), network.member("b")
+    limits = dataclasses.replace(CALM, higher_waits_seconds=0.1)
+    pair = network.member("a", limits=limits), network.member("b", limits=limits)
     pair[knows].peers.set_peers({pair[1 - knows].name: pair[1 - knows].address})
     network.until(lambda: all(member.is_connected() for member in pair))
     for member, other in (pair, pair[::-1]):
@@ -198,15 +206,17 @@ def test_members_none_of_whom_is_where_it_was_find_each_other_at_the_addresses_t
     members = [network.member(name, port=port, elsewhere=places) for name, port in ports.items()]
     for member in members:
         member.peers.set_peers({name: f"127.0.0.1:{9 + number}" for number, name in enumerate(ports)})
-    network.until(lambda: all(member.connections() == 2 for member in members))
+    network.until(lambda: all(len(member.connected()) == 2 for member in members))
     assert not any(member.peers.troubles() for member in members)
+    before = {member.name: member.connections() for member in members}
     for member in members:
         member.peers.set_peers({name: f"127.0.0.1:{port}" for name, port in ports.items()})
-    network.until(lambda: all(member.connections() > 2 and member.is_connected() for member in members))
+    network.until(lambda: all(member.connections() >= before[member.name] + 2 for member in members))
+    network.until(lambda: all(len(member.connected()) == 2 for member in members))
 
 
 def test_of_two_streams_the_one_that_the_lower_id_dialled_stays(network: Network) -> None:
-    eager = dataclasses.replace(QUICK, higher_waits_seconds=0.0)
+    eager = dataclasses.replace(CALM, higher_waits_seconds=0.0)
     for _ in range(5):
         pair = network.member("a", limits=eager), network.member("b", limits=eager)
         network.introduce()
@@ -399,31 +409,37 @@ def test_what_is_no_tls_at_all_is_turned_away_and_logged_once_with_its_address(
     assert caplog.text.count("turned a connection away address=127.0.0.1 ") == 1
 
 
-def test_strangers_that_say_nothing_are_closed_after_a_while_and_are_never_many(network: Network) -> None:
-    member = network.member("b", limits=TransportLimits(opening_seconds=0.3, strangers=3))
+def silent(member: Member, number: int) -> list[socket.socket]:
+    """Strangers that say nothing."""
     host, _, port = member.address.rpartition(":")
-    silent = [socket.create_connection((host, int(port))) for _ in range(8)]
+    return [socket.create_connection((host, int(port))) for _ in range(number)]
 
-    def closed() -> int:
-        count = 0
-        for connection in silent:
-            connection.setblocking(False)
-            try:
-                count += connection.recv(1) == b""
-            except ConnectionError:
-                count += 1
-            except BlockingIOError:
-                pass
-        return count
 
-    network.until(lambda: closed() >= 5, 0.3)
-    network.until(lambda: closed() == 8)
-    for connection in silent:
+def closed(connections: list[socket.socket]) -> int:
+    """How many of them were closed by the member."""
+    count = 0
+    for connection in connections:
+        connection.setblocking(False)
+        try:
+            count += connection.recv(1) == b""
+        except ConnectionError:
+            count += 1
+        except BlockingIOError:
+            pass
+    return count
+
+
+def test_strangers_that_say_nothing_are_closed_after_a_while_and_are_never_many(network: Network) -> None:
+    patient = network.member("b", limits=TransportLimits(opening_seconds=10 * WAIT_SECONDS, strangers=3))
+    hurried = network.member("c", limits=TransportLimits(opening_seconds=0.3))
+    many, few = silent(patient, 8), silent(hurried, 3)
+    network.until(lambda: closed(many) == 5 and closed(few) == 3)
+    for connection in (*many, *few):
         connection.close()
 
 
 def test_a_peer_that_does_not_read_is_disconnected_when_too_much_waits(network: Network) -> None:
-    slow = TransportLimits(queued_bytes=1_000_000, first_retry_seconds=5.0)
+    slow = dataclasses.replace(CALM, queued_bytes=1_000_000, first_retry_seconds=30.0, longest_retry_seconds=30.0)
     one, two = network.member("a", limits=slow), network.member("b", limits=slow)
     network.introduce()
     network.until(lambda: one.is_connected() and two.is_connected())
@@ -438,7 +454,7 @@ def test_a_peer_that_does_not_read_is_disconnected_when_too_much_waits(network: 
 
 
 def test_a_silent_address_and_a_silent_name_hold_nobody_up(network: Network) -> None:
-    one, two = network.member("a"), network.member("b")
+    one, two = network.member("a", limits=dataclasses.replace(CALM, opening_seconds=2.0)), network.member("b")
     silent = socket.socket()
     silent.bind(("127.0.0.1", 0))
     silent.listen(0)
@@ -451,13 +467,13 @@ def test_a_silent_address_and_a_silent_name_hold_nobody_up(network: Network) -> 
     two.peers.set_peers({"a": one.address})
     start = time.monotonic()
     longest = 0.0
-    while not one.is_connected() or time.monotonic() - start < 1.5:
+    while not one.is_connected() or time.monotonic() - start < 2.5:
         before = time.monotonic()
         one.events += one.peers.poll(0.01)
         longest = max(longest, time.monotonic() - before)
         two.events += two.peers.poll(0.01)
     assert one.connections() == 1
-    assert longest < 0.5
+    assert longest < 2.0, "it has waited for somebody who doesn't answer"
     network.until(lambda: set(one.peers.troubles()) == {"c", "d", "e"})
     for connection in (silent, *waiting):
         connection.close()

@@ -28,7 +28,9 @@ services:
     image: {image}
     command: [sh, -c, "trap 'exit 0' TERM; sleep 1000000 & wait"]
     deploy: {{mode: global}}
+    secrets: [{{source: shop_pw, target: password}}]
 volumes: {{data: }}
+secrets: {{shop_pw: {{external: true}}}}
 """
 
 
@@ -49,7 +51,8 @@ def node(engine: PrivateDockerd) -> Iterator[RunningNode]:
 
 def running(engine: PrivateDockerd, service: str) -> list[str]:
     """The containers of a swarm's service."""
-    return engine.docker("ps", "--quiet", "--filter", f"label=com.docker.swarm.service.name={service}").split()
+    found = engine.docker("ps", "--quiet", "--filter", f"label=com.docker.swarm.service.name={service}").split()
+    return [one for one in found if one not in engine.docker("ps", "--quiet", "--filter", "label=stackd.task").split()]
 
 
 def starts(engine: PrivateDockerd, container: str) -> int:
@@ -60,26 +63,31 @@ def starts(engine: PrivateDockerd, container: str) -> int:
 def test_a_stack_moves_with_its_data_and_comes_back(engine: PrivateDockerd, node: RunningNode, tmp_path: Path) -> None:
     original = tmp_path / "shop.yaml"
     original.write_text(STACK.format(image=IMAGE))
+    engine.docker("secret", "create", "shop_pw", "-", data=b"geheim\n\xff")
     engine.docker("stack", "deploy", "--detach", "--resolve-image=never", "-c", str(original), "shop")
     wait_until(lambda: running(engine, "shop_db") and running(engine, "shop_agent"), 60, "Swarm runs the stack")
-    assert node.cli("import", "swarm", "--docker-host", engine.url, "--to", tmp_path / "stacks").code == 0
+    read = ("import", "swarm", "--docker-host", engine.url, "--read-secrets", "--to", tmp_path / "stacks")
+    assert node.cli(*read).code == 0
+    value = tmp_path / "stacks/shop/secrets/pw"
+    assert (value.read_bytes(), value.stat().st_mode & 0o777) == (b"geheim\n\xff", 0o600)
+    assert node.cli("secret", "create", "shop_pw", value).code == 0
 
     planned = node.cli("plan", "-f", tmp_path / "stacks", "--in-place", "-o", "json")
     assert planned.code == 0, planned.err
     assert {(one["service"], one["fate"]) for one in json.loads(planned.out)["in_place"]} == {
         ("shop_db", "replaced"),
-        ("shop_agent", "replaced"),
+        ("shop_agent", "followed"),
     }
     applied = node.cli("apply", "-f", tmp_path / "stacks", "--in-place", "--yes")
     assert applied.code == 0, f"{applied.err}\n{node.report()}"
     assert not running(engine, "shop_db")
     assert not running(engine, "shop_agent")
     (task,) = node.tasks("shop_db")
-    assert starts(engine, f"shop_db.1.{task.id}") == 2
+    wait_until(lambda: starts(engine, f"shop_db.1.{task.id}") == 2, 60, "the new task has the old data")
 
     released = node.cli("release", "shop")
     assert released.code == 0, f"{released.err}\n{node.report()}"
     wait_until(lambda: running(engine, "shop_db") and running(engine, "shop_agent"), 60, "Swarm runs the stack again")
-    assert starts(engine, running(engine, "shop_db")[0]) == 3
+    wait_until(lambda: starts(engine, running(engine, "shop_db")[0]) == 3, 60, "Swarm's task has the data of both")
     assert subprocess.run(["docker", "-H", engine.url, "stack", "rm", "shop"], check=False, capture_output=True).returncode == 0
     wait_until(lambda: not running(engine, "shop_db"), 60, "the stack is gone")

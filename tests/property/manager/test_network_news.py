@@ -6,14 +6,15 @@ import random
 
 from hypothesis import given, settings
 from hypothesis import strategies as st
+from stackd.api.dispatch import KNOWS_NETWORKS, SPANS_NETWORKS
 from stackd.base.ids import NetworkId, NodeId, ServiceId, TaskId
 from stackd.base.records import encode
 from stackd.base.time import Instant
-from stackd.engine.state.model import Network, Row, Service, Task
-from stackd.engine.state.status import Endpoint, NetworkStatus, TaskStatus
+from stackd.engine.state.model import Guest, Network, Row, Service, Task
+from stackd.engine.state.status import Endpoint, NetworkStatus, NodeStatus, TaskStatus
 from stackd.engine.state.store import Changes, Store, Transaction
 from stackd.engine.state.taskstate import DESIRED, TaskState
-from stackd.engine.state.values import Attachment
+from stackd.engine.state.values import Attachment, NodeDescription, NodeState
 from stackd.engine.state.view import TABLE_OF
 from stackd.manager.networks import Directory, NodeNews
 from stackd.net.intent import known_after
@@ -47,6 +48,7 @@ class State:
     def __init__(self) -> None:
         self.store = Store()
         self.write(*map(a_spec_row, SPECS), *(row for name in NETWORKS for row in self.network(name, internal=False)))
+        self.write(*(self.node(NodeId(name), random.Random(1)) for name in (NODE, "n2")))
 
     def write(self, *rows: Row, delete: tuple[Row, ...] = ()) -> Changes:
         deletes = tuple((TABLE_OF[type(row)], row.key) for row in delete)
@@ -56,11 +58,15 @@ class State:
     def network(name: str, *, internal: bool) -> tuple[Row, Row]:
         spec, pool = NetworkSpec(name=name, internal=internal), Pool(subnet=f"10.{NETWORKS.index(name)}.0.0/24")
         network = Network(name=name, id=NetworkId(name), spec=spec, created_at=NOW, updated_at=NOW)
-        return network, NetworkStatus(id=NetworkId(name), name=name, pools=(pool,))
+        return network, NetworkStatus(id=NetworkId(name), name=name, pools=(pool,), vni=4096)
 
     def happen(self, dice: random.Random) -> Changes:
         """One random change."""
-        match dice.randrange(8):
+        match dice.randrange(11):
+            case 9 | 10:
+                return self.guest(dice)
+            case 8:
+                return self.write(self.node(dice.choice([NODE, NodeId("n2")]), dice))
             case 0:
                 return self.write(*self.network(dice.choice(NETWORKS), internal=dice.random() < 0.5))
             case 1 | 2:
@@ -84,6 +90,28 @@ class State:
                 return self.write(self.task(dice))
             case _:
                 return self.write(TaskStatus(id=TaskId(dice.choice(TASKS)), state=dice.choice(OBSERVED), at=NOW))
+
+    @staticmethod
+    def node(id: NodeId, dice: random.Random) -> NodeStatus:
+        """One whose networks lead to others, or an older one; up or down."""
+        words = (KNOWS_NETWORKS, SPANS_NETWORKS)[: dice.choice([1, 2, 2, 2])]
+        return NodeStatus(
+            id=id,
+            state=dice.choice([NodeState.READY, NodeState.READY, NodeState.DOWN]),
+            at=NOW,
+            address=f"192.0.2.{len(id)}",
+            description=NodeDescription(hostname=id, features=words),
+        )
+
+    def guest(self, dice: random.Random) -> Changes:
+        """A container that is no task comes, stops, or goes."""
+        known = self.store.view.guests.get("g1")
+        if known is not None and dice.random() < 0.4:
+            return self.write(delete=(known,))
+        node = known.node_id if known else dice.choice([NODE, NodeId("n2")])
+        held = known.attachments if known else attachments(50, dice.choice(SPECS[1:]))
+        guest = Guest(id=TaskId("g1"), name="shell", node_id=node, created_at=NOW, attachments=held, runs=dice.random() < 0.5)
+        return self.write(guest)
 
     def task(self, dice: random.Random) -> Task:
         """A new task, or one that is to do something else: what it was given stays."""
@@ -115,7 +143,8 @@ def test_what_a_node_has_heard_equals_what_it_would_hear_anew(seed: int, steps: 
         for _ in range(count):
             changes = state.happen(dice)
             news.mark(directory.notice(changes))
-            touched |= {row.id for row in changes.puts if isinstance(row, Task | TaskStatus)}
+            touched |= {row.id for row in changes.puts if isinstance(row, Task | TaskStatus | Guest)}
+            touched |= {TaskId(key) for table, key in changes.deletes if table == "guests"}
         message = news.changes(touched)
         if message is not None:
             known = known_after(known, message)

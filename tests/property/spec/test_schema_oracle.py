@@ -25,9 +25,9 @@ SCHEMA: dict[str, Any] = json.loads(schema_text())
 ORACLE = Draft7Validator(SCHEMA)
 DOCUMENTS = Documents(SCHEMA)
 
-FINER = frozenset({"spec.port.bad", "spec.external.conflict"})
+FINER = frozenset({"spec.port.bad", "spec.external.conflict", "spec.route.bad"})
 """Faults of form that are finer than a pattern: an address, a range of ports that runs backwards, settings of an external
-object that say something."""
+object that say something, a host name."""
 
 FAULTS_OF_MEANING = frozenset({"spec.value.choice"})
 """What the schema sees although the readers count it as meaning, since the official client copies such words unseen."""

@@ -2,13 +2,18 @@
 
 from __future__ import annotations
 
+import asyncio
+import time
+from collections.abc import Set
 from pathlib import Path
 
 import pytest
+from stackd.agent.executor.docker import front, home
 from stackd.agent.executor.docker.body import create_body, fronted
-from stackd.agent.executor.docker.front import Front
+from stackd.agent.executor.docker.front import Front, Listening
 from stackd.agent.executor.docker.home import Home, home_of
 from stackd.agent.executor.docker.spec import container_of
+from stackd.agent.executor.process.listeners import UNDER_WAY_SECONDS
 from stackd.spec.stack import NetworkAttachment, Port, PublishMode, TaskSpec
 
 from docker_builders import a_context
@@ -21,9 +26,9 @@ def a_spec(*ports: Port, network: str = "") -> TaskSpec:
     return a_context(task={"ports": ports, "networks": (NetworkAttachment(network=network),) if network else ()}).spec
 
 
-def a_front(tmp_path: Path, home: Home | None) -> Front:
+def a_front(tmp_path: Path, found: Home | None) -> Front:
     front = Front(tmp_path, "data1")
-    front.home = home
+    front.home = found
     return front
 
 
@@ -35,10 +40,11 @@ def test_ports_in_ingress_mode_are_shared_and_others_left_to_the_engine(tmp_path
     assert a_front(tmp_path, None).of(a_spec(WEB)) == ()
 
 
-def test_without_root_a_container_with_a_low_port_is_left_to_the_engine(tmp_path: Path) -> None:
-    front = a_front(tmp_path, Home(has_low_ports=False))
-    assert front.of(a_spec(WEB)) == (WEB,)
-    assert front.of(a_spec(WEB, Port(target=80, published=80))) == ()
+def test_of_a_service_that_moves_here_ports_in_host_mode_are_shared_too(tmp_path: Path) -> None:
+    front = a_front(tmp_path, Home())
+    front.listening_of = lambda service: Listening.ASIDE if service == "shop_web" else Listening.OWN
+    assert front.of(a_spec(WEB, ADMIN), "shop_web") == (WEB, ADMIN)
+    assert front.of(a_spec(WEB, ADMIN), "shop_api") == (WEB,)
 
 
 @pytest.mark.parametrize(
@@ -63,6 +69,13 @@ def bridge(gateway: str, **options: str) -> dict[str, object]:
     return {"IPAM": {"Config": [{"Subnet": "127.0.0.0/8", "Gateway": gateway}]}, "Options": options}
 
 
+@pytest.fixture
+def as_root(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("os.geteuid", lambda: 0)
+    monkeypatch.setattr(home, "_has_rules", lambda: False)
+
+
+@pytest.mark.usefixtures("as_root")
 def test_containers_are_reached_if_the_engines_bridge_is_on_this_host() -> None:
     assert home_of({}, bridge("127.0.0.1")) is not None
     assert home_of({}, bridge("192.0.2.1")) is None
@@ -71,11 +84,23 @@ def test_containers_are_reached_if_the_engines_bridge_is_on_this_host() -> None:
     assert home_of({"SecurityOptions": ["name=seccomp,profile=default", "name=rootless"]}, bridge("127.0.0.1")) is None
 
 
+@pytest.mark.usefixtures("as_root")
+def test_who_cannot_lead_clients_on_as_the_engine_does_leaves_all_ports_to_it(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(home, "_has_rules", lambda: True)
+    monkeypatch.setattr(home, "open_nft", lambda: None)
+    assert home_of({}, bridge("127.0.0.1")) is None
+    monkeypatch.setattr(home, "open_nft", object)
+    assert home_of({}, bridge("127.0.0.1")) == Home(forwards=True)
+    monkeypatch.setattr("os.geteuid", lambda: 1000)
+    assert home_of({}, bridge("127.0.0.1")) is None
+
+
+@pytest.mark.usefixtures("as_root")
 @pytest.mark.parametrize(("said", "expected"), [("0.0.0.0", ""), ("127.0.0.5", "127.0.0.5")])
 def test_the_engines_own_default_address_is_kept(said: str, expected: str) -> None:
-    home = home_of({}, bridge("127.0.0.1", **{"com.docker.network.bridge.host_binding_ipv4": said}))
-    assert home is not None
-    assert home.default_ip == expected
+    found = home_of({}, bridge("127.0.0.1", **{"com.docker.network.bridge.host_binding_ipv4": said}))
+    assert found is not None
+    assert found.default_ip == expected
 
 
 def test_the_addresses_of_a_container_are_those_of_its_networks() -> None:
@@ -90,3 +115,26 @@ def test_the_addresses_of_a_container_are_those_of_its_networks() -> None:
     }
     inspected = {"Id": "c1", "State": state, "Config": {"Labels": {}}, "NetworkSettings": {"Networks": networks}}
     assert container_of(inspected).addresses == (("10.1.0.2/16", "10.1.0.1"),)
+
+
+def test_containers_begin_with_a_program_of_ours_on_docker_alone(tmp_path: Path) -> None:
+    assert home.runs_ours({"OSType": "linux"}, tmp_path)
+    assert not home.runs_ours({"OSType": "linux", "BuildahVersion": "1.28.2"}, tmp_path)
+    assert not home.runs_ours({"OSType": "linux", "SecurityOptions": ["name=seccomp", "name=selinux"]}, tmp_path)
+
+
+def test_clients_may_be_under_way_when_no_new_ones_are_let_in(monkeypatch: pytest.MonkeyPatch) -> None:
+    looked: list[float] = []
+
+    async def scenario() -> None:
+        def has_clients(_pid: int, _ports: Set[int]) -> bool:
+            looked.append(time.monotonic() - began)
+            return len(looked) < 3
+
+        monkeypatch.setattr(front, "has_clients", has_clients)
+        began = time.monotonic()
+        await front.until_left(1, {80}, 5.0)
+
+    asyncio.run(scenario())
+    assert len(looked) == 3
+    assert looked[0] >= UNDER_WAY_SECONDS

@@ -10,8 +10,11 @@ from pathlib import Path
 
 import pytest
 from stackd.agent.executor.docker import DockerExecutor
-from stackd.agent.executor.docker.engine import ping
+from stackd.agent.executor.docker.engine import EngineRefused, ping
+from stackd.agent.executor.docker.logins import EngineLogins
 from stackd.base.errors import TaskFault
+from stackd.images.logins import RegistryLogin
+from stackd.spec.stack import ContainerSpec
 
 from docker_builders import a_context
 from fake_engine import FakeEngine, fake_engine
@@ -74,6 +77,40 @@ def test_who_logs_in_while_the_daemon_runs_is_logged_in(engine: FakeEngine, sett
     assert [login.get("password", "") for login in engine.logins] == ["", "of the morning", "of the evening"]
 
 
+def test_the_clusters_login_counts_before_the_nodes_own(engine: FakeEngine, settings: Path, tmp_path: Path) -> None:
+    log_in(settings, "of the node")
+
+    async def main() -> None:
+        executor = DockerExecutor(engine.url, tmp_path / "state")
+        try:
+            await executor.start()
+            for given in ((RegistryLogin(registry="registry.example.org", user="ann", password="of the cluster"),), ()):
+                executor.logins.heed(given)
+                engine.images.clear()
+                await prepare(executor)
+        finally:
+            await executor.close()
+
+    asyncio.run(main())
+    assert [login["password"] for login in engine.logins] == ["of the cluster", "of the node"]
+
+
+def test_certificates_of_registries_lie_where_engines_look_while_they_are_needed(tmp_path: Path) -> None:
+    theirs = tmp_path / "a.test" / "ca.crt"
+    theirs.parent.mkdir()
+    theirs.write_text("of people")
+    logins = EngineLogins("1234", tmp_path)
+    logins.heed((RegistryLogin(registry="a.test", authority="A"), RegistryLogin(registry="b.test:5000", authority="B")))
+    assert (tmp_path / "a.test/stackd-1234.crt").read_text() == "A"
+    assert (tmp_path / "b.test:5000/stackd-1234.crt").read_text() == "B"
+    EngineLogins("1234", tmp_path).heed((RegistryLogin(registry="b.test:5000", authority="C"),))  # another life
+    assert sorted(str(path.relative_to(tmp_path)) for path in tmp_path.glob("*/*")) == [
+        "a.test/ca.crt",
+        "b.test:5000/stackd-1234.crt",
+    ]
+    assert (tmp_path / "b.test:5000/stackd-1234.crt").read_text() == "C"
+
+
 BROKEN = {
     "helper": ('{"credsStore": "of-another-machine"}', "docker-credential-of-another-machine not installed"),
     "no colon": ('{"auths": {"registry.example.org": {"auth": "YW5u"}}}', "not enough values"),
@@ -122,3 +159,26 @@ def test_an_image_that_is_there_for_another_platform_only_is_pulled(engine: Fake
     engine.missing = words
     play(engine, tmp_path)
     assert len(engine.logins) == 1
+
+
+def test_what_a_tag_stood_for_gives_way_to_what_is_here_under_it(tmp_path: Path, settings: Path) -> None:
+    """A node may have its images from an archive, and reach no registry."""
+    digest = f"sha256:{'a' * 64}"
+    wanted = ContainerSpec(image=f"shop/web:1@{digest}", digest=digest)
+
+    async def found(url: str) -> str:
+        executor = DockerExecutor(url, tmp_path / "state")
+        try:
+            await executor.start()
+            return (await executor._host.images.when_missing(wanted, EngineRefused(404, "No such image"))).image
+        finally:
+            await executor.close()
+
+    with fake_engine(tmp_path / "docker.sock") as engine:
+        assert asyncio.run(found(engine.url)) == wanted.image
+        engine.refuses = {"error": "the registry is away"}
+        engine.images = {"shop/web:1"}
+        assert asyncio.run(found(engine.url)) == "shop/web:1"
+        engine.images.clear()
+        with pytest.raises((EngineRefused, TaskFault), match="away"):
+            asyncio.run(found(engine.url))

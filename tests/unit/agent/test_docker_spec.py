@@ -20,6 +20,12 @@ from docker_builders import IMAGE, a_context, with_id
 
 LABELS = {
     "com.docker.stack.namespace": "shop",
+    "com.docker.swarm.node.id": "n" * 25,
+    "com.docker.swarm.service.id": "s" * 25,
+    "com.docker.swarm.service.name": "shop_web",
+    "com.docker.swarm.task": "",
+    "com.docker.swarm.task.id": "t1",
+    "com.docker.swarm.task.name": "shop_web.3.t1",
     "stackd.task": "t1",
     "stackd.data": "data1",
     "stackd.stack": "shop",

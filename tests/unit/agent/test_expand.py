@@ -12,7 +12,7 @@ from stackd.agent.executor.expand import content_of, expanded
 from stackd.base.errors import Retry, TaskFault
 from stackd.base.ids import BlobDigest
 from stackd.engine.state.values import NodeDescription
-from stackd.spec.stack import ContainerSpec, FileRef, GenericResource, Mount, MountType
+from stackd.spec.stack import ContainerSpec, FileRef, GenericResource, Mount, MountType, Port
 
 from docker_builders import a_context
 
@@ -47,6 +47,16 @@ def test_task_slot_in_a_volumes_source_gives_each_slot_its_own() -> None:
         expanded(a_task(files={}, slot=slot, mounts=(mount,)), NODE).spec.container.mounts[0].source for slot in (1, 2, 3)
     }
     assert sources == {"data-1", "data-2", "data-3"}
+
+
+def test_a_task_is_told_where_to_listen() -> None:
+    context = a_task(files={}, env=("PORT={{.Task.Port}}",))
+    spec = msgspec.structs.replace(context.spec, ports=(Port(target=80, published=8080), Port(target=443, published=8443)))
+    context = TaskContext(context.assignment, spec, {})
+    assert expanded(context, NODE).spec.container.env == ("PORT=80",)
+    assert expanded(context, NODE, port=20_001).spec.container.env == ("PORT=20001",)
+    with pytest.raises(TaskFault, match="Port"):
+        filled(env=("PORT={{.Task.Port}}",))
 
 
 def test_the_slot_of_a_global_task_is_its_node() -> None:

@@ -34,9 +34,13 @@ RECORDS: tuple[type[Record], ...] = (
 """What reaches an executor. Restart policies and placement don't: they are the engine's."""
 
 
+FOLLOWS = {"ContainerSpec.digest"}
+"""What nobody writes: it is found out from the image."""
+
+
 @pytest.mark.parametrize("record", RECORDS, ids=lambda record: record.__name__)
 def test_every_field_that_reaches_an_executor_is_in_the_table(record: type[Record]) -> None:
-    fields = {f"{record.__name__}.{field.name}" for field in msgspec.structs.fields(record)}
+    fields = {f"{record.__name__}.{field.name}" for field in msgspec.structs.fields(record)} - FOLLOWS
     listed = {key.field for key in TABLE if key.field.startswith(f"{record.__name__}.")}
     assert listed == fields
 

@@ -11,7 +11,7 @@ from stackd.api.control import ApplyRequest, ApplyResponse
 from stackd.api.views import ViolationView
 from stackd.base.errors import Refused
 
-from cli_control import a_plan, a_rollout, a_service, a_service_plan, a_stack, a_status, an_event
+from cli_control import a_plan, a_revision, a_rollout, a_service, a_service_plan, a_stack, a_status, an_event
 from cli_runner import Stackd
 
 SHOP = "name: shop\nservices:\n  web:\n    image: nginx:1.25\n"
@@ -225,3 +225,13 @@ def test_a_broken_file_changes_nothing(stackd: Stackd, tmp_path: Path) -> None:
     assert ended.code == 1
     assert "spec.key.unknown" in ended.err
     assert stackd.control.requests == []
+
+
+def test_a_release_that_gives_way_because_it_failed_ends_with_6(stackd: Stackd, shop: str) -> None:
+    stackd.control.apply_response = ApplyResponse(revision="r2", changed=True, services=("shop_web",), submissions=(5,))
+    stackd.control.pushed = ([a_service(spec_version=6, revision="r3")],)
+    failed = a_revision(id="r2", commit="bad", result="failed", message="shop_web: no such image", source="")
+    stackd.control.revision_list = (a_revision(id="r3", commit="good", back_from="bad", source=""), failed)
+    ended = stackd("apply", "-f", shop, "--on-failure", "revert")
+    assert ended.code == 6
+    assert "went back to what was there before: shop_web: no such image" in ended.err

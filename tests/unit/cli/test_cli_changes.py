@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import pytest
-from stackd.api.control import ListRequest, NameRequest, ScaleRequest, UpdateRequest
+from stackd.api.control import ListRequest, NameRequest, PauseRequest, ScaleRequest, UpdateRequest
 
 from cli_control import a_rollout, a_service
 from cli_runner import Stackd
@@ -65,3 +65,16 @@ def test_an_unknown_service_is_an_error(shop: Stackd) -> None:
     ended = shop("service", "scale", "shop_nothing=1")
     assert ended.code == 1
     assert ended.err == 'error[service.unknown]: no service named "shop_nothing"\n'
+
+
+def test_pause_and_resume_say_what_has_become_of_the_rollout(shop: Stackd) -> None:
+    shop.control.service_list = (a_service(rollout=a_rollout("paused", message="update paused: by ann")),)
+    ended = shop("service", "pause", "shop_web")
+    assert (ended.code, ended.out) == (0, "shop_web: update paused: by ann\n")
+    shop("service", "resume", "shop_web")
+    assert shop.control.requests == [PauseRequest(name="shop_web"), PauseRequest(name="shop_web", resume=True)]
+
+
+def test_the_help_says_what_each_way_of_stopping_stops(shop: Stackd) -> None:
+    assert "source suspend" in shop("service", "pause", "--help").out
+    assert "service pause" in shop("source", "suspend", "--help").out

@@ -35,7 +35,7 @@ def test_stack_deploy_is_apply_under_a_name(stackd: Stackd, tmp_path: Path) -> N
 def test_an_option_that_holds_nothing_here_says_what_does(stackd: Stackd) -> None:
     ended = stackd("stack", "deploy", "--with-registry-auth", "-c", "compose.yaml", "shop")
     assert ended.code == 64
-    assert "`docker login` on the nodes" in ended.err
+    assert "`stackd registry login HOST`" in ended.err
 
 
 def test_ps_lists_what_runs_everywhere(stackd: Stackd) -> None:

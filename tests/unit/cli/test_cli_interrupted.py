@@ -19,10 +19,29 @@ except KeyboardInterrupt:
 try:
     time.sleep(30)
 except KeyboardInterrupt:
-    print("interrupted again")
+    print("interrupted again", flush=True)
+    os._exit(0)  # as a command ends; the alarm goes on
 """
 
 
 def test_an_interruption_that_is_swallowed_comes_again() -> None:
     ended = subprocess.run([sys.executable, "-c", SWALLOWING], capture_output=True, text=True, timeout=60, check=True)
     assert ended.stdout == "interrupted again\n"
+
+
+UNNOTICED = """
+import queue, signal, threading
+from stackd.cli.progress import _until_over
+
+threading.Timer(0.2, lambda: signal.pthread_kill(threading.get_ident(), signal.SIGINT)).start()
+try:
+    next(_until_over(queue.SimpleQueue(), None))
+except KeyboardInterrupt:
+    print("interrupted", flush=True)
+"""
+"""A signal that another thread gets ends no wait of this one, just like one that comes right before the wait."""
+
+
+def test_an_interruption_that_ends_no_wait_is_heeded_after_it() -> None:
+    ended = subprocess.run([sys.executable, "-c", UNNOTICED], capture_output=True, text=True, timeout=60, check=True)
+    assert ended.stdout == "interrupted\n"

@@ -6,9 +6,11 @@ import json
 from pathlib import Path
 
 import pytest
+from stackd.api.control import PlanRequest
+from stackd.api.sources import SOURCES, SourcesView
 from stackd.api.views import ChangeView, PlanStepView, PlanView
 
-from cli_control import a_plan, a_service_plan
+from cli_control import a_plan, a_service_plan, a_source
 from cli_runner import Stackd
 
 SHOP = """\
@@ -138,3 +140,21 @@ def test_a_plan_that_would_be_refused_ends_with_3(stackd: Stackd, shop: str) -> 
     ended = stackd("plan", "-f", shop)
     assert (ended.code, ended.out) == (3, "Refused: stack shop belongs to source main\n")
     assert "hint: edit shop/stack.yaml" in ended.err
+
+
+def test_what_a_repositorys_stack_mounts_is_planned_as_nodes_will_get_it(stackd: Stackd, shop: str) -> None:
+    """And not as a folder of whoever asks, which stacks from git may not bind."""
+    Path("html").mkdir()
+    Path("html/index.html").write_text("hello")
+    Path(shop).write_text(f"{SHOP}    volumes: ['./html:/www:ro', './data:/data']\n")
+    stackd.control.answers[SOURCES] = lambda _: SourcesView(items=(a_source(stacks=("shop",)),))
+    stackd("plan", "-f", shop)
+    request = stackd.control.requests[-1]
+    assert isinstance(request, PlanRequest)
+    data, site = request.stacks[0].services[0].task.container.mounts
+    assert (site.source, len(site.content)) == ("./html", 64)
+    assert (data.source, data.content) == (str(Path("data").resolve()), "")
+
+    stackd.control.answers[SOURCES] = lambda _: SourcesView(items=())
+    stackd("plan", "-f", shop)
+    assert not any(mount.content for mount in stackd.control.requests[-1].stacks[0].services[0].task.container.mounts)

@@ -53,4 +53,4 @@ def test_going_back_isnt_done_if_somebody_changes_the_service_meanwhile(stackd: 
 def test_history_says_who_went_back_from_where(stackd: Stackd) -> None:
     stackd.control.revision_list = (a_revision(back_from=NEWER),)
     assert "(back from 3f2a91c0aa7b) shop: web 1.26" in stackd("history").out
-    assert f"Back from:    {NEWER}" in stackd("history", "8c0d").out
+    assert f"Back from: {NEWER}" in " ".join(stackd("history", "8c0d").out.split())

@@ -12,13 +12,16 @@ from stackd.api.sources import (
     RESUME_SOURCE,
     SOURCES,
     SUSPEND_SOURCE,
+    TRY_NEWS,
     ApproveSourceRequest,
     PutSourceRequest,
     RemoveSourceRequest,
     SourcesView,
     SuspendSourceRequest,
+    ToldView,
+    TryNewsView,
 )
-from stackd.api.views import SuspensionView
+from stackd.api.views import SuspensionView, WaitView
 from stackd.base.errors import StackdError
 from stackd.base.time import HOUR
 from stackd.gitops.credentials import NO_CREDENTIALS, Credentials
@@ -140,6 +143,12 @@ def test_a_pipeline_can_wait_until_everything_runs_as_the_source_says(stackd: St
     assert done.code == 6
     assert "source main: 8c0d2e1f9a7b was rolled back" in done.err
 
+    wait = WaitView(stack="blog", reason="window", since=None, until=None)
+    stackd.control.state = a_status(sources=(a_source(waits=(wait,)),))
+    stackd.control.pushed = [(running,)]
+    done = stackd("sync", "main", "--wait")
+    assert (done.code, "source main: blog waits" in done.err) == (3, True)
+
 
 def test_what_is_approved_is_the_commit_that_was_shown(stackd: Stackd) -> None:
     with_sources(stackd, a_source(awaits="3f2a91c0aa7b4c5d", standing="awaiting-approval"), a_source(name="other"))
@@ -153,3 +162,52 @@ def test_what_is_approved_is_the_commit_that_was_shown(stackd: Stackd) -> None:
         ApproveSourceRequest(name="main", commit="3f2a91c0aa7b4c5d"),
         SyncRequest(source="main", only_news=True),
     ]
+
+
+def test_what_waits_is_shown_with_its_reason_and_its_beginning(stackd: Stackd) -> None:
+    waits = (
+        WaitView(stack="shop", reason="approval", since="2026-01-01T00:00:00.000Z", until=None),
+        WaitView(stack="blog", reason="window", since="2026-01-01T00:00:00.000Z", until="2026-01-01T22:00:00.000Z"),
+    )
+    with_sources(stackd, a_source(awaits="3f2a91c0aa7b4c5d", standing="awaiting-approval", waits=waits))
+    page = stackd("source", "inspect", "main").out
+    assert "shop for `stackd approve main` (since " in page
+    assert "blog for its window at 2026-01-01T22:00:00.000Z (since " in page
+
+
+def test_a_window_is_opened_only_by_saying_now(stackd: Stackd) -> None:
+    wait = WaitView(stack="blog", reason="window", since=None, until=None)
+    with_sources(stackd, a_source(standing="waiting", waits=(wait,), seen="3f2a91c0aa7b4c5d"))
+    stackd.control.answers[APPROVE_SOURCE] = lambda _: a_source()
+    refused = stackd("approve")
+    assert (refused.code, "--now deploys at once" in refused.err) == (1, True)
+    assert stackd("approve", "--now", "--detach").code == 0
+    assert ApproveSourceRequest(name="main", commit="3f2a91c0aa7b4c5d", at_once=True) in stackd.control.requests
+
+
+def test_who_may_sign_is_read_from_a_file_that_names_somebody(stackd: Stackd, tmp_path: Path) -> None:
+    with_sources(stackd, a_source())
+    stackd.control.answers[PUT_SOURCE] = lambda _: a_source(needs_signature=True)
+    signers = tmp_path / "signers"
+    signers.write_text("\n")
+    assert stackd("source", "update", "main", "--signers", str(signers)).code == 64
+    signers.write_text("ann@example.org ssh-ed25519 AAAAC3Nza\n")
+    assert "needed" in stackd("source", "update", "main", "--detach", "--signers", str(signers)).out
+    assert PutSourceRequest(name="main", signers=signers.read_text()) in stackd.control.requests
+    assert stackd("source", "update", "main", "--detach", "--no-signers").code == 0
+    assert PutSourceRequest(name="main", signers="") in stackd.control.requests
+
+
+def test_a_source_may_go_back_by_itself_and_says_so(stackd: Stackd) -> None:
+    with_sources(stackd, a_source(reverts=True))
+    assert "goes back to the last commit that had converged" in stackd("source", "inspect", "main").out
+    stackd("source", "update", "main", "--on-failure", "revert", "--detach")
+    assert stackd.control.requests[-1] == PutSourceRequest(name="main", reverts=True)
+
+
+def test_a_test_message_fails_if_somebody_cannot_be_told(stackd: Stackd) -> None:
+    broken = ToldView(name="pager", error='there is no secret "pager"', error_code="news.secret", hint="make one")
+    stackd.control.answers[TRY_NEWS] = lambda _: TryNewsView(items=(ToldView(name="chat"), broken))
+    ended = stackd("source", "notify", "main")
+    assert ended.code == 1
+    assert ended.out == 'TARGET   RESULT\nchat     told\npager    there is no secret "pager" (make one)\n'

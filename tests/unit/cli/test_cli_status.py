@@ -9,12 +9,12 @@ from datetime import UTC, datetime
 import msgspec
 import pytest
 from stackd.api.control import LOGS, EventsRequest, LogsRequest, SyncRequest
-from stackd.api.views import EventView, LogLineView, WarningView
+from stackd.api.views import EventView, HoldView, LogLineView, WarningView
 from stackd.base.errors import Unavailable
 from stackd.base.time import MILLISECOND, MINUTE, SECOND
 from stackd.cli import lasting
 
-from cli_control import a_problem, a_source, a_stack, a_status
+from cli_control import a_problem, a_revision, a_service, a_source, a_stack, a_status
 from cli_runner import NOW, Stackd
 
 EVENT = EventView(
@@ -113,6 +113,24 @@ def test_sync_asks_for_one_source_and_shows_the_result(stackd: Stackd) -> None:
     assert ended.out.startswith("Cluster    c1uster")
 
 
+def test_a_commit_that_gives_way_because_it_failed_ends_with_6(stackd: Stackd) -> None:
+    stackd.control.state = a_status(sources=(a_source(seen="bad", reverts=True),))
+    stackd.control.service_list = (a_service(spec_version=5),)
+    stackd.control.pushed = ([a_service(spec_version=6, revision="r3")],)
+    failed = a_revision(id="r2", commit="bad", result="failed", message="shop_web: no such image")
+    stackd.control.revision_list = (a_revision(id="r3", commit="good", back_from="bad"), failed)
+    ended = stackd("sync", "--wait")
+    assert ended.code == 6
+    assert "source main went back to good: shop_web: no such image" in ended.err
+
+    hold = HoldView(commit="bad", principal="system:stackd", at=None)
+    stackd.control.state = a_status(sources=(a_source(seen="bad", label="good", hold=hold),))
+    stackd.control.service_list, stackd.control.pushed = (a_service(),), ([a_service()],)
+    ended = stackd("sync", "--wait")
+    assert ended.code == 6, "it gave way before anybody waited"
+    assert "bad was rolled back, and the source went back to good" in ended.err
+
+
 def test_a_source_that_can_not_be_used_makes_sync_fail(stackd: Stackd) -> None:
     stackd.control.state = a_status(sources=(a_source(error="no such ref", error_code="git.ref.unknown"),))
     ended = stackd("sync")
@@ -130,6 +148,14 @@ def test_events_come_in_order_one_per_line(stackd: Stackd) -> None:
 def test_an_event_names_the_line_that_has_caused_it(stackd: Stackd) -> None:
     stackd.control.event_list = (msgspec.structs.replace(EVENT, file="shop/stack.yaml", line=6),)
     assert stackd("events").out.endswith("3 tasks failed  (source:main, shop/stack.yaml:6)\n")
+
+
+def test_events_can_begin_at_a_moment(stackd: Stackd) -> None:
+    later = msgspec.structs.replace(EVENT, at="2026-05-01T11:59:30.000Z", kind="rollout.resumed")
+    stackd.control.event_list = (EVENT, later)
+    ended = stackd("events", "--since", "2026-05-01T11:59:10Z")
+    assert [line.split()[1] for line in ended.out.splitlines()] == ["rollout.resumed"]
+    assert stackd.control.requests == [EventsRequest(limit=1_000)]
 
 
 def test_followed_events_are_one_json_item_per_line(stackd: Stackd) -> None:

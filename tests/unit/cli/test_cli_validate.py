@@ -175,3 +175,14 @@ def test_a_file_whose_name_is_no_utf_8_can_be_checked(stackd: Stackd, files: Pat
     ended = stackd("validate", "-f", name, "-o", form)
     assert ended.code == 1
     assert "spec.key.unknown" in ended.out
+
+
+def test_the_settings_of_a_directory_are_checked_too(stackd: Stackd, files: Path) -> None:
+    (files / "shop.yaml").write_text(GOOD)
+    (files / ".stackd.yaml").write_text("stacks:\n  shpo: {approval: manual}\n")
+    ended = stackd("validate", "-f", ".")
+    assert (ended.code, ended.out.startswith(".stackd.yaml:2:3: warning[source.settings.unused]")) == (0, True)
+    (files / ".stackd.yaml").write_text("approval: mostly\n")
+    ended = stackd("validate", "-f", ".")
+    assert (ended.code, ended.out.startswith(".stackd.yaml:1:11: error[source.settings.value]")) == (1, True)
+    assert stackd("validate", "-f", "shop.yaml").code == 0, "a file alone is no source"

@@ -12,14 +12,14 @@ from cli_runner import Stackd
 
 
 def a_copy(node: str = "east", **fields: object) -> VolumeView:
-    given = {"node_state": "ready", "state": "current", "used_by": ("shop_db.1",), "since": None} | fields
-    return VolumeView(name="shop_data", node=node, node_id=node * 5, **given)
+    given = {"name": "shop_data", "node_state": "ready", "state": "current", "used_by": ("shop_db.1",), "since": None} | fields
+    return VolumeView(node=node, node_id=node * 5, **given)
 
 
 def test_volumes_are_listed_with_their_nodes_and_whose_data_they_have(stackd: Stackd) -> None:
     stackd.control.volume_list = (a_copy(node_state="down"), a_copy("west", state="stale", used_by=()))
     assert stackd("volume", "ls").out == (
-        "NAME        NODE          STATE     USED BY     WRITTEN SINCE\n"
+        "NAME        NODE          STATE     USED BY     WRITTEN SINCE   LAST BACKUP\n"
         "shop_data   east (down)   current   shop_db.1\n"
         "shop_data   west          stale\n"
     )
@@ -46,8 +46,14 @@ def test_releasing_and_removing_ask_for_what_was_typed(stackd: Stackd) -> None:
 
 
 def test_a_drain_says_beforehand_what_stops_with_the_node(stackd: Stackd) -> None:
-    stackd.control.node_list = (a_node(id="east" * 5, hostname="east"),)
-    stackd.control.volume_list = (a_copy(), a_copy(used_by=("shop_agent",)), a_copy("west", used_by=("shop_db.2",)))
+    west, away = a_node(id="west" * 5, hostname="west"), a_node(id="away" * 5, hostname="away", state="down")
+    stackd.control.node_list = (a_node(id="east" * 5, hostname="east"), away, west)
+    other, theirs = a_copy(name="shop_mail", used_by=("shop_mail.1", "shop_mail.2")), a_copy("west", used_by=("shop_db.2",))
+    stackd.control.volume_list = (a_copy(name="agent", used_by=("shop_agent",)), a_copy(), other, theirs)
     ended = stackd("node", "update", "--availability", "drain", "east", "--detach")
     assert ended.code == 0
-    assert ended.err == "Until east takes tasks again, these stop: shop_db.1 (its data is in shop_data).\n"
+    assert ended.err == (
+        "These stop until east takes tasks again, unless you move their data first:\n"
+        "  shop_db.1: `stackd volume move shop_data --to west`\n"
+        "  shop_mail.1, shop_mail.2: `stackd volume move shop_mail --to west`\n"
+    )

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import socket
 import subprocess
 import sys
 from pathlib import Path
@@ -13,7 +14,7 @@ from stackd.agent.executor.process import ProcessExecutor
 from stackd.base.errors import Refused
 from stackd.base.ids import NodeId
 from stackd.daemon import executors
-from stackd.daemon.executors import build_executor, choose_executor, docker_host
+from stackd.daemon.executors import build_executor, choose_executor, docker_host, engine_of
 from stackd.daemon.identity import Identity
 from stackd.daemon.options import UpOptions
 
@@ -35,6 +36,17 @@ def usual_socket(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
     monkeypatch.setattr(executors, "_USUAL_SOCKET", os.fspath(path))
     monkeypatch.delenv("DOCKER_HOST", raising=False)
     return path
+
+
+def test_a_node_has_its_engine_also_while_it_is_in_no_cluster(tmp_path: Path, usual_socket: Path) -> None:
+    assert engine_of(options(tmp_path), None) == ""
+    with socket.socket(socket.AF_UNIX) as listener:
+        listener.bind(os.fspath(usual_socket))
+        assert engine_of(options(tmp_path), None) == f"unix://{usual_socket}"
+        assert engine_of(options(tmp_path, executor="process"), None) == ""
+        assert engine_of(options(tmp_path), identity("process")) == ""
+    assert engine_of(options(tmp_path, docker_host="unix:///there"), None) == "unix:///there"
+    assert engine_of(options(tmp_path), identity("docker", "unix:///here")) == "unix:///here"
 
 
 def test_the_engines_address_is_what_was_asked_for_else_the_last_one_else_the_environments_else_the_usual_one(

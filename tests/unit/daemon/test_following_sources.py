@@ -14,7 +14,7 @@ from stackd.daemon.options import UpOptions
 from stackd.daemon.sources import Following
 from stackd.engine.admit.inputs import PutSource, RaiseLevel, RemoveSource, SuspendSource
 from stackd.engine.state.model import Source
-from stackd.engine.state.values import SYSTEM, SourceKind
+from stackd.engine.state.values import SYSTEM, Outlets, SourceKind
 from stackd.simulation.loop import VirtualClock
 
 from control_builders import NODE, LiveManager
@@ -25,7 +25,9 @@ pytestmark = pytest.mark.needs("git")
 HOUR = Duration(3600 * SECOND)
 
 
-def follow(tmp_path: Path, story: Callable[[LiveManager, Following, Repository], Awaitable[None]]) -> None:
+def follow(
+    tmp_path: Path, story: Callable[[LiveManager, Following, Repository], Awaitable[None]], level: int = FEATURE_LEVEL
+) -> None:
     """In real time, because git is a process."""
 
     async def main() -> None:
@@ -33,7 +35,7 @@ def follow(tmp_path: Path, story: Callable[[LiveManager, Following, Repository],
         repository.commit({"a/shop.yaml": a_stack_file(), "b/blog.yaml": a_stack_file()})
         options = UpOptions(data_dir=tmp_path / "data")
         async with LiveManager(threads=True).running() as manager, asyncio.timeout(60):
-            await manager.submit(RaiseLevel(level=FEATURE_LEVEL))
+            await manager.submit(RaiseLevel(level=level))
             following = Following(options, NODE, manager.key, VirtualClock())
             following.attach(manager.writer)
             running = asyncio.create_task(following.run())
@@ -76,13 +78,26 @@ def test_a_suspended_source_is_followed_again_when_its_time_has_come(tmp_path: P
     async def story(manager: LiveManager, following: Following, repository: Repository) -> None:
         await manager.submit(put(repository, "one", "a"))
         await sync(following, "one")
-        await manager.submit(SuspendSource(name="one", principal=SYSTEM, span_ns=Duration(2 * SECOND)))
+        await manager.submit(SuspendSource(name="one", principal=SYSTEM, span_ns=HOUR))
         repository.commit({"a/wiki.yaml": a_stack_file()})
         with pytest.raises(Refused, match="suspended"):
             await sync(following, "one")
         await sync(following)
         assert list(manager.view.stacks) == ["shop"]
+        await manager.submit(SuspendSource(name="one", principal=SYSTEM, span_ns=Duration(SECOND)))
         await manager.until(lambda: len(manager.view.stacks) == 2)
         assert manager.view.sources["one"].suspension is None
 
     follow(tmp_path, story)
+
+
+def test_what_an_older_manager_could_not_read_is_stored_once_all_can(tmp_path: Path) -> None:
+    async def story(manager: LiveManager, following: Following, repository: Repository) -> None:
+        repository.commit({"a/.stackd.yaml": "notify: [chat]"})
+        await manager.submit(put(repository, "one", "a"))
+        await sync(following, "one")
+        assert manager.view.source_statuses["one"].outlets == Outlets()
+        await manager.submit(RaiseLevel(level=FEATURE_LEVEL))
+        await manager.until(lambda: manager.view.source_statuses["one"].outlets != Outlets())
+
+    follow(tmp_path, story, level=3)

@@ -23,6 +23,7 @@ from node import free_port
         ("0.0.0.0:5000", "example.org:6000", "0.0.0.0:5000", "example.org:6000"),
         ("0.0.0.0:5000", "10.0.0.7", "0.0.0.0:5000", "10.0.0.7:5000"),
         ("[fd00::1]:5000", "", "[fd00::1]:5000", "[fd00::1]:5000"),
+        ("lo:5000", "lo", "127.0.0.1:5000", "127.0.0.1:5000"),
     ],
 )
 def test_what_is_asked_for_is_completed(listen: str, advertise: str, listens: str, advertised: str) -> None:

@@ -10,14 +10,19 @@ from typing import Any
 import pytest
 from stackd.api.calls import Calls, Handlers, handlers_of
 from stackd.api.cluster import CLUSTER_METHODS
+from stackd.api.content import CONTENT_METHODS
 from stackd.api.control import DOWN, METHODS, SERVICES, VERSION, DownRequest, ListRequest, VersionResponse
 from stackd.api.local import NODE_METHODS
 from stackd.api.method import Empty
 from stackd.base.errors import StackdError
 from stackd.daemon.local import LocalNode
 from stackd.daemon.node import local_caller
+from stackd.daemon.pageport import PagePort
 from stackd.daemon.role import NOT_A_MANAGER, Bystander
 from stackd.manager.cluster import ClusterControl
+from stackd.manager.contents import Contents
+from stackd.manager.guests import GuestDesk
+from stackd.manager.pushing import PushDesk
 
 from control_builders import LiveManager, play
 
@@ -63,9 +68,12 @@ def test_each_call_has_one_handler() -> None:
     async def handlers(manager: LiveManager) -> Handlers:
         return manager.handlers
 
-    ours = [play(handlers), *(handlers_of(object.__new__(kind)) for kind in (ClusterControl, LocalNode))]
+    ours = [
+        play(handlers),
+        *(handlers_of(object.__new__(kind)) for kind in (ClusterControl, Contents, GuestDesk, LocalNode, PagePort, PushDesk)),
+    ]
     assert sorted(one.full_name for part in ours for one in part) == sorted(
-        one.full_name for one in (*METHODS, *CLUSTER_METHODS, *NODE_METHODS)
+        one.full_name for one in (*METHODS, *CLUSTER_METHODS, *CONTENT_METHODS, *NODE_METHODS)
     )
 
 

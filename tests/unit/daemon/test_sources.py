@@ -11,7 +11,7 @@ from stackd.api.sources import MAIN
 from stackd.base.errors import Retry, StackdError
 from stackd.base.ids import NodeId
 from stackd.base.levels import FEATURE_LEVEL
-from stackd.base.time import SECOND, Duration
+from stackd.base.time import SECOND, Duration, Instant
 from stackd.daemon.clock import SystemClock
 from stackd.daemon.naming import Naming, asked_source
 from stackd.daemon.options import UpOptions
@@ -27,6 +27,7 @@ from control_builders import LiveManager, play
 from source_builders import Repository, a_snapshot, a_stack_file
 
 ME = NodeId("me")
+NOW = Instant(1)
 
 
 def options(tmp_path: Path, **fields: Any) -> UpOptions:
@@ -140,14 +141,14 @@ def test_what_fails_on_one_of_several_managers_names_it(place: str, prefix: str)
 def test_a_snapshot_becomes_a_revision_of_its_source() -> None:
     async def story(manager: LiveManager) -> None:
         proposals = Proposals(manager.writer, manager.key)
-        reply = await proposals.deploy("main", a_snapshot("shop", "blog", label="abc"), ())
+        reply, _ = await proposals.deploy("main", a_snapshot("shop", "blog", label="abc"), (), NOW)
         assert isinstance(reply, Applied)
         assert sorted(proposals.owned_stacks("main")) == ["blog", "shop"]
         assert proposals.owned_stacks("another") == {}
         revision = manager.view.revisions.get(reply.revision)
         assert revision is not None
         assert (revision.label, revision.source, str(revision.principal)) == ("abc", "main", "source:main")
-        again = await proposals.deploy("main", a_snapshot("shop", "blog", label="abc"), ())
+        again, _ = await proposals.deploy("main", a_snapshot("shop", "blog", label="abc"), (), NOW)
         assert again == Applied(changed=False, revision=reply.revision)
 
     play(story)
@@ -156,8 +157,8 @@ def test_a_snapshot_becomes_a_revision_of_its_source() -> None:
 def test_what_a_source_no_longer_has_is_pruned() -> None:
     async def story(manager: LiveManager) -> None:
         proposals = Proposals(manager.writer, manager.key)
-        await proposals.deploy("main", a_snapshot("shop", "blog"), ())
-        await proposals.deploy("main", a_snapshot("shop", label="two"), ("blog",))
+        await proposals.deploy("main", a_snapshot("shop", "blog"), (), NOW)
+        await proposals.deploy("main", a_snapshot("shop", label="two"), ("blog",), NOW)
         assert list(proposals.owned_stacks("main")) == ["shop"]
         async with asyncio.timeout(60):
             await manager.until(lambda: {service.stack for service in manager.view.services.values()} == {"shop"})

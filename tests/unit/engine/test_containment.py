@@ -15,6 +15,7 @@ from stackd.engine.slots.tasks import Slots
 from stackd.engine.state.model import Service
 from stackd.engine.state.status import Rollout
 from stackd.engine.state.taskstate import TaskState
+from stackd.engine.state.view import TABLE_OF
 from stackd.spec.stack import Dependency, Port, PublishMode, ServiceMode, ServiceSettings
 
 from engine_builders import ENDING, SOMEBODY, ToyCluster, a_spec, settings
@@ -142,7 +143,7 @@ def test_records_that_contradict_each_other_freeze_one_service_at_most() -> None
         started_at=cluster.now,
         total=-5,
     )
-    cluster.store._tables.put(odd)
+    cluster.store._tables.write(TABLE_OF[type(odd)], odd.key, odd)
     cluster.submit(FullPass())
     cluster.new_leader()
     cluster.submit(ScaleService(name="shop_web", replicas=3, principal=SOMEBODY))

@@ -60,6 +60,7 @@ def a_running_cluster(nodes: int, *services: tuple[str, int]) -> ToyCluster:
     cluster = ToyCluster(nodes=nodes, checked=False)
     cluster.deploy(*((name, a_spec(name), settings(replicas)) for name, replicas in services))
     report_all(cluster, TaskState.RUNNING)
+    cluster.view.settle()  # else the next to ask pays for it
     return cluster
 
 
@@ -112,6 +113,7 @@ def test_a_report_costs_the_same_however_large_the_service_is_that_others_wait_f
     for replicas in (12, 400):
         cluster = ToyCluster(nodes=10, checked=False)
         cluster.deploy(("db", a_spec(), settings(replicas)), ("web", a_spec(), waits))
+        cluster.view.settle()  # else the next to ask pays for it
         task = cluster.live("shop_db")[0]
         report = TaskStatus(id=task.id, state=TaskState.PREPARING, at=cluster.now)
         costs.append(lookups.of(partial(cluster.submit, ReportTasks(node_id=task.node_id, statuses=(report,)))))
@@ -132,6 +134,7 @@ def a_running_job(runs: int, concurrent: int = 0) -> ToyCluster:
     cluster = ToyCluster(nodes=10, checked=False)
     cluster.deploy(("web", a_spec(), settings(runs, mode=ServiceMode.REPLICATED_JOB, max_concurrent=concurrent)))
     report_all(cluster, TaskState.RUNNING)
+    cluster.view.settle()  # else the next to ask pays for it
     return cluster
 
 

@@ -13,6 +13,7 @@ from stackd.engine.state.model import Blob, Revision
 from stackd.engine.state.values import Change, ChangeAction
 from stackd.spec.digest import blob_digest
 from stackd.spec.places import Place
+from stackd.spec.stack import ContainerSpec, Mount, MountType, TaskSpec
 
 from engine_builders import SOMEBODY, ToyCluster, a_spec, settings
 
@@ -62,6 +63,20 @@ def test_only_the_latest_revisions_are_kept_whole(monkeypatch: pytest.MonkeyPatc
     assert [bool(revision(cluster, f"c{number}").manifests) for number in range(1, 5)] == [False, False, True, True]
     assert images(cluster) == {"v3", "v4"}
     assert len(cluster.view.manifests) == 2
+
+
+def test_large_files_from_git_leave_room_for_fewer_revisions(monkeypatch: pytest.MonkeyPatch) -> None:
+    """What two revisions share is counted once."""
+    monkeypatch.setattr(manifests, "KEPT_FILES_BYTES", 25)
+    cluster = ToyCluster()
+    for number, content in enumerate("abcc"):
+        mount = Mount(type=MountType.BIND, source="./html", target="/www", size_bytes=10, content=content)
+        cluster.run(TaskSpec(container=ContainerSpec(image=f"v{number}", mounts=(mount,))), label=f"c{number}")
+    cluster.submit(RemoveStack(name="shop", principal=SOMEBODY))
+    cluster.until(lambda: not cluster.view.services)
+    age(cluster)
+    assert [bool(revision(cluster, f"c{number}").manifests) for number in range(4)] == [False, True, True, True]
+    assert images(cluster) == {"v1", "v2", "v3"}
 
 
 def test_large_contents_leave_room_for_fewer_revisions(monkeypatch: pytest.MonkeyPatch) -> None:

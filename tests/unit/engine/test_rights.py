@@ -207,6 +207,17 @@ def test_as_long_as_a_manager_cannot_read_the_list_there_is_none() -> None:
     assert msgspec.structs.replace(cluster.view.cluster, allowed=EVERYTHING) == cluster.view.cluster
 
 
+def test_files_of_the_stacks_own_repository_are_nothing_of_the_host_but_every_manager_has_to_know_them(
+    cluster: ToyCluster,
+) -> None:
+    mount = Mount(type=MountType.BIND, source="./html", target="/www", read_only=True, content="a1" * 32)
+    spec = TaskSpec(container=ContainerSpec(image="v1", mounts=(mount,)), restart=NO_WAIT)
+    assert isinstance(deploy(cluster, REPOSITORY, spec), Applied)
+    reply = ToyCluster(level=3).submit(StageContent(specs=(SpecRow(digest=spec_digest(spec), spec=spec),)))
+    assert isinstance(reply, Rejected)
+    assert reply.code == "cluster.upgrading"
+
+
 def test_a_secret_is_for_stacks_of_its_own_source_unless_it_was_made_by_hand(cluster: ToyCluster) -> None:
     def secret(name: str, stack: str) -> Secret:
         return Secret(name=name, id=name, digest=BlobDigest("d"), created_at=cluster.now, updated_at=cluster.now, stack=stack)

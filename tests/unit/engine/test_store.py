@@ -215,5 +215,5 @@ def test_a_manager_that_nobody_asks_keeps_its_accounts_up_to_date() -> None:
     for number in range(UNSETTLED_MAX + 300):
         put(store, a_task(number))
         delete(store, ("tasks", f"t{number}"))
-    assert len(store.view._unsettled) <= UNSETTLED_MAX
+    assert sum(map(len, store.view._unsettled.values())) <= UNSETTLED_MAX
     assert store.view.tasks_of_service(ServiceId("s1")) == []

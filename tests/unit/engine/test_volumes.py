@@ -9,7 +9,7 @@ from stackd.base.time import SECOND
 from stackd.engine.admit.inputs import RaiseLevel, RemoveStack
 from stackd.engine.slots.volumes import kept_volumes
 from stackd.engine.state.taskstate import TaskState
-from stackd.engine.state.values import SYSTEM, Availability
+from stackd.engine.state.values import SYSTEM, Availability, VolumeHome
 from stackd.spec.stack import ContainerSpec, Mount, MountType, ServiceMode, UpdateOrder, WhenLost
 
 from engine_builders import NO_WAIT, QUICK, TaskSpec, ToyCluster, settings
@@ -187,3 +187,16 @@ def test_volumes_that_are_the_same_everywhere_or_kept_by_nobody_bind_no_task(mou
 def test_a_folder_of_the_host_under_a_volume_s_name_stays_on_its_node() -> None:
     mount = a_volume(driver="local", driver_options=(("device", "/srv/pg"), ("o", "bind"), ("type", "none")))
     assert kept_volumes(a_database("v1", mount)) == ("shop_data",)
+
+
+def test_data_from_before_the_cluster_decides_where_each_slot_starts() -> None:
+    cluster = ToyCluster(nodes=4)
+    where = {1: "node3", 2: "node2"}
+    homes = tuple(VolumeHome(volume="shop_data", service="shop_web", slot=slot, node_id=node) for slot, node in where.items())
+    cluster.run(a_database(), settings(2), homes=homes)
+    cluster.settle()
+    assert {task.slot: task.node_id for task in cluster.running("shop_web")} == where
+    elsewhere = replace(homes[0], node_id="node1")
+    cluster.run(a_database("v2"), settings(2), homes=(elsewhere,))
+    cluster.settle()
+    assert {task.slot: task.node_id for task in cluster.running("shop_web")} == where

@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 from stackd.base.errors import StackdError
-from stackd.gitops.directory import DirectoryFiles, DirectoryTree
+from stackd.gitops.directory import UNSETTLED_NS, DirectoryFiles, DirectoryTree
 from stackd.spec.files import MAX_FILE_BYTES
 
 
@@ -87,14 +87,12 @@ def test_a_file_above_the_limit_is_not_read_to_its_end(root: Path) -> None:
     assert len(DirectoryFiles(root).read("full")) == MAX_FILE_BYTES
 
 
-def test_a_fingerprint_is_only_given_for_files_that_have_settled(root: Path) -> None:
+def test_a_fingerprint_is_only_given_for_files_that_have_settled(root: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     files = DirectoryFiles(root)
-    file = root / "common.env"
-    file.write_text("A=2")
+    written = (root / "common.env").stat().st_ctime_ns
+    monkeypatch.setattr(time, "time_ns", lambda: written + UNSETTLED_NS - 1)
     assert files.fingerprint("common.env") is None
-    deadline = time.monotonic() + 5
-    while files.fingerprint("common.env") is None and time.monotonic() < deadline:
-        time.sleep(0.01)
+    monkeypatch.setattr(time, "time_ns", lambda: written + UNSETTLED_NS)
     settled = files.fingerprint("common.env")
     assert settled is not None
     assert files.fingerprint("common.env") == settled

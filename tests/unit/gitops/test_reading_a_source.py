@@ -127,6 +127,12 @@ def test_variables_come_from_the_file_beside_the_stack_file(tmp_path: Path, monk
     assert counted.parsed == ["a/stack.yaml"]
 
 
+def test_a_variable_that_is_not_set_is_warned_of(tmp_path: Path) -> None:
+    write(tmp_path, {"shop.yaml": a_stack_file("'app:${TAG}'", "    command: [run, $WHERE]\n"), ".env": "TAG=7"})
+    (warning,) = read(tmp_path).warnings
+    assert (warning.code, str(warning.position)) == ("spec.variable.unset", "shop.yaml:4:20")
+
+
 def test_a_problem_in_a_file_that_stacks_share_is_told_once(tmp_path: Path) -> None:
     write(tmp_path, {".env": "oops oops", "a.yaml": a_stack_file(), "b.yaml": a_stack_file()})
     assert [str(problem.position) for problem in read(tmp_path).problems] == [".env:1:1"]

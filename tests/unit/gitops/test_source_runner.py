@@ -6,10 +6,14 @@ from collections.abc import Awaitable, Callable
 
 import pytest
 from stackd.base.errors import NotFound, Position, Problem, Refused, StackdError
+from stackd.base.time import MINUTE, after
 from stackd.daemon.clock import SystemClock
 from stackd.engine.admit.inputs import Rejected, Violation
+from stackd.engine.admit.sources import UNAPPROVED
+from stackd.engine.state.values import PassedCommit, Wait, WaitReason
 from stackd.gitops.runner import SourceRunner, Sources
 from stackd.gitops.snapshot import SourceSnapshot
+from stackd.simulation.loop import VirtualClock, run
 
 from source_builders import MemoryCluster, a_snapshot, until
 
@@ -45,11 +49,11 @@ Scenario = Callable[[ScriptedOrigin, MemoryCluster, SourceRunner], Awaitable[Non
 
 
 def play(content: SourceSnapshot | Exception, scenario: Scenario) -> tuple[ScriptedOrigin, MemoryCluster]:
-    """Run the scenario beside a runner that follows `content`."""
+    """Run the scenario beside a runner that follows `content`, in virtual time."""
 
     async def main() -> tuple[ScriptedOrigin, MemoryCluster]:
         origin, cluster = ScriptedOrigin(content), MemoryCluster()
-        runner = SourceRunner("infra", origin, cluster, SystemClock())
+        runner = SourceRunner("infra", origin, cluster, VirtualClock())
         following = asyncio.create_task(runner.run())
         try:
             await until(lambda: bool(cluster.reports))
@@ -60,7 +64,7 @@ def play(content: SourceSnapshot | Exception, scenario: Scenario) -> tuple[Scrip
         assert origin.closed
         return origin, cluster
 
-    return asyncio.run(main())
+    return run(main())
 
 
 async def look_again(origin: ScriptedOrigin, content: SourceSnapshot | Exception | None = None) -> None:
@@ -115,6 +119,63 @@ def test_an_error_in_a_repository_names_the_commit() -> None:
         assert cluster.reports[0].error.endswith("(commit 1234567890ab)")
 
     play(dataclasses.replace(broken(), label="1234567890abcdef", author="Ann <ann@example.com>"), scenario)
+
+
+def test_an_hour_without_the_repository_is_told_once_and_ends_with_the_newest_commit() -> None:
+    away = StackdError("source.git.failed", "git ls-remote: no route to host")
+
+    class Looked(ScriptedOrigin):
+        async def changed(self) -> None:
+            await asyncio.sleep(30)
+
+    async def main() -> None:
+        origin, cluster = Looked(a_snapshot("a")), MemoryCluster()
+        following = asyncio.create_task(SourceRunner("infra", origin, cluster, VirtualClock()).run())
+        for content, seconds in ((a_snapshot("a"), 60), (away, 3600), (a_snapshot("a", "b", label="two"), 60)):
+            origin.content = content
+            await asyncio.sleep(seconds)
+        following.cancel()
+        await asyncio.gather(following, return_exceptions=True)
+        assert origin.looks > 120
+        assert [(report.seen, report.error_code) for report in cluster.reports] == [
+            ("one", ""),
+            ("one", "source.git.failed"),
+            ("two", ""),
+        ]
+        assert ([one.label for one in cluster.deployed], cluster.stacks) == (["one", "two"], {"a", "b"})
+
+    run(main())
+
+
+def test_each_commit_of_which_nothing_is_deployed_is_reported() -> None:
+    between = (PassedCommit(commit="two", author="Ann", subject="typo", newer="three"),)
+    asked: list[str] = []
+
+    async def overtaken(known: str) -> tuple[PassedCommit, ...]:
+        asked.append(known)
+        return between
+
+    def commit(content: SourceSnapshot, label: str) -> SourceSnapshot:
+        return dataclasses.replace(content, label=label, author="Ann", subject=f"make {label}", overtaken=overtaken)
+
+    async def scenario(origin: ScriptedOrigin, cluster: MemoryCluster, _runner: SourceRunner) -> None:
+        assert (cluster.reports[0].passed, asked) == ((), [])
+        await look_again(origin, commit(broken(), "three"))
+        assert asked == ["one"]
+        *others, refused = cluster.reports[-1].passed
+        assert tuple(others) == between
+        assert (refused.commit, refused.author, refused.subject) == ("three", "Ann", "make three")
+        assert refused.error.startswith('web.yaml:3:5: unknown key "imaeg"')
+
+        cluster.refuse, cluster.waits = Rejected(code=UNAPPROVED, message=""), (Wait(stack="", reason=WaitReason.APPROVAL),)
+        await look_again(origin, commit(a_snapshot("a"), "four"))
+        assert [(one.commit, one.error) for one in cluster.reports[-1].passed] == [("two", ""), ("four", "")]
+        reports = len(cluster.reports)
+        await look_again(origin)
+        assert len(cluster.reports) == reports, "the same is told once"
+        assert asked == ["one", "three"]
+
+    play(commit(a_snapshot("a"), "one"), scenario)
 
 
 def test_each_look_counts_although_nothing_new_is_reported() -> None:
@@ -245,3 +306,23 @@ def test_all_sources_are_followed_until_stopped() -> None:
         await running
 
     asyncio.run(main())
+
+
+def test_a_window_that_opens_is_reason_for_one_look() -> None:
+    async def scenario(origin: ScriptedOrigin, cluster: MemoryCluster, runner: SourceRunner) -> None:
+        opens = after(VirtualClock().now(), MINUTE)
+        cluster.waits = (Wait(stack="a", reason=WaitReason.WINDOW, until=opens),)
+        await look_again(origin, a_snapshot("a", label="two"))
+        assert cluster.reports[-1].waits == cluster.waits
+        cluster.refuse = Rejected(code="deploy.owner", message="it belongs to somebody else")
+        await asyncio.sleep(60)
+        assert cluster.reports[-1].error
+        assert VirtualClock().now() >= opens
+        looks = origin.looks
+        await asyncio.sleep(3600)
+        assert origin.looks == looks, "what fails is tried again at the usual interval"
+        cluster.refuse, cluster.waits = None, ()
+        await look_again(origin)
+        assert ([one.label for one in cluster.deployed], cluster.reports[-1].waits) == (["one", "two", "two"], ())
+
+    play(a_snapshot("a"), scenario)

@@ -7,6 +7,7 @@ from contextlib import AsyncExitStack
 
 import pytest
 from stackd.api.cluster import BECOME_MANAGER, CLUSTER_METHODS, JOIN_TOKEN, RENEW
+from stackd.api.content import CONTENT_METHODS
 from stackd.api.control import APPLY, DOWN, EVENTS, METHODS, STATUS
 from stackd.api.method import AnyMethod, Caller
 from stackd.api.secure import Peer
@@ -21,7 +22,7 @@ from stackd.engine.state.view import TABLE_OF
 from stackd.manager.access import STREAMS_PER_PERSON, Access
 from stackd.security.identity import Identity, NodeIdentity, Presented, UserIdentity
 
-METHOD = {method.full_name: method for method in (*METHODS, *CLUSTER_METHODS)}
+METHOD = {method.full_name: method for method in (*METHODS, *CLUSTER_METHODS, *CONTENT_METHODS)}
 
 WORKER = Node(id=NodeId("w1"), created_at=Instant(0))
 MANAGER = Node(id=NodeId("m1"), created_at=Instant(0), role=Role.MANAGER)
@@ -81,22 +82,31 @@ def named_by(peer: Peer) -> Caller:
 
 
 VIEWER = """
-    Control: Version Status Plan Events Stacks Services Watch Tasks Inspect Nodes Networks Volumes Configs Secrets
-    Control: InspectConfig Logs History FileKeys Sources Diff
+    Control: Version Status Plan Events Stacks Services Watch Tasks Inspect Nodes Networks NetworkNodes Volumes Configs Secrets
+    Control: InspectConfig Logs History FileKeys Sources Diff Registries PushedImages ReadDocker
+    Control: FollowDocker Who Why Picture BackupTargets Snapshots NetworkKeys
+    Control: NamesRoot
     Cluster: Info
 """
 DEPLOYER = f"""{VIEWER}
     Control: Apply Sync Scale Update Rollback RemoveService RemoveStack ReleaseVolume RemoveVolume CreateNetwork CreateConfig
-    Control: CreateSecret RemoveObject UpdateContent SuspendSource ResumeSource ApproveSource GoBack
+    Control: CreateSecret RemoveObject UpdateContent SuspendSource ResumeSource ApproveSource GoBack Pause
+    Control: PushImages UnpushImage TryNews WriteDocker BackUpVolume RestoreVolume MoveVolume
+    Content: Send
 """
 ADMIN = f"""{DEPLOYER}
-    Control: UpdateCluster Down AddFileKey OpenFileKey PutSource RemoveSource
+    Control: UpdateCluster Down AddFileKey OpenFileKey PutSource RemoveSource LogIn LogOut Exec ExecInput
+    Control: AddBackupTarget RemoveBackupTarget RenewNetworkKeys Swarm
     Cluster: JoinToken RotateToken UpdateNode RemoveNode ChangeCertificates RotateRoot SetAutolock UnlockKey IssueUser Users
     Cluster: RemoveUser Backup
 """
-A_WORKER = "Cluster: Renew Leave"
+A_WORKER = """
+    Cluster: Renew Leave AttachContainer DetachContainer
+    Content: Fetch
+"""
 A_MANAGER = f"""{A_WORKER}
     Cluster: BecomeManager MoveManager NameSource
+    Content: Hold
 """
 CALLERS = {
     "viewer": (user("vic", UserRole.VIEWER), VIEWER),
@@ -142,8 +152,15 @@ def test_nodes_call_only_what_is_for_nodes_of_their_role() -> None:
     assert allowed == {
         ("worker", "Renew"),
         ("worker", "Leave"),
+        ("worker", "AttachContainer"),
+        ("worker", "DetachContainer"),
+        ("worker", "Fetch"),
         ("manager", "Renew"),
         ("manager", "Leave"),
+        ("manager", "AttachContainer"),
+        ("manager", "DetachContainer"),
+        ("manager", "Fetch"),
+        ("manager", "Hold"),
         ("manager", "BecomeManager"),
         ("manager", "MoveManager"),
         ("manager", "NameSource"),

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import msgspec
 import pytest
 from stackd.api.control import HISTORY, STATUS, HistoryRequest
 from stackd.api.method import Caller, Empty
@@ -16,61 +15,14 @@ from stackd.api.sources import (
     PutSourceRequest,
     ResumeSourceRequest,
 )
-from stackd.base.errors import NotFound, Refused
-from stackd.base.levels import FEATURE_LEVEL
-from stackd.daemon.clock import SystemClock
-from stackd.engine.admit.inputs import PutSource, PutUser, RaiseLevel, UpdateCluster
+from stackd.base.errors import NotFound, Refused, Unavailable
+from stackd.engine.admit.inputs import PutSource, PutUser, UpdateCluster
 from stackd.engine.state.model import Source
 from stackd.engine.state.values import SYSTEM, Principal, PrincipalKind, SourceKind, UserRole
-from stackd.gitops.runner import SourceRunner
-from stackd.gitops.snapshot import SourceSnapshot
-from stackd.manager.proposals import Proposals
-from stackd.simulation.stacks import a_service, a_stack
-from stackd.spec.load import LoadedStack
-from stackd.spec.sourcemap import SourceMap
-from stackd.spec.stack import ServiceSpec
+from stackd.manager.revisions import RevisionDesk
 
+from committed import Repository
 from control_builders import ANN, LiveManager, play
-
-
-class Repository:
-    """A source whose commits are named by hand; `look` is what its runner does at each interval, as a new leader would."""
-
-    def __init__(self, manager: LiveManager) -> None:
-        self.manager = manager
-        self.commit = SourceSnapshot(label="")
-
-    async def follow(self) -> None:
-        await self.manager.submit(RaiseLevel(level=FEATURE_LEVEL))
-        await self.manager.submit(PutSource(source=Source(name="main", kind=SourceKind.GIT, location="x"), principal=SYSTEM))
-
-    async def push(self, label: str, *, privileged: bool = False, **images: str) -> None:
-        stacks = [a_stack(name, _service(image, privileged=privileged)) for name, image in images.items()]
-        loaded = tuple(LoadedStack(one, SourceMap(), (), f"{one.name}.yaml", ()) for one in stacks)
-        self.commit = SourceSnapshot(label=label, stacks=loaded, author="Ann", subject=f"make {label}")
-        await self.look()
-        await self.manager.until(self.converged)
-
-    def converged(self) -> bool:
-        return all(row.finished_at for row in self.manager.view.revisions.values())
-
-    async def look(self) -> None:
-        proposals = Proposals(self.manager.writer, self.manager.key)
-        await SourceRunner("main", self, proposals, SystemClock()).sync_now()
-
-    def images(self) -> dict[str, str]:
-        view = self.manager.view
-        rows = {service.name: view.specs.get(service.spec) for service in view.services.values() if not service.removing}
-        return {name: row.spec.container.image for name, row in rows.items()}
-
-    async def snapshot(self) -> SourceSnapshot:
-        return self.commit
-
-
-def _service(image: str, *, privileged: bool) -> ServiceSpec:
-    service = a_service(image=image, monitor_seconds=1.0)
-    container = msgspec.structs.replace(service.task.container, privileged=privileged)
-    return msgspec.structs.replace(service, task=msgspec.structs.replace(service.task, container=container))
 
 
 def test_all_stacks_of_a_commit_come_back_and_stay_until_a_newer_commit() -> None:
@@ -141,13 +93,31 @@ def test_most_stacks_go_only_when_somebody_approves_that() -> None:
     play(story)
 
 
+def test_nothing_changes_if_the_files_that_a_revision_mounts_are_gone() -> None:
+    """As after a restored backup."""
+
+    async def gone(_contents: object) -> None:
+        raise Unavailable("content.nowhere", "no manager gives the content")
+
+    async def story(manager: LiveManager) -> None:
+        repository = Repository(manager)
+        await repository.follow()
+        await repository.push("aaaa1111", shop="v1")
+        await repository.push("bbbb2222", shop="v2")
+        with pytest.raises(Unavailable):
+            await RevisionDesk(manager.writer, gone).go_back(GoBackRequest(), ANN)
+        assert repository.images() == {"shop_web": "v2"}
+
+    play(story)
+
+
 def test_a_difference_names_what_changed_over_all_stacks() -> None:
     async def story(manager: LiveManager) -> None:
         repository = Repository(manager)
         await repository.follow()
         await repository.push("aaaa1111", shop="v1", blog="v1")
         await repository.push("bbbb2222", shop="v2", wiki="v1")
-        for request in (DiffRequest(before="aaaa"), DiffRequest(before="aaaa1", after="bbbb")):
+        for request in (DiffRequest(before=""), DiffRequest(before="aaaa"), DiffRequest(before="aaaa1", after="bbbb")):
             found = await manager.calls.call(DIFF, request, ANN)
             told = [(one.service, one.action, one.field, one.before, one.after) for one in found.changes]
             assert told == [
@@ -169,7 +139,8 @@ def test_each_commit_waits_for_a_person_where_the_source_needs_that() -> None:
         repository = Repository(manager)
         await repository.follow()
         await repository.push("aaaa1111", shop="v1")
-        manual = PutSourceRequest(name="main", git="https://git.test/ops.git", needs_approval=True)
+        signers = "ann@example.com ssh-ed25519 AAAAC3Nza\n"
+        manual = PutSourceRequest(name="main", git="https://git.test/ops.git", needs_approval=True, signers=signers)
         await manager.calls.call(PUT_SOURCE, manual, ANN)
         await repository.look()
         assert not (await manager.calls.call(SOURCES, Empty(), ANN)).items[0].awaits, "what runs has needed none"
@@ -178,6 +149,7 @@ def test_each_commit_waits_for_a_person_where_the_source_needs_that() -> None:
         await manager.submit(PutSource(source=Source(name="main", kind=SourceKind.GIT, location="x"), principal=SYSTEM))
         await repository.look()
         assert repository.images() == {"shop_web": "v1"}, "a manager that is started again lets nothing through"
+        assert manager.view.sources.get("main").signers == signers
         (source,) = (await manager.calls.call(SOURCES, Empty(), ANN)).items
         assert (source.standing, source.awaits, source.error) == ("awaiting-approval", "bbbb2222", "")
         with pytest.raises(Refused, match="another commit"):

@@ -13,7 +13,7 @@ from stackd.engine.state.model import Network
 from stackd.engine.state.status import Endpoint, NetworkStatus
 from stackd.engine.state.taskstate import TaskState
 from stackd.engine.state.values import Attachment, NodeDescription
-from stackd.net.intent import NodeNetworks
+from stackd.net.intent import NodeNetworks, known_after
 from stackd.simulation.loop import run
 from stackd.spec.digest import spec_digest
 from stackd.spec.stack import NetworkAttachment, NetworkSpec, Pool
@@ -71,7 +71,11 @@ def heard(*features: str) -> list[Any]:
 def test_an_agent_hears_of_a_network_before_it_gets_tasks_there() -> None:
     messages = heard(KNOWS_NETWORKS)
     assert [type(one) for one in messages] == [Welcome, *(3 * [NodeNetworks, Assignments])]
-    known = [one.networks[0] for one in messages if isinstance(one, NodeNetworks)]
+    known, after = [], {}
+    for message in messages:
+        if isinstance(message, NodeNetworks):
+            after = known_after(after, message)
+            known.append(after[FRONT])
     (service,) = known[0].services
     assert (service.name, service.aliases, service.v4) == ("shop_web", ("web",), "10.0.0.2")
     members = [[(one.v4, one.balanced) for one in network.services[0].members] for network in known]

@@ -10,6 +10,7 @@ import msgspec
 import pytest
 from stackd.api.control import PLAN, PlanRequest
 from stackd.api.views import PlanView, ServicePlanView
+from stackd.cli.planprint import plan_text
 from stackd.engine import forecast
 from stackd.engine.admit.inputs import DeployRevision
 from stackd.engine.state.store import Store
@@ -20,9 +21,11 @@ from stackd.security.keys import KEY_BYTES, RootKey
 from stackd.simulation.cluster import SimulatedCluster
 from stackd.simulation.loop import run
 from stackd.simulation.stacks import a_service, a_stack
-from stackd.spec.stack import Placement, Resources, ServiceSpec, StackSpec, UpdateOrder
+from stackd.spec.stack import Placement, Resources, ServiceMode, ServiceSpec, StackSpec, UpdateOrder
 
 from control_builders import ANN, LiveManager, play
+from engine_builders import ENDING, ToyCluster, a_spec, settings
+from engine_releases import after, migrated, run_of
 
 KEY = RootKey(bytes(KEY_BYTES))
 
@@ -330,3 +333,27 @@ def test_a_plan_counts_what_then_happens_on_simulated_nodes(seed: int) -> None:
                     assert lowest[service.name] == service.lowest_running
 
     run(story())
+
+
+def test_a_plan_says_what_a_change_waits_for() -> None:
+    cluster = ToyCluster()
+    migrated(cluster, "v1")
+    cluster.settle()
+    job = a_service("migrate", ENDING, mode=ServiceMode.REPLICATED_JOB)
+    plan = plan_of(cluster.store, a_stack("shop", job, a_service(image="img:v2", replicas=2, completed="migrate")))
+    service = planned(plan)
+    assert service.waits == "waits until shop_migrate has completed"
+    assert min(step.at_seconds for step in service.steps) >= max(
+        step.at_seconds for step in planned(plan, "shop_migrate").steps
+    )
+    assert "order      waits until shop_migrate has completed\n" in plan_text(plan)
+
+
+def test_a_job_that_runs_with_each_deployment_is_in_the_plan() -> None:
+    cluster = ToyCluster()
+    smoke = after("web", mode=ServiceMode.REPLICATED_JOB, each_deploy=True)
+    cluster.deploy(("smoke", run_of("same"), smoke), ("web", a_spec(), settings()))
+    cluster.settle()
+    job = msgspec.structs.replace(a_service("smoke"), task=run_of("same"), settings=smoke)
+    plan = plan_of(cluster.store, a_stack("shop", job, a_service(image="img:v2")))
+    assert (planned(plan, "shop_smoke").action, planned(plan, "shop_smoke").created) == ("update", 1)

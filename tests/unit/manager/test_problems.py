@@ -6,18 +6,21 @@ import pytest
 from stackd.api.control import STATUS, Empty
 from stackd.api.views import ProblemView, rfc3339
 from stackd.base.time import SECOND
-from stackd.engine.admit.inputs import PutSource, ReportSource, ScaleService
+from stackd.engine.admit.inputs import PauseService, PutSource, ReportSource, ScaleService
+from stackd.engine.slots.explain import service_trouble
 from stackd.engine.state.model import Source
 from stackd.engine.state.taskstate import TaskState
 from stackd.engine.state.values import SYSTEM, Availability, SourceKind
 from stackd.engine.state.view import View
 from stackd.manager import present
-from stackd.manager.present.problems import by_urgency
+from stackd.manager.present.problems import by_urgency, service_problem
+from stackd.manager.present.stacks import stack_view
 from stackd.simulation.stacks import a_service, a_stack
 from stackd.spec.stack import FailureAction, Placement, RestartCondition, RestartPolicy, UpdateConfig
 
 from control_builders import ANN, LiveManager, play
 from engine_builders import BAD, FLAPPING, SOMEBODY, ToyCluster, a_spec, settings
+from engine_releases import migrated
 
 ONCE = RestartPolicy(condition=RestartCondition.NONE)
 
@@ -118,6 +121,17 @@ def test_a_paused_update_and_one_that_was_rolled_back_say_why(action: FailureAct
     assert found.since is not None
 
 
+@pytest.mark.parametrize(("source", "way_back"), [("", "`stackd service rollback shop_web`"), ("main", "`stackd rollback`")])
+def test_the_way_back_leads_where_the_file_leads(source: str, way_back: str) -> None:
+    cluster = ToyCluster()
+    wanted = settings(2, update=UpdateConfig(monitor_ns=SECOND, failure_action=FailureAction.PAUSE))
+    cluster.run(a_spec("v1"), wanted, source=source)
+    cluster.settle()
+    cluster.run(a_spec(BAD), wanted, source=source)
+    cluster.until(lambda: any(one.kind == "paused" for one in problems_of(cluster.view)))
+    assert the_problem(cluster).next.endswith(f"or go back: {way_back}")
+
+
 def test_a_change_by_hand_of_what_a_source_owns_is_told() -> None:
     cluster = ToyCluster()
     cluster.run(source="main")
@@ -165,3 +179,26 @@ def test_what_needs_somebody_comes_first_and_then_the_latest() -> None:
         ("know", "2026-05"),
         ("know", None),
     ]
+
+
+def test_a_rollout_that_somebody_has_paused_is_told_with_how_it_goes_on() -> None:
+    cluster = ToyCluster()
+    migrated(cluster, "v1")
+    cluster.settle()
+    migrated(cluster, "v2")
+    cluster.until(lambda: "rollout.updating" in cluster.kinds())
+    cluster.submit(PauseService(name="shop_web", principal=SOMEBODY))
+    service = cluster.service()
+    problem = service_problem(cluster.view, service, service_trouble(cluster.view, service))
+    assert problem is not None
+    assert (problem.level, problem.what, problem.why) == ("know", "shop_web: update paused", "by somebody")
+    assert "stackd service resume shop_web" in problem.next
+
+
+def test_a_stack_says_first_what_it_waits_for() -> None:
+    cluster = ToyCluster()
+    migrated(cluster, "v1")
+    cluster.settle()
+    migrated(cluster, "v2", image="never ends")
+    (stack,) = cluster.view.stacks.values()
+    assert stack_view(cluster.view, stack).message == "waits until shop_migrate has completed (0 of 1)"

@@ -27,6 +27,7 @@ from stackd.manager.sources import opened_credentials
 from stackd.simulation.stacks import a_service, a_stack
 
 from certificates import Authority
+from committed import Repository
 from control_builders import ANN, LiveManager, play
 
 OPS = PutSourceRequest(name="ops", new=True, git="https://git.test/ops.git", credentials=Credentials(token="t0k3n"))
@@ -96,6 +97,21 @@ def test_what_cant_be_followed_is_refused_and_nothing_is_stored(request_: PutSou
             await manager.calls.call(PUT_SOURCE, request_, ANN)
         assert refused.value.code == code
         assert not manager.view.sources
+
+    play(story)
+
+
+def test_a_repository_that_was_renamed_goes_on_under_its_new_address() -> None:
+    async def story(manager: LiveManager) -> None:
+        repository = Repository(manager)
+        await repository.follow()
+        await repository.push("aaaa1111", shop="v1", blog="v1")
+        tasks = set(manager.view.tasks)
+        await manager.calls.call(PUT_SOURCE, PutSourceRequest(name="main", git="https://git.test/renamed.git"), ANN)
+        await repository.look()
+        assert set(manager.view.tasks) == tasks
+        source, status = manager.view.sources.get("main"), manager.view.source_statuses.get("main")
+        assert (source.location, source.moved, status.held_prune) == ("https://git.test/renamed.git", False, ())
 
     play(story)
 

@@ -6,7 +6,8 @@ from pathlib import Path
 
 from stackd.base.ids import NetworkId, NodeId, ServiceId, TaskId
 from stackd.net.intent import Member, NetworkIntent, NetworkService
-from stackd.net.wiring.balance import Presence, as_found, balance_of, change, load
+from stackd.net.wiring.balance import Presence, as_found, balance_of, change, change_gate, load
+from stackd.net.wiring.messages import MOST_TASKS, moves
 
 FRONT = NetworkId("front")
 ON_IT = Presence(serves=True, networks=frozenset({FRONT}), address="10.213.0.9")
@@ -54,3 +55,20 @@ def test_a_change_names_only_what_has_changed() -> None:
     assert text.count("flush chain inet stackd to_0a000065") == 1
     assert "add element inet stackd services4 { 10.0.0.103 : goto to_0a000067 }" in text
     assert change(after, after) == ""
+
+
+def test_messages_are_for_other_tasks_behind_the_same_addresses() -> None:
+    before = {"10.0.0.100": ("10.0.0.2",), "10.0.0.101": ()}
+    assert moves(before, before | {"10.0.0.101": ("10.0.0.3",)})
+    assert not moves(before, before)
+    assert not moves(before, before | {"10.0.0.100": ()})
+    assert not moves(before, before | {"10.0.0.102": ("10.0.0.3",)})
+    assert not moves(before, before | {"10.0.0.101": ("10.0.0.3",) * (MOST_TASKS + 1)})
+    assert moves(before, before | {"10.0.0.101": ("fd00::3",) * MOST_TASKS})
+
+
+def test_a_gate_is_a_chain_of_the_same_table() -> None:
+    gate = "    chain gate {\n        drop\n    }\n"
+    assert load({}, "eth0", gate) == f"add table inet stackd\ndelete table inet stackd\ntable inet stackd {{\n{gate}}}\n"
+    assert gate in load({"10.0.0.100": ()}, "eth0", gate)
+    assert change_gate(gate) == f"flush chain inet stackd gate\ntable inet stackd {{\n{gate}}}\n"

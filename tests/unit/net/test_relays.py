@@ -160,6 +160,21 @@ def test_no_client_is_lost_while_tasks_come_and_go(relays: Relays, greeters: lis
     assert set(heard) <= {"t1", "t2"}
 
 
+def test_a_task_keeps_its_port_where_further_ones_are_taken(relays: Relays, greeters: list[Greeter]) -> None:
+    port, further = a_free_port(), socket.create_server(("", 0))
+    join(relays, greeters[0], port)
+    both = [PublishedPort(number, greeters[0].port, sharers="shop_web") for number in (port, further.getsockname()[1])]
+    with further, pytest.raises(PortUnusable):
+        relays.reserve("t1", greeters[0].address, both)
+    assert greeting(port) == "t1"
+    relays.reserve("t1", greeters[0].address, both)
+    assert [greeting(one.published) for one in both] == ["t1", "t1"]
+    relays.reserve("t1", greeters[0].address, both[1:])
+    assert greeting(both[1].published) == "t1"
+    with pytest.raises(ConnectionRefusedError):
+        greeting(port)
+
+
 def test_a_port_that_is_taken_is_said_and_others_go_on(relays: Relays, greeters: list[Greeter]) -> None:
     port = a_free_port()
     join(relays, greeters[0], port)

@@ -348,3 +348,20 @@ def test_the_exception_speaks_for_all_problems() -> None:
     assert str(caught.value).startswith(
         "shop/stack.yaml:1:12: error[spec.image.missing]: services.web has no image (and 1 more)"
     )
+
+
+@pytest.mark.parametrize(
+    ("key", "hint"),
+    [
+        ("wave", "depends_on: {SERVICE: {condition: service_healthy}}"),
+        ("health_gate", "depends_on: {SERVICE: {condition: service_healthy}}"),
+        ("hooks", "deploy.mode: replicated-job"),
+        ("approval", "{approval: manual}"),
+        ("prune", "{prune: manual}"),
+        ("moved_from", "finds the data of its volumes"),
+    ],
+)
+def test_what_something_else_does_better_is_refused_with_what_to_write(key: str, hint: str) -> None:
+    problem = problem_of(service_file(f"x-stackd: {{{key}: 1}}"))
+    assert problem.code == "spec.key.unsupported"
+    assert hint in (problem.hint or "")

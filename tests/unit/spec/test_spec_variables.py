@@ -77,7 +77,8 @@ def test_an_unset_variable_is_empty_and_warned_of() -> None:
     loaded = load(service_file("user: 'a${NONE}'"), environment=ENVIRONMENT)
     assert loaded.spec.services[0].task.container.user == "a"
     (warning,) = loaded.warnings
-    assert (warning.code, warning.hint) == ("spec.variable.unset", "give it a default: ${NONE:-value}")
+    hint = "give it a default: ${NONE:-value}; what the program itself is to read is written $$NONE"
+    assert (warning.code, warning.hint) == ("spec.variable.unset", hint)
 
 
 def test_an_unset_variable_is_warned_of_once() -> None:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import Any
 
+from msgspec.structs import replace
 from stackd.takeover.answers import Swarm, understood
 from stackd.takeover.found import FoundStack
 from stackd.takeover.swarm import stacks_of
@@ -52,6 +53,23 @@ def test_the_host_that_has_the_data_is_named() -> None:
     mount = {"Type": "volume", "Source": "shop_data", "Target": "/data", "VolumeOptions": {"Labels": None}}
     stack = found(a_service("shop_db", Mounts=[mount]), places={"shop_db": ["w1"]})["shop"]
     assert notes(stack)["volume shop_data"] == "its data is on w1"
+
+
+def test_a_secret_s_value_is_written_only_if_somebody_asked_for_it() -> None:
+    use = {"SecretID": "1", "SecretName": "shop_pw", "File": {"Name": "pw", "UID": "0", "GID": "0", "Mode": 292}}
+    swarm = understood({"services": [a_service("shop_db", Secrets=[use])]}, Swarm)
+    for values, files, words in (
+        (None, {}, "Docker never tells its value"),
+        ({}, {}, "no task on this host shows its value; try where its service runs"),
+        (
+            {"shop_pw": b"geheim"},
+            {"secrets/pw": b"geheim", "secrets/.gitignore": b"*\n"},
+            "its value is in secrets/pw, in clear",
+        ),
+    ):
+        (stack,) = stacks_of(replace(swarm, values=values))
+        assert (stack.files, notes(stack)["secret shop_pw"]) == (files, words)
+        assert stack.document["secrets"]["pw"] == {"external": True, "name": "shop_pw"}
 
 
 def test_a_plugin_stays_with_swarm() -> None:

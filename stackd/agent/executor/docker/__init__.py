@@ -4,12 +4,13 @@ executor    the port: one per engine
 task        the controller: one per task
 spec        stackd's records to the engine's JSON and back (pure)
 watch       what the event stream says of containers, and waiting for it
+tasknetworks  containers on networks of the cluster; entrance: how they are held until these are there
 files       contents of configs and secrets
 logs        lines from frames
 engine      the one door to docker-py: lanes of threads, the event thread
 """
 
-from stackd.agent.executor.docker.engine import engine_version, ping
+from stackd.agent.executor.docker.engine import engine_version, ping, way_of_networks
 from stackd.agent.executor.docker.executor import DockerExecutor
 
-__all__ = ["DockerExecutor", "engine_version", "ping"]
+__all__ = ["DockerExecutor", "engine_version", "ping", "way_of_networks"]

@@ -1,4 +1,5 @@
-"""Takes over containers that Compose or Swarm run: where one does what a new task would, the task gets it as it is.
+"""Takes over containers that Compose runs, or a swarm that the engine has left: where one does what a new task would, the task
+gets it as it is. While there is a swarm, it decides about its containers (`moves`).
 
 Where it does something else, the task's own container is made ahead, and starts the moment the old one has ended. Both can be
 given back. Only what was offered by a person (`apply --in-place`) is ever touched.
@@ -7,20 +8,17 @@ given back. Only what was offered by a person (`apply --in-place`) is ever touch
 from __future__ import annotations
 
 import asyncio
-import contextlib
 import time
-from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, replace
 
 from stackd.agent.executor.base import TaskContext
 from stackd.agent.executor.docker.body import DATA_LABEL, STACK_LABEL, Body, Joined, create_body
-from stackd.agent.executor.docker.engine import EngineRefused
-from stackd.agent.executor.docker.foreign import ForeignContainers
+from stackd.agent.executor.docker.foreign import ForeignContainers, in_words
 from stackd.agent.executor.docker.ledger import Ledger, Offer, Replaced, Restart, Taken
 from stackd.agent.executor.docker.sameness import differences
-from stackd.agent.executor.docker.swarmservices import SERVICE_ID, SERVICE_NAME, TASK_NAME, SwarmServices
+from stackd.agent.executor.docker.swarmservices import SERVICE_NAME, STACK, TASK_NAME, SwarmServices
 from stackd.agent.executor.expand import expanded
-from stackd.base.errors import TaskFault
 from stackd.base.ids import TaskId
 from stackd.engine.state.values import NodeDescription
 
@@ -33,15 +31,6 @@ _CLUSTERS: Restart = {"Name": "no"}
 """Restarts are the cluster's affair."""
 
 
-@contextlib.contextmanager
-def _in_words() -> Iterator[None]:
-    """Make a fault of the engine's refusal."""
-    try:
-        yield
-    except EngineRefused as refused:
-        raise TaskFault("agent.docker.take_over", refused.words) from refused
-
-
 _FIXED_NETWORKS = ("host", "none")
 """A container has them from the start, or never."""
 
@@ -49,8 +38,7 @@ _FIXED_NETWORKS = ("host", "none")
 @dataclass(frozen=True, slots=True)
 class Match:
     """A container that runs, and what becomes of it. `service` is the full name, `slot` that of the task which gets the
-    container or its place; None if no task needs it. `differences` are keys of a stack file; with none it is taken over, unless
-    a service `swarm` of `replicas` tasks has it."""
+    container or its place; None if no task needs it. `differences` are keys of a stack file; with none it is taken over."""
 
     service: str
     slot: int | None
@@ -58,12 +46,10 @@ class Match:
     name: str
     started_at: str
     differences: tuple[str, ...] = ()
-    swarm: str = ""
-    replicas: int = 0
 
     @property
     def is_equal(self) -> bool:
-        return not self.differences and not self.swarm
+        return not self.differences
 
 
 class Adoption:
@@ -81,37 +67,32 @@ class Adoption:
         known = self.ledger.containers
         stack = tasks[0].assignment.stack if tasks else ""
         found: list[Match] = []
-        with _in_words():
+        with in_words():
             composed = await self._containers.running({PROJECT: stack, ONE_OFF: "False"})
-            swarmed = await self._swarm.tasks(stack)
-            is_swarm = bool(swarmed) and await self._swarm.is_active()
+            swarmed = await self._swarm.containers({STACK: stack})
+            if swarmed and (await self._swarm.standing()).node:
+                swarmed = []
             running = sorted((one for one in (*composed, *swarmed) if one["Id"] not in known), key=_place)
             for service in dict.fromkeys(task.assignment.service for task in tasks):
                 own = [task for task in tasks if task.assignment.service == service]
                 theirs = [one for one in running if _service(one, stack) == service]
-                found += await self._matches(own, theirs, node, is_swarm)
+                found += await self._matches(own, theirs, node)
         return tuple(found)
 
-    async def _matches(
-        self, tasks: Sequence[TaskContext], containers: Iterable[Body], node: NodeDescription, is_swarm: bool
-    ) -> list[Match]:
+    async def _matches(self, tasks: Sequence[TaskContext], containers: Iterable[Body], node: NodeDescription) -> list[Match]:
         """Those that are equal come first, so that as many as possible go on."""
         body = create_body(expanded(tasks[0], node), self._data_id, ())
-        found = []
-        for one in containers:
-            swarm = one["Config"]["Labels"].get(SERVICE_ID, "") if is_swarm else ""
-            found.append(
-                Match(
-                    service=tasks[0].assignment.service,
-                    slot=None,
-                    container=one["Id"],
-                    name=one["Name"].removeprefix("/"),
-                    started_at=one["State"]["StartedAt"],
-                    differences=() if swarm else await self._differences(tasks[0], body, one),
-                    swarm=swarm,
-                    replicas=await self._swarm.replicas(swarm) if swarm else 0,
-                )
+        found = [
+            Match(
+                service=tasks[0].assignment.service,
+                slot=None,
+                container=one["Id"],
+                name=one["Name"].removeprefix("/"),
+                started_at=one["State"]["StartedAt"],
+                differences=await self._differences(tasks[0], body, one),
             )
+            for one in containers
+        ]
         found.sort(key=lambda match: not match.is_equal)
         slots = (task.assignment.slot for task in tasks)
         return [replace(match, slot=next(slots, None)) for match in found]
@@ -126,18 +107,19 @@ class Adoption:
     def offer(self, matches: Iterable[Match]) -> None:
         """Let the next tasks in these slots have these containers, and no others that were offered before."""
         now = time.time()
-        offers = {
-            _slot(one.service, one.slot): Offer(container=one.container, at=now, swarm=one.swarm, replicas=one.replicas)
-            for one in matches
-            if one.slot is not None
-        }
-        self.ledger.offer(offers)
+        slots = {_slot(one.service, one.slot): one.container for one in matches if one.slot is not None}
+        self.ledger.offer({slot: Offer(container=container, at=now) for slot, container in slots.items()})
 
     # What controllers ask
 
+    def concerns(self, task: TaskContext) -> bool:
+        """Whether there is a container that the task has, or that is offered for its slot."""
+        slot = _slot(task.assignment.service, task.assignment.slot)
+        return self.ledger.of_task(task.id) is not None or self.ledger.offered(slot) is not None
+
     async def claim(self, task: TaskContext, body: Body, joined: Sequence[Joined]) -> str:
         """The id of the container that the task takes over; "" if it has to have one of its own. Raises TaskFault."""
-        with _in_words():
+        with in_words():
             async with self._turn:
                 taken = self.ledger.of_task(task.id) or await self._choose(task, body)
             if taken is None:
@@ -163,8 +145,8 @@ class Adoption:
             "name": found["Name"].removeprefix("/"),
             "restart": _restart(found),
         }
-        if offered.swarm or await self._differences(task, body, found):
-            self.ledger.replace(slot, Replaced(**was, swarm=offered.swarm, replicas=offered.replicas))
+        if await self._differences(task, body, found):
+            self.ledger.replace(slot, Replaced(**was))
             return None
         taken = Taken(**was, networks=tuple(attachment.network for attachment in task.spec.networks))
         self.ledger.take(slot, taken)
@@ -175,13 +157,9 @@ class Adoption:
         replaced = self.ledger.replaced_by(task)
         if replaced is None:
             return
-        with _in_words():
+        with in_words():
             present = await self._containers.inspect(replaced.container)
             if present and present["State"]["Running"]:
-                if replaced.swarm:
-                    await self._swarm.silence(replaced.swarm)
-                    await self._containers.wait(replaced.container)
-                    return
                 await self._containers.change(replaced.container, replaced.name, _CLUSTERS)
                 await self._containers.stop(replaced.container)
 
@@ -201,7 +179,7 @@ class Adoption:
         taken = self.ledger.of_task(task.id)
         if taken is None:
             return
-        with _in_words():
+        with in_words():
             for network in taken.networks:
                 await self._containers.leave(taken.container, engine_name(network))
             if await self._containers.inspect(taken.container):
@@ -211,7 +189,7 @@ class Adoption:
     async def waiting(self, stack: str) -> tuple[str, ...]:
         """The names of the containers that are tasks of the stack still: taken over, or made for it."""
         taken = [one.name for one in self.ledger.taken if one.stack == stack]
-        with _in_words():
+        with in_words():
             own = await self._containers.named({DATA_LABEL: self._data_id, STACK_LABEL: stack})
         return (*taken, *own)
 
@@ -219,11 +197,8 @@ class Adoption:
         """Start what tasks of the stack have replaced, now that these are gone; the names."""
         restored = []
         for replaced in self.ledger.replaced(stack):
-            with _in_words():
-                if replaced.swarm:
-                    await self._swarm.wake(replaced.swarm, replaced.replicas)
-                    restored.append(replaced.name)
-                elif await self._containers.inspect(replaced.container):
+            with in_words():
+                if await self._containers.inspect(replaced.container):
                     await self._containers.change(replaced.container, replaced.name, replaced.restart)
                     await self._containers.start(replaced.container)
                     restored.append(replaced.name)

@@ -31,12 +31,17 @@ FRONTED = "stackd.ports"
 versions don't say."""
 SHARED, ALONE = "shared", "alone"
 
+ENTRANCE = "/.stackd"
+"""Where a container has the program that it begins with, if it has to wait for its networks (entrance.py). At its root, as
+Docker's own /.dockerenv is: services mount their things elsewhere."""
+ENTER = f"{ENTRANCE}/enter"
+
 ApiVersion = tuple[int, int]
 
 
 @dataclass(frozen=True, slots=True)
 class FileMount:
-    """A file of the host that appears, read-only, at `target` inside the container."""
+    """A file or directory of the host that appears, read-only, at `target` inside the container."""
 
     source: str
     target: str
@@ -93,12 +98,18 @@ def _unsupported(sentence: str) -> TaskFault:
 
 
 def labels(context: TaskContext, data_id: str) -> dict[str, str]:
-    """The spec's container labels and stackd's own, which win. Like Swarm's, they name the stack for other tools."""
+    """The spec's container labels and stackd's own, which win. Those of Swarm are there as well: other tools look for them."""
     task = context.assignment
     networks = ",".join(attachment.network for attachment in context.spec.networks)
     return {
         **dict(context.spec.container.labels),
         "com.docker.stack.namespace": task.stack,
+        "com.docker.swarm.node.id": task.node_id,
+        "com.docker.swarm.service.id": task.service_id,
+        "com.docker.swarm.service.name": task.service,
+        "com.docker.swarm.task": "",
+        "com.docker.swarm.task.id": task.id,
+        "com.docker.swarm.task.name": task.name,
         TASK_LABEL: task.id,
         DATA_LABEL: data_id,
         STACK_LABEL: task.stack,

@@ -14,9 +14,11 @@ import enum
 import json
 import logging
 import os
+import re
 import threading
 from collections.abc import Callable, Iterator, Mapping
 from concurrent.futures import Future, ThreadPoolExecutor
+from dataclasses import replace
 from pathlib import Path
 from typing import Any, Protocol, TypeVar
 
@@ -31,7 +33,7 @@ from urllib3.exceptions import HTTPError
 
 from stackd.agent.executor.docker.body import TASK_LABEL, ApiVersion, Body
 from stackd.agent.executor.docker.frames import Chunks
-from stackd.agent.executor.docker.home import Home, home_of
+from stackd.agent.executor.docker.home import Home, home_of, runs_ours, why_not_ours
 from stackd.agent.executor.docker.spec import (
     WATCHED_ACTIONS,
     Container,
@@ -122,6 +124,16 @@ def engine_version(base_url: str) -> str:
         raise engine_away(exc) from exc
 
 
+def way_of_networks(base_url: str, place: Path) -> str:
+    """Why containers of the engine at `base_url` would be on networks of the engine; "" if they would be on ours. `place` is a
+    directory where a daemon has its data. Raises TaskFault if the engine doesn't answer."""
+    try:
+        with contextlib.closing(_Client(base_url, PING_SECONDS)) as client:
+            return why_not_ours(_home(client, client.info(), place) if base_url.startswith("unix:") else None)
+    except (DockerException, requests.RequestException) as exc:
+        raise engine_away(exc) from exc
+
+
 class Listener(Protocol):
     """Who is told of the engine; called in the event loop, in order."""
 
@@ -174,9 +186,11 @@ class DockerEngine:
         self._pools = {lane: ThreadPoolExecutor(LANE_THREADS[lane], f"docker-{lane.value}") for lane in Lane}
         self._watcher: threading.Thread | None = None
 
-    def watch(self, loop: asyncio.AbstractEventLoop, listener: Listener) -> None:
-        """Keep a connection for events until `close`, and tell `listener` in `loop`. The first verdict comes at once."""
-        self._watcher = threading.Thread(target=self._follow, args=(loop, listener), name="docker-events", daemon=True)
+    def watch(self, loop: asyncio.AbstractEventLoop, listener: Listener, place: Path) -> None:
+        """Keep a connection for events until `close`, and tell `listener` in `loop`. The first verdict comes at once. `place`
+        is a directory of ours: whether the engine sees it too says something of its `home`."""
+        arguments = (loop, listener, place)
+        self._watcher = threading.Thread(target=self._follow, args=arguments, name="docker-events", daemon=True)
         self._watcher.start()
 
     async def close(self) -> None:
@@ -188,6 +202,10 @@ class DockerEngine:
             pool.shutdown(wait=False, cancel_futures=True)
         if self._watcher is not None:
             await asyncio.to_thread(self._watcher.join, RECONNECT_SECONDS[1])
+
+    @property
+    def address(self) -> str:
+        return self._base_url
 
     @property
     def available(self) -> bool:
@@ -234,6 +252,12 @@ class DockerEngine:
     def kill(self, container_id: str, signal: str) -> Future[None]:
         return self.submit(Lane.CONTROL, lambda client: client.kill(container_id, signal))
 
+    def pause(self, container_id: str) -> Future[None]:
+        return self.submit(Lane.CONTROL, lambda client: client.pause(container_id))
+
+    def unpause(self, container_id: str) -> Future[None]:
+        return self.submit(Lane.CONTROL, lambda client: client.unpause(container_id))
+
     def remove(self, container_id: str) -> Future[None]:
         """Kill and remove a container with its anonymous volumes."""
         return self.submit(Lane.REMOVE, lambda client: client.remove_container(container_id, v=True, force=True))
@@ -248,6 +272,22 @@ class DockerEngine:
                 pass
 
         return self.submit(Lane.REMOVE, removing)
+
+    def volume(self, name: str, *, make: bool) -> Future[Body | None]:
+        """A volume as the engine describes it; None if there is none, which `make` changes."""
+
+        def looking(client: _Client) -> Body | None:
+            try:
+                found: Body = client.create_volume(name) if make else client.inspect_volume(name)
+            except NotFound:
+                return None
+            return found
+
+        return self.submit(Lane.CONTROL, looking)
+
+    def image(self, name: str) -> Future[Body]:
+        """The settings of an image that the engine has."""
+        return self.submit(Lane.CREATE, lambda client: client.inspect_image(name)["Config"] or {})
 
     def inspect(self, container_id: str) -> Future[Container]:
         return self.submit(Lane.CONTROL, lambda client: container_of(client.inspect_container(container_id)))
@@ -296,9 +336,18 @@ class DockerEngine:
     def remove_network(self, name: str) -> Future[None]:
         return self.submit(Lane.CONTROL, lambda client: client.remove_network(name))
 
-    def pull(self, image: str, platform: str) -> Future[None]:
-        """Pull an image. A failure that the engine meets on the way is an EngineRefused too."""
-        return self.submit(Lane.PULL, lambda client: _pull(client, image, platform))
+    def pull(self, image: str, platform: str, credentials: Mapping[str, str] | None = None) -> Future[None]:
+        """Pull an image, with this user's own credentials if none are given. A failure that the engine meets on the way is an
+        EngineRefused too."""
+        return self.submit(Lane.PULL, lambda client: _pull(client, image, platform, credentials))
+
+    def image_id(self, name: str) -> Future[str]:
+        """The id of an image; "" if there is none of this name."""
+        return self.submit(Lane.CONTROL, lambda client: _image_id(client, name))
+
+    def load(self, archive: Path, name: str = "") -> Future[None]:
+        """Take the images of an archive. `name` is for one that has none there."""
+        return self.submit(Lane.PULL, lambda client: _load(client, archive, name))
 
     def open_logs(self, container_id: str, *, follow: bool, tail: int, since: Instant) -> Future[LogStream]:
         """Open the container's log, each line with its time; `tail` below 0 is all of it."""
@@ -324,7 +373,7 @@ class DockerEngine:
             raise engine_away("no connection")
         return self._pools[lane].submit(_translated, client, operation)
 
-    def _follow(self, loop: asyncio.AbstractEventLoop, listener: Listener) -> None:
+    def _follow(self, loop: asyncio.AbstractEventLoop, listener: Listener, place: Path) -> None:
         """The thread behind `watch`. Subscribing precedes `connected`, so that nothing falls between the two."""
 
         def tell(callback: Callable[..., None], *arguments: object) -> None:
@@ -339,7 +388,7 @@ class DockerEngine:
                 info = client.info()
                 events = client.events(since=_seconds(instant_of(info["SystemTime"])), filters=self._filters, decode=True)
                 self._root = info.get("DockerRootDir", "") if self._base_url.startswith("unix:") else ""
-                self.home = home_of(info, client.bridge()) if self._base_url.startswith("unix:") else None
+                self.home = _home(client, info, place) if self._base_url.startswith("unix:") else None
                 self._client, pause = client, first
                 tell(listener.connected, description_of(info))
                 for message in events:
@@ -352,6 +401,9 @@ class DockerEngine:
             tell(listener.disconnected)
             self._closing.wait(pause)
             pause = min(2 * pause, longest)
+
+
+_NO_IMAGE = f"sha256:{'0' * 64}"
 
 
 class _NoSettings:
@@ -394,6 +446,16 @@ class _Client(APIClient):  # type: ignore[misc] # docker-py has no types
             return self.inspect_network("bridge")
         except APIError:
             return None
+
+    def sees(self, place: Path) -> bool:
+        """Whether a path of ours is the same to the engine: it looks at what is to be mounted before it looks for the image,
+        and there is none."""
+        mount = {"Type": "bind", "Source": str(place), "Target": "/place"}
+        try:
+            self.create_container_from_config({"Image": _NO_IMAGE, "HostConfig": {"Mounts": [mount]}})
+        except APIError as error:
+            return bool(error.status_code == 404)
+        return False
 
     def open_logs(self, container_id: str, params: Body) -> LogStream:
         """The log as it comes; docker-py's own form loses which of the two outputs wrote."""
@@ -444,6 +506,13 @@ def _arriving(raw: Any) -> Iterator[bytes]:
             yield content
 
 
+def _home(client: _Client, info: Body, place: Path) -> Home | None:
+    home = home_of(info, client.bridge())
+    if home is not None and runs_ours(info, place) and client.sees(place):
+        return replace(home, runs_ours=True)
+    return home
+
+
 def _end(stream: Any) -> None:
     with contextlib.suppress(OSError, AttributeError):  # it has ended by itself in this moment
         stream.close()
@@ -474,10 +543,10 @@ _GOING_AWAY = (
 """What an engine says of calls while it goes down: they are no verdict on the container."""
 
 
-def _pull(client: _Client, image: str, platform: str) -> None:
+def _pull(client: _Client, image: str, platform: str, given: Mapping[str, str] | None) -> None:
     """Pull with the credentials of this moment. As with the docker command, one that can't get any may still pull what is
     public; if that is refused, both reasons are told."""
-    credentials, trouble = _credentials(client, image)
+    credentials, trouble = (dict(given), "") if given else _credentials(client, image)
 
     def pull(client: _Client) -> None:
         for line in client.pull(image, platform=platform or None, stream=True, decode=True, auth_config=credentials):
@@ -489,6 +558,25 @@ def _pull(client: _Client, image: str, platform: str) -> None:
         _translated(client, pull)
     except EngineRefused as refused:
         raise EngineRefused(refused.status, f"{refused.words}{trouble}") from refused
+
+
+_LOADED = re.compile(r"Loaded image(?: ID)?: (\S+)")
+
+
+def _image_id(client: _Client, name: str) -> str:
+    try:
+        return str(client.inspect_image(name)["Id"])
+    except NotFound:
+        return ""
+
+
+def _load(client: _Client, archive: Path, name: str) -> None:
+    with open(archive, "rb") as file:
+        for line in client.load_image(file):
+            if words := line.get("error") or (line.get("errorDetail") or {}).get("message"):
+                raise EngineRefused(500, str(words))
+            if name and (loaded := _LOADED.search(line.get("stream", ""))):
+                client.tag(loaded[1], *parse_repository_tag(name))
 
 
 def _credentials(client: _Client, image: str) -> tuple[Body, str]:

@@ -11,7 +11,7 @@ import contextlib
 import os
 import secrets
 import socket
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
 
 import msgspec
@@ -20,24 +20,35 @@ from stackd.agent.executor.base import Controller, TaskContext
 from stackd.agent.executor.docker.adoption import Adoption
 from stackd.agent.executor.docker.body import DATA_LABEL, FRONTED
 from stackd.agent.executor.docker.engine import PING_SECONDS, DockerEngine, EngineRefused
+from stackd.agent.executor.docker.faults import faults
 from stackd.agent.executor.docker.files import TaskFiles, memory_directory
 from stackd.agent.executor.docker.foreign import ForeignContainers
-from stackd.agent.executor.docker.front import Front
+from stackd.agent.executor.docker.front import Front, Listening
+from stackd.agent.executor.docker.guests import Guests
+from stackd.agent.executor.docker.home import why_not_ours
+from stackd.agent.executor.docker.host import DockerHost
 from stackd.agent.executor.docker.images import Images
 from stackd.agent.executor.docker.ledger import Ledger
+from stackd.agent.executor.docker.logins import EngineLogins
+from stackd.agent.executor.docker.moves import Moves
 from stackd.agent.executor.docker.networks import DockerNetworks
 from stackd.agent.executor.docker.spec import ContainerEvent
 from stackd.agent.executor.docker.strangers import in_words
-from stackd.agent.executor.docker.task import DockerController, DockerHost
+from stackd.agent.executor.docker.task import DockerController
+from stackd.agent.executor.docker.tasknetworks import TaskNetworks
 from stackd.agent.executor.docker.watch import ContainerWatch
 from stackd.agent.executor.processes import trouble_of_host
-from stackd.api.dispatch import REMOVES_VOLUMES
+from stackd.agent.executor.pushed import PushedImages
+from stackd.api.dispatch import KNOWS_NETWORKS, REMOVES_VOLUMES
+from stackd.api.swarm import MOVES_STACKS, SwarmRequest, SwarmView
 from stackd.base.errors import TaskFault
 from stackd.base.ids import TaskId
 from stackd.base.time import SECOND
-from stackd.engine.schedule.filters import SHARES_HIGH_PORTS, SHARES_PORTS
-from stackd.engine.state.values import NodeDescription, NodeTrouble
-from stackd.net.intent import NodeNetworks
+from stackd.engine.schedule.filters import ON_ONE_ADDRESS, SHARES_PORTS
+from stackd.engine.state.status import TaskStatus
+from stackd.engine.state.values import Attachment, NodeDescription, NodeTrouble, PushedImage
+from stackd.images.logins import Logins
+from stackd.net.intent import NetworkSight, NodeNetworks
 from stackd.spec.stack import CONTAINER, Resources
 
 THOROUGH_SECONDS = 30.0
@@ -58,6 +69,7 @@ class DockerExecutor:
         self._own: Mapping[str, str] = {DATA_LABEL: data_id}
         self._engine = DockerEngine(base_url)
         self._base_url = base_url
+        self._state_dir = state_dir.resolve()
         self._description: NodeDescription | None = None
         self._thorough_at = 0.0
         """When the engine is asked thoroughly again: at once after no answer."""
@@ -66,19 +78,23 @@ class DockerExecutor:
         self._holds_ports: bool | None = None
         """Whether containers keep others from sharing their ports; None if they are to be looked for."""
         self._reached = asyncio.Event()
-        self.adoption = Adoption(ForeignContainers(self._engine), Ledger(state_dir / "taken.json"), data_id)
+        foreign, watch, front = ForeignContainers(self._engine), ContainerWatch(), Front(state_dir, data_id)
+        self.adoption = Adoption(foreign, Ledger(state_dir / "taken.json"), data_id)
         self._host = DockerHost(
             engine=self._engine,
-            watch=ContainerWatch(),
+            watch=watch,
             files=TaskFiles(state_dir / "configs", memory_directory(data_id)),
-            images=Images(self._engine),
+            images=Images(self._engine, EngineLogins(data_id)),
             networks=DockerNetworks(self._engine, data_id, self.adoption.users),
             adoption=self.adoption,
-            front=Front(state_dir, data_id),
+            front=front,
+            moves=Moves(foreign, watch, front, state_dir / "moves.json", data_id),
+            tasks=TaskNetworks(self._state_dir),
             data_id=data_id,
             describe=self._describe,
             hidden=hidden or state_dir,
         )
+        self.guests = Guests(ForeignContainers(self._engine), self._host.tasks)
 
     @property
     def name(self) -> str:
@@ -86,7 +102,9 @@ class DockerExecutor:
 
     async def start(self) -> None:
         await asyncio.to_thread(self._host.front.reopen)
-        self._engine.watch(asyncio.get_running_loop(), self)
+        await self._host.tasks.open()
+        self.guests.open()
+        self._engine.watch(asyncio.get_running_loop(), self, self._state_dir)
         with contextlib.suppress(TimeoutError):  # it hangs, which is no other matter than if it were away
             async with asyncio.timeout(PING_SECONDS):
                 await self._reached.wait()
@@ -107,6 +125,14 @@ class DockerExecutor:
         except (EngineRefused, TaskFault):
             return None
         return any(FRONTED not in labels for labels in containers)
+
+    @property
+    def why_no_guests(self) -> str:
+        """Why other containers can't join networks of the cluster here, "" if they can."""
+        if not self._engine.available:
+            return "its Docker engine doesn't answer"
+        why = why_not_ours(self._engine.home)
+        return why or ("" if self._host.tasks.features else "nftables are missing")
 
     async def trouble(self) -> NodeTrouble | None:
         now = asyncio.get_running_loop().time()
@@ -144,7 +170,8 @@ class DockerExecutor:
         except EngineRefused as refused:
             raise TaskFault("agent.docker.list", refused.words) from refused
         taken = (one.task for one in self.adoption.ledger.taken)
-        return tuple(sorted({*containers.values(), *self._host.files.tasks(), *self._host.front.tasks(), *taken}))
+        known = (*self._host.files.tasks(), *self._host.front.tasks(), *self._host.tasks.tasks())
+        return tuple(sorted({*containers.values(), *known, *taken}))
 
     async def remove_volume(self, name: str) -> None:
         try:
@@ -152,15 +179,60 @@ class DockerExecutor:
         except EngineRefused as refused:
             raise TaskFault("agent.docker.volume", refused.words) from refused
 
+    async def volume_folder(self, name: str, *, make: bool = False) -> Path | None:
+        with faults("agent.docker.volume"):
+            volume = await asyncio.wrap_future(self._engine.volume(name, make=make))
+        if volume is None:
+            return None
+        folder = Path(volume["Mountpoint"])
+        if volume["Driver"] != "local" or volume.get("Options") or not folder.is_dir():
+            raise TaskFault("agent.docker.volume_elsewhere", f"this daemon doesn't see the files of the volume {name}")
+        return folder
+
     @property
     def mended(self) -> int:
-        return 0
+        return self._host.tasks.mended
 
     def heed_networks(self, message: NodeNetworks) -> None:
-        """No manager says anything: the engine has its own networks."""
+        self._host.tasks.heed(message)
+        self.guests.heed(message)
+
+    def tell_of_guests(self, report: Callable[[TaskStatus], None]) -> None:
+        self.guests.report = report
+
+    @property
+    def logins(self) -> Logins:
+        return self._host.images.logins
+
+    @property
+    def pushed(self) -> PushedImages:
+        return self._host.images.pushed
+
+    async def take(self, image: PushedImage) -> None:
+        try:
+            await self._host.images.take(image)
+        except EngineRefused as refused:
+            raise TaskFault("agent.docker.image", refused.words) from refused
+
+    async def look_at_networks(self) -> tuple[NetworkSight, ...]:
+        return await self._host.tasks.sights()
+
+    def connect_proxy(self, attachments: Sequence[Attachment]) -> Path | None:
+        return self._host.tasks.connect_proxy(attachments)
+
+    async def settle_networks(self) -> None:
+        await self._host.tasks.settle()
+
+    async def take_step(self, asked: SwarmRequest) -> SwarmView:
+        return await self._host.moves.take_step(asked)
+
+    def stands_in_for(self, service: str) -> bool:
+        return self._host.front.listening_of(service) is not Listening.OWN
 
     async def close(self) -> None:
+        await self.guests.close()
         self._host.front.close()
+        self._host.tasks.close()
         await self._engine.close()
 
     def connected(self, description: NodeDescription) -> None:
@@ -172,6 +244,7 @@ class DockerExecutor:
         asyncio.get_running_loop().run_in_executor(None, self._host.front.forward)
         self._reached.set()
         self._host.watch.reconnected()
+        self.guests.look_at_all()
         self._host.networks.forget()
 
     def disconnected(self) -> None:
@@ -180,13 +253,16 @@ class DockerExecutor:
     def _describe(self) -> NodeDescription:
         description = self._description or _local_description()
         home = self._host.front.home
-        if home is None or self._holds_ports is not False:
-            return description
-        word = SHARES_PORTS if home.has_low_ports else SHARES_HIGH_PORTS
-        return msgspec.structs.replace(description, features=(*description.features, word))
+        shares = home is not None and self._holds_ports is False
+        # Told of networks in any case: the engine may come later. But tasks elsewhere can only reach those that are on ours.
+        networks = [one for one in self._host.tasks.features if one == KNOWS_NETWORKS or (home is not None and home.runs_ours)]
+        alone = [ON_ONE_ADDRESS] if shares and home is not None and home.default_ip else []
+        own = (*([SHARES_PORTS] if shares else []), *alone, *networks, MOVES_STACKS)
+        return msgspec.structs.replace(description, features=(*description.features, *own))
 
     def event(self, event: ContainerEvent) -> None:
         self._host.watch.event(event)
+        self.guests.event(event)
 
 
 def _data_id(path: Path) -> str:

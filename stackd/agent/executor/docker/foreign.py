@@ -3,13 +3,24 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Mapping
+import contextlib
+from collections.abc import Iterator, Mapping
 from concurrent.futures import Future
 from typing import Any
 
 from stackd.agent.executor.docker.body import Body, Joined
 from stackd.agent.executor.docker.engine import DockerEngine, EngineRefused, Lane
 from stackd.agent.executor.docker.ledger import Restart
+from stackd.base.errors import TaskFault
+
+
+@contextlib.contextmanager
+def in_words() -> Iterator[None]:
+    """Make a fault of the engine's refusal."""
+    try:
+        yield
+    except EngineRefused as refused:
+        raise TaskFault("agent.docker.take_over", refused.words) from refused
 
 
 class ForeignContainers:
@@ -25,10 +36,10 @@ class ForeignContainers:
         found = [await self.inspect(container) for container in ids]
         return [one for one in found if one]
 
-    async def named(self, labels: Mapping[str, str]) -> list[str]:
-        """The names of all containers that have these labels, running or not."""
+    async def named(self, labels: Mapping[str, str], *, running: bool = False) -> list[str]:
+        """The names of all containers that have these labels, or of those that run."""
         filters = _filters(labels)
-        found = await self.ask(lambda client: client.containers(all=True, filters=filters))
+        found = await self.ask(lambda client: client.containers(all=not running, filters=filters))
         return [one["Names"][0].removeprefix("/") for one in found]
 
     async def inspect(self, container: str) -> Body:
@@ -67,10 +78,6 @@ class ForeignContainers:
     async def stop(self, container: str) -> None:
         """Ask it to end, as `docker stop` does; fine if it has ended or is gone."""
         await self.found(lambda client: client.stop(container), Lane.START)
-
-    async def wait(self, container: str) -> None:
-        """Return when it has ended."""
-        await self.found(lambda client: client.wait(container), Lane.START)
 
     async def start(self, container: str) -> None:
         await self.found(lambda client: client.start(container), Lane.START)

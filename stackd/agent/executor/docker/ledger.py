@@ -22,13 +22,10 @@ Restart = dict[str, str | int]
 
 
 class Offer(msgspec.Struct, frozen=True, kw_only=True):
-    """A container that a task may have, or whose place it may take, for OFFER_SECONDS from `at`. `swarm` is the service of a
-    swarm that has it, with so many `replicas`; "" for none."""
+    """A container that a task may have, or whose place it may take, for OFFER_SECONDS from `at`."""
 
     container: str
     at: float
-    swarm: str = ""
-    replicas: int = 0
 
 
 class Taken(msgspec.Struct, frozen=True, kw_only=True):
@@ -45,16 +42,13 @@ class Taken(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class Replaced(msgspec.Struct, frozen=True, kw_only=True):
-    """A container that a task stands in for: `task` starts once it has ended. It stays, stopped; a swarm's service stays, and
-    has no tasks."""
+    """A container that a task stands in for: `task` starts once it has ended. It stays, stopped."""
 
     task: TaskId
     stack: str
     container: str
     name: str
     restart: Restart
-    swarm: str = ""
-    replicas: int = 0
 
 
 class _Pages(msgspec.Struct, frozen=True, kw_only=True):
@@ -121,14 +115,19 @@ class Ledger:
             self._write(msgspec.structs.replace(self._pages, taken=taken, replaced=replaced))
 
     def _write(self, pages: _Pages) -> None:
-        fresh = self._path.with_suffix(".new")
-        with fresh.open("wb") as file:
-            file.write(msgspec.json.encode(pages))
-            file.flush()
-            os.fsync(file.fileno())
-        fresh.replace(self._path)
+        put_on_file(self._path, pages)
         self._pages = pages
 
 
 def _without_offer(pages: _Pages, slot: str) -> _Pages:
     return msgspec.structs.replace(pages, offers={name: one for name, one in pages.offers.items() if name != slot})
+
+
+def put_on_file(path: Path, content: object) -> None:
+    """As JSON: whole or not at all, and durably. Raises OSError."""
+    fresh = path.with_suffix(".new")
+    with fresh.open("wb") as file:
+        file.write(msgspec.json.encode(content))
+        file.flush()
+        os.fsync(file.fileno())
+    fresh.replace(path)

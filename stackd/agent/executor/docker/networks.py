@@ -180,7 +180,7 @@ def network_body(spec: NetworkSpec, data_id: str, engine_name: Callable[[str], s
         "Name": engine_name(spec.name),
         "CheckDuplicate": True,
         "Driver": "bridge" if bridge else spec.driver,
-        "Options": _bridge_options(spec) if bridge else dict(spec.driver_options),
+        "Options": bridge_options(spec) if bridge else dict(spec.driver_options),
         "Internal": spec.internal,
         "EnableIPv6": spec.ipv6,
         "IPAM": {"Driver": spec.ipam_driver or "default", "Config": [_pool(pool) for pool in _pools(spec, data_id)]},
@@ -188,7 +188,7 @@ def network_body(spec: NetworkSpec, data_id: str, engine_name: Callable[[str], s
     }
 
 
-def _bridge_options(spec: NetworkSpec) -> dict[str, str]:
+def bridge_options(spec: NetworkSpec) -> dict[str, str]:
     """The options that mean something for a bridge: an overlay's own (encryption, VXLAN ids) are about what is between
     nodes."""
     return {

@@ -13,7 +13,7 @@ from functools import lru_cache
 from typing import Any
 
 from stackd.agent.executor.base import Exit, Handle
-from stackd.agent.executor.docker.body import DATA_LABEL, FRONTED, SHARED, TASK_LABEL
+from stackd.agent.executor.docker.body import DATA_LABEL, ENTER, FRONTED, SHARED, TASK_LABEL
 from stackd.api.dispatch import REMOVES_VOLUMES
 from stackd.base.ids import TaskId
 from stackd.base.records import Pairs
@@ -30,7 +30,8 @@ class Container:
     """A container as the engine describes it. `health` is "" without a health check, else starting, healthy or unhealthy.
 
     `is_fronted`: stackd publishes its shared ports. `addresses` are those of IPv4, with the prefixes of their networks, and the
-    gateway of each."""
+    gateway of each; `networks` are the engine's names of all. The last two are where its /etc/hosts and /etc/resolv.conf lie on
+    the host, "" if they aren't the engine's. `has_entrance`: it begins with our program."""
 
     id: str
     task_id: TaskId
@@ -46,6 +47,11 @@ class Container:
     stop_signal: str
     is_fronted: bool = False
     addresses: tuple[tuple[str, str], ...] = ()
+    networks: tuple[str, ...] = ()
+    hosts_file: str = ""
+    resolver_file: str = ""
+    hostname: str = ""
+    has_entrance: bool = False
 
     @property
     def started(self) -> bool:
@@ -54,6 +60,10 @@ class Container:
     @property
     def ended(self) -> bool:
         return self.status in ("exited", "dead", "removing", "stopped")  # the last is Podman's, until it has cleaned up
+
+    @property
+    def running(self) -> bool:
+        return self.started and not self.ended
 
     @property
     def handle(self) -> Handle:
@@ -72,6 +82,7 @@ def container_of(inspected: Mapping[str, Any]) -> Container:
     status = health.get("Status", "")
     probes = health.get("Log") or [{}]
     own = config.get("Labels") or {}
+    networks = (inspected.get("NetworkSettings") or {}).get("Networks") or {}
     return Container(
         id=inspected["Id"],
         task_id=TaskId(own.get(TASK_LABEL, "")),
@@ -86,8 +97,19 @@ def container_of(inspected: Mapping[str, Any]) -> Container:
         last_probe=str(probes[-1].get("Output", "")).strip(),
         stop_signal=config.get("StopSignal") or "SIGTERM",
         is_fronted=own.get(FRONTED) == SHARED,
-        addresses=_addresses((inspected.get("NetworkSettings") or {}).get("Networks") or {}),
+        addresses=_addresses(networks),
+        networks=tuple(networks),
+        hostname=config.get("Hostname") or "",
+        has_entrance=(config.get("Entrypoint") or [""])[0] == ENTER,
+        hosts_file=_own_file(inspected, "HostsPath"),
+        resolver_file=_own_file(inspected, "ResolvConfPath"),
     )
+
+
+def _own_file(inspected: Mapping[str, Any], key: str) -> str:
+    """If the service mounts a file of its own there, the engine names that one."""
+    path = str(inspected.get(key) or "")
+    return path if f"/containers/{inspected['Id']}/" in path else ""
 
 
 def _addresses(networks: Mapping[str, Any]) -> tuple[tuple[str, str], ...]:

@@ -1,24 +1,42 @@
-"""Services that a swarm of this engine alone runs: they lose their tasks when stackd's are ready, and get them back.
+"""What this node's engine has of a swarm: the containers that run for it, and, on a manager, its services.
 
-A swarm restarts a container that somebody stops, so its service is told to have none. The service itself stays, for the way
-back.
+A swarm restarts a container that somebody stops, so a service that moves is told to have none. It stays, for the way back, and
+says itself what it was like before: so whoever manages the swarm can bring it back.
 """
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
+from dataclasses import dataclass
+from typing import Any
 
 from stackd.agent.executor.docker.body import TASK_LABEL, Body
+from stackd.agent.executor.docker.engine import EngineRefused
 from stackd.agent.executor.docker.foreign import ForeignContainers
-from stackd.base.errors import TaskFault
+from stackd.api.swarm import SwarmServiceView
 
 STACK = "com.docker.stack.namespace"
 SERVICE_ID = "com.docker.swarm.service.id"
 SERVICE_NAME = "com.docker.swarm.service.name"
 TASK_NAME = "com.docker.swarm.task.name"
 
+SILENT = "stackd.replicas"
+"""Label of a service that was silenced: how many tasks it had."""
+
 _NOWHERE = "node.id == taken-over-by-stackd"
 """A global service can't be scaled; with this constraint no node has its task."""
+
+_ATTEMPTS = 5
+"""The swarm writes to its services as well, and refuses a change of what was read before that."""
+
+
+@dataclass(frozen=True, slots=True)
+class Standing:
+    """The engine's id and name in its swarm, "" if it is in none, and whether it manages that."""
+
+    node: str = ""
+    host: str = ""
+    manages: bool = False
 
 
 class SwarmServices:
@@ -27,65 +45,111 @@ class SwarmServices:
     def __init__(self, containers: ForeignContainers) -> None:
         self._containers = containers
 
-    async def tasks(self, stack: str) -> list[Body]:
-        """The containers that run for a stack, also of a swarm that the engine has left."""
-        found = await self._containers.running({STACK: stack})
-        return [one for one in found if SERVICE_ID in _labels(one) and TASK_LABEL not in _labels(one)]
+    async def containers(self, labels: Mapping[str, str]) -> list[Body]:
+        """Those that run for a swarm with these labels, also for one that the engine has left."""
+        found = await self._containers.running(labels)
+        return [one for one in found if SERVICE_ID in labels_of(one) and TASK_LABEL not in labels_of(one)]
 
-    async def is_active(self) -> bool:
-        """Whether the engine is in a swarm. Raises TaskFault in one of several nodes: their tasks would end as well."""
-        told = (await self._containers.ask(lambda client: client.info())).get("Swarm") or {}
+    async def standing(self) -> Standing:
+        info = await self._containers.ask(lambda client: client.info())
+        told = info.get("Swarm") or {}
         if told.get("LocalNodeState", "inactive") == "inactive":
-            return False
-        if not told.get("ControlAvailable") or told.get("Nodes") != 1:
-            sentence = "this engine's swarm has other nodes: scale the service to 0 there, then deploy without --in-place"
-            raise TaskFault("agent.docker.swarm", sentence)
-        return True
+            return Standing()
+        return Standing(str(told.get("NodeID", "")), str(info.get("Name", "")), manages=bool(told.get("ControlAvailable")))
+
+    async def services(self, stack: str) -> list[SwarmServiceView]:
+        """Those of a stack. Only for a manager."""
+        filters = {"label": f"{STACK}={stack}"}
+        found = await self._containers.ask(lambda client: client.services(filters=filters))
+        tasks = await self._containers.ask(lambda client: client.tasks(filters={**filters, "desired-state": "running"}))
+        return [_service(one["Spec"], [task for task in tasks if task["ServiceID"] == one["ID"]]) for one in found]
 
     async def silence(self, service: str) -> None:
-        """Have the service run no task; fine if it has none."""
-        spec = await self._spec(service)
-        if spec and "Global" in spec["Mode"]:
+        """Have the service run no task; fine if it has none, or is gone."""
+
+        def quiet(spec: Body, tasks: int) -> Body:
+            labels, mode = spec.get("Labels") or {}, spec["Mode"]
+            if SILENT in labels:
+                return {}
+            if "Global" in mode:
+                return {
+                    "labels": {**labels, SILENT: str(tasks)},
+                    "task_template": _placed(spec, [*_constraints(spec), _NOWHERE]),
+                }
+            replicas = (mode.get("Replicated") or {}).get("Replicas", 0)
+            if not replicas:
+                return {}
+            return {"labels": {**labels, SILENT: str(replicas)}, "mode": {"Replicated": {"Replicas": 0}}}
+
+        await self._change(service, quiet)
+
+    async def pin(self, service: str, host: str) -> None:
+        """Have a service that was silenced come back on this host alone. A swarm knows nothing of where data is."""
+        constraint = f"node.hostname == {host}"
+
+        def pinned(spec: Body, _tasks: int) -> Body:
             constraints = _constraints(spec)
-            if _NOWHERE not in constraints:
-                await self._update(service, task_template={"Placement": _placement(spec, [*constraints, _NOWHERE])})
-        elif spec and spec["Mode"].get("Replicated", {}).get("Replicas") != 0:
-            await self._update(service, mode={"Replicated": {"Replicas": 0}})
+            is_due = SILENT in (spec.get("Labels") or {}) and "Global" not in spec["Mode"] and constraint not in constraints
+            return {"task_template": _placed(spec, [*constraints, constraint])} if is_due else {}
 
-    async def wake(self, service: str, replicas: int) -> None:
-        """The service as it was; fine if it is gone."""
-        spec = await self._spec(service)
-        if spec and "Global" in spec["Mode"]:
-            left = [one for one in _constraints(spec) if one != _NOWHERE]
-            await self._update(service, task_template={"Placement": _placement(spec, left)})
-        elif spec:
-            await self._update(service, mode={"Replicated": {"Replicas": replicas}})
+        await self._change(service, pinned)
 
-    async def replicas(self, service: str) -> int:
-        """How many tasks it should have; 0 for one that is no replicated service."""
-        spec = await self._spec(service)
-        return int((spec.get("Mode", {}).get("Replicated") or {}).get("Replicas", 0))
+    async def wake(self, service: str) -> None:
+        """The service as it was; fine if it wasn't silenced, or is gone."""
 
-    async def _spec(self, service: str) -> Body:
-        found: Body = await self._containers.found(lambda client: client.inspect_service(service))
-        return found.get("Spec") or {}
+        def awake(spec: Body, _tasks: int) -> Body:
+            labels = dict(spec.get("Labels") or {})
+            if SILENT not in labels:
+                return {}
+            replicas = labels.pop(SILENT)
+            if "Global" in spec["Mode"]:
+                left = [one for one in _constraints(spec) if one != _NOWHERE]
+                return {"labels": labels, "task_template": _placed(spec, left)}
+            return {"labels": labels, "mode": {"Replicated": {"Replicas": int(replicas or 1)}}}
 
-    async def _update(self, service: str, **changes: object) -> None:
-        def update(client: object) -> None:
-            version = client.inspect_service(service)["Version"]["Index"]  # type: ignore[attr-defined]  # docker-py's
-            client.update_service(service, version, fetch_current_spec=True, **changes)  # type: ignore[attr-defined]
+        await self._change(service, awake)
 
-        await self._containers.ask(update)
+    async def _change(self, service: str, change: Callable[[Body, int], Body]) -> None:
+        """`change` is told what the service is, and how many tasks it has."""
+
+        def update(client: Any) -> None:
+            found = client.inspect_service(service)
+            tasks = client.tasks(filters={"service": service, "desired-state": "running"})
+            if changes := change(found["Spec"], len(tasks)):
+                client.update_service(service, found["Version"]["Index"], fetch_current_spec=True, **changes)
+
+        for left in reversed(range(_ATTEMPTS)):
+            try:
+                await self._containers.found(update)
+                return
+            except EngineRefused as refused:
+                if not left or "out of sequence" not in refused.words:
+                    raise
 
 
-def _labels(container: Body) -> Mapping[str, str]:
+def labels_of(container: Body) -> Mapping[str, str]:
     found: Mapping[str, str] = container["Config"].get("Labels") or {}
     return found
+
+
+def _service(spec: Body, tasks: list[Body]) -> SwarmServiceView:
+    """`wanted` of one that was silenced is what it had."""
+    before, mode = (spec.get("Labels") or {}).get(SILENT), spec["Mode"]
+    running = [task for task in tasks if task["Status"]["State"] == "running"]
+    replicas = (mode.get("Replicated") or {}).get("Replicas", 0)
+    ports = (spec.get("EndpointSpec") or {}).get("Ports") or ()
+    return SwarmServiceView(
+        name=spec["Name"],
+        wanted=int(before) if before is not None else len(tasks) if "Global" in mode else replicas,
+        nodes=tuple(str(task.get("NodeID", "")) for task in running),
+        ports=tuple(sorted({port["TargetPort"] for port in ports if port.get("Protocol", "tcp") == "tcp"})),
+        silent=before is not None,
+    )
 
 
 def _constraints(spec: Body) -> list[str]:
     return list((spec["TaskTemplate"].get("Placement") or {}).get("Constraints") or ())
 
 
-def _placement(spec: Body, constraints: list[str]) -> Body:
-    return {**(spec["TaskTemplate"].get("Placement") or {}), "Constraints": constraints}
+def _placed(spec: Body, constraints: list[str]) -> Body:
+    return {"Placement": {**(spec["TaskTemplate"].get("Placement") or {}), "Constraints": constraints}}

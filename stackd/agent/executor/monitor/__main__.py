@@ -1,9 +1,9 @@
-"""Entry: `python -I -S .../monitor/__main__.py TASKDIR`, with the plan on file descriptor 0."""
+"""Entry: `python -I -S .../monitor/__main__.py ROOM`; see zygote.py."""
 
 import sys
 
 if __name__ == "__main__":
     sys.path.insert(0, __file__.rpartition("/stackd/agent/executor/")[0])
-    from stackd.agent.executor.monitor.supervisor import main
+    from stackd.agent.executor.monitor.zygote import main
 
     main(sys.argv[1])

@@ -22,9 +22,13 @@ _OWN = ("/dev/pts", "/dev/shm", "/dev/mqueue", "/dev/fd", "/dev/ptmx", "/dev/con
 """What a task has of its own."""
 
 
-def make_everybodys() -> None:
-    """The devices of every task, in its new /dev."""
+def make_everybodys(lent: int | None) -> None:
+    """The devices of every task, in its new /dev; those of the host if its own /dev is `lent`, as only root can make any."""
     for name, (major, minor) in _EVERYBODYS.items():
+        if lent is not None:
+            os.close(os.open(f"/dev/{name}", os.O_WRONLY | os.O_CREAT, 0o600))
+            kernel.bind(f"/proc/self/fd/{lent}/{name}", f"/dev/{name}")
+            continue
         os.mknod(f"/dev/{name}", 0o666 | stat.S_IFCHR, os.makedev(major, minor))
         os.chmod(f"/dev/{name}", 0o666)  # noqa: S103 - as on every host
 

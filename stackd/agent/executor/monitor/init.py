@@ -11,6 +11,7 @@ The end of the command pipe means that the monitor is gone: then the task must n
 
 from __future__ import annotations
 
+import marshal
 import os
 import select
 import signal
@@ -30,6 +31,10 @@ PROBE_TIMED_OUT = -1
 
 _PROBE_TEXT_BYTES = 300
 """How much of a health check's output is reported: its end, where the cause stands."""
+
+
+_PERSON_BYTES = 1 << 16
+"""As much as a pipe takes at once: room for thousands of groups."""
 
 
 class Init:
@@ -88,14 +93,40 @@ class Init:
         network = 0 if plan.host_network else kernel.CLONE_NEWNET
         kernel.unshare(kernel.CLONE_NEWNS | kernel.CLONE_NEWUTS | kernel.CLONE_NEWIPC | network)
         kernel.set_hostname(plan.hostname)
-        root.build(plan)
+        person = self._lay_out()
+        os.chdir("/")  # which is the task's by now
         plan.files = plan.etc = ()  # type: ignore[misc]  # secrets: laid out, so forgotten
+        return Launcher(plan, person, groups)
+
+    def _lay_out(self) -> users.TaskUser:
+        """Build the task's root, and find in it whom the task runs as. A child does it: the memory that this takes would stay
+        with us for as long as the task runs. If it can't be done, the child has said so."""
+        reader, writer = os.pipe()
+        child = os.fork()
+        if child == 0:
+            try:
+                os.write(writer, marshal.dumps(self._build_root()))
+                os._exit(0)
+            except (OSError, LookupError, ValueError) as error:
+                self._report(refusal(error))
+                os._exit(1)
+        os.close(writer)
+        said = os.read(reader, _PERSON_BYTES)
+        os.close(reader)
+        os.waitpid(child, 0)
+        if not said:
+            os._exit(1)
+        return users.TaskUser(*marshal.loads(said))
+
+    def _build_root(self) -> tuple[int, int, list[int], str]:
+        plan = self._plan
+        root.build(plan)
         person = users.resolve(plan.user)
-        person.groups += [users.group_id(name) for name in plan.rights.groups]
+        groups = [users.group_id(name) for name in plan.rights.groups]
         os.makedirs(plan.working_dir, exist_ok=True)
         if plan.read_only:
             root.make_read_only(plan)
-        return Launcher(plan, person, groups)
+        return person.uid, person.gid, [*person.groups, *groups], person.home
 
     def _obey(self) -> None:
         data = os.read(self._commands, 4096)

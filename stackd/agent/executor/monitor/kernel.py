@@ -10,7 +10,7 @@ MS_REMOUNT, MS_BIND, MS_REC, MS_PRIVATE = 0x20, 0x1000, 0x4000, 0x40000
 MS_SLAVE, MS_SHARED = 0x80000, 0x100000
 MNT_DETACH = 2
 CLONE_NEWNS, CLONE_NEWUTS, CLONE_NEWIPC, CLONE_NEWPID, CLONE_NEWNET = 0x20000, 0x4000000, 0x8000000, 0x20000000, 0x40000000
-CLONE_NEWCGROUP = 0x2000000
+CLONE_NEWCGROUP, CLONE_NEWUSER = 0x2000000, 0x10000000
 
 PROPAGATION = {
     "private": MS_PRIVATE,
@@ -26,6 +26,7 @@ _OPEN_TREE, _MOVE_MOUNT = 428, 429
 """System calls that libc may not know yet; their numbers are the same on every architecture."""
 _AT_FDCWD, _AT_RECURSIVE, _OPEN_TREE_CLONE, _MOVE_MOUNT_F_EMPTY_PATH = -100, 0x8000, 1, 4
 
+_RENAME_EXCHANGE = 2
 _TIOCSCTTY = 0x540E
 
 _PR_SET_PDEATHSIG = 1
@@ -188,3 +189,9 @@ def _permitted_capabilities() -> int:
 
 def _prctl(option: int, value: int) -> None:
     _call("prctl", option, ctypes.c_ulong(value), ctypes.c_ulong(0), ctypes.c_ulong(0), ctypes.c_ulong(0))
+
+
+def exchange(first: str, second: str) -> None:
+    """Exchange the names of two files or folders of one file system, at one stroke. Not every file system can."""
+    at, flags = ctypes.c_int(_AT_FDCWD), ctypes.c_uint(_RENAME_EXCHANGE)
+    _call("renameat2", at, os.fsencode(first), at, os.fsencode(second), flags, about=first)

@@ -106,7 +106,8 @@ class Launcher:
 
     def _switch(self, person: TaskUser, capabilities: int) -> None:
         kernel.bound_capabilities(capabilities)
-        os.setgroups(person.groups)
+        if not self._plan.rootless:
+            os.setgroups(person.groups)
         os.setresgid(person.gid, person.gid, person.gid)
         os.setresuid(person.uid, person.uid, person.uid)
         kernel.set_capabilities(capabilities if person.uid == 0 else 0)

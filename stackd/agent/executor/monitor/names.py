@@ -49,6 +49,13 @@ class Names:
         self._leave_to(daemon)
         _tell(daemon, b"held\n" if self._sockets else b"none\n", self._sockets)
 
+    def close(self) -> None:
+        """Let go of the sockets, and answer no more."""
+        for one in (*self._sockets, *([self._daemon] if self._daemon else [])):
+            self._forget(one.fileno())
+            one.close()
+        self._sockets, self._daemon = [], None
+
     def _leave_to(self, daemon: socket.socket) -> None:
         """Answer no more as long as `daemon` is there."""
         for one in (*self._sockets, *([self._daemon] if self._daemon else [])):

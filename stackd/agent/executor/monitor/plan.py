@@ -80,7 +80,9 @@ class Plan:
     not see; those in `emptied` it has empty, but for what lies in `shown`. `limit_groups` are `cgroup.procs` files to join,
     `oom_counter` is a file with a line `oom_kill N`. `host_network`: the task stays in the host's network namespace.
     `terminal`: its input and output are a terminal of its own; `stdin_open`: else its input never ends, instead of being
-    empty. `sysctls` are files with what is written to them, `log_files` 0 keeps no log."""
+    empty. `sysctls` are files with what is written to them, `log_files` 0 keeps no log.
+    `rootless`: with `isolated`, in a user namespace, where nobody but root exists. `detached`: only of a command beside a task,
+    which then outlives whoever has run it."""
 
     argv: tuple[str, ...]
     env: tuple[str, ...]
@@ -112,6 +114,8 @@ class Plan:
     host_network: bool = False
     terminal: bool = False
     stdin_open: bool = False
+    rootless: bool = False
+    detached: bool = False
 
 
 def encode_plan(plan: Plan) -> bytes:

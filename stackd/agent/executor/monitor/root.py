@@ -45,8 +45,9 @@ def build(plan: Plan) -> None:
         os.mkdir(name)
     os.chmod("tmp", 0o1777)  # noqa: S103 - it becomes the task's /tmp
     kernel.mount("tmpfs", "stage", "tmpfs", kernel.MS_NODEV, "mode=755")
+    lent = {name: os.open(name, os.O_PATH) for name in ("/sys", "/dev")} if plan.rootless else {}
     if plan.layers:
-        _lay_image(plan.layers)
+        _lay_image(plan.layers, ",userxattr" if plan.rootless else "")
     else:
         _overlay(plan.lower, "root", 0)
     if plan.lower == "/":
@@ -60,7 +61,7 @@ def build(plan: Plan) -> None:
     kernel.pivot_root(".", ".")
     # The host's root now lies invisibly on top of ours; it is let go once everything has been bound out of it.
     os.chdir("/")
-    system.make_directories(plan)
+    system.make_directories(plan, lent)
     groups.show(limits, writable=plan.rights.privileged)
     devices.make(nodes)
     for descriptor in temporary:
@@ -79,7 +80,7 @@ def build(plan: Plan) -> None:
     os.chdir(host)
     kernel.unmount(".")
     os.chdir("/")
-    for descriptor in (host, *temporary, *(source for source in sources if source >= 0)):
+    for descriptor in (host, *lent.values(), *temporary, *(source for source in sources if source >= 0)):
         os.close(descriptor)
 
 
@@ -109,12 +110,12 @@ def _source(mount: MountPlan, tree: int) -> int:
     return source
 
 
-def _lay_image(layers: tuple[str, ...]) -> None:
+def _lay_image(layers: tuple[str, ...], further: str) -> None:
     """The layers of an image under the task's root. Their paths would be too long for the kernel, which takes a page of
-    options: it is told their numbers."""
+    options: it is told their numbers, and what `further` options say."""
     opened = [os.open(layer, os.O_PATH) for layer in layers]
     lower = ":".join(f"/proc/self/fd/{descriptor}" for descriptor in opened)
-    _mount_writable(lower, None, "root", 0, apart=False)
+    _mount_writable(lower + further, None, "root", 0, apart=False)
     for descriptor in opened:
         os.close(descriptor)
 

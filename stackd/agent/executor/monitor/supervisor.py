@@ -24,6 +24,7 @@ from functools import partial
 from types import SimpleNamespace
 
 from stackd.agent.executor.monitor import kernel
+from stackd.agent.executor.monitor.files import read, write
 from stackd.agent.executor.monitor.identity import identity
 from stackd.agent.executor.monitor.init import Init, refusal
 from stackd.agent.executor.monitor.logfile import LogFile, NoLog
@@ -38,6 +39,7 @@ if TYPE_CHECKING:
 
 _READ_BYTES = 65536
 _REQUEST_BYTES = 1024
+_RECORD_BYTES = 4096
 _KILL_PATIENCE_SECONDS = 10.0
 """How long the init may take to end what it was told to kill before it is killed itself."""
 
@@ -51,7 +53,8 @@ def main(directory: str) -> None:
     if plan is not None:
         supervisor = Supervisor(plan, daemon)
         try:
-            _write_whole("monitor", identity(os.getpid()))
+            write("monitor.new", identity(os.getpid()).encode())
+            os.replace("monitor.new", "monitor")
             supervisor.begin()
         except OSError as error:  # with this process the init ends as well
             _answer(daemon, refusal(error))
@@ -62,12 +65,19 @@ def main(directory: str) -> None:
 
 def receive_plan(daemon: socket.socket) -> Plan | None:
     """The plan from the daemon; None if it went away before it had sent all of it."""
-    with daemon.makefile("rb") as stream:
-        size = int(stream.readline() or 0)
-        body = stream.read(size)
-    if not size or len(body) != size:
-        return None
-    plan: Plan = _with_attributes(marshal.loads(body))  # type: ignore[assignment]  # the same fields, another class
+    start = b""
+    while b"\n" not in start:
+        if not (data := daemon.recv(_READ_BYTES)):
+            return None
+        start += data
+    size, _, body = start.partition(b"\n")
+    pieces, left = [body], int(size) - len(body)
+    while left:
+        if not (data := daemon.recv(min(left, _READ_BYTES))):
+            return None
+        pieces.append(data)
+        left -= len(data)
+    plan: Plan = _with_attributes(marshal.loads(b"".join(pieces)))  # type: ignore[assignment]  # the same fields, another class
     return plan
 
 
@@ -105,8 +115,8 @@ class Supervisor:
         self._outputs = self._fork_init()
         self._plan.files = self._plan.etc = ()  # type: ignore[misc]  # secrets: the init has laid them out, forget them
         self._log = LogFile(self._plan.log_bytes, self._plan.log_files) if self._plan.log_files else NoLog()
-        _reserve_space("exit.new")
-        open("started.new", "wb").close()
+        write("exit.new", b" " * _RECORD_BYTES)  # so that it finds room later, even on a full disk
+        write("started.new", b"")
         self._listen()
         self._watch_termination()
         for descriptor, stream in zip(self._outputs, "oe", strict=True):
@@ -133,15 +143,20 @@ class Supervisor:
         errors_end, errors = os.pipe()
         gc.freeze()
         gc.disable()  # nothing here makes cycles, and a collection would copy the pages shared with the init
-        if self._plan.isolated:
+        needs_root = self._plan.isolated and not self._plan.rootless
+        if needs_root:
             kernel.unshare(kernel.CLONE_NEWPID)
+        elif self._plan.isolated:
+            from stackd.images.userns import enter
+
+            enter(kernel.CLONE_NEWPID)
         self._init_pid = os.fork()
         if self._init_pid == 0:
             os.dup2(os.open(os.devnull, os.O_RDONLY), 0)
             for descriptor in (self._commands, self._reports_end, output_end, errors_end):
                 os.close(descriptor)
             Init(self._plan, commands, reports, output, errors).run()
-        if self._plan.isolated:
+        if needs_root:
             kernel.join("/proc/self/ns/pid", kernel.CLONE_NEWPID)  # else threads would be refused, as they can't be in two
         for descriptor in (commands, reports, output, errors):
             os.close(descriptor)
@@ -333,25 +348,11 @@ def _answer(client: socket.socket, line: str) -> None:
 
 def _only_child(pid: int) -> int:
     """The host's number of the init's one child: the init itself sees it under another number."""
-    with open(f"/proc/{pid}/task/{pid}/children") as children:
-        return int((children.read().split() or ["0"])[0])
+    return int((read(f"/proc/{pid}/task/{pid}/children").split() or ["0"])[0])
 
 
 def _oom_kills(path: str) -> int:
     """The count in the line `oom_kill N` of a memory group's file; 0 without such a group."""
     if not path:
         return 0
-    with open(path) as lines:
-        return sum(int(line.split()[1]) for line in lines if line.startswith("oom_kill "))
-
-
-def _write_whole(name: str, text: str) -> None:
-    with open(f"{name}.new", "w") as file:
-        file.write(text)
-    os.replace(f"{name}.new", name)
-
-
-def _reserve_space(name: str) -> None:
-    """Take disk space now, so that what is to be written later finds room even on a full disk."""
-    with open(name, "wb") as file:
-        file.write(b" " * 4096)
+    return sum(int(line.split()[1]) for line in read(path).splitlines() if line.startswith("oom_kill "))

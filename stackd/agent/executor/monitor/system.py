@@ -22,17 +22,21 @@ _OWN_NETWORK = {"ip_unprivileged_port_start": "0", "ping_group_range": "0 214748
 """In a network of its own a task may listen on every port and ping, whoever it runs as; Docker sets the same."""
 
 
-def make_directories(plan: Plan) -> None:
-    """/proc, /dev, /sys, and but for an image, which may have something there, /run: new."""
+def make_directories(plan: Plan, lent: dict[str, int]) -> None:
+    """/proc, /dev, /sys, and but for an image, which may have something there, /run: new. What the kernel makes for root alone
+    is `lent` by the host, as open directories."""
     locked = kernel.MS_NOSUID | kernel.MS_NODEV | kernel.MS_NOEXEC
     for path in ("/proc", "/dev", "/sys", "/run"):
         os.makedirs(path, exist_ok=True)
     kernel.mount("proc", "/proc", "proc", locked)
-    kernel.mount("sysfs", "/sys", "sysfs", locked | (0 if plan.rights.privileged else kernel.MS_RDONLY))
+    if lent:
+        kernel.bind(f"/proc/self/fd/{lent['/sys']}", "/sys", read_only=True)
+    else:
+        kernel.mount("sysfs", "/sys", "sysfs", locked | (0 if plan.rights.privileged else kernel.MS_RDONLY))
     if not plan.layers:
         kernel.mount("tmpfs", "/run", "tmpfs", kernel.MS_NOSUID | kernel.MS_NODEV, "mode=755")
     kernel.mount("tmpfs", "/dev", "tmpfs", kernel.MS_NOSUID | kernel.MS_NOEXEC, "mode=755,size=64k")
-    devices.make_everybodys()
+    devices.make_everybodys(lent.get("/dev"))
     for name in ("pts", "shm"):
         os.mkdir(f"/dev/{name}")
     kernel.mount("devpts", "/dev/pts", "devpts", kernel.MS_NOSUID | kernel.MS_NOEXEC, "newinstance,ptmxmode=0666,mode=0620")

@@ -1,24 +1,21 @@
 """The daemon's end of a monitor: starting one, asking it, and knowing when it has ended. No polling, no thread.
 
-A monitor is started by exec, as a child of the daemon but in a session of its own; a later daemon reaches it through the
-socket in the task's directory. Its end is told by a pidfd, after which the exit record is final.
+A monitor is a child of the executor's zygote, in a session of its own; a later daemon reaches it through the socket in the
+task's directory. Its end is told by a pidfd, after which the exit record is final.
 """
 
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import os
 import signal
 import socket
-import subprocess
-import sys
-from pathlib import Path
 
-from stackd.agent.executor import monitor
 from stackd.agent.executor.monitor.plan import Plan, encode_plan
 from stackd.agent.executor.process.directory import TaskDirectory
+from stackd.agent.executor.process.zygote import Zygote
 
-_SCRIPT = str(Path(monitor.__file__).with_name("__main__.py"))
 _ANSWER_BYTES = 4096
 
 
@@ -29,42 +26,27 @@ class MonitorGone(Exception):
 class Monitor:
     """A living monitor, started here or found."""
 
-    def __init__(self, directory: TaskDirectory, pid: int, process: subprocess.Popen[bytes] | None) -> None:
-        """Raises ProcessLookupError if the process is gone already."""
+    def __init__(self, directory: TaskDirectory, pidfd: int) -> None:
         self._directory = directory
-        self._pid = pid
-        self._process = process
         self._ended = asyncio.Event()
-        self._pidfd = os.pidfd_open(pid)
+        self._pidfd = pidfd
         asyncio.get_running_loop().add_reader(self._pidfd, self._on_end)
 
     @classmethod
-    async def spawn(cls, directory: TaskDirectory, plan: Plan) -> tuple[Monitor, str]:
+    async def spawn(cls, zygote: Zygote, directory: TaskDirectory, plan: Plan) -> tuple[Monitor, str]:
         """Start a monitor and hand it the plan; returns it with its word: `ready PID`, `refused TEXT`, `no-room TEXT` if
-        that passes, or "" if it died."""
+        that passes, or "" if it died. Raises OSError if none can be started."""
         ours, theirs = socket.socketpair()
         with ours:
-            with theirs:
-                spawned = cls._exec(directory, theirs)
+            with theirs, open(directory.path / "faults", "wb") as faults:
+                zygote.fork(directory.path, theirs, faults.fileno())
             ours.setblocking(False)
+            spawned = cls(directory, await _pidfd_from(ours))
             try:
                 return spawned, await _exchange(ours, encode_plan(plan))
             except BaseException:
                 spawned.kill()  # nobody would know of it
                 raise
-
-    @classmethod
-    def _exec(cls, directory: TaskDirectory, stdin: socket.socket) -> Monitor:
-        with open(directory.path / "faults", "wb") as faults:
-            process = subprocess.Popen(
-                [sys.executable, "-I", "-S", "-X", "utf8", _SCRIPT, str(directory.path)],
-                stdin=stdin.fileno(),
-                stdout=faults,
-                stderr=faults,
-                env={name: os.environ[name] for name in ("LD_LIBRARY_PATH",) if name in os.environ},
-                start_new_session=True,
-            )
-        return cls(directory, process.pid, process)
 
     @classmethod
     def find(cls, directory: TaskDirectory) -> Monitor | None:
@@ -73,7 +55,7 @@ class Monitor:
         if not pid:
             return None
         try:
-            found = cls(directory, pid, None)
+            found = cls(directory, os.pidfd_open(pid))
         except ProcessLookupError:
             return None
         if directory.monitor_pid() != pid:  # it ended, and the number was taken, between the two looks
@@ -109,7 +91,8 @@ class Monitor:
     def kill(self) -> None:
         """The last resort: end the monitor itself; its task ends with it, without an exit record."""
         if self.running:
-            signal.pidfd_send_signal(self._pidfd, signal.SIGKILL)
+            with contextlib.suppress(ProcessLookupError):  # it has ended, and the loop hasn't noticed yet
+                signal.pidfd_send_signal(self._pidfd, signal.SIGKILL)
 
     def close(self) -> None:
         """Stop watching; the monitor lives on."""
@@ -119,10 +102,23 @@ class Monitor:
             self._pidfd = -1
 
     def _on_end(self) -> None:
-        if self._process is not None:
-            self._process.poll()  # reap it: it is our child
         self.close()
         self._ended.set()
+
+
+async def _pidfd_from(client: socket.socket) -> int:
+    """The process that a zygote has made for us."""
+    loop = asyncio.get_running_loop()
+    arrived = asyncio.Event()
+    loop.add_reader(client, arrived.set)
+    try:
+        await arrived.wait()
+    finally:
+        loop.remove_reader(client)
+    _, descriptors, _, _ = socket.recv_fds(client, _ANSWER_BYTES, 1, socket.MSG_CMSG_CLOEXEC)
+    if not descriptors:
+        raise ConnectionError("no monitor can be started")
+    return descriptors[0]
 
 
 async def _exchange(client: socket.socket, data: bytes) -> str:

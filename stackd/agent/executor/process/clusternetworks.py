@@ -5,24 +5,32 @@ Only where the host has nftables; elsewhere, and before `open`, nothing happens 
 
 from __future__ import annotations
 
+import asyncio
 import logging
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Sequence, Set
 from ipaddress import IPv4Interface, IPv4Network
 from pathlib import Path
 
 from stackd.agent.executor.base import TaskContext
 from stackd.agent.executor.monitor.identity import identity
 from stackd.agent.executor.process.directory import TaskDirectory, TaskRecord
+from stackd.agent.executor.process.formerports import FormerPorts
+from stackd.agent.executor.process.proxynetwork import ProxyNetwork
+from stackd.api.dispatch import ENCRYPTS, KNOWS_NETWORKS, SPANS_NETWORKS
 from stackd.base.errors import TaskFault
 from stackd.base.ids import TaskId
 from stackd.engine.allocate.networks import is_addressed
-from stackd.net.intent import Known, NodeNetworks
+from stackd.engine.state.values import Attachment
+from stackd.net.intent import Known, NetworkSight, NodeNetworks
 from stackd.net.nftables import NftFailed
 from stackd.net.pool import DEFAULT_POOLS, prefix_length
 from stackd.net.wiring.endpoint import Endpoint
+from stackd.net.wiring.gate import Gate
 from stackd.net.wiring.kernel import Kernel
-from stackd.net.wiring.plan import Plug, in_words, plan
-from stackd.net.wiring.wiring import Member, Wiring, plugs_of
+from stackd.net.wiring.knownfile import KnownFile
+from stackd.net.wiring.plan import Plug, in_words, plan, plugs_of
+from stackd.net.wiring.spans import Spans
+from stackd.net.wiring.wiring import Member, Wiring
 
 log = logging.getLogger(__name__)
 
@@ -30,15 +38,25 @@ log = logging.getLogger(__name__)
 class ClusterNetworks:
     """Those of one executor. Safe to call from any thread."""
 
-    def __init__(self, state_dir: Path, changed: Callable[[Known], None]) -> None:
-        """`changed` is told of the networks, as tasks find them, whenever that has changed."""
+    def __init__(self, state_dir: Path, changed: Callable[[Known], None], mend_others: Callable[[], Iterable[str]]) -> None:
+        """See `Wiring`."""
         self._state_dir = state_dir
         self._changed = changed
+        self._mend_others = mend_others
         self._wiring: Wiring | None = None
+        self._proxy = ProxyNetwork(state_dir)
+        self._former_ports = FormerPorts(state_dir)
 
     @property
-    def is_open(self) -> bool:
-        return self._wiring is not None
+    def features(self) -> tuple[str, ...]:
+        """What the node can say of its networks."""
+        if self._wiring is None:
+            return ()
+        return (
+            KNOWS_NETWORKS,
+            *([SPANS_NETWORKS] if self._wiring.has_tunnels else []),
+            *([ENCRYPTS, *words] if (words := self._wiring.key_words) else []),
+        )
 
     @property
     def mended(self) -> int:
@@ -47,9 +65,10 @@ class ClusterNetworks:
 
     def open(self, living: Iterable[tuple[TaskId, TaskRecord, bool]]) -> None:
         """Take up the living tasks, with whether they serve."""
-        wiring = Wiring(self._state_dir, self._changed)
+        wiring = Wiring(self._state_dir, self._changed, self._mend_others)
         try:
-            wiring.open((_member(id, record, serves=serves), _namespace(record)) for id, record, serves in living)
+            members = [(_member(id, record, serves=serves), _namespace(record)) for id, record, serves in living]
+            wiring.open([*members, *self._proxy.members()])
         except (OSError, NftFailed) as error:
             log.warning("all tasks share the node's own network, as this host can't have others: error=%s", error)
             wiring.close()
@@ -67,18 +86,54 @@ class ClusterNetworks:
         if self._wiring is not None:
             self._wiring.heed(message)
 
+    async def settle(self) -> None:
+        """Return once all that managers have said so far is in the kernel."""
+        if self._wiring is not None:
+            await asyncio.wrap_future(self._wiring.settled())
+
+    def has_company(self, task_id: TaskId) -> bool:
+        """Whether another task of its service takes connections, on whatever node."""
+        return self._wiring is not None and self._wiring.has_company(task_id)
+
+    async def sights(self) -> tuple[NetworkSight, ...]:
+        """How each network is that has tasks here."""
+        return await asyncio.to_thread(self._wiring.sights) if self._wiring is not None else ()
+
     def join(self, task_id: TaskId, record: TaskRecord) -> None:
         """Put a prepared task on its networks. Raises TaskFault."""
-        if self._wiring is None or not record.address:
+        if self._wiring is None or not (record.address or record.engine):
             return
         member = _member(task_id, record)
         _check_subnets(record)
         self._wiring.attach(member, _namespace(record))
 
+    def connect_proxy(self, attachments: Sequence[Attachment]) -> Path | None:
+        """Have the network namespace of the node's proxy on these networks, and no others; its file. None where there are none.
+        Raises OSError."""
+        return self._proxy.connect(self._wiring, attachments) if self._wiring is not None else None
+
     def serve(self, task_id: TaskId, *, serves: bool) -> None:
         """Lead new connections to a task, or no more."""
         if self._wiring is not None:
             self._wiring.serve(task_id, serves=serves)
+
+    def stand_ins(self, task_id: TaskId) -> set[TaskId]:
+        """The other tasks of the node to which new connections to its service go."""
+        return self._wiring.stand_ins(task_id) if self._wiring is not None else set()
+
+    def release(self, task_id: TaskId) -> None:
+        """A container leaves its networks and goes on."""
+        if self._wiring is not None:
+            self._wiring.release(task_id)
+
+    def note_listening(self, service: str, ports: Set[int]) -> None:
+        """A task of a service is about to stop that listened on these TCP ports. The next one may have no other one here to go
+        by."""
+        self._former_ports.note(service, ports)
+
+    def listened(self, service: str) -> frozenset[int]:
+        """Where the last task of a service here listened; nothing if that isn't known."""
+        return self._former_ports.of(service)
 
     def leave(self, task_id: TaskId) -> None:
         """The task is gone."""
@@ -108,8 +163,15 @@ def look_at_networks(state_dir: Path) -> tuple[int, list[str]]:
                 name = endpoint_name(TaskId(path.name))
                 endpoints[name] = Endpoint(_namespace(record))
                 tasks[name] = record.name
-                plugs += plugs_of(name, record.attachments)
-        return len(plugs), [in_words(operation, tasks) for operation in plan(plugs, kernel.look(endpoints))]
+                plugs += _plugs(name, record)
+        for member, namespace in ProxyNetwork(state_dir).members():
+            endpoints[member.name] = Endpoint(namespace)
+            tasks[member.name] = "the proxy"
+            plugs += member.plugs
+        spans, used = Spans(kernel), {plug.network for plug in plugs}
+        spans.heed(KnownFile(state_dir).read())
+        missing = plan(plugs, kernel.look(endpoints), spans.wanted(used))
+        return len(plugs), [*(in_words(operation, tasks) for operation in missing), *spans.faults(used)]
     except OSError as error:
         return len(plugs), [f"networks can't be looked at: {error.strerror}"]
     finally:
@@ -118,9 +180,18 @@ def look_at_networks(state_dir: Path) -> tuple[int, list[str]]:
             endpoint.close()
 
 
+def _own_subnet(record: TaskRecord) -> IPv4Network:
+    """The node's own network."""
+    if record.engine is not None:
+        return IPv4Network(record.engine.subnet)
+    return IPv4Network((record.address, prefix_length(DEFAULT_POOLS[0])), strict=False)
+
+
 def _check_subnets(record: TaskRecord) -> None:
     """Raise TaskFault if a network has addresses that mean the node's own network to a task."""
-    own = IPv4Network((record.address, prefix_length(DEFAULT_POOLS[0])), strict=False)
+    if record.engine is not None and not record.engine.subnet:
+        return
+    own = _own_subnet(record)
     for attachment in record.attachments:
         subnet = IPv4Interface(attachment.v4).network if attachment.v4 else None
         if subnet is not None and subnet.overlaps(own):
@@ -130,8 +201,27 @@ def _check_subnets(record: TaskRecord) -> None:
 
 def _member(task_id: TaskId, record: TaskRecord, *, serves: bool = False) -> Member:
     name = endpoint_name(task_id)
-    plugs = plugs_of(name, record.attachments)
-    return Member(task_id, name, plugs, record.address, lambda: _is_alive(record), serves)
+    hostname = record.hostname if record.engine is not None else ""
+    return Member(
+        task_id, name, _plugs(name, record), record.address, lambda: _is_alive(record), serves, _gate(record), hostname
+    )
+
+
+def _plugs(name: str, record: TaskRecord) -> tuple[Plug, ...]:
+    return plugs_of(name, record.attachments, record.engine.interfaces if record.engine is not None else 1)
+
+
+def _gate(record: TaskRecord) -> Gate | None:
+    """None where an engine has put the task's eth0 into a network that others are to find it on."""
+    if record.engine is not None and not record.engine.subnet:
+        return None
+    return Gate(
+        address=record.address,
+        subnet=_own_subnet(record),
+        networks=frozenset(network.network for network in record.networks),
+        bare=frozenset(network.network for network in record.networks if not network.address),
+        gateway=record.engine.gateway if record.engine is not None else "",
+    )
 
 
 def endpoint_name(task_id: TaskId) -> str:

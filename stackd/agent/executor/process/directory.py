@@ -58,12 +58,22 @@ class ResolverRecord(Record):
     servers: tuple[str, ...] = ()
 
 
+class EngineRecord(Record):
+    """What an engine has given a container: how many interfaces, from eth0 on; 0 if it may get more at any time. If eth0 is in
+    the engine's default network, its `subnet` and `gateway` there; "" in others, which are no matter of ours."""
+
+    interfaces: int = 1
+    subnet: str = ""
+    gateway: str = ""
+
+
 class TaskRecord(Record):
     """What belongs to a prepared task. `address` is "" where it has no network of its own; `hosts` is the part of its hosts
     file that stays. `attachments` are its addresses on networks of the cluster, `init` names the process in its namespaces
     (`identity`); those of earlier versions have neither.
     Without a `resolver` it finds its neighbours in its hosts file alone.
-    `relayed` are ports that take a relay; None for a task of an earlier version, whose monitor is one."""
+    `relayed` are ports that take a relay; None for a task of an earlier version, whose monitor is one. `engine` is None unless
+    the task is a container of an engine."""
 
     name: str
     stack: str
@@ -79,6 +89,7 @@ class TaskRecord(Record):
     hostname: str = ""
     resolver: ResolverRecord | None = None
     relayed: tuple[PortRecord, ...] | None = None
+    engine: EngineRecord | None = None
 
 
 _decode_record = decoder(TaskRecord).decode

@@ -10,22 +10,26 @@ import asyncio
 import hashlib
 import logging
 import os
+from collections.abc import Callable, Sequence
 from pathlib import Path
 
 from stackd.agent.cgroup import CGROUP_ROOT, Groups, detect
 from stackd.agent.executor.base import Controller, TaskContext
 from stackd.agent.executor.process.ghosts import end_ghosts
 from stackd.agent.executor.process.host import ProcessHost
+from stackd.agent.executor.process.rootless import may_isolate, trouble_with_images
 from stackd.agent.executor.process.task import ProcessController
 from stackd.agent.executor.processes import trouble_of_host
+from stackd.agent.executor.pushed import PushedImages
+from stackd.api.swarm import SwarmRequest, SwarmView
 from stackd.base.ids import TaskId
-from stackd.engine.state.values import NodeDescription, NodeTrouble
-from stackd.net.intent import NodeNetworks
+from stackd.engine.state.status import TaskStatus
+from stackd.engine.state.values import Attachment, NodeDescription, NodeTrouble, PushedImage
+from stackd.images.logins import Logins
+from stackd.net.intent import NetworkSight, NodeNetworks
 from stackd.net.publishing import find_publishing
 
 log = logging.getLogger(__name__)
-
-_CAP_NET_ADMIN, _CAP_SYS_ADMIN = 12, 21
 
 
 class ProcessExecutor:
@@ -35,7 +39,7 @@ class ProcessExecutor:
     def __init__(self, state_dir: Path, *, hidden: Path | None = None, cgroup_root: Path = CGROUP_ROOT) -> None:
         state_dir.mkdir(mode=0o700, parents=True, exist_ok=True)
         state_dir = state_dir.resolve()
-        self._isolated = _may_isolate()
+        self._isolated = may_isolate()
         self._groups = self._detect_groups(state_dir, cgroup_root)
         self._host = ProcessHost(state_dir, hidden or state_dir, isolated=self._isolated, groups=self._groups)
 
@@ -52,6 +56,8 @@ class ProcessExecutor:
     async def start(self) -> None:
         if not self._isolated:
             log.info("no right to make namespaces: tasks are plain processes without limits, volumes, configs, mapped ports")
+            trouble = await asyncio.to_thread(trouble_with_images, self._host.place)
+            log.info("images without root: %s", trouble or "in user namespaces")
         elif self._groups is None:
             log.info("no writable control groups: tasks that ask for limits are refused")
         if ended := await asyncio.to_thread(end_ghosts, self._host.tasks):
@@ -78,12 +84,44 @@ class ProcessExecutor:
     async def remove_volume(self, name: str) -> None:
         await asyncio.to_thread(self._host.remove_volume, name)
 
+    async def volume_folder(self, name: str, *, make: bool = False) -> Path | None:
+        return await asyncio.to_thread(self._host.volume_folder, name, make=make)
+
     @property
     def mended(self) -> int:
         return self._host.networks.mended
 
     def heed_networks(self, message: NodeNetworks) -> None:
         self._host.networks.heed(message)
+
+    def tell_of_guests(self, report: Callable[[TaskStatus], None]) -> None:
+        """There are none: a process that is no task has the host's network."""
+
+    async def look_at_networks(self) -> tuple[NetworkSight, ...]:
+        return await self._host.networks.sights()
+
+    @property
+    def logins(self) -> Logins:
+        return self._host.images.logins
+
+    @property
+    def pushed(self) -> PushedImages:
+        return self._host.images.pushed
+
+    async def take(self, image: PushedImage) -> None:
+        await self._host.images.take(image)
+
+    def connect_proxy(self, attachments: Sequence[Attachment]) -> Path | None:
+        return self._host.networks.connect_proxy(attachments)
+
+    async def settle_networks(self) -> None:
+        await self._host.networks.settle()
+
+    async def take_step(self, asked: SwarmRequest) -> SwarmView:
+        raise NotImplementedError  # its nodes don't have the feature
+
+    def stands_in_for(self, service: str) -> bool:
+        return False
 
     async def close(self) -> None:
         self._host.close()
@@ -92,16 +130,9 @@ class ProcessExecutor:
 def way_of_ports() -> tuple[str, str]:
     """Which way published ports take to process tasks on this host, if the caller runs the daemon: `rules` (of the kernel),
     `relay` or `direct`; and a sentence that says why, or what it costs."""
-    if not _may_isolate():
+    if not may_isolate():
         return "direct", "without root a task has no network of its own: it listens on the host's ports itself"
     found = find_publishing()
     if found.nft is None:
         return "relay", f"{found.reason}; {found.cost}"
     return "rules", "nftables forwards them"
-
-
-def _may_isolate() -> bool:
-    """Whether we may make namespaces. Root in a container often may not: there it is a user like any other."""
-    status = Path("/proc/self/status").read_text()
-    effective = next(int(line.split()[1], 16) for line in status.splitlines() if line.startswith("CapEff:"))
-    return os.geteuid() == 0 and all(effective >> capability & 1 for capability in (_CAP_NET_ADMIN, _CAP_SYS_ADMIN))

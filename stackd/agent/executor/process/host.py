@@ -10,6 +10,7 @@ import asyncio
 import errno
 import logging
 import os
+import random
 import shutil
 import socket
 from collections.abc import Iterable, Iterator
@@ -21,15 +22,18 @@ import msgspec
 from stackd.agent.cgroup import Group, Groups
 from stackd.agent.executor.process.clusternetworks import ClusterNetworks, endpoint_name
 from stackd.agent.executor.process.directory import PortRecord, TaskDirectory, TaskRecord
-from stackd.agent.executor.process.images import Images, store_in
+from stackd.agent.executor.process.images import Images
 from stackd.agent.executor.process.listeners import listener
 from stackd.agent.executor.process.resolving import Resolving
+from stackd.agent.executor.process.rootless import trouble_with_images
 from stackd.agent.executor.process.spec import HOST, volume_data
-from stackd.api.dispatch import KNOWS_NETWORKS, REMOVES_VOLUMES
-from stackd.base.errors import TaskFault
+from stackd.agent.executor.process.zygote import Zygote
+from stackd.agent.ports import listens_nobody
+from stackd.api.dispatch import REMOVES_VOLUMES
+from stackd.base.errors import Retry, StackdError, TaskFault
 from stackd.base.ids import TaskId
 from stackd.base.time import SECOND
-from stackd.engine.schedule.filters import SHARES_PORTS
+from stackd.engine.schedule.filters import SHARES_PORTS, SHARES_TOLD_PORTS
 from stackd.engine.state.policy import lies_in
 from stackd.engine.state.values import NodeDescription
 from stackd.net.ports import PublishedPort
@@ -42,6 +46,9 @@ log = logging.getLogger(__name__)
 _DRIVERS = ("log:json-file", "log:local", "network:bridge", "network:overlay", "volume:local")
 """What there is of the drivers that specs can name, in the scheduler's words."""
 
+
+TOLD_PORTS = range(20_000, 30_000)
+"""For tasks that listen where they are told. Programs on Linux get others when they leave the choice to the kernel."""
 
 RELAY_FEATURE = "ports-relay"
 """Located of a node where published ports take a relay instead of rules of the kernel."""
@@ -62,13 +69,14 @@ class ProcessHost:
         self._relays = Relays(state_dir / "relays")
         self.port_turn = asyncio.Lock()
         """Held while a task takes its ports: first it is looked up whether they are free, then they are bound."""
-        self.networks = ClusterNetworks(state_dir, self.neighbours.heed)
+        self.networks = ClusterNetworks(state_dir, self.neighbours.heed, self._mend_network)
         for path in (state_dir, self.tasks, self.volumes, self.roots):
             path.mkdir(mode=0o700, parents=True, exist_ok=True)
         if isolated:
             self.roots.chmod(0o755)  # a task's root directory is looked through by the task's own user
-        self.images = Images(store_in(state_dir))
-        self._owner = state_dir
+        self.images = Images(state_dir)
+        self.zygote = Zygote(self.tasks)
+        self._owner = self.place = state_dir
 
     def describe(self) -> NodeDescription:
         """The host as tasks find it."""
@@ -79,18 +87,20 @@ class ProcessHost:
             os=system.sysname.lower(),
             arch=system.machine,
             resources=Resources(nano_cpus=(os.cpu_count() or 1) * SECOND, memory_bytes=memory),
-            executors=("process", CONTAINER) if self.isolated else ("process",),
+            executors=("process",) if trouble_with_images(self.place) else ("process", CONTAINER),
             features=(
                 *(["ports-map", "namespaces"] if self.isolated else []),
                 *(["limits"] if self._groups else []),
                 *self._words_for_ports(),
-                *([KNOWS_NETWORKS] if self.networks.is_open else []),
+                *self.networks.features,
                 *_DRIVERS,
                 REMOVES_VOLUMES,
             ),
         )
 
     def _words_for_ports(self) -> tuple[str, ...]:
+        if not self.isolated:
+            return (SHARES_TOLD_PORTS,)
         if self._network is None:
             return ()
         if self._network.publishing.nft is not None:
@@ -112,6 +122,7 @@ class ProcessHost:
     def reopen(self) -> None:
         """Find the network of an earlier daemon and sweep what belongs to no living task. Without one, do nothing yet."""
         if not self.isolated:
+            self._reopen_relays()
             return
         living = {endpoint_name(id): record for id, record in self._living()}
         addresses = {name: IPv4Address(record.address) for name, record in living.items()}
@@ -122,9 +133,7 @@ class ProcessHost:
             self.enter(id, record)
             if self.directory(id).started():
                 self.neighbours.announce(id)
-                relayed = _published(record, record.relayed or ())
-                self._relays.restore(endpoint_name(id), record.address, relayed, is_open=not self.directory(id).is_closed())
-        self._relays.reopen()
+        self._reopen_relays()
         try:
             self._network = HostNetwork(self._owner)
             self._network.reopen(addresses, published, closed)
@@ -139,14 +148,30 @@ class ProcessHost:
             return
         self.networks.open((id, record, self.directory(id).started()) for id, record in self._living())
 
+    def _reopen_relays(self) -> None:
+        for id, record in self._living():
+            if self.directory(id).started():
+                relayed = _published(record, record.relayed or ())
+                self._relays.restore(endpoint_name(id), record.address, relayed, is_open=not self.directory(id).is_closed())
+        self._relays.reopen()
+
     def close(self) -> None:
         """Let go of the kernel; monitors and network stay as they are."""
         self.networks.close()
         self.neighbours.close()
         self._relays.close()
+        self.zygote.close()
         if self._network is not None:
             self._network.close()
             self._network = None
+
+    def _mend_network(self) -> list[str]:
+        """Put the node's own network right; what was wrong."""
+        try:
+            return self._network.mend() if self._network is not None else []
+        except (OSError, StackdError) as error:
+            log.warning("the node's own network is not as it should be: error=%s", error)
+            return []
 
     def _living(self) -> Iterator[tuple[TaskId, TaskRecord]]:
         for id in self.task_ids():
@@ -185,9 +210,14 @@ class ProcessHost:
                 continue
             path = volume_data(self.volumes, mount.source)
             if not path.exists():
-                path.parent.mkdir(mode=0o755, exist_ok=True)
-                (path.parent / "labels.json").write_bytes(msgspec.json.encode(dict(mount.labels)))
-                path.mkdir(mode=0o755)
+                _make_volume(path, dict(mount.labels))
+
+    def volume_folder(self, name: str, *, make: bool) -> Path | None:
+        """Where its files lie."""
+        path = volume_data(self.volumes, name)
+        if make and not path.exists():
+            _make_volume(path, {})
+        return path if path.exists() else None
 
     def remove_volume(self, name: str) -> None:
         """Its files and labels; first out of the way, so that what breaks off in the middle leaves no half of a volume."""
@@ -215,7 +245,7 @@ class ProcessHost:
             if record.relayed:
                 self._relays.reserve(name, record.address, _published(record, record.relayed))
             published = _published(record, record.ports)
-            alone = self.network().reserve(name, published)
+            alone = self.network().reserve(name, published) if published else ()
             for port in alone:
                 check_port_free(_port(port))
         except PortUnusable as unusable:
@@ -225,6 +255,16 @@ class ProcessHost:
             self._vacate(name)
             raise
         return frozenset(str(port.place) for port in published if port not in alone)
+
+    def free_port(self) -> int:
+        """A port of the host for a task to listen on that has no network of its own. Raises TaskFault."""
+        taken = {port.target for _, record in self._living() for port in record.relayed or ()}
+        free = [number for number in TOLD_PORTS if number not in taken]
+        for number in random.sample(free, len(free)):
+            if listens_nobody(("tcp", number)) and listens_nobody(("udp", number)):
+                return number
+        text = f"all ports from {TOLD_PORTS.start} to {TOLD_PORTS.stop - 1} are taken"
+        raise TaskFault("agent.process.port_in_use", text, retry=Retry.LATER)
 
     def announce(self, task_id: TaskId) -> None:
         """The task runs and is healthy: let others find it."""
@@ -239,9 +279,15 @@ class ProcessHost:
             self._network.publish(endpoint_name(task_id))
 
     def has_company(self, task_id: TaskId) -> bool:
-        """Whether another task has one of its ports too."""
+        """Whether another task has one of its ports too, here or on another node."""
         name = endpoint_name(task_id)
-        return self._relays.has_company(name) or (self._network is not None and self._network.has_company(name))
+        here = self._relays.has_company(name) or (self._network is not None and self._network.has_company(name))
+        return here or self.networks.has_company(task_id)
+
+    def stand_ins(self, task_id: TaskId) -> list[int]:
+        """A process of each other task to which new connections to its service go."""
+        records = (self.directory(other).record() for other in self.networks.stand_ins(task_id))
+        return [int(record.init.split()[0]) for record in records if record is not None and record.init]
 
     def close_ports(self, task_id: TaskId) -> None:
         """Let a task take no more new connections; those that it has go on."""
@@ -292,6 +338,12 @@ class ProcessHost:
             return True
         self._groups.kill(task_id)
         return self._groups.remove(task_id)
+
+
+def _make_volume(path: Path, labels: dict[str, str]) -> None:
+    path.parent.mkdir(mode=0o755, exist_ok=True)
+    (path.parent / "labels.json").write_bytes(msgspec.json.encode(labels))
+    path.mkdir(mode=0o755)
 
 
 def _published(record: TaskRecord, ports: Iterable[PortRecord]) -> tuple[PublishedPort, ...]:

@@ -19,7 +19,7 @@ from stackd.agent.executor.process.channel import Monitor
 from stackd.agent.executor.process.clusternetworks import addresses_on, endpoint_name
 from stackd.agent.executor.process.directory import NetworkRecord, PortRecord, ResolverRecord, TaskDirectory, TaskRecord
 from stackd.agent.executor.process.host import ProcessHost
-from stackd.agent.executor.process.spec import Place, hosts_of, make_plan
+from stackd.agent.executor.process.spec import HOSTS_FILE, Place, hosts_of, make_plan
 from stackd.agent.executor.process.support import host_network
 from stackd.api.dispatch import KNOWS_NETWORKS
 from stackd.base.errors import Retry, TaskFault
@@ -34,10 +34,16 @@ from stackd.spec.stack import NetworkAttachment, PublishMode, TaskSpec
 
 T = TypeVar("T")
 
+_LOOPBACK = "127.0.0.1"
+"""Where relays reach tasks that have no network of their own."""
 
-async def lay_out(host: ProcessHost, context: TaskContext, node: NodeDescription, image: Image | None) -> Monitor:
+
+async def lay_out(
+    host: ProcessHost, context: TaskContext, node: NodeDescription, image: Image | None, told: int = 0
+) -> Monitor:
     """Directory, address, limits, names, monitor, network and record of an expanded task. Without an image it gets the files
-    that are registered for it, else the host's. Raises TaskFault and OSError."""
+    that are registered for it, else the host's. `told` is the port of the host on which it was told to listen, if so. Raises
+    TaskFault and OSError."""
     spec = context.spec
     directory = host.directory(context.id)
     directory.make()
@@ -55,7 +61,8 @@ async def lay_out(host: ProcessHost, context: TaskContext, node: NodeDescription
         layers=host.images.store.trees(image) if image else (),
         volumes=host.volumes,
         hidden=host.hidden,
-        isolated=host.isolated,
+        isolated=host.isolated or image is not None,
+        rootless=not host.isolated,
         address=str(endpoint.address) if endpoint else "",
         gateway=str(host.network().gateway) if endpoint else "",
         publishing=host.network().publishing if endpoint else Publishing(None),
@@ -64,9 +71,14 @@ async def lay_out(host: ProcessHost, context: TaskContext, node: NodeDescription
         asks_us=resolver is not None,
     )
     record = _record(context, node, place, resolver)
+    if place.isolated and not host.isolated:
+        (directory.path / HOSTS_FILE).write_text(record.hosts)
+    if told:
+        relayed = tuple(msgspec.structs.replace(port, target=told) for port in _ports(spec, Publishing(None), relayed=True))
+        record = msgspec.structs.replace(record, address=_LOOPBACK, relayed=relayed)
     if host.isolated:
         host.enter(context.id, record)
-    monitor, pid = await _spawn(directory, context, node, place)
+    monitor, pid = await _spawn(host, directory, context, node, place)
     if host.isolated:
         await in_thread(lambda: _join(host, context, endpoint, f"/proc/{pid}/ns/net"))
         record = msgspec.structs.replace(record, init=identity(int(pid)))
@@ -85,10 +97,12 @@ async def _address(host: ProcessHost, context: TaskContext) -> Endpoint | None:
     return await in_thread(lambda: host.network().allocate(endpoint_name(context.id)))
 
 
-async def _spawn(directory: TaskDirectory, context: TaskContext, node: NodeDescription, place: Place) -> tuple[Monitor, str]:
+async def _spawn(
+    host: ProcessHost, directory: TaskDirectory, context: TaskContext, node: NodeDescription, place: Place
+) -> tuple[Monitor, str]:
     """The task's monitor, and the process id of its init."""
     plan = await in_thread(lambda: make_plan(context, node, place))
-    monitor, word = await Monitor.spawn(directory, plan)
+    monitor, word = await Monitor.spawn(host.zygote, directory, plan)
     said, _, rest = word.partition(" ")
     if said == "refused":
         raise TaskFault("agent.process.prepare", rest)

@@ -7,10 +7,12 @@ import os
 import socket
 import struct
 import time
-from collections.abc import Container, Iterable, Iterator
+from collections.abc import Iterable, Iterator, Sequence, Set
 from pathlib import Path
 
 from stackd.agent.executor.process.directory import TaskDirectory, TaskRecord
+from stackd.net import listening
+from stackd.net.flows import LOOPBACKS
 from stackd.spec.stack import Port
 
 _MONITOR = "/stackd/agent/executor/monitor/__main__.py"
@@ -23,10 +25,18 @@ _LISTENING = {"tcp": "0A", "udp": "07"}
 LISTEN_SECONDS = 5.0
 """How long a task without a health check may take to listen before it gets a share of the clients all the same."""
 
+FIRST_RANDOM_PORT = 32_768
+"""From here on Linux gives programs ports that leave the choice to it: clients can't know them."""
+
+UNDER_WAY_SECONDS = 0.05
+"""How long the first packet of a connection may take on a machine that has much to do. Until then a task may get clients that
+were led to it just before it was to have no more."""
+
 _PAUSE_SECONDS = 0.02
 
-_CONNECTED = ("01", "03", "08")
-"""Connections that the program has, is about to have, and those whose client has said all."""
+_CONNECTED = ("01", "03", "04", "08", "09", "0B")
+"""Connections that the program has, is about to have, those whose client has said all, and those that it has closed though the
+client hasn't got all of the answer: what is left of that goes with the task's network."""
 
 
 def listener(protocol: str, port: int) -> str:
@@ -40,9 +50,11 @@ def listener(protocol: str, port: int) -> str:
     return ""
 
 
-def has_clients(pid: int, ports: Container[int]) -> bool:
+def has_clients(pid: int, ports: Set[int]) -> bool:
     """Whether there are connections to these TCP ports in the network namespace of a process."""
-    return any(row[3] in _CONNECTED and int(row[1].rpartition(":")[2], 16) in ports for row in _connections(pid))
+    return bool(ports) and any(
+        row[3] in _CONNECTED and int(row[1].rpartition(":")[2], 16) in ports for row in _connections(pid)
+    )
 
 
 def _connections(pid: int) -> Iterator[list[str]]:
@@ -50,16 +62,31 @@ def _connections(pid: int) -> Iterator[list[str]]:
     return (line.split() for table in ("tcp", "tcp6") for line in _content(Path(f"/proc/{pid}/net", table)).splitlines()[1:])
 
 
-async def until_listening(pid: int, ports: Iterable[Port]) -> None:
-    """Return when a process, or one beside it in its network, listens on the targets of these ports, or after a while."""
-    targets = {port.target for port in ports if port.protocol == "tcp"}
+async def until_listening(pid: int, ports: Iterable[Port] = (), further: Set[int] = frozenset()) -> None:
+    """Return when a process, or one beside it in its network, listens on the targets of these ports and on the `further` ones,
+    or after a while."""
+    targets = {port.target for port in ports if port.protocol == "tcp"} | further
     deadline = time.monotonic() + LISTEN_SECONDS
-    while not targets <= _open_ports(pid) and os.path.exists(f"/proc/{pid}") and time.monotonic() < deadline:
+    while not targets <= open_ports(pid) and os.path.exists(f"/proc/{pid}") and time.monotonic() < deadline:
         await asyncio.sleep(_PAUSE_SECONDS)
 
 
-def _open_ports(pid: int) -> set[int]:
-    return {int(row[1].rpartition(":")[2], 16) for row in _connections(pid) if row[3] == _LISTENING["tcp"]}
+def awaited_ports(published: Set[int], others: Sequence[Set[int]], before: Set[int], *, has_company: bool) -> set[int]:
+    """The TCP ports on which a task without a health check has to listen before it gets a share of the clients. Alone it gets
+    them all at once. Where it is asked by name is known from the `others` of its service on this node, each with its ports, or
+    from the one `before` it."""
+    known = set.intersection(*map(set, others)) if others else set(before if has_company else ())
+    return (set(published) if has_company else set()) | {port for port in known if port < FIRST_RANDOM_PORT}
+
+
+def open_ports(pid: int) -> set[int]:
+    """The TCP ports on which others reach a process, or one beside it in its network."""
+    try:
+        return listening.open_ports(f"/proc/{pid}/ns/net")
+    except OSError:
+        pass  # it has ended, or that takes root
+    listeners = (row[1].split(":") for row in _connections(pid) if row[3] == _LISTENING["tcp"])
+    return {int(port, 16) for address, port in listeners if not address.endswith(LOOPBACKS)}
 
 
 def default_gateway(pid: int) -> str:

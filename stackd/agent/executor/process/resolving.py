@@ -108,17 +108,18 @@ class Resolving:
             if way_out:
                 way_out.close()
 
-    async def resume(self, task_id: TaskId, record: TaskRecord, directory: TaskDirectory) -> None:
-        """Answer a task that an earlier daemon answered."""
+    async def resume(self, task_id: TaskId, record: TaskRecord, directory: TaskDirectory) -> bool:
+        """Answer a task that an earlier daemon answered; False if its sockets are gone."""
         self._loop = asyncio.get_running_loop()
         try:
             self._lent[task_id], (datagrams, stream, *others) = await asyncio.to_thread(borrow, directory)
         except OSError as error:
             log.warning("names are not answered: task=%s error=%s", task_id, error)
-            return
+            return False
         for other in others:
             other.close()
         await self._server.resume(task_id, Sockets(datagrams, stream), self.view(record), _elsewhere(record))
+        return True
 
     def close(self) -> None:
         """Leave answering to the monitors."""

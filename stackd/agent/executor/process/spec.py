@@ -45,7 +45,7 @@ class Place:
     """Where a task is to run. `lower` is its root's directory, or `layers` are those of its image, the uppermost first;
     `volumes` is where named volumes lie. `address` is its own, "" in
     the host's network or in none; `gateway` is where it reaches the host, and `publishing` the way of its published ports.
-    `asks_us`: it gets names from us."""
+    `asks_us`: it gets names from us. `rootless`: we aren't root, and it is only in a user namespace of its own."""
 
     directory: Path
     lower: str
@@ -59,6 +59,7 @@ class Place:
     oom_counter: str = ""
     layers: tuple[str, ...] = ()
     asks_us: bool = False
+    rootless: bool = False
 
 
 def make_plan(context: TaskContext, node: NodeDescription, place: Place) -> Plan:
@@ -80,6 +81,7 @@ def make_plan(context: TaskContext, node: NodeDescription, place: Place) -> Plan
         env=env,
         working_dir=container.working_dir or _default_directory(place),
         isolated=place.isolated,
+        rootless=place.rootless,
         user=container.user,
         hostname=hostname,
         lower=place.lower,
@@ -98,7 +100,7 @@ def make_plan(context: TaskContext, node: NodeDescription, place: Place) -> Plan
         stop_grace_seconds=container.stop_grace_ns / SECOND,
         log_bytes=log_bytes,
         log_files=log_files,
-        rights=_rights(container, place),
+        rights=rights_in(container, isolated=place.isolated, has_image=bool(place.layers)),
         devices=tuple(DevicePlan(device.source, device.target) for device in container.devices),
         sysctls=sysctls_of(container.sysctls, host_network=host_network(spec)),
         shm_bytes=container.shm_size_bytes,
@@ -109,8 +111,9 @@ def make_plan(context: TaskContext, node: NodeDescription, place: Place) -> Plan
     )
 
 
-def _rights(container: ContainerSpec, place: Place) -> RightsPlan:
-    confined = place.isolated and is_confined(container, has_image=bool(place.layers))
+def rights_in(container: ContainerSpec, *, isolated: bool, has_image: bool) -> RightsPlan:
+    """What the processes of a task may do."""
+    confined = isolated and is_confined(container, has_image=has_image)
     return replace(rights_of(container), seccomp=program_for(capabilities_of(container)) if confined else b"")
 
 

@@ -27,8 +27,9 @@ _LOG_OPTIONS = ("max-size", "max-file")
 _BRIDGE_DRIVERS = ("", "overlay", "bridge")
 
 
-def check_supported(context: TaskContext, node: NodeDescription, *, isolated: bool) -> None:
-    """Raise TaskFault for what this executor can't do on this host."""
+def check_supported(context: TaskContext, node: NodeDescription, *, isolated: bool, is_told: bool = False) -> None:
+    """Raise TaskFault for what this executor can't do on this host. `is_told`: the task has no network of its own, and
+    listens on a port that it was given."""
     spec = context.spec
     container = spec.container
     for sentence in _unsupported(container, node, runs_image(spec)):
@@ -42,7 +43,7 @@ def check_supported(context: TaskContext, node: NodeDescription, *, isolated: bo
         raise TaskFault("agent.process.port_unset", text, hint="write PUBLISHED:TARGET, such as 8080:80")
     if not isolated:
         _check_unprivileged(spec)
-    if not isolated or host_network(spec):
+    if not is_told and (host_network(spec) or not isolated):
         _check_ports(spec)
 
 
@@ -207,7 +208,8 @@ def _check_ports(spec: TaskSpec) -> None:
             raise TaskFault(
                 "agent.process.port_map",
                 f"port {port.published}:{port.target} can't be mapped in the host's own network: both have to be the same",
-                hint=f"publish {port.target}:{port.target}, or give the task a network (without root it has none)",
+                hint=f"publish {port.target}:{port.target}, or give the task a network (without root: "
+                "let the program listen on the port {{.Task.Port}})",
             )
 
 

@@ -14,27 +14,38 @@ from typing import NoReturn
 
 from stackd.agent.executor.base import Exit, Found, Handle, TaskContext, TaskEnded, check_executor, with_container
 from stackd.agent.executor.expand import expanded
+from stackd.agent.executor.monitor.plan import Plan
 from stackd.agent.executor.policy import check_host
+from stackd.agent.executor.process.answers import Subject, answer_of
 from stackd.agent.executor.process.channel import Monitor, MonitorGone
 from stackd.agent.executor.process.directory import exit_of
 from stackd.agent.executor.process.dressing import dressed
+from stackd.agent.executor.process.freezing import freeze, thaw
 from stackd.agent.executor.process.health import Check, Health, Tally, check_of
 from stackd.agent.executor.process.host import ProcessHost, check_port_free, port_fault
 from stackd.agent.executor.process.layout import in_thread, lay_out
-from stackd.agent.executor.process.listeners import has_clients, until_listening
+from stackd.agent.executor.process.listeners import (
+    UNDER_WAY_SECONDS,
+    awaited_ports,
+    has_clients,
+    open_ports,
+    until_listening,
+)
 from stackd.agent.executor.process.logs import read_log
-from stackd.agent.executor.process.spec import stop_signal
+from stackd.agent.executor.process.rootless import check_rootless, on_hosts_network, trouble_with_images
+from stackd.agent.executor.process.spec import rights_in, stop_signal
 from stackd.agent.executor.process.support import check_command, check_supported, host_network, runs_image
+from stackd.agent.executor.process.visits import Visit, environment_of, groups_of
+from stackd.agent.executor.running import Command, Running
 from stackd.api.dispatch import LogLine
+from stackd.api.taskrequest import TaskRequest
 from stackd.base.errors import Retry, TaskFault
 from stackd.base.time import SECOND, Instant
 from stackd.spec.stack import ContainerSpec
+from stackd.spec.templating import listens_where_told
 
 KILL_SECONDS = 15.0
 """How long a killed task may take to end; one that takes longer hangs in the kernel, and the stop is tried again."""
-
-FAREWELL_SECONDS = 1.0
-"""How long a task that is to stop may go on with the connections at its published ports before it is told."""
 
 FAREWELL_PAUSE_SECONDS = 0.02
 
@@ -51,6 +62,7 @@ class ProcessController:
         self._directory = host.directory(context.id)
         self._known: Monitor | None = None
         self._cause = ""
+        self._is_paused = False
         self._container = context.spec.container
         image = host.images.claimed(self._directory.path)
         self._take_up(dressed(self._container, image.settings) if image else self._container)
@@ -81,17 +93,23 @@ class ProcessController:
             return Handle()
         node = self._host.describe()
         check_executor(self._context, "process")
-        context = expanded(self._context, node)
+        told = 0 if self._host.isolated or not listens_where_told(self._context.spec) else self._host.free_port()
+        context = expanded(self._context, node, port=told)
         await check_host(context, self._host.hidden)
-        check_supported(context, node, isolated=self._host.isolated)
+        rootless = runs_image(context.spec) and not self._host.isolated
+        if rootless:
+            context = on_hosts_network(context, trouble_with_images(self._host.place))
+        check_supported(context, node, isolated=self._host.isolated or rootless, is_told=bool(told))
         image = await self._host.images.get(context.spec.container) if runs_image(context.spec) else None
         if image is not None:
             context = with_container(context, dressed(context.spec.container, image.settings))
             self._take_up(context.spec.container)
         check_command(context.spec)
+        if rootless:
+            check_rootless(context.spec)
         await self.remove()
         try:
-            self._known = await lay_out(self._host, context, node, image)
+            self._known = await lay_out(self._host, context, node, image, told)
         except OSError as error:
             await self.remove()
             text = f"the task can't be prepared: {error.strerror or error}"
@@ -100,6 +118,9 @@ class ProcessController:
             await self.remove()
             raise
         return Handle()
+
+    async def stand_by(self) -> None:
+        """All is done: its monitor holds it at the gate."""
 
     async def start(self) -> Handle:
         monitor = self._monitor()
@@ -113,9 +134,9 @@ class ProcessController:
             pid = await self._open_gate(monitor)
         if self._check is not None:
             await self._until_healthy(monitor, self._check)
-        if self._context.spec.ports and self._host.isolated:
-            if self._check is None and self._host.has_company(self._context.id):
-                await until_listening(pid, self._context.spec.ports)
+        if self._check is None:
+            await self._until_ready(pid)
+        if self._is_published:
             await in_thread(lambda: self._host.open_ports(self._context.id))
         await in_thread(lambda: self._host.announce(self._context.id))
         return Handle(pid=pid)
@@ -132,6 +153,8 @@ class ProcessController:
     async def stop(self) -> Exit | None:
         monitor = self._monitor()
         if monitor is not None:
+            if self._is_paused:
+                await self.resume()  # else it would hear of it only when it is killed
             await in_thread(lambda: self._host.neighbours.hide(self._context.id))
             await self._see_clients_off(monitor)
             grace = self._container.stop_grace_ns / SECOND
@@ -160,6 +183,67 @@ class ProcessController:
         async for block in read_log(self._directory.path, monitor, tail=tail, since=since):
             yield block
 
+    async def run(self, command: Command) -> Running:
+        pid, image = await self.pid(), self._host.images.claimed(self._directory.path)
+        if not pid:
+            raise TaskFault("agent.command.not_running", "the task doesn't run")
+        isolated = self._host.isolated or image is not None
+        home = "/" if isolated else str(self._directory.path / "home")
+        container = self._container
+        own = [
+            entry for entry in environment_of(pid) if not (command.user and entry.startswith("HOME="))
+        ]  # another has another
+        plan = Plan(
+            argv=command.argv,
+            env=(*own, *(("TERM=xterm",) if command.terminal else ()), *command.env),
+            working_dir=command.working_dir or container.working_dir or home,
+            isolated=isolated,
+            user=command.user or container.user,
+            limit_groups=groups_of(pid) if self._host.isolated else (),
+            rights=rights_in(container, isolated=isolated, has_image=image is not None),
+            terminal=command.terminal,
+            rootless=not self._host.isolated,
+            detached=command.detached,
+        )
+        return await Visit.begin(pid, plan, command.rows, command.columns)
+
+    async def pause(self) -> None:
+        pid = await self.pid()
+        if not pid:
+            raise TaskFault("agent.task.not_running", "the task doesn't run")
+        self._is_paused = True
+        await in_thread(lambda: freeze(pid))
+
+    async def resume(self) -> None:
+        if pid := await self.pid():
+            await in_thread(lambda: thaw(pid))
+        self._is_paused = False
+
+    async def answer(self, request: TaskRequest) -> Running:
+        monitor, image = self._monitor(), self._host.images.claimed(self._directory.path)
+        pid = (await self._look(monitor))[1] if monitor is not None else 0
+        if monitor is None or not pid:
+            raise TaskFault("agent.command.not_running", "the task doesn't run")
+
+        async def ended() -> int:
+            await monitor.ended()
+            return (self._directory.exit() or await self._lost()).code
+
+        return answer_of(
+            request,
+            Subject(
+                pid=pid,
+                id=self._context.id,
+                name=self._context.assignment.name,
+                root="" if self._host.isolated or image is not None else str(self._directory.path / "home"),
+                user=self._container.user,
+                terminal=self._container.tty,
+                memory_bytes=self._context.spec.limits.memory_bytes,
+                logs=self.logs,
+                ended=ended,
+            ),
+        )
+
     async def pid(self) -> int:
         monitor = self._monitor()
         return (await self._look(monitor))[1] if monitor is not None else 0
@@ -181,12 +265,27 @@ class ProcessController:
             raise TaskFault("agent.process.exec", rest)
         return (await self._look(monitor))[1]  # somebody else's start came first
 
+    @property
+    def _has_own_network(self) -> bool:
+        return self._host.isolated and not host_network(self._context.spec)
+
+    @property
+    def _is_published(self) -> bool:
+        """Whether we lead clients to it. Else it listens on the host's ports itself, if it has any."""
+        return bool(self._context.spec.ports) and (
+            self._has_own_network or (not self._host.isolated and listens_where_told(self._context.spec))
+        )
+
+    def _targets(self) -> set[int]:
+        """The TCP ports at which clients of its published ones are led to it."""
+        record = self._directory.record()
+        ports = (*record.ports, *(record.relayed or ())) if record is not None else ()
+        return {port.target for port in ports if port.protocol == "tcp"}
+
     async def _take_ports(self, monitor: Monitor) -> None:
-        if not self._host.isolated or host_network(self._context.spec):
-            for port in self._context.spec.ports:
+        if not self._is_published:
+            for port in () if self._has_own_network else self._context.spec.ports:
                 check_port_free(port)
-            return
-        if not self._context.spec.ports:
             return
         async with self._host.port_turn:
             await self._reserve_ports(monitor)
@@ -210,6 +309,17 @@ class ProcessController:
         """The monitor went away while the task was being started: say how the task ended."""
         await monitor.ended()
         raise TaskEnded(await self._exit())
+
+    async def _until_ready(self, pid: int) -> None:
+        """Without a health check, a task that others can stand in for gets no clients before it listens where they do."""
+        has_company = await in_thread(lambda: self._host.has_company(self._context.id))
+        others, before = [], frozenset[int]()
+        if self._has_own_network:
+            others = await in_thread(lambda: [open_ports(other) for other in self._host.stand_ins(self._context.id)])
+            before = self._host.networks.listened(self._context.assignment.service)
+        wanted = awaited_ports(self._targets(), others, before, has_company=has_company)
+        if wanted:
+            await until_listening(pid, further=wanted)
 
     # Health
 
@@ -242,7 +352,7 @@ class ProcessController:
         except MonitorGone:
             return tally.state
         _, code, *text = answer.split(" ", 2)
-        state = tally.add(code == "0", time.monotonic())
+        state = tally.add(code == "0" or self._is_paused, time.monotonic())
         if state is Health.UNHEALTHY:
             said = f"no answer within {check.timeout:g} s" if code == "-1" else "".join(text)
             self._cause = f"unhealthy container: {said}" if said else "unhealthy container"
@@ -252,12 +362,17 @@ class ProcessController:
 
     async def _see_clients_off(self, monitor: Monitor) -> None:
         """Before the task is told to stop: no new clients, and a moment for those that it has."""
-        if not self._host.isolated or not (self._context.spec.ports or self._context.assignment.attachments):
+        if not (self._is_published or (self._has_own_network and self._context.assignment.attachments)):
             return
         await in_thread(lambda: self._host.close_ports(self._context.id))
         _, pid = await self._look(monitor)
-        targets = frozenset(port.target for port in self._context.spec.ports if port.protocol == "tcp")
-        deadline = time.monotonic() + FAREWELL_SECONDS
+        listening = open_ports(pid) if self._has_own_network and pid else set()
+        self._host.networks.note_listening(self._context.assignment.service, listening)
+        targets = self._targets() | listening
+        patience = self._context.spec.drain_time_ns / SECOND
+        deadline = time.monotonic() + patience
+        if targets and await _ended_within(monitor, min(patience, UNDER_WAY_SECONDS)):
+            return
         while pid and has_clients(pid, targets) and time.monotonic() < deadline:
             if await _ended_within(monitor, FAREWELL_PAUSE_SECONDS):
                 return

@@ -40,10 +40,10 @@ def test_a_host_that_has_everything_is_ok_throughout() -> None:
     assert complaints(examine(SERVER)) == ()
 
 
-def test_a_bare_host_runs_tasks_without_images_and_is_told_what_to_install() -> None:
+def test_a_bare_host_runs_tasks_without_an_engine_and_is_told_what_to_install() -> None:
     assert {finding.level for finding in examine(BARE)} == {Level.OK, Level.WARNING}
     assert [in_words(one) for one in complaints(examine(BARE))] == [
-        "there is no Docker engine: tasks run as processes of this host, without images "
+        "there is no Docker engine: tasks run as processes of this host, and images with `x-stackd: {executor: container}` "
         "(mend it: apt-get update && apt-get install docker.io)"
     ]
     assert found(BARE, "publishing").remedy.endswith("apt-get install nftables")
@@ -64,9 +64,10 @@ def test_packages_are_named_in_words_where_the_system_is_not_debian() -> None:
 
 
 def test_a_user_gets_commands_that_a_user_can_type() -> None:
-    facts = replace(BARE, root=False, port_way=PortWay.DIRECT)
+    facts = replace(BARE, root=False, port_way=PortWay.DIRECT, images_trouble="the kernel forbids it")
     assert found(facts, "git").remedy == "sudo apt-get update && sudo apt-get install git"
     assert "without root tasks are plain processes" in found(facts, "kernel").message
+    assert "without images: the kernel forbids it" in found(facts, "docker").message
 
 
 @pytest.mark.parametrize(

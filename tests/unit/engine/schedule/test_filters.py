@@ -7,6 +7,7 @@ from typing import Any
 
 import msgspec
 import pytest
+from stackd.engine.schedule.filters import FETCHES_FILES
 from stackd.engine.schedule.placement import Discount, NodeInfo
 from stackd.engine.state.ledger import is_open
 from stackd.engine.state.values import Availability, NodeState
@@ -201,6 +202,12 @@ def test_cluster_volumes_need_a_node_that_can_attach_them() -> None:
     wanted = running(mounts=(Mount(type=MountType.CLUSTER, source="data", target="/data"),))
     assert takers(wanted, a_node("n1", features=("cluster-volumes",)), a_node("n2")) == {"n1": 1}
     assert refusal(wanted, a_node("n2"))[0] == "schedule.volumes"
+
+
+def test_files_from_git_are_mounted_by_nodes_that_can_fetch_them() -> None:
+    wanted = running(mounts=(Mount(type=MountType.BIND, source="./html", target="/www", content="a1" * 32),))
+    assert takers(wanted, a_node("n1", features=(FETCHES_FILES,)), a_node("n2")) == {"n1": 1}
+    assert refusal(wanted, a_node("n2"))[0] == "schedule.files"
 
 
 # Replicas per node.

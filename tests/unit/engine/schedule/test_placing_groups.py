@@ -3,10 +3,11 @@ from __future__ import annotations
 import time
 from collections import Counter
 
+import msgspec
 from stackd.base.ids import NodeId
 from stackd.engine.schedule.placement import Discount, NodeInfo, Verdict
 from stackd.engine.state.values import Availability, NodeState
-from stackd.spec.stack import Port, PublishMode, Resources
+from stackd.spec.stack import ContainerSpec, Port, PublishMode, Resources
 
 from schedule_builders import a_group, a_node, a_spec, a_task, listeners, place
 
@@ -85,6 +86,24 @@ def test_a_port_is_shared_with_the_tasks_of_the_service_that_are_there_and_with_
     group = a_group(1, a_spec(ports=listeners(80)))
     assert not place(group, [a_node(features=SHARING, used_ports={("tcp", 80)})], {}).assigned
     assert place(group, [a_node(features=SHARING, used_ports={("tcp", 80)}, shared_ports={("tcp", 80)})], {}).assigned
+
+
+def test_where_tasks_cannot_share_a_port_the_second_one_is_told_so() -> None:
+    result = place(a_group(2, a_spec(ports=listeners(80))), [a_node()], {})
+    (verdict,) = result.unplaced.values()
+    assert verdict.sentence == (
+        "no suitable node (published port already in use on 1 node): "
+        "80/tcp, by another task of the service, and tasks can't share ports there"
+    )
+
+
+def test_without_root_a_port_is_shared_and_mapped_if_tasks_listen_where_they_are_told() -> None:
+    node = a_node(features=("ports-told",))
+    told = ContainerSpec(image="web:1", env=("PORT={{.Task.Port}}",))
+    for ports, placed in ([Port(target=80, published=8080)], 0), (listeners(80), 1):
+        spec = a_spec(ports=ports)
+        assert len(place(a_group(3, spec), [node], {}).assigned) == placed
+        assert len(place(a_group(3, msgspec.structs.replace(spec, container=told)), [node], {}).assigned) == 3
 
 
 def test_a_port_in_host_mode_is_shared_with_nobody() -> None:

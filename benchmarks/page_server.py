@@ -1,0 +1,56 @@
+"""A web server for tests of updates: `page_server.py PORT abrupt|graceful`.
+
+Each answer takes 5 ms, so that there are always some under way. An abrupt server dies at once when it is told to stop. A
+graceful one ends each connection with its next answer.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import signal
+import sys
+
+ANSWER_SECONDS = 0.005
+FAREWELL_SECONDS = 5.0
+"""How long a graceful one waits for clients that say nothing more."""
+
+
+class Server:
+    def __init__(self) -> None:
+        self._leaving = asyncio.Event()
+        self._clients: set[asyncio.Task[None]] = set()
+
+    async def run(self, port: int, *, graceful: bool) -> None:
+        if graceful:
+            asyncio.get_running_loop().add_signal_handler(signal.SIGTERM, self._leaving.set)
+        listener = await asyncio.start_server(self._serve, "", port, backlog=1024)
+        await self._leaving.wait()
+        listener.close()
+        if self._clients:
+            await asyncio.wait(self._clients, timeout=FAREWELL_SECONDS)
+
+    async def _serve(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        client = asyncio.current_task()
+        assert client is not None
+        self._clients.add(client)
+        try:
+            while (request := await reader.readuntil(b"\r\n\r\n")) and await self._answer(request, writer):
+                pass
+        except (asyncio.IncompleteReadError, OSError):
+            pass  # the client has gone
+        finally:
+            self._clients.discard(client)
+            writer.close()
+
+    async def _answer(self, request: bytes, writer: asyncio.StreamWriter) -> bool:
+        """Whether the connection goes on."""
+        await asyncio.sleep(ANSWER_SECONDS)
+        stays = b"keep-alive" in request and not self._leaving.is_set()
+        connection = b"keep-alive" if stays else b"close"
+        writer.write(b"HTTP/1.1 200 OK\r\nContent-Length: 5\r\nConnection: " + connection + b"\r\n\r\nhello")
+        await writer.drain()
+        return stays
+
+
+if __name__ == "__main__":
+    asyncio.run(Server().run(int(sys.argv[1]), graceful=sys.argv[2] == "graceful"))

@@ -1,0 +1,28 @@
+"""An engine's refusals as faults of a task, in the engine's own words."""
+
+from __future__ import annotations
+
+import contextlib
+from collections.abc import Iterator
+
+from stackd.agent.executor.docker.engine import EngineRefused
+from stackd.base.errors import TaskFault
+
+
+@contextlib.contextmanager
+def faults(code: str) -> Iterator[None]:
+    """Make a final fault of the engine's refusal, in its own words."""
+    try:
+        yield
+    except EngineRefused as refused:
+        taken = any(sign in refused.words for sign in _PORT_TAKEN)
+        raise TaskFault("agent.docker.port_in_use" if taken else code, refused.words) from refused
+
+
+_PORT_TAKEN = ("port is already allocated", "address already in use")
+
+
+def says_no_such_image(refused: EngineRefused) -> bool:
+    """Whether the engine lacks the image, or has it for another platform only. It says so in many ways, all of them 404, as for
+    networks and volumes that are missing."""
+    return refused.status == 404 and "image" in refused.words.lower()

@@ -1,0 +1,36 @@
+"""What all containers of one executor share."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from dataclasses import dataclass
+from pathlib import Path
+
+from stackd.agent.executor.docker.adoption import Adoption
+from stackd.agent.executor.docker.engine import DockerEngine
+from stackd.agent.executor.docker.files import TaskFiles
+from stackd.agent.executor.docker.front import Front
+from stackd.agent.executor.docker.images import Images
+from stackd.agent.executor.docker.moves import Moves
+from stackd.agent.executor.docker.networks import DockerNetworks
+from stackd.agent.executor.docker.tasknetworks import TaskNetworks
+from stackd.agent.executor.docker.watch import ContainerWatch
+from stackd.engine.state.values import NodeDescription
+
+
+@dataclass(frozen=True, slots=True)
+class DockerHost:
+    """`describe` tells of the node, as far as it is known; `hidden` is the daemon's data directory."""
+
+    engine: DockerEngine
+    watch: ContainerWatch
+    files: TaskFiles
+    images: Images
+    networks: DockerNetworks
+    adoption: Adoption
+    front: Front
+    moves: Moves
+    tasks: TaskNetworks
+    data_id: str
+    describe: Callable[[], NodeDescription]
+    hidden: Path

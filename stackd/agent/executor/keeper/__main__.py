@@ -1,0 +1,10 @@
+"""Entry: `python -I -S .../executor/keeper/__main__.py DIRECTORY`, with the socket for the daemon's orders as input."""
+
+import socket
+import sys
+
+if __name__ == "__main__":
+    sys.path.insert(0, __file__.rpartition("/stackd/agent/")[0])
+    from stackd.agent.executor.keeper.server import main
+
+    main(socket.socket(fileno=0))

@@ -1,0 +1,144 @@
+"""What the keeper does: for each container it listens at a socket as a monitor does, and understands what monitors understand
+of names (monitor/names.py). The daemon says whom to keep, over a unix socket:
+
+    keep PID DIRECTORY    with the listening socket of that task's directory; PID is the container's first process
+    drop DIRECTORY
+
+The answer is `ok`. Whoever ends is dropped, and with the last one the keeper ends.
+"""
+
+from __future__ import annotations
+
+import os
+import select
+import signal
+import socket
+from functools import partial
+
+from stackd.agent.executor.monitor.names import Names, receive_with
+
+TYPE_CHECKING = False
+if TYPE_CHECKING:
+    from collections.abc import Callable
+
+_REQUEST_BYTES = 8192
+_LISTEN_SECONDS = 1.0
+"""The daemon says all that it has to say at once."""
+
+_LOOK_SECONDS = 10.0
+
+
+def main(control: socket.socket) -> None:
+    """Serve until there is nobody left."""
+    for number in (signal.SIGHUP, signal.SIGINT):
+        signal.signal(number, signal.SIG_IGN)
+    keeper = Keeper(control)
+    while keeper.is_needed:
+        keeper.turn(_LOOK_SECONDS)
+
+
+class Keeper:
+    """The containers that are kept, by their directories. `control` is where the daemon asks."""
+
+    def __init__(self, control: socket.socket) -> None:
+        self._control = control
+        self._epoll = select.epoll()
+        self._handlers: dict[int, Callable[[], None]] = {}
+        self._kept: dict[str, _Kept] = {}
+        self._is_new = True
+        self._watch(control.fileno(), self._hear)
+
+    @property
+    def is_needed(self) -> bool:
+        return self._is_new or bool(self._kept)
+
+    def turn(self, seconds: float) -> None:
+        """Wait for something to happen, and see to it."""
+        for descriptor, _ in self._epoll.poll(seconds):
+            if handler := self._handlers.get(descriptor):  # else it was closed by one of those before it
+                handler()
+
+    def _hear(self) -> None:
+        daemon, _ = self._control.accept()
+        with daemon:
+            daemon.settimeout(_LISTEN_SECONDS)
+            try:
+                request, sockets = receive_with(daemon, _REQUEST_BYTES)
+                word, _, rest = request.decode().strip().partition(" ")
+                if word == "keep":
+                    pid, _, directory = rest.partition(" ")
+                    self._keep(int(pid), directory, sockets[0])
+                else:
+                    self._drop(rest)
+                daemon.sendall(b"ok\n")
+            except (OSError, ValueError, IndexError):
+                pass  # it has gone in the middle, and will come again
+
+    def _keep(self, pid: int, directory: str, listener: socket.socket) -> None:
+        process = os.pidfd_open(pid)
+        self._drop(directory)
+        self._kept[directory] = _Kept(directory, listener, process, self._watch, self._forget)
+        self._watch(process, partial(self._drop, directory))
+        self._is_new = False
+
+    def _drop(self, directory: str) -> None:
+        if kept := self._kept.pop(directory, None):
+            kept.close()
+
+    def _watch(self, descriptor: int, handler: Callable[[], None]) -> None:
+        self._handlers[descriptor] = handler
+        self._epoll.register(descriptor, select.EPOLLIN)
+
+    def _forget(self, descriptor: int) -> None:
+        if self._handlers.pop(descriptor, None):
+            self._epoll.unregister(descriptor)
+
+
+class _Kept:
+    """One container: where the daemon lends its sockets, and the sockets."""
+
+    def __init__(
+        self,
+        directory: str,
+        listener: socket.socket,
+        process: int,
+        watch: Callable[[int, Callable[[], None]], None],
+        forget: Callable[[int], None],
+    ) -> None:
+        self._directory = directory
+        self._listener = listener
+        self._process = process
+        self._watch = watch
+        self._forget = forget
+        self._names = Names(lambda descriptor, handler: watch(descriptor, partial(self._at_home, handler)), forget)
+        watch(listener.fileno(), self._accept)
+
+    def close(self) -> None:
+        self._forget(self._process)
+        os.close(self._process)
+        self._forget(self._listener.fileno())
+        self._listener.close()
+        self._names.close()
+
+    def _at_home(self, handler: Callable[[], None]) -> None:
+        """The files that say who has which name are found from the task's own directory."""
+        try:
+            os.chdir(self._directory)
+        except OSError:
+            self._names.close()  # it was removed, and nobody asks any more
+            return
+        handler()
+
+    def _accept(self) -> None:
+        daemon, _ = self._listener.accept()
+        daemon.settimeout(_LISTEN_SECONDS)
+        try:
+            request, sockets = receive_with(daemon, _REQUEST_BYTES)
+            word, *resolvers = request.decode().split()
+        except (OSError, ValueError):
+            daemon.close()
+            return
+        if word == "lend":
+            self._names.lend(daemon, sockets, resolvers)
+        else:
+            self._names.borrow(daemon)

@@ -1,0 +1,85 @@
+"""What this process may do on its host, and what a task with an image is like where that isn't much."""
+
+from __future__ import annotations
+
+import os
+import subprocess
+import sys
+from functools import cache
+from pathlib import Path
+
+import msgspec
+
+from stackd import images
+from stackd.agent.executor.base import TaskContext
+from stackd.base.errors import TaskFault
+from stackd.spec.stack import ContainerSpec, NetworkAttachment, TaskSpec
+
+_CAP_NET_ADMIN, _CAP_SYS_ADMIN = 12, 21
+_TRIAL = "import sys; sys.path.insert(0, sys.argv[1]); from stackd.images.userns import trial; print(trial(sys.argv[2]))"
+_TRIAL_SECONDS = 10.0
+_ROOT = ("", "0", "root")
+
+
+@cache
+def may_isolate() -> bool:
+    """Whether we may make namespaces. Root in a container often may not: there it is a user like any other."""
+    status = Path("/proc/self/status").read_text()
+    effective = next(int(line.split()[1], 16) for line in status.splitlines() if line.startswith("CapEff:"))
+    return os.geteuid() == 0 and all(effective >> capability & 1 for capability in (_CAP_NET_ADMIN, _CAP_SYS_ADMIN))
+
+
+@cache
+def trouble_with_images(folder: Path) -> str:
+    """Why tasks can't run images that lie in this folder; "" if they can. Without root that takes user namespaces, which are
+    tried out."""
+    if may_isolate():
+        return ""
+    library = str(Path(images.__file__).parents[2])
+    command = [sys.executable, "-I", "-S", "-c", _TRIAL, library, str(folder)]
+    try:
+        tried = subprocess.run(command, capture_output=True, text=True, timeout=_TRIAL_SECONDS, check=True)
+    except (OSError, subprocess.SubprocessError) as error:
+        return f"user namespaces can't be tried out: {error}"
+    return tried.stdout.strip()
+
+
+def on_hosts_network(context: TaskContext, trouble: str) -> TaskContext:
+    """A task with an image as it is without root. Raises TaskFault if it can't be."""
+    if trouble:
+        text = f"without root {context.spec.container.image} can't be run here: {trouble}"
+        raise TaskFault("agent.process.needs_root", text, hint="run stackd as root, or use the Docker executor")
+    networks = [attachment.network for attachment in context.spec.networks]
+    if "none" in networks:
+        raise _needs_root("a task without a network")
+    spec = msgspec.structs.replace(context.spec, networks=(NetworkAttachment(network="host"),))
+    return TaskContext(context.assignment, spec, context.files, context.networks)
+
+
+def check_rootless(spec: TaskSpec) -> None:
+    """Raise TaskFault for what a service or its image asks for that takes more than one user."""
+    container = spec.container
+    user, _, group = container.user.partition(":")
+    if user not in _ROOT or group not in _ROOT:
+        raise _needs_root(f"user {container.user}")
+    for name, is_asked in _only_with_root(container).items():
+        if is_asked:
+            raise _needs_root(name)
+
+
+def _only_with_root(container: ContainerSpec) -> dict[str, bool]:
+    return {
+        "group_add": bool(container.groups),
+        "privileged": container.privileged,
+        "devices": bool(container.devices),
+        "sysctls": bool(container.sysctls),
+        "a negative oom_score_adj": container.oom_score_adj < 0,
+        "a config or secret of another user": any(
+            {ref.uid, ref.gid} - {"", "0"} for ref in (*container.configs, *container.secrets)
+        ),
+    }
+
+
+def _needs_root(what: str) -> TaskFault:
+    text = f"{what} needs root: without it a container has one user, root, and the network of the host"
+    return TaskFault("agent.process.needs_root", text, hint="run stackd as root, or use the Docker executor")

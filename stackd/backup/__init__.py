@@ -1,0 +1,1 @@
+"""Contents of volumes in repositories of restic. Knows neither tasks nor nodes."""

@@ -1,0 +1,27 @@
+"""The file behind `--env-file`."""
+
+from __future__ import annotations
+
+import os
+from pathlib import Path
+
+import click
+
+from stackd.base.errors import StackdError
+from stackd.spec.environment import parse
+from stackd.spec.problems import Problems
+from stackd.spec.report import format_problems
+from stackd.spec.surroundings import FileText
+
+
+def variables_of(path: Path) -> dict[str, str]:
+    """Its variables; warnings go to stderr. Raises StackdError."""
+    try:
+        text = FileText(path.read_bytes(), str(path))
+    except OSError as error:
+        raise StackdError("cli.option.bad", f"--env-file: can't read {path}: {error.strerror}") from error
+    problems = Problems()
+    found = parse(text, os.environ, problems)
+    if warnings := problems.warnings():
+        click.echo(format_problems(warnings), err=True)
+    return found

@@ -1,0 +1,46 @@
+"""The stack that a service amounts to which somebody makes by itself: its file, and what that means."""
+
+from __future__ import annotations
+
+from pathlib import Path
+from typing import Any
+
+from stackd.gitops.directory import DirectoryFiles
+from stackd.spec.docker.body import NAMESPACE_LABEL
+from stackd.spec.load import load_stack
+from stackd.spec.render import as_stack_file
+from stackd.spec.shorthand import image_with_tag, stack_name
+from stackd.spec.stack import CONTAINER, StackSpec
+from stackd.spec.surroundings import Surroundings
+from stackd.spec.yamltext import yaml_text
+from stackd.takeover.answers import Network, Service, Swarm, understood
+from stackd.takeover.swarm import stacks_of
+
+Body = dict[str, Any]
+
+
+def name_for(image: str) -> str:
+    """What a service is called that nobody has named: as its image, without registry and tag."""
+    return image_with_tag(image).partition("@")[0].rpartition("/")[2].partition(":")[0]
+
+
+def stack_text(spec: Body) -> str:
+    """The stack file of a service, given as Docker's JSON. Raises StackdError for a name that no stack can have."""
+    name = stack_name(spec["Name"])
+    container = spec["TaskTemplate"]["ContainerSpec"]
+    for mount in container.get("Mounts", ()):
+        if mount["Type"] == "volume" and mount.get("Source"):  # it is made with the stack
+            options = mount.setdefault("VolumeOptions", {})
+            options["Labels"] = {**options.get("Labels", {}), NAMESPACE_LABEL: name}
+    told = {"ID": name, "Spec": {**spec, "Labels": {**spec.get("Labels", {}), NAMESPACE_LABEL: name}}}
+    joined = [one["Target"] for one in spec["TaskTemplate"].get("Networks", ())]
+    networks = tuple(Network(id=one, name=one) for one in joined)
+    (found,) = stacks_of(Swarm(services=(understood(told, Service),), networks=networks))
+    for service in found.document["services"].values():
+        service["x-stackd"] = {"executor": CONTAINER}  # its image is meant, also where there is no engine
+    return yaml_text(as_stack_file({"name": name, **found.document}))
+
+
+def stack_of(text: str, file: str) -> StackSpec:
+    """What the file means. Raises SpecErrors."""
+    return load_stack(text.encode(), Surroundings(file, None, DirectoryFiles(Path()), {}, variable_files=())).spec

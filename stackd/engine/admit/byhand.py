@@ -1,0 +1,57 @@
+"""What people do by hand with one service: make it, beside those that come with their stack, and run commands in its tasks."""
+
+from __future__ import annotations
+
+from stackd.base.ids import ServiceId
+from stackd.engine.admit.founding import found_stack
+from stackd.engine.admit.inputs import Applied, CreateService, NoteCommand
+from stackd.engine.admit.policy import Rights
+from stackd.engine.admit.ports import check_ports
+from stackd.engine.admit.refusal import Refusal, check_not_owned
+from stackd.engine.admit.services import existing_spec
+from stackd.engine.admit.stack_objects import check_networks
+from stackd.engine.slots.tasks import task_name
+from stackd.engine.state.dirty import JOBS, Dirty
+from stackd.engine.state.draft import Draft
+from stackd.engine.state.model import Service
+
+
+def note_command(draft: Draft, given: NoteCommand) -> Applied:
+    task = draft.tasks.get(given.task)
+    service = draft.services.get(task.service_id) if task is not None else None
+    if task is None or service is None:
+        raise Refusal("exec.not_running", "the task is gone")
+    name = task_name(service, task)
+    draft.event("task.command", name, given.deed, stack=service.stack, principal=given.principal)
+    return Applied(changed=True, version=draft.next_version)
+
+
+def create_service(draft: Draft, dirty: Dirty, given: CreateService) -> Applied:
+    """Make a service of a stack, or one that belongs to none."""
+    if draft.service_named(given.name) is not None:
+        raise Refusal("service.exists", f'there is a service "{given.name}" already', "`stackd service ls` lists them")
+    check_not_owned(draft, given.stack, override=given.override)
+    spec = existing_spec(draft, given.spec)
+    check_networks(draft, given.name, spec)
+    rights = Rights(draft, given.principal, given.role)
+    allowed = rights.granted(given.stack, given.name, spec, None)
+    rights.check()
+    found_stack(draft, given.stack, given.principal)
+    service = Service(
+        id=ServiceId(draft.new_id()),
+        stack=given.stack,
+        name=given.name,
+        spec=given.spec,
+        settings=given.settings,
+        created_at=draft.now,
+        updated_at=draft.now,
+        version=draft.next_version,
+        spec_version=draft.next_version,
+        iteration=int(given.settings.mode in JOBS),
+        allowed=allowed,
+    )
+    draft.put(service, "made by hand")
+    check_ports(draft, [service])
+    dirty.mark([service.id])
+    draft.event("service.created", given.name, "made by hand", stack=given.stack, principal=given.principal)
+    return Applied(changed=True, version=draft.next_version)

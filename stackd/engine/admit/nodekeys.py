@@ -1,0 +1,54 @@
+"""Lets nodes of encrypted networks change their keys: on demand, and each as soon as all others are ready for it."""
+
+from __future__ import annotations
+
+import msgspec
+
+from stackd.base.ids import NetworkId
+from stackd.engine.admit.inputs import Applied, RenewNetworkKeys
+from stackd.engine.admit.refusal import Refusal
+from stackd.engine.state.draft import Draft
+from stackd.engine.state.nodekeys import NEXT, READY, is_ready_for, key_of, next_key_of, said_after
+from stackd.engine.state.status import NodeStatus
+from stackd.engine.state.values import NodeState
+from stackd.engine.state.view import View
+
+
+def renew_network_keys(draft: Draft, given: RenewNetworkKeys) -> Applied:
+    """Ask all nodes for new keys."""
+    present = draft.cluster
+    if present is None:
+        raise Refusal("cluster.unknown", "the cluster has no record yet", "try again in a moment")
+    draft.put(msgspec.structs.replace(present, key_round=present.key_round + 1))
+    draft.event("cluster.network_keys", "cluster", "nodes of encrypted networks get new keys", principal=given.principal)
+    return Applied(changed=True, version=draft.next_version)
+
+
+def take_up_keys(draft: Draft, status: NodeStatus) -> None:
+    """A node has said something new, or is down: let those keys count that everybody is ready for. While a node is out of touch
+    none does, as it would not hear of it; one that is down has no tasks any more."""
+    if status.state is not NodeState.DOWN and not (said_after(status, NEXT) or said_after(status, READY)):
+        return
+    coming = [one for one in draft.node_statuses.values() if next_key_of(one)]
+    if not coming:
+        return
+    involved = [one for one in encrypting(draft) if one.state is not NodeState.DOWN]
+    if any(one.state is not NodeState.READY for one in involved):
+        return
+    for one in coming:
+        key = next_key_of(one)
+        if one.state is NodeState.READY and all(is_ready_for(other, key) for other in involved if other.id != one.id):
+            draft.put(msgspec.structs.replace(one, next_key=key))
+
+
+def encrypting(view: View) -> list[NodeStatus]:
+    """The nodes that have somebody on an encrypted network, and can encrypt."""
+    encrypted = {network.id for network in view.networks.values() if network.spec.is_encrypted}
+    return [one for one in view.node_statuses.values() if key_of(one) and encrypted and _is_on(view, one, encrypted)]
+
+
+def _is_on(view: View, status: NodeStatus, networks: set[NetworkId]) -> bool:
+    held = [one for task in view.tasks_of_node(status.id) for one in task.attachments]
+    held += [one for guest in view.guests_on(status.id) for one in guest.attachments]
+    doorways = (one for network in networks if (found := view.network_statuses.get(network)) for one in found.doorways)
+    return any(one.network in networks for one in held) or any(one.node_id == status.id for one in doorways)

@@ -1,0 +1,90 @@
+"""`--on-failure revert`: a revision that has ended badly gives way to what had converged before, as if somebody had gone back.
+
+The source then stays there until it has another commit (`Source.hold`), so the bad one isn't tried again. That happens in the
+decision after the one that found the failure, and once more when another manager takes over: what has given way is no longer
+the latest. A way back that fails itself leads no further back.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from stackd.engine.admit.deploy import deploy_revision
+from stackd.engine.admit.inputs import DeployRevision
+from stackd.engine.admit.refusal import Refusal
+from stackd.engine.admit.revisions import last_good, latest_of
+from stackd.engine.state.dirty import Dirty
+from stackd.engine.state.draft import Draft
+from stackd.engine.state.manifest import StackManifest
+from stackd.engine.state.model import Revision
+from stackd.engine.state.values import SYSTEM, RevisionState
+from stackd.engine.state.view import View
+
+FAILED_TO_REVERT = "revision.stays"
+"""The kind of the event that tells why a revision that has failed stays."""
+
+
+def revert_failed(draft: Draft, dirty: Dirty) -> None:
+    """Go back from every revision that is to give way."""
+    for failed in list(_giving_way(draft)):
+        savepoint = draft.savepoint()
+        try:
+            deploy_revision(draft, dirty, _way_back(draft, failed))
+        except Refusal as refusal:
+            draft.rollback(savepoint)
+            _tell_once(draft, failed, refusal.reply.message)
+
+
+def _giving_way(view: View) -> Iterator[Revision]:
+    for state in (RevisionState.FAILED, RevisionState.ROLLED_BACK):
+        for revision in view.revisions_in(state):
+            if revision.reverts and not revision.back_from and _is_present(view, revision):
+                yield revision
+
+
+def _is_present(view: View, revision: Revision) -> bool:
+    """Whether nothing newer has been deployed in its place."""
+    if revision.source:
+        return latest_of(view, revision.source) == revision
+    stacks = [view.stacks.get(name) for name in revision.stacks]
+    return bool(stacks) and all(stack is not None and stack.revision == revision.id for stack in stacks)
+
+
+def _way_back(view: View, failed: Revision) -> DeployRevision:
+    """What the source had at its last good revision; of what people apply, each stack as it last converged."""
+    stacks: dict[str, StackManifest] = {}
+    targets: list[Revision] = []
+    for name in ("",) if failed.source else failed.stacks:
+        if (good := last_good(view, failed.source, stack=name)) is not None:
+            targets.append(good)
+            rows = (view.manifests.get(digest) for digest in good.manifests)
+            stacks.update((row.stack.name, row.stack) for row in rows if row is not None and name in ("", row.stack.name))
+    if not stacks:
+        raise Refusal("revision.gone", "there is no earlier revision that had converged")
+    target = max(targets, key=lambda one: one.created_at)
+    return DeployRevision(
+        label=target.label,
+        source=failed.source,
+        stacks=tuple(stacks[name] for name in sorted(stacks)),
+        principal=SYSTEM,
+        prune=tuple(_brought(view, failed, stacks)),
+        author=target.author,
+        subject=target.subject,
+        back_from=failed.label,
+    )
+
+
+def _brought(view: View, failed: Revision, stacks: dict[str, StackManifest]) -> Iterator[str]:
+    """The stacks that have come with the failed commit. Others that the earlier one lacks stay: people remove those."""
+    for stack in view.stacks.values():
+        is_its_own = bool(failed.source) and stack.owner.source == failed.source
+        if is_its_own and stack.name not in stacks and stack.created_at >= failed.created_at:
+            yield stack.name
+
+
+def _tell_once(draft: Draft, failed: Revision, why: str) -> None:
+    known = any(
+        (event.kind, event.subject, event.message) == (FAILED_TO_REVERT, failed.label, why) for event in draft.events.values()
+    )
+    if not known:
+        draft.event(FAILED_TO_REVERT, failed.label, why, revision=failed.id)

@@ -1,0 +1,54 @@
+"""Versions that wait for their turn (`slots.turns`): beside the present one while something is in the way, then submitted."""
+
+from __future__ import annotations
+
+import msgspec
+
+from stackd.engine.admit.services import change_service
+from stackd.engine.slots.dependencies import has_begun
+from stackd.engine.slots.turns import has_to_wait, in_the_way, orders_changes
+from stackd.engine.state.dirty import JOBS, Dirty
+from stackd.engine.state.draft import Draft
+from stackd.engine.state.model import TURNS_LEVEL, Service
+from stackd.engine.state.values import SYSTEM, NextVersion
+
+
+def may_wait(draft: Draft, service: Service, version: NextVersion) -> bool:
+    """Whether what the service is to become may have to wait. What replaces no task doesn't, nor does what has nothing to lose:
+    a job waits before each iteration, and so does a service of which nothing runs (`slots.dependencies`)."""
+    if version.spec == service.spec or service.frozen or service.settings.mode in JOBS or draft.level < TURNS_LEVEL:
+        return False
+    return orders_changes(version.settings) and has_begun(draft, service)
+
+
+def take_turn(draft: Draft, dirty: Dirty, service: Service) -> Service:
+    """Submit the next version of the service if nothing is in its way any more; look again when time alone will have changed
+    that."""
+    version = service.next
+    if version is None or service.removing:
+        return service
+    if not has_to_wait(draft, service):
+        return _submit(draft, dirty, service, version)
+    before = draft.former(Service, service.id)
+    if before is None or before.next != version:
+        why = in_the_way(draft, service)[0].why
+        draft.event("service.waits", service.name, why, stack=service.stack, revision=service.revision)
+    return service
+
+
+def _submit(draft: Draft, dirty: Dirty, service: Service, version: NextVersion) -> Service:
+    """It is the submission that was made then, by whoever made it."""
+    revision = draft.revisions.get(service.revision)
+    changed = change_service(
+        draft,
+        dirty,
+        msgspec.structs.replace(service, next=None),
+        version.spec,
+        version.settings,
+        principal=revision.principal if revision is not None else SYSTEM,
+        revision=service.revision,
+        allowed=version.allowed,
+    )
+    changed = msgspec.structs.replace(changed, spec_version=version.spec_version)
+    draft.put(changed)
+    return changed

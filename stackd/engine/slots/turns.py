@@ -1,0 +1,155 @@
+"""Whose turn it is when a stack changes: what a service's next version waits for before it takes the place of the present one.
+
+`dependencies` is about services of which nothing runs. Here one runs, and goes on as it is until what it needs healthy or
+completed has got there with the version that the stack says now. What has got there and fails later holds up no change.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator
+from typing import NamedTuple
+
+from stackd.base.time import Instant
+from stackd.engine.slots.dependencies import has_begun, obstacles, wanted_of
+from stackd.engine.slots.runs import runs_of
+from stackd.engine.slots.slots import Wanted, is_down, slots_of, spec_of
+from stackd.engine.slots.volumes import kept_volumes
+from stackd.engine.state.dirty import SlotKey, key_of
+from stackd.engine.state.draft import Draft
+from stackd.engine.state.model import Service, Task
+from stackd.engine.state.taskstate import TaskState, is_terminal
+from stackd.engine.state.values import ACTIVE, PAUSED, RolloutState
+from stackd.engine.state.view import View
+from stackd.spec.stack import Dependency, DependencyCondition, ServiceSettings
+
+
+class Hurdle(NamedTuple):
+    """What a change waits for: a service, and in words what it has to come to. Time alone may have removed it `at` (0: no).
+    `is_lost`: it never will by itself."""
+
+    service: Service
+    why: str
+    at: Instant = Instant(0)
+    is_lost: bool = False
+
+
+def orders_changes(settings: ServiceSettings) -> bool:
+    """Whether changes of a service with these settings may have to wait."""
+    return any(_has_a_say(one) for one in settings.depends_on)
+
+
+def in_the_way(view: View, service: Service) -> list[Hurdle]:
+    """What a next version, a new service or another iteration of a job waits for; nothing for what goes on as it is."""
+    if service.next is not None:
+        return list(_hurdles(view, service))
+    if has_begun(view, service):
+        return []
+    is_new = service.previous is None or bool(service.iteration)
+    ordered = _hurdles(view, service) if is_new and orders_changes(service.settings) else ()
+    return [*_left_behind(view, service), *ordered]
+
+
+def has_to_wait(draft: Draft, service: Service) -> bool:
+    """Whether anything is in the way; comes back when time alone will have changed that."""
+    found = in_the_way(draft, service)
+    for hurdle in found:
+        draft.wake(hurdle.at, service.id)
+    return bool(found)
+
+
+def still_waits(view: View, service: Service) -> bool:
+    """Whether there is anything that a service which was found to wait has to wait for."""
+    return bool(in_the_way(view, service)) or (service.next is None and any(obstacles(view, service)))
+
+
+def _hurdles(view: View, service: Service) -> Iterator[Hurdle]:
+    """What its dependencies depend on counts as well: they may not change themselves."""
+    submitted = service.next.at if service.next is not None else service.updated_at
+    left, seen = [service], {service.id}
+    while left:
+        dependent = left.pop()
+        for other, condition in _ordered_before(view, dependent):
+            if other.id not in seen:
+                seen.add(other.id)
+                left.append(other)
+                yield from _hurdles_of(view, other, condition, submitted)
+
+
+def _left_behind(view: View, service: Service) -> Iterator[Hurdle]:
+    """Services of the stack that were removed, and still run on the same data: this one may be the same under another name."""
+    volumes = set(kept_volumes(spec_of(view, service.spec)))
+    if not volumes:
+        return
+    for other in [one for one in view.services_of_stack(service.stack) if one.removing and one.spec in view.specs]:
+        is_shared = not volumes.isdisjoint(kept_volumes(spec_of(view, other.spec)))
+        if is_shared and not all(is_down(view, task) for task in view.each_task_of_service(other.id)):
+            yield Hurdle(other, f"waits until {other.name}, which was removed, has left its volume")
+
+
+def _has_a_say(dependency: Dependency) -> bool:
+    return dependency.condition is not DependencyCondition.STARTED
+
+
+def _ordered_before(view: View, service: Service) -> Iterable[tuple[Service, DependencyCondition]]:
+    for one in filter(_has_a_say, service.submitted.settings.depends_on):
+        if (other := view.service_named(f"{service.stack}_{one.service}")) is not None:
+            yield other, one.condition
+
+
+def _hurdles_of(view: View, other: Service, condition: DependencyCondition, submitted: Instant) -> Iterator[Hurdle]:
+    """What is left to do for one service, at most one thing."""
+    if other.next is not None:
+        yield Hurdle(other, f"waits until {other.name} is updated, which waits itself")
+        return
+    wanted = wanted_of(view, other)
+    if condition is DependencyCondition.COMPLETED:
+        done = _completed(view, other)
+        if done < wanted:
+            yield Hurdle(other, f"waits until {other.name} has completed ({done} of {wanted})")
+        return
+    rollout = view.rollouts.get(other.id)
+    if rollout is not None and (rollout.state in ACTIVE or rollout.state in PAUSED):
+        yield Hurdle(other, f"waits until {other.name} is updated ({rollout.done} of {rollout.total})")
+    elif rollout is not None and rollout.state is RolloutState.ROLLBACK_COMPLETED and rollout.started_at >= submitted:
+        yield Hurdle(other, f"waits for a version of {other.name} that works", is_lost=True)
+    elif other.created_at >= submitted and (running := view.ledger.running.count(other.id)) < wanted:
+        # It is new, so nobody has to look at all that has ever run of it.
+        yield Hurdle(other, f"waits until {other.name} runs ({running} of {wanted})")
+    else:
+        arrivals = _arrivals(view, other)
+        done = sum(at <= view.now for at in arrivals)
+        if done < wanted:
+            later = min((at for at in arrivals if at > view.now), default=Instant(0))
+            yield Hurdle(other, f"waits until {other.name} is healthy ({done} of {wanted})", later)
+
+
+def _completed(view: View, service: Service) -> int:
+    """How many runs of the present version have completed, also of what is no job and isn't restarted."""
+    if service.iteration:
+        return runs_of(view, service, set()).number_completed
+    wanted = Wanted(view, service)
+    latest = [slot.latest for slot in slots_of(view, service).values()]
+    return sum(wanted.is_clean(task) and view.status_of(task.id).state is TaskState.COMPLETE for task in latest)
+
+
+def _arrivals(view: View, service: Service) -> list[Instant]:
+    """When each slot that has run the present version could first be relied on (see `_relied_on_from`)."""
+    wanted = Wanted(view, service)
+    first: dict[SlotKey, Instant] = {}
+    for task in view.each_task_of_service(service.id):
+        if task.iteration == service.iteration and wanted.is_clean(task):
+            at = _relied_on_from(view, service, task)
+            if at is not None:
+                first[key_of(task)] = min(at, first.get(key_of(task), at))
+    return list(first.values())
+
+
+def _relied_on_from(view: View, service: Service, task: Task) -> Instant | None:
+    """A task with a health check runs when it is healthy; one without has to stand the monitor window. None if it never ran, or
+    not for so long."""
+    status = view.status_of(task.id)
+    if not status.running_at:
+        return None
+    has_check = spec_of(view, task.spec).container.healthcheck is not None
+    at = Instant(status.running_at + (0 if has_check else service.settings.update.monitor_ns))
+    return None if is_terminal(status.state) and status.at < at else at

@@ -1,0 +1,51 @@
+"""Host names: which nodes take requests for them, and which lead to a service. Read from the state, never stored."""
+
+from __future__ import annotations
+
+from functools import lru_cache
+
+from stackd.base.records import Pairs
+from stackd.engine.state.model import ENTRY_LABEL, Node, Service
+from stackd.engine.state.view import View
+from stackd.spec.labels import Labelled, routes_in
+from stackd.spec.stack import Route
+
+USUAL_PORTS = 80, 443
+
+_OFF = ("", "off", "false", "no")
+
+
+def entry_ports(node: Node | None) -> tuple[int, int] | None:
+    """The ports on which a node takes requests for host names; None if it doesn't."""
+    value = next((value for name, value in node.labels if name == ENTRY_LABEL), "") if node is not None else ""
+    if value.lower() in _OFF:
+        return None
+    http, colon, https = value.partition(":")
+    return (int(http), int(https)) if colon and http.isdecimal() and https.isdecimal() else USUAL_PORTS
+
+
+def has_entry(view: View) -> bool:
+    """Whether the cluster has an entry node at all: without one, labels for other proxies mean nothing."""
+    return any(entry_ports(node) is not None for node in view.entry_nodes())
+
+
+def routes_of(view: View, service: Service) -> tuple[Route, ...]:
+    """The host names that lead to a service: those of its file, else those that its labels name."""
+    return service.settings.routes or labelled(view, service).routes
+
+
+def labelled(view: View, service: Service) -> Labelled:
+    """What labels for other proxies say: those of the service, else those of its containers."""
+    found = _read(service.settings.labels)
+    if found != _NOTHING:
+        return found
+    row = view.specs.get(service.spec)
+    return _read(row.spec.container.labels) if row is not None else _NOTHING
+
+
+_NOTHING = Labelled()
+
+
+@lru_cache(4096)
+def _read(labels: Pairs) -> Labelled:
+    return routes_in(dict(labels)) if labels else _NOTHING

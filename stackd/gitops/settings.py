@@ -1,0 +1,278 @@
+"""The settings that a source has of itself, in one optional file at its root: how its stacks are deployed. Pure.
+
+They serve order and not safety: whoever may push may change them. What must not depend on that is an option of the source.
+"""
+
+from __future__ import annotations
+
+import json
+import posixpath
+from collections.abc import Iterable, Iterator, Mapping
+from dataclasses import dataclass, field
+from datetime import time
+from functools import cache
+from typing import Any
+from zoneinfo import ZoneInfo, ZoneInfoNotFoundError, available_timezones
+
+from stackd.base.errors import Position, Problem, SpecErrors, StackdError
+from stackd.engine.state.values import Outlets, Recipients
+from stackd.gitops.windows import Window, days_of
+from stackd.spec import nodes
+from stackd.spec.files import Files
+from stackd.spec.load import parse
+from stackd.spec.nodes import Node, describe, nearest, plain
+from stackd.spec.problems import Problems, in_file_order
+from stackd.spec.schema import schema_text
+
+SETTINGS_FILE = ".stackd.yaml"
+"""Hidden, and therefore no stack."""
+
+MANUAL = "manual"
+
+
+@dataclass(frozen=True, slots=True)
+class Rules:
+    """What holds for some stacks; None: what is said further up."""
+
+    needs_approval: bool | None = None
+    windows: tuple[Window, ...] | None = None
+    notify: tuple[str, ...] | None = None
+    prunes: bool | None = None
+
+
+@dataclass(frozen=True, slots=True)
+class StackRules:
+    """What holds for one stack. `notify` are names of secrets."""
+
+    needs_approval: bool = False
+    windows: tuple[Window, ...] = ()
+    notify: tuple[str, ...] = ()
+    prunes: bool = True
+
+
+@dataclass(frozen=True, slots=True)
+class Settings:
+    """All that the file says. `prune_limit` None: as the source's rules have it. `forge` and `token` are for
+    statuses of commits, as `Outlets` has them. `named` are the places of its stacks and folders,
+    for whoever knows which there are. `reverts`: a commit that fails gives way to the last one that had converged."""
+
+    top: Rules = Rules()
+    folders: Mapping[str, Rules] = field(default_factory=dict)
+    stacks: Mapping[str, Rules] = field(default_factory=dict)
+    prune_limit: int | None = None
+    forge: str | None = None
+    token: str = ""
+    named: Mapping[str, Position] = field(default_factory=dict)
+    reverts: bool = False
+
+    def outlets(self, stacks: Mapping[str, str]) -> Outlets:
+        """Where news go of these stacks (their files by name), and of the source itself."""
+        if not any(rules.notify for rules in (self.top, *self.folders.values(), *self.stacks.values())):
+            return Outlets(forge=self.forge, token=self.token)
+        standard = self.top.notify or ()
+        own = ((name, self.of(name, file).notify) for name, file in sorted(stacks.items()))
+        recipients = [
+            Recipients(stack=name, secrets=notify)
+            for name, notify in (("", standard), *own)
+            if name == "" or notify != standard
+        ]
+        return Outlets(
+            recipients=tuple(recipients) if any(one.secrets for one in recipients) else (), forge=self.forge, token=self.token
+        )
+
+    def of(self, stack: str, file: str) -> StackRules:
+        """The rules for a stack by its name and its file: each from the nearest place that says something."""
+        folder, places = posixpath.dirname(file), [self.stacks.get(stack)]
+        while folder:
+            places.append(self.folders.get(folder))
+            folder = posixpath.dirname(folder)
+        said = [*filter(None, places), self.top]
+        standard = StackRules()
+        return StackRules(
+            *(
+                next((value for rules in said if (value := getattr(rules, name)) is not None), getattr(standard, name))
+                for name in ("needs_approval", "windows", "notify", "prunes")
+            )
+        )
+
+
+NO_SETTINGS = Settings()
+
+
+def read_settings(text: bytes, file: str = SETTINGS_FILE) -> Settings:
+    """What the file says. Raises SpecErrors with everything that is wrong in it."""
+    if not text.strip():  # as a copy that failed leaves it; taken for no settings, it would let go what is to wait
+        hint = "remove the file, or write {} if it has nothing to say"
+        raise SpecErrors([Problem("source.settings.empty", "the file holds nothing", Position(file), hint)])
+    problems = Problems()
+    try:
+        root = parse(text, file, problems)
+    except SpecErrors as exc:
+        if all(problem.code == "spec.yaml.empty" for problem in exc.problems):
+            return NO_SETTINGS
+        raise
+    problems.raise_errors()
+    found = [
+        _problem(error, root)
+        for error in sorted(_validator().iter_errors(plain(root)), key=lambda one: list(map(str, one.path)))
+    ]
+    found += _unknown_zones(root)
+    if found:
+        raise SpecErrors(in_file_order(found))
+    said: dict[str, Any] = plain(root)
+    folders, stacks = said.get("folders", {}), said.get("stacks", {})
+    return Settings(
+        top=_rules(said),
+        folders={posixpath.normpath(name): _rules(rules) for name, rules in folders.items()},
+        stacks={name: _rules(rules) for name, rules in stacks.items()},
+        prune_limit=said.get("prune_limit"),
+        reverts=said.get("on_failure") == "revert",
+        forge=said["commit_status"].get("forge", "") if "commit_status" in said else None,
+        token=said.get("commit_status", {}).get("token", ""),
+        named={f"{kind}.{name}": _key_of(root, kind, name) for kind in ("folders", "stacks") for name in said.get(kind, {})},
+    )
+
+
+def settings_in(files: Files) -> tuple[Settings, tuple[Problem, ...]]:
+    """The settings among the files of a source's root, if there are any, and what is wrong with them."""
+    try:
+        return read_settings(files.read(SETTINGS_FILE)), ()
+    except SpecErrors as exc:
+        return NO_SETTINGS, exc.problems
+    except StackdError as exc:
+        is_missing = exc.code == "spec.file.missing"
+        return NO_SETTINGS, () if is_missing else (Problem(exc.code, exc.message, Position(SETTINGS_FILE), exc.hint),)
+
+
+def unknown_names(settings: Settings, stacks: Mapping[str, str], file: str = SETTINGS_FILE) -> tuple[Problem, ...]:
+    """Warnings about settings for what the source hasn't: a slip of the pen there would lift a rule. `stacks` are the files of
+    its stacks by name."""
+    folders = {folder for path in stacks.values() for folder in _parents(path)}
+    return tuple(
+        Problem(
+            "source.settings.unused",
+            f'{file} has settings for the {kind} "{name}", which the source has not',
+            settings.named.get(f"{kind}s.{name}") or Position(file),
+            f'did you mean "{near}"?' if (near := nearest(name, known)) else f"remove them once the {kind} is gone",
+            severity="warning",
+        )
+        for kind, said, known in (("folder", settings.folders, folders), ("stack", settings.stacks, stacks.keys()))
+        for name in said
+        if name not in known
+    )
+
+
+def _parents(path: str) -> Iterator[str]:
+    while path := posixpath.dirname(path):
+        yield path
+
+
+def _rules(said: Mapping[str, Any]) -> Rules:
+    windows, notify = said.get("windows"), said.get("notify")
+    return Rules(
+        needs_approval=said["approval"] == MANUAL if "approval" in said else None,
+        windows=None if windows is None else tuple(map(_window, windows)),
+        notify=None if notify is None else tuple(notify),
+        prunes=said["prune"] != MANUAL if "prune" in said else None,
+    )
+
+
+def _window(said: Mapping[str, str]) -> Window:
+    start, end = (time.fromisoformat(said[key]) for key in ("from", "to"))
+    return Window(days_of(said.get("days", "")), start, end, ZoneInfo(said.get("time_zone", "UTC")))
+
+
+@cache
+def _validator() -> Any:
+    from jsonschema import Draft7Validator  # most sources have no settings
+
+    return Draft7Validator(json.loads(schema_text("settings")))
+
+
+def _problem(error: Any, root: Node) -> Problem:
+    """What the schema finds, in our words, at the place where it is written."""
+    path = [str(part) for part in error.absolute_path]
+    node, where = _node_at(root, error.absolute_path), ".".join(path)
+    under = f" under {where}" if where else ""
+    match error.validator:
+        case "additionalProperties":
+            known = list(error.schema.get("properties", ()))
+            wrong = next(name for name in error.instance if name not in known)
+            near = nearest(str(wrong), known)
+            hint = f'did you mean "{near}"?' if near else f"the keys are {', '.join(known)}"
+            place = _key_of(node, str(wrong))
+            return Problem("source.settings.key", f'unknown key "{wrong}"{under}', place, hint)
+        case "required":
+            missing = next(name for name in error.validator_value if name not in error.instance)
+            return Problem("source.settings.missing", f'"{missing}" is missing{under}', node.position(), _told(error))
+        case "enum":
+            choices = ", ".join(map(str, error.validator_value))
+            return Problem(
+                "source.settings.value", f"{where} is one of {choices}, not {describe(node)}", node.position(), _told(error)
+            )
+        case "type":
+            wanted = _KINDS.get(error.validator_value, str(error.validator_value))
+            message = f"{where or 'the file'} must be {wanted}, not {describe(node)}"
+            return Problem("source.settings.value", message, node.position(), _told(error))
+        case _:
+            return Problem("source.settings.value", f"{where} can't be {describe(node)}", node.position(), _told(error))
+
+
+_KINDS = {"object": "a mapping", "array": "a list", "string": "a text", "integer": "a whole number"}
+
+
+def _told(error: Any) -> str | None:
+    """What the schema tells editors about the key."""
+    told: str | None = error.schema.get("description")
+    return told
+
+
+def _node_at(node: Node, path: Iterable[str | int]) -> Node:
+    for part in path:
+        match node:
+            case nodes.Mapping():
+                node = node.entries[str(part)].value
+            case nodes.Sequence():
+                node = node.items[int(part)]
+    return node
+
+
+def _key_of(node: Node, *path: str) -> Position:
+    """Where the last key of the path is written."""
+    *parents, key = path
+    mapping = _node_at(node, parents)
+    return mapping.entries[key].key.position() if isinstance(mapping, nodes.Mapping) else mapping.position()
+
+
+def _unknown_zones(node: Node) -> Iterator[Problem]:
+    """The time zones below `node` that this host doesn't know: a schema can't list them."""
+    match node:
+        case nodes.Mapping():
+            for name, entry in node.entries.items():
+                if name == "time_zone" and isinstance(entry.value, nodes.Scalar) and not _is_zone(entry.value.value):
+                    yield _unknown_zone(entry.value)
+                yield from _unknown_zones(entry.value)
+        case nodes.Sequence():
+            for item in node.items:
+                yield from _unknown_zones(item)
+
+
+def _is_zone(name: object) -> bool:
+    try:
+        ZoneInfo(str(name))
+    except (ZoneInfoNotFoundError, ValueError, OSError):
+        return False
+    return True
+
+
+def _unknown_zone(node: nodes.Scalar) -> Problem:
+    known = available_timezones()
+    near = nearest(str(node.value), known)
+    hint = (
+        f'did you mean "{near}"?'
+        if near
+        else "write it as Europe/Berlin"
+        if known
+        else "this host has no time zones: install tzdata"
+    )
+    return Problem("source.settings.value", f"there is no time zone {describe(node)}", node.position(), hint)

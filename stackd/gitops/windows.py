@@ -1,0 +1,65 @@
+"""Windows: when changes may be deployed, by the clock on the wall of some place. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator
+from dataclasses import dataclass
+from datetime import UTC, date, datetime, time, timedelta
+from zoneinfo import ZoneInfo
+
+from stackd.base.time import SECOND, Instant
+
+DAYS = ("mon", "tue", "wed", "thu", "fri", "sat", "sun")
+
+_WEEK = 7
+
+
+@dataclass(frozen=True, slots=True)
+class Window:
+    """Opens at `start` on each of `days` (0 is Monday) and closes at `end`, on the next day if that isn't later."""
+
+    days: frozenset[int]
+    start: time
+    end: time
+    zone: ZoneInfo
+
+
+def opening(windows: Iterable[Window], now: Instant) -> Instant | None:
+    """`now` if one of the windows is open, else when the next one opens; `now` without any, None if none ever does."""
+    windows = tuple(windows)
+    if not windows:
+        return now
+    at = datetime.fromtimestamp(now / SECOND, UTC)
+    spans = [span for window in windows for span in _spans(window, at)]
+    if any(start <= at < end for start, end in spans):
+        return now
+    following = min((start for start, _ in spans if start > at), default=None)
+    return None if following is None else Instant(round(following.timestamp()) * SECOND)
+
+
+def days_of(text: str) -> frozenset[int]:
+    """The days that `mon-fri,sun` names; "" names all. The text is well-formed."""
+    if not text:
+        return frozenset(range(_WEEK))
+    found: set[int] = set()
+    for part in text.replace(" ", "").split(","):
+        first, _, last = part.partition("-")
+        begin = DAYS.index(first)
+        length = (DAYS.index(last or first) - begin) % _WEEK
+        found.update((begin + step) % _WEEK for step in range(length + 1))
+    return frozenset(found)
+
+
+def _spans(window: Window, at: datetime) -> Iterator[tuple[datetime, datetime]]:
+    """When the window is open, from yesterday to this day of next week. The time that a place skips in spring counts as the
+    hour after it."""
+    today = at.astimezone(window.zone).date()
+    for offset in range(-1, _WEEK + 1):
+        day = today + timedelta(days=offset)
+        if day.weekday() in window.days:
+            last = day if window.end > window.start else day + timedelta(days=1)
+            yield _moment(day, window.start, window.zone), _moment(last, window.end, window.zone)
+
+
+def _moment(day: date, clock: time, zone: ZoneInfo) -> datetime:
+    return datetime.combine(day, clock, zone).astimezone(UTC)

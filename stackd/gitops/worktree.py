@@ -1,0 +1,51 @@
+"""A checkout as the commit that it would make, for those who ask ahead of it what would come of one (`stackd plan`). Everything
+in the folder counts, whether git knows it or not."""
+
+from __future__ import annotations
+
+import os
+import posixpath
+import stat
+from collections.abc import Iterator, Sequence
+from pathlib import Path
+
+from stackd.gitops.git import LINK, TreeEntry
+from stackd.gitops.git_tree import GitTree
+from stackd.gitops.mounted import Packing, Shelf
+
+_GIT = ".git"
+
+
+def worktree(top: Path, shelf: Shelf) -> GitTree:
+    """All files below `top`."""
+    entries: dict[str, TreeEntry] = {}
+    for folder, folders, files in os.walk(top):
+        folders[:] = [name for name in folders if name != _GIT]
+        for name in (*files, *(name for name in folders if os.path.islink(os.path.join(folder, name)))):
+            path = posixpath.normpath(posixpath.join(os.path.relpath(folder, top), name))
+            if (entry := _entry(top, path)) is not None:
+                entries[path] = entry
+    return GitTree(entries, _Files(top), packing=Packing(shelf))
+
+
+def _entry(top: Path, path: str) -> TreeEntry | None:
+    """None for what no commit can hold, such as a socket."""
+    found = os.lstat(top / path)
+    if stat.S_ISLNK(found.st_mode):
+        return TreeEntry(LINK, path, found.st_size)
+    mode = "100755" if found.st_mode & stat.S_IXUSR else "100644"
+    return TreeEntry(mode, path, found.st_size) if stat.S_ISREG(found.st_mode) else None
+
+
+class _Files:
+    """The contents of the files, which are named by their paths."""
+
+    def __init__(self, top: Path) -> None:
+        self._top = top
+
+    def read(self, object_id: str) -> bytes:
+        place = self._top / object_id
+        return os.fsencode(os.readlink(place)) if place.is_symlink() else place.read_bytes()
+
+    def read_all(self, object_ids: Sequence[str]) -> Iterator[bytes]:
+        return map(self.read, object_ids)

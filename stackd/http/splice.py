@@ -1,0 +1,129 @@
+"""Bytes from one socket to another without their passing through this program: the kernel moves them (splice(2)).
+
+Most connections say little, and wait in the event loop. One that goes on and on gets a thread for as long as it does: that
+takes a third of the processor's time.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import fcntl
+import os
+import select
+import socket
+import threading
+from concurrent.futures import ThreadPoolExecutor
+
+_PIPE_BYTES = 1 << 20
+"""What is under way between the two; the kernel may allow less."""
+
+_MANY_BYTES = 4 << 20
+"""After which a connection gets a thread."""
+
+_THREADS = 8
+"""Connections beyond these stay in the event loop."""
+
+_SILENT_MS = 50
+"""After which one gives its thread back."""
+
+_MOVE = os.SPLICE_F_MOVE | os.SPLICE_F_NONBLOCK
+
+_threads = ThreadPoolExecutor(_THREADS, "splice")
+_free = threading.Semaphore(_THREADS)
+
+
+async def splice(source: socket.socket, target: int) -> None:
+    """Return when the source has ended, or raise OSError. Both don't block; `target` is a descriptor that is ours alone."""
+    reader, writer = _pipe()
+    total = 0
+    try:
+        while moved := await _from(source.fileno(), writer):
+            total += moved
+            while moved:
+                moved -= await _to(target, reader, moved)
+            if total >= _MANY_BYTES and _free.acquire(blocking=False):
+                total = 0
+                if await _in_thread(source.fileno(), target):
+                    return
+            await asyncio.sleep(0)  # where both sides are always ready, nobody else would have a turn
+    finally:
+        os.close(reader)
+        os.close(writer)
+
+
+def _pipe() -> tuple[int, int]:
+    reader, writer = os.pipe2(os.O_NONBLOCK | os.O_CLOEXEC)
+    with contextlib.suppress(OSError):
+        fcntl.fcntl(writer, fcntl.F_SETPIPE_SZ, _PIPE_BYTES)
+    return reader, writer
+
+
+async def _from(source: int, pipe: int) -> int:
+    while True:
+        try:
+            return os.splice(source, pipe, _PIPE_BYTES, flags=_MOVE)
+        except BlockingIOError:
+            await _ready(source, is_source=True)
+
+
+async def _to(target: int, pipe: int, size: int) -> int:
+    while True:
+        try:
+            return os.splice(pipe, target, size, flags=_MOVE)
+        except BlockingIOError:
+            await _ready(target, is_source=False)
+
+
+async def _ready(descriptor: int, *, is_source: bool) -> None:
+    loop, ready = asyncio.get_running_loop(), asyncio.Event()
+    watch, forget = (loop.add_reader, loop.remove_reader) if is_source else (loop.add_writer, loop.remove_writer)
+    watch(descriptor, ready.set)
+    try:
+        await ready.wait()
+    finally:
+        forget(descriptor)
+
+
+async def _in_thread(source: int, target: int) -> bool:
+    """Whether the source has ended; else it is silent. Raises OSError. Whoever is cancelled leaves at once: the thread has
+    descriptors of its own, and follows."""
+    leave, own = threading.Event(), (os.dup(source), os.dup(target))
+    moving = _threads.submit(_move_on, *own, leave)
+    try:
+        return await asyncio.wrap_future(moving)
+    finally:
+        leave.set()
+        if moving.cancel():  # before it has begun
+            _give_back(*own)
+
+
+def _give_back(*descriptors: int) -> None:
+    for descriptor in descriptors:
+        os.close(descriptor)
+    _free.release()
+
+
+def _move_on(source: int, target: int, leave: threading.Event) -> bool:
+    reader, writer = _pipe()
+    arrival, room = select.poll(), select.poll()
+    arrival.register(source, select.POLLIN)
+    room.register(target, select.POLLOUT)
+    try:
+        while not leave.is_set():
+            try:
+                moved = os.splice(source, writer, _PIPE_BYTES, flags=_MOVE)
+            except BlockingIOError:
+                if not arrival.poll(_SILENT_MS):
+                    return False
+                continue
+            if not moved:
+                return True
+            while moved and not leave.is_set():
+                try:
+                    moved -= os.splice(reader, target, moved, flags=_MOVE)
+                except BlockingIOError:
+                    room.poll(_SILENT_MS)
+        return True
+    finally:
+        _give_back(reader, writer, source, target)

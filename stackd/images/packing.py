@@ -1,0 +1,122 @@
+"""The other way round of loading: an image of the store as an archive that `docker load` takes.
+
+The files are the same. Their archives aren't, byte by byte, so the image gets another id.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import io
+import json
+import os
+import stat
+import tarfile
+import tempfile
+from collections.abc import Iterator
+from contextlib import suppress
+from pathlib import Path
+from typing import BinaryIO
+
+from stackd.images.model import Image
+from stackd.images.store import ImageStore, Tell
+
+_OPAQUE = ("trusted.overlay.opaque", "user.overlay.opaque")
+"""The second is what a daemon without root leaves."""
+_CAPABILITY = "security.capability"
+
+
+def save(store: ImageStore, image: Image, file: BinaryIO, tell: Tell) -> None:
+    """Write the image to a file. Raises OSError."""
+    trees = store.trees(image)[::-1]
+    names = [f"{number}/layer.tar" for number in range(len(trees))]
+    with tarfile.open(fileobj=file, mode="w", format=tarfile.PAX_FORMAT) as archive:
+        digests = []
+        for number, (tree, name) in enumerate(zip(trees, names, strict=True), start=1):
+            tell(f"{image.name}: layer {number} of {len(trees)}")
+            with tempfile.TemporaryFile(dir=Path(tree).parent) as layer:
+                _pack(tree, layer)
+                digests.append(_digest(layer))
+                entry = tarfile.TarInfo(name)
+                entry.size = layer.seek(0, os.SEEK_END)
+                layer.seek(0)
+                archive.addfile(entry, layer)
+        config = json.dumps(_settings_text(image, digests)).encode()
+        config_name = f"{hashlib.sha256(config).hexdigest()}.json"
+        table = [{"Config": config_name, "RepoTags": [image.name], "Layers": names}]
+        for name, data in ((config_name, config), ("manifest.json", json.dumps(table).encode())):
+            entry = tarfile.TarInfo(name)
+            entry.size = len(data)
+            archive.addfile(entry, io.BytesIO(data))
+
+
+def _digest(layer: BinaryIO) -> str:
+    layer.seek(0)
+    return f"sha256:{hashlib.file_digest(layer, 'sha256').hexdigest()}"  # type: ignore[arg-type]  # it reads like any other
+
+
+def _pack(tree: str, file: BinaryIO) -> None:
+    """A layer as images have it: marks of overlayfs become names."""
+    with tarfile.open(fileobj=file, mode="w", format=tarfile.PAX_FORMAT) as layer:
+        for path, name in _entries(tree, ""):
+            status = os.lstat(path)
+            if stat.S_ISCHR(status.st_mode):
+                above, _, last = name.rpartition("/")
+                layer.addfile(tarfile.TarInfo(f"{above}/.wh.{last}" if above else f".wh.{last}"))
+                continue
+            if stat.S_ISSOCK(status.st_mode):
+                continue  # no archive can hold one
+            entry = layer.gettarinfo(path, name)
+            entry.uname = entry.gname = ""
+            if label := _attribute(path, _CAPABILITY):
+                entry.pax_headers = {f"SCHILY.xattr.{_CAPABILITY}": label.decode("utf-8", "surrogateescape")}
+            if entry.isreg():
+                with open(path, "rb") as content:
+                    layer.addfile(entry, content)
+            else:
+                layer.addfile(entry)
+            if entry.isdir() and any(_attribute(path, name) for name in _OPAQUE):
+                layer.addfile(tarfile.TarInfo(f"{name}/.wh..wh..opq"))
+
+
+def _entries(folder: str, above: str) -> Iterator[tuple[str, str]]:
+    """Everything in a folder, each folder before what is in it."""
+    for entry in sorted(os.scandir(folder), key=lambda entry: entry.name):
+        name = f"{above}{entry.name}"
+        yield entry.path, name
+        if entry.is_dir(follow_symlinks=False):
+            yield from _entries(entry.path, f"{name}/")
+
+
+def _attribute(path: str, name: str) -> bytes:
+    with suppress(OSError):
+        return os.getxattr(path, name, follow_symlinks=False)
+    return b""
+
+
+def _settings_text(image: Image, digests: list[str]) -> dict[str, object]:
+    system, architecture, *variant = image.platform.split("/")
+    said, check = image.settings, image.settings.healthcheck
+    config: dict[str, object] = {
+        "Entrypoint": said.entrypoint or None,
+        "Cmd": said.command or None,
+        "Env": said.env or None,
+        "User": said.user,
+        "WorkingDir": said.working_dir,
+        "Volumes": {path: {} for path in said.volumes} or None,
+        "StopSignal": said.stop_signal,
+    }
+    if check is not None:
+        config["Healthcheck"] = {
+            "Test": check.test,
+            "Interval": check.interval_ns or 0,
+            "Timeout": check.timeout_ns or 0,
+            "StartPeriod": check.start_period_ns or 0,
+            "Retries": check.retries or 0,
+        }
+    return {
+        "os": system,
+        "architecture": architecture,
+        "variant": "".join(variant),
+        "config": {key: value for key, value in config.items() if value},
+        "rootfs": {"type": "layers", "diff_ids": digests},
+    }

@@ -1,0 +1,72 @@
+"""What of a source's new state is deployed now, and what waits, by the settings that the source has of itself. Pure.
+
+A stack that waits stays as its last revision has made it, and is part of the new revision as it is: each revision stands for
+all stacks of its source, so that there is a way back to it.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping
+from typing import NamedTuple
+
+from stackd.base.time import Instant
+from stackd.engine.admit.revisions import latest_of
+from stackd.engine.state.manifest import StackManifest
+from stackd.engine.state.model import Source
+from stackd.engine.state.values import Approval, Wait, WaitReason
+from stackd.engine.state.view import View
+from stackd.gitops.settings import Settings, StackRules
+from stackd.gitops.windows import opening
+
+
+class Share(NamedTuple):
+    """What of a revision goes ahead: stacks to deploy, names of stacks to remove. `waits` is what doesn't yet."""
+
+    stacks: tuple[StackManifest, ...]
+    prune: tuple[str, ...]
+    waits: tuple[Wait, ...] = ()
+
+
+def share_of(view: View, source: str, label: str, settings: Settings, wanted: Share, now: Instant) -> Share | tuple[Wait, ...]:
+    """What of the commit `label` may be deployed now; only what waits if nothing may."""
+    latest = latest_of(view, source)
+    owned = {stack.name: stack.owner.file for stack in view.stacks.values() if stack.owner.source == source}
+    rows = (view.manifests.get(digest) for digest in (latest.manifests if latest is not None else ()))
+    present = {row.stack.name: row.stack for row in rows if row is not None and row.stack.name in owned}
+    changed = {one.name: one.owner.file for one in wanted.stacks if present.get(one.name) != one}
+    changed |= {name: owned.get(name, "") for name in wanted.prune}
+    approval = _approval(view.sources.get(source), label)
+    waits = tuple(
+        wait
+        for name, file in sorted(changed.items())
+        if (wait := wait_of(name, settings.of(name, file), approval, now)) is not None
+    )
+    waiting = {wait.stack for wait in waits}
+    if not waits:
+        return wanted
+    is_known = waiting & owned.keys() <= present.keys()  # not if an entry had no room for them
+    if not is_known or (len(waits) == len(changed) and (latest is None or latest.label != label)):
+        return waits
+    return Share(_joined(wanted.stacks, present, waiting), tuple(name for name in wanted.prune if name not in waiting), waits)
+
+
+def wait_of(stack: str, rules: StackRules, approval: Approval | None, now: Instant) -> Wait | None:
+    """Why changes of a stack wait, None if they don't. `approval` is that of the commit, if somebody has given it."""
+    if rules.needs_approval and approval is None:
+        return Wait(stack=stack, reason=WaitReason.APPROVAL)
+    opens = now if approval is not None and approval.at_once else opening(rules.windows, now)
+    return None if opens == now else Wait(stack=stack, reason=WaitReason.WINDOW, until=opens or Instant(0))
+
+
+def _approval(source: Source | None, label: str) -> Approval | None:
+    approval = source.approval if source is not None else None
+    return approval if approval is not None and approval.commit == label else None
+
+
+def _joined(
+    wanted: Iterable[StackManifest], present: Mapping[str, StackManifest], waiting: set[str]
+) -> tuple[StackManifest, ...]:
+    """The wanted stacks, but for those that wait: they are as at present, or not there yet."""
+    new = {one.name: one for one in wanted if one.name not in waiting}
+    kept = {name: present[name] for name in waiting if name in present}
+    return tuple(stack for _, stack in sorted((new | kept).items()))

@@ -1,0 +1,74 @@
+"""One small request over HTTP. Blocking, for a thread.
+
+An address may be a secret, and so may be what is sent: neither is in any error. Redirects aren't followed, because whoever
+answers would decide who gets the token.
+"""
+
+from __future__ import annotations
+
+import http.client
+import json
+import ssl
+import urllib.error
+import urllib.request
+from collections.abc import Mapping
+from dataclasses import dataclass, field
+from typing import Any
+from urllib.parse import urlsplit
+
+from stackd.base.errors import Retry, StackdError
+
+TIMEOUT_SECONDS = 10.0
+
+ANSWER_BYTES = 2000
+"""As much of a refusal as anybody reads."""
+
+_LOOPBACK = ("localhost", "127.0.0.1", "::1")
+
+
+@dataclass(frozen=True, slots=True)
+class Post:
+    """A body as JSON, and where it goes."""
+
+    url: str = field(repr=False)
+    body: Mapping[str, Any]
+    headers: Mapping[str, str] = field(default_factory=dict, repr=False)
+
+
+class _NoRedirects(urllib.request.HTTPRedirectHandler):
+    def redirect_request(self, *_: Any) -> None:
+        return None
+
+
+def send(post: Post, authority: str = "") -> None:
+    """Send it, trusting also the certificate `authority`. Raises StackdError("news.refused"), or "news.unreachable"."""
+    host = urlsplit(post.url).hostname or ""
+    trust = ssl.create_default_context()
+    if authority:
+        trust.load_verify_locations(cadata=authority)
+    proxies = [urllib.request.ProxyHandler({})] if host in _LOOPBACK else []  # nobody means these by a proxy
+    opener = urllib.request.build_opener(*proxies, urllib.request.HTTPSHandler(context=trust), _NoRedirects())
+    headers = {"Content-Type": "application/json", "User-Agent": "stackd", **post.headers}
+    try:
+        request = urllib.request.Request(post.url, json.dumps(post.body).encode(), headers, method="POST")
+        with opener.open(request, timeout=TIMEOUT_SECONDS) as answer:
+            answer.read(ANSWER_BYTES)
+    except urllib.error.HTTPError as refused:
+        with refused:
+            retry = Retry.LATER if refused.code >= http.client.INTERNAL_SERVER_ERROR or refused.code == 429 else Retry.NEVER
+            message = f"{host} answers {refused.code}{_reason(refused)}"
+        raise StackdError("news.refused", message, retry=retry) from None  # the original has the address
+    except (OSError, http.client.HTTPException, ValueError) as error:
+        why = getattr(error, "reason", None) or error
+        text = why.strerror if isinstance(why, OSError) and why.strerror else type(why).__name__
+        raise StackdError("news.unreachable", f"{host or 'the host'} can't be reached: {text}", retry=Retry.LATER) from None
+
+
+def _reason(refused: urllib.error.HTTPError) -> str:
+    """What the answer says about itself, as forges do it: a text under `message` or `error`."""
+    try:
+        said = json.loads(refused.read(ANSWER_BYTES))
+    except (OSError, ValueError, http.client.HTTPException):
+        return ""
+    found = (said.get("message") or said.get("error")) if isinstance(said, dict) else None
+    return f": {' '.join(str(found).split())[:200]}" if found else ""

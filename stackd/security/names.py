@@ -1,0 +1,116 @@
+"""The cluster's own authority for host names that no public one knows: `app.localhost`, `shop.test`, `wiki.internal`.
+
+Its root may sign for names with these endings and no others, so whoever trusts it risks nothing else should its key get lost.
+It has nothing to do with the authority of nodes and people.
+"""
+
+from __future__ import annotations
+
+import re
+from datetime import UTC, datetime, timedelta
+from functools import lru_cache
+
+from cryptography import x509
+from cryptography.exceptions import UnsupportedAlgorithm
+from cryptography.hazmat.primitives import hashes, serialization
+from cryptography.hazmat.primitives.asymmetric import ec
+from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
+
+from stackd.base.errors import StackdError
+from stackd.base.time import DAY, SECOND, Duration, Instant
+from stackd.security.authority import BACKDATED_NS, key_id
+
+ENDINGS = ("localhost", "test", "internal")
+"""Reserved for use at home (RFC 6761, and ICANN for the last)."""
+
+ROOT_LIFE_NS = Duration(10 * 365 * DAY)
+LEAF_LIFE_NS = Duration(90 * DAY)
+
+_PEM = serialization.Encoding.PEM
+_KEY = re.compile(rb"-----BEGIN [A-Z ]*PRIVATE KEY-----.*?-----END [A-Z ]*PRIVATE KEY-----", re.DOTALL)
+
+
+def is_own(host: str) -> bool:
+    """Whether the cluster signs for this name itself."""
+    return host.rpartition(".")[2] in ENDINGS
+
+
+def new_root(cluster: str, now: Instant) -> tuple[bytes, bytes]:
+    """A root certificate and its key, both in PEM form."""
+    key = ec.generate_private_key(ec.SECP256R1())
+    name = x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, f"stackd names of cluster {cluster[:12]}")])
+    builder = (
+        _builder(name, name, key.public_key(), now, ROOT_LIFE_NS)
+        .add_extension(x509.BasicConstraints(ca=True, path_length=0), critical=True)
+        .add_extension(_usage(signs=True), critical=True)
+        .add_extension(x509.NameConstraints([x509.DNSName(ending) for ending in ENDINGS], None), critical=True)
+        .add_extension(x509.SubjectKeyIdentifier.from_public_key(key.public_key()), critical=False)
+    )
+    return builder.sign(key, hashes.SHA256()).public_bytes(_PEM), _key_pem(key)
+
+
+def issue(root_pem: bytes, root_key: bytes, host: str, now: Instant) -> tuple[bytes, bytes]:
+    """The certificate of a name and its key, both in PEM form. Raises StackdError("security.root.key_damaged")."""
+    root, signer = x509.load_pem_x509_certificate(root_pem), serialization.load_pem_private_key(root_key, None)
+    if not isinstance(signer, ec.EllipticCurvePrivateKey):
+        raise StackdError("security.root.key_damaged", "the key of the cluster's names is not an elliptic-curve key")
+    key = ec.generate_private_key(ec.SECP256R1())
+    identifier = bytes.fromhex(key_id(signer.public_key()))
+    builder = (
+        _builder(x509.Name([]), root.subject, key.public_key(), now, LEAF_LIFE_NS)
+        .add_extension(x509.BasicConstraints(ca=False, path_length=None), critical=True)
+        .add_extension(_usage(signs=False), critical=True)
+        .add_extension(x509.ExtendedKeyUsage([ExtendedKeyUsageOID.SERVER_AUTH]), critical=False)
+        .add_extension(x509.SubjectAlternativeName([x509.DNSName(host)]), critical=True)
+        .add_extension(x509.AuthorityKeyIdentifier(identifier, None, None), critical=False)
+    )
+    return builder.sign(signer, hashes.SHA256()).public_bytes(_PEM), _key_pem(key)
+
+
+@lru_cache(256)
+def end_of(pem: bytes) -> Instant:
+    """Until when the first certificate of a chain is good, which has its key with it. Raises StackdError
+    ("security.chain.bad")."""
+    try:
+        chain = x509.load_pem_x509_certificates(pem)
+        found = _KEY.search(pem)
+        key = serialization.load_pem_private_key(found[0] if found else b"", None)
+    except (ValueError, TypeError, UnsupportedAlgorithm) as error:
+        raise StackdError("security.chain.bad", "it holds no certificate with its key, both as PEM") from error
+    form = serialization.PublicFormat.SubjectPublicKeyInfo
+    if key.public_key().public_bytes(_PEM, form) != chain[0].public_key().public_bytes(_PEM, form):
+        raise StackdError("security.chain.bad", "its key isn't that of its first certificate")
+    return Instant(int(chain[0].not_valid_after_utc.timestamp()) * SECOND)
+
+
+def _builder(
+    subject: x509.Name, issuer: x509.Name, key: ec.EllipticCurvePublicKey, now: Instant, life_ns: Duration
+) -> x509.CertificateBuilder:
+    begin = datetime.fromtimestamp((now - BACKDATED_NS) // SECOND, UTC)
+    return (
+        x509.CertificateBuilder()
+        .subject_name(subject)
+        .issuer_name(issuer)
+        .public_key(key)
+        .serial_number(x509.random_serial_number())
+        .not_valid_before(begin)
+        .not_valid_after(begin + timedelta(seconds=(life_ns + BACKDATED_NS) // SECOND))
+    )
+
+
+def _usage(*, signs: bool) -> x509.KeyUsage:
+    return x509.KeyUsage(
+        digital_signature=not signs,
+        key_cert_sign=signs,
+        crl_sign=signs,
+        content_commitment=False,
+        key_encipherment=False,
+        data_encipherment=False,
+        key_agreement=False,
+        encipher_only=False,
+        decipher_only=False,
+    )
+
+
+def _key_pem(key: ec.EllipticCurvePrivateKey) -> bytes:
+    return key.private_bytes(_PEM, serialization.PrivateFormat.PKCS8, serialization.NoEncryption())

@@ -1,0 +1,402 @@
+"""`python -m stackd.simulation.commits --seed 1`: commits to one source while everything breaks.
+
+Some commits can't run, some have a file that can't be read, some take others back, some wait for an approval of which not all
+come, and some nobody looks at. After the last one
+the cluster has to be exactly that commit, and what its history says of each has to be true. That is judged by the commits
+and by the tasks that run, and not by what the engine makes of them.
+"""
+
+from __future__ import annotations
+
+import argparse
+import asyncio
+import json
+import logging
+import sys
+from collections import Counter
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import dataclass, field
+
+from stackd.api.revisions import RevisionView
+from stackd.base.errors import SpecErrors, StackdError
+from stackd.engine.admit.inputs import ApproveSource, PutSource, Rejected
+from stackd.engine.admit.sources import PASSED_KEPT
+from stackd.engine.state.model import Revision, Source
+from stackd.engine.state.store import Changes
+from stackd.engine.state.taskstate import TaskState
+from stackd.engine.state.values import SYSTEM, PassedCommit, RevisionState, SourceKind
+from stackd.engine.state.view import View
+from stackd.gitops.runner import SourceRunner
+from stackd.gitops.settings import SETTINGS_FILE
+from stackd.gitops.snapshot import SourceSnapshot, StackReader
+from stackd.manager.present.revisions import history
+from stackd.manager.proposals import Proposals
+from stackd.simulation.cluster import ANSWER_SECONDS, ASK_AGAIN_SECONDS, SimulatedCluster, Violation
+from stackd.simulation.faults import Faults
+from stackd.simulation.loop import VirtualClock, run
+from stackd.spec.files import DictFiles
+
+NAME = "main"
+STACKS = ("shop", "blog", "wiki", "logs", "cron")
+REPLICAS = 2
+
+COMMITS = 200
+COMMITS_PER_FAULT = 5
+PAUSE_SECONDS = 8.0
+"""The mean time between two commits: some rollouts end in it, and some don't."""
+
+MANUAL_SHARE = 0.15
+"""Of the stacks whose changes wait for an approval; in each commit others."""
+
+APPROVED_SHARE = 0.5
+
+UNSEEN_SHARE = 0.1
+"""Of the commits after which nobody looks before the next."""
+
+GOOD = ("img:v1", "img:v2", "img:v3", "img:starts-in-3s", "img:stops-in-8s")
+BAD = ("img:missing", "img:fails-at-start", "img:exits-1-after-1s")
+
+KINDS = {
+    "good": 8,
+    "bad": 3,
+    "half-broken": 3,
+    "reverted": 3,
+    "stack removed": 1,
+    "stack added": 2,
+    "nothing deployed changed": 1,
+}
+
+_STACK = """\
+services:
+  web:
+    image: {image}
+    deploy:
+      replicas: {replicas}
+      restart_policy: {{delay: 1s}}
+      update_config: {{monitor: 4s, failure_action: {then}}}
+"""
+
+
+@dataclass
+class Commit:
+    """`images` are those of its stacks. `is_broken`: a file can't be read. Changes of the stacks that are `manual` wait for an
+    approval. `answered`: the cluster was told of it; then it was `deployed`, but for what was `left`, or has left nothing."""
+
+    label: str
+    subject: str
+    files: Mapping[str, str]
+    images: Mapping[str, str]
+    is_broken: bool = False
+    manual: frozenset[str] = frozenset()
+    answered: bool = False
+    deployed: bool = False
+    left: frozenset[str] = frozenset()
+
+
+class _CommitFiles(DictFiles):
+    """The files of a commit, all in its root."""
+
+    packer = None
+
+    def text(self, name: str) -> bytes:
+        return self.read(name)
+
+    def fingerprint(self, path: str) -> str | None:
+        try:
+            return self.read(path).hex()
+        except StackdError as error:
+            return error.code
+
+
+class _CommitTree:
+    def __init__(self, files: Mapping[str, str]) -> None:
+        self._files = _CommitFiles({path: text.encode() for path, text in files.items()})
+        self._paths = list(files)
+        self.unseen: dict[str, str] = {}
+
+    def paths(self) -> list[str]:
+        return self._paths
+
+    def files(self, _folder: str) -> _CommitFiles:
+        return self._files
+
+
+@dataclass
+class Judged:
+    """What a revision was when it came and when it was over."""
+
+    label: str
+    result: RevisionState | None = None
+
+
+@dataclass
+class CommitHistory:
+    """Makes commits, has the leader look at them (it is the `Origin` of what is read), and judges what comes of each. With
+    `reverts` those that fail give way, and nothing waits for an approval."""
+
+    cluster: SimulatedCluster
+    reverts: bool = False
+    commits: list[Commit] = field(default_factory=list)
+    counts: Counter[str] = field(default_factory=Counter)
+
+    def __post_init__(self) -> None:
+        self._chance = self.cluster.chance("commits")
+        self._reader = StackReader({})
+        self._revisions: dict[str, Judged] = {}
+        self._asked: dict[str, str] = {}
+        """The images that the cluster was asked for, by stack."""
+        self.cluster.checker.observers.append(self._judge)
+
+    # What people do.
+
+    async def keep_committing(self, number: int) -> None:
+        for _ in range(number):
+            (kind,) = self._chance.choices(list(KINDS), list(KINDS.values()))
+            self._commit(kind)
+            self.counts[kind] += 1
+            if self._chance.random() >= UNSEEN_SHARE:
+                await self.look()
+                if self.commits[-1].left and self._chance.random() < APPROVED_SHARE:
+                    await self._approve()
+            await asyncio.sleep(self._chance.expovariate(1 / PAUSE_SECONDS))
+
+    async def finish(self) -> None:
+        """The last commit can run."""
+        images = {name: image if image in GOOD else GOOD[0] for name, image in self._latest_images().items()}
+        self._add("the last one", images or {STACKS[0]: GOOD[0]}, may_wait=False)
+        await self.look()
+
+    def _commit(self, kind: str) -> None:
+        images = dict(self._latest_images())
+        present, absent = sorted(images), sorted(set(STACKS) - set(images))
+        match kind:
+            case "reverted" if self.commits:
+                return self._add(kind, self._chance.choice(self.commits).images)
+            case "stack removed" if len(present) > 1:
+                del images[self._chance.choice(present)]
+            case "stack added" if absent:
+                images[self._chance.choice(absent)] = self._chance.choice(GOOD)
+            case "bad":
+                images[self._chance.choice(present or STACKS)] = self._chance.choice(BAD)
+            case "nothing deployed changed":
+                pass
+            case _:
+                images[self._chance.choice(present or STACKS)] = self._chance.choice(GOOD)
+        return self._add(kind, images, is_broken=kind == "half-broken")
+
+    def _latest_images(self) -> Mapping[str, str]:
+        return self.commits[-1].images if self.commits else {}
+
+    def _add(self, subject: str, images: Mapping[str, str], *, is_broken: bool = False, may_wait: bool = True) -> None:
+        label = f"{len(self.commits):04x}{self._chance.getrandbits(144):036x}"
+        files = {f"{name}.yaml": self._text(image) for name, image in sorted(images.items())}
+        if is_broken:
+            files["new.yaml"] = "services:\n  web:\n    imaeg: img:v1\n"
+        may_wait = may_wait and not self.reverts
+        manual = frozenset(name for name in STACKS if may_wait and self._chance.random() < MANUAL_SHARE)
+        files[SETTINGS_FILE] = json.dumps({"stacks": {name: {"approval": "manual"} for name in sorted(manual)}})
+        self.commits.append(Commit(label, subject, files | {"README.md": label}, dict(images), is_broken, manual))
+
+    def _text(self, image: str) -> str:
+        then = "rollback" if len(image) % 2 else "pause"
+        return _STACK.format(image=image, replicas=REPLICAS, then=then)
+
+    async def follow(self) -> None:
+        source = Source(name=NAME, kind=SourceKind.GIT, location="https://git.test/ops.git", reverts=self.reverts)
+        await self.cluster.submit(PutSource(source=source, principal=SYSTEM))
+
+    async def look(self) -> None:
+        """Have the leader look, whoever that is by then, until it has said what comes of it."""
+        commit = self.commits[-1]
+        while not commit.answered:
+            try:
+                async with asyncio.timeout(ANSWER_SECONDS):
+                    proposals = Proposals(self.cluster.leader.writer, self.cluster.key)
+                    await SourceRunner(NAME, self, proposals, VirtualClock()).sync_now(approve_prune=True)
+                if commit.is_broken:
+                    self._find(f"{commit.label} was taken although a file of it can't be read")
+                self._expect(commit, commit.manual)
+            except SpecErrors:
+                if not commit.is_broken:
+                    raise
+                commit.answered = True
+            except (TimeoutError, StackdError):
+                await asyncio.sleep(ASK_AGAIN_SECONDS)
+
+    async def _approve(self) -> None:
+        """Let the present commit go ahead with all its stacks."""
+        commit = self.commits[-1]
+        command = ApproveSource(name=NAME, commit=commit.label, principal=SYSTEM)
+        while isinstance(await self.cluster.submit(command), Rejected):  # what waits couldn't be stored
+            commit.answered = False
+            await self.look()
+        commit.answered = False
+        commit.manual = frozenset()
+        self.counts["approved"] += 1
+        await self.look()
+
+    def _expect(self, commit: Commit, manual: frozenset[str]) -> None:
+        """What has to come of a commit that the cluster was told of."""
+        commit.answered = True
+        changed = {name for name in STACKS if commit.images.get(name) != self._asked.get(name)}
+        commit.left = manual & changed
+        if changed and changed == commit.left and not commit.deployed:
+            self.counts["waits as a whole"] += 1
+            return
+        self.counts["waits in part"] += bool(commit.left)
+        commit.deployed = True
+        kept = {name: self._asked[name] for name in commit.left if name in self._asked}
+        self._asked = {name: image for name, image in commit.images.items() if name not in commit.left} | kept
+
+    # What is read.
+
+    async def snapshot(self) -> SourceSnapshot:
+        commit = self.commits[-1]
+        found = self._reader.read(_CommitTree(commit.files), "source")
+        return SourceSnapshot(
+            label=commit.label,
+            stacks=found.stacks,
+            problems=found.problems,
+            author="Ann",
+            subject=commit.subject,
+            settings=found.settings,
+            overtaken=self._overtaken,
+        )
+
+    async def _overtaken(self, known: str) -> tuple[PassedCommit, ...]:
+        labels = [commit.label for commit in self.commits]
+        between = self.commits[labels.index(known) + 1 : -1]
+        return tuple(PassedCommit(commit=one.label, subject=one.subject, newer=labels[-1]) for one in between)
+
+    async def changed(self) -> None:
+        await asyncio.Event().wait()
+
+    async def close(self) -> None:
+        pass
+
+    # What has to be true.
+
+    def _find(self, what: str) -> None:
+        self.cluster.checker.findings.append(what)
+
+    def _judge(self, _past: View, present: View, changes: Changes) -> None:
+        for row in changes.puts:
+            if not isinstance(row, Revision) or row.source != NAME:
+                continue
+            self.counts["gave way"] += bool(row.back_from) and row.id not in self._revisions
+            known = self._revisions.setdefault(row.id, Judged(row.label))
+            if row.finished_at and known.result is None:
+                known.result = row.state
+                self.counts[f"result {row.state}"] += 1
+                for what in self._untrue(present, row):
+                    self._find(f"{row.label[:4]} ({self._named(row.label).subject}) is {row.state}: {what}")
+
+    def _named(self, label: str) -> Commit:
+        return next(commit for commit in self.commits if commit.label == label)
+
+    def _untrue(self, view: View, revision: Revision) -> Iterator[str]:
+        """What contradicts the result of a revision at the moment at which it is found."""
+        images = self._named(revision.label).images
+        services = [row for key in revision.services if (row := view.services.get(key)) is not None and not row.removing]
+        own = [row for row in services if row.revision == revision.id]
+        match revision.state:
+            case RevisionState.CONVERGED:
+                for service in own:
+                    running = self._running(view, service.name)
+                    if images[service.stack] in BAD or running[images[service.stack]] < REPLICAS:
+                        yield f"of {service.name} there run {dict(running)}"
+            case RevisionState.SUPERSEDED:
+                if own and all(not row.override for row in own):
+                    yield f"{own[0].name} is still as it has made it"
+            case RevisionState.FAILED | RevisionState.ROLLED_BACK:
+                if not revision.evidence:
+                    yield f"nothing shows why: {revision.message}"
+            case other:
+                yield f"{other} is no result"
+
+    def _untold(self, shown: Sequence[RevisionView]) -> Iterator[str]:
+        """What the history doesn't say, or says wrongly, of commits of which nothing was deployed."""
+        told = {one.commit for one in shown}
+        for commit in self.commits[-PASSED_KEPT:]:
+            if commit.label not in told:
+                yield f"{commit.label[:4]} ({commit.subject}) isn't in the history"
+        for one in shown:
+            commit = self._named(one.commit)
+            if not one.id and (commit.deployed or (one.result == "refused" and not commit.is_broken)):
+                yield f"{one.commit[:4]} ({commit.subject}) is shown as {one.result}"
+
+    @staticmethod
+    def _running(view: View, service: str) -> Counter[str]:
+        """How many tasks of a service run, by image."""
+        row = view.service_named(service)
+        tasks = view.tasks_of_service(row.id) if row is not None else ()
+        specs = [view.specs.get(task.spec) for task in tasks if view.status_of(task.id).state is TaskState.RUNNING]
+        return Counter(row.spec.container.image for row in specs if row is not None)
+
+    def judge_the_end(self) -> None:
+        """Whether the cluster is the last commit and nothing else, and its history has each commit that it was told of."""
+        view, last = self.cluster.view, self.commits[-1]
+        runs = {name: self._running(view, name) for name in sorted(row.name for row in view.services.values())}
+        wanted = {f"{name}_web": Counter({image: REPLICAS}) for name, image in sorted(last.images.items())}
+        if runs != wanted:
+            self._find(f"there run {runs}, but the last commit says {wanted}")
+        if (containers := sum(one.running for node in self.cluster.nodes for one in node.host.containers.values())) != (
+            REPLICAS * len(wanted)
+        ):
+            self._find(f"{containers} containers run")
+        told = [one.label for one in self._revisions.values()]
+        taken = [commit.label for commit in self.commits if commit.deployed]
+        if list(dict.fromkeys(told)) != taken:
+            odd = set(told) ^ set(taken)
+            self._find(f"the history isn't that of the commits: {[self._named(label).subject for label in odd] or 'order'}")
+        for what in self._untold(history(view, NAME, passed=True)):
+            self._find(what)
+        for shown in history(view, NAME):
+            commit, judged = self._named(shown.commit), self._revisions[shown.id]
+            if (shown.result, shown.subject, shown.author) != (judged.result, commit.subject, "Ann"):
+                self._find(f"{shown.commit[:4]} is shown as {shown.result} {shown.subject}, and was {judged.result}")
+
+
+async def commit_history(seed: int, commits: int = COMMITS, *, reverts: bool = False) -> Counter[str]:
+    """Play one; what happened how often. Raises Violation if anything was wrong."""
+    cluster = SimulatedCluster(seed, nodes=3, managers=3)
+    async with cluster.running():
+        repository, trouble = CommitHistory(cluster, reverts), Faults(cluster)
+        await repository.follow()
+        async with asyncio.TaskGroup() as group:
+            coming = group.create_task(trouble.keep_coming(commits // COMMITS_PER_FAULT, commits * PAUSE_SECONDS))
+            await repository.keep_committing(commits)
+            trouble.heal()
+            await coming
+        await repository.finish()
+        await cluster.settle()
+        repository.judge_the_end()
+    repository.counts["faults"] = trouble.counts.total()
+    return repository.counts
+
+
+def main() -> int:
+    """Returns 1 if a seed failed."""
+    parser = argparse.ArgumentParser(prog="python -m stackd.simulation.commits", description=__doc__)
+    parser.add_argument("--seed", type=int, default=1, help="the first seed")
+    parser.add_argument("--count", type=int, default=10, help="how many")
+    parser.add_argument("--commits", type=int, default=COMMITS, help="of each")
+    parser.add_argument("--reverts", action="store_true", help="commits that fail give way to the last good one")
+    options = parser.parse_args()
+    logging.disable(logging.CRITICAL)  # each fault would be a line
+    total: Counter[str] = Counter()
+    failed = 0
+    for seed in range(options.seed, options.seed + options.count):
+        try:
+            total += run(commit_history(seed, options.commits, reverts=options.reverts), grain=0.25)
+            print(f"seed {seed}: the last commit runs, and the history is true", flush=True)
+        except* Violation as errors:
+            failed += 1
+            print(f"FAILED {errors.exceptions[0]}", flush=True)
+    print(f"{options.count} histories of {options.commits} commits, {failed} failed")
+    print(*(f"  {name}: {count}" for name, count in sorted(total.items())), sep="\n")
+    return 1 if failed else 0
+
+
+if __name__ == "__main__":
+    sys.exit(main())

@@ -1,0 +1,129 @@
+"""Times that come again, as cron writes them: `30 3 * * mon-fri`, `@daily`. Pure.
+
+Where the clock goes forward, a time that is skipped comes as soon as it would have been; where it goes back, one that comes
+twice counts once. As with cron, a day matches if either its number or its weekday does, should both be given.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator
+from dataclasses import dataclass
+from datetime import UTC, date, datetime, time, timedelta
+from functools import lru_cache
+from zoneinfo import ZoneInfo, available_timezones
+
+from stackd.base.errors import StackdError
+from stackd.base.time import SECOND, Instant
+from stackd.spec.nodes import nearest, shortened
+
+_MONTHS = ("jan", "feb", "mar", "apr", "may", "jun", "jul", "aug", "sep", "oct", "nov", "dec")
+_DAYS = ("sun", "mon", "tue", "wed", "thu", "fri", "sat")
+
+_FIELDS: tuple[tuple[str, int, int, tuple[str, ...]], ...] = (
+    ("minute", 0, 59, ()),
+    ("hour", 0, 23, ()),
+    ("day", 1, 31, ()),
+    ("month", 1, 12, _MONTHS),
+    ("weekday", 0, 7, _DAYS),
+)
+"""Of each field its name, its bounds and its words."""
+
+_SHORT = {"@hourly": "0 * * * *", "@daily": "0 0 * * *", "@weekly": "0 0 * * 0", "@monthly": "0 0 1 * *"}
+_PART = re.compile(r"(\*|\w+)(?:-(\w+))?(?:/(\d+))?")
+_FORM = 'five fields, such as "0 3 * * *" for each day at three, or one of ' + ", ".join(_SHORT)
+
+YEARS = 8
+"""As far as it is looked ahead: the 29th of February comes within that."""
+
+
+@dataclass(frozen=True, slots=True)
+class Schedule:
+    """Sets of numbers. `either`: the day's number and its weekday are both restricted."""
+
+    minutes: frozenset[int]
+    hours: frozenset[int]
+    days: frozenset[int]
+    months: frozenset[int]
+    weekdays: frozenset[int]
+    either: bool
+
+    def has(self, day: date) -> bool:
+        if day.month not in self.months:
+            return False
+        matches = day.day in self.days, day.isoweekday() % 7 in self.weekdays
+        return any(matches) if self.either else all(matches)
+
+
+@lru_cache(256)
+def schedule_of(text: str) -> Schedule:
+    """Raises StackdError `spec.schedule.bad`."""
+    words = _SHORT.get(text.strip().lower(), text).lower().split()
+    if len(words) != len(_FIELDS):
+        raise _bad(f'"{shortened(text)}" is no schedule', f"write {_FORM}")
+    minutes, hours, days, months, weekdays = (_numbers(word, *field) for word, field in zip(words, _FIELDS, strict=True))
+    either = not (words[2].startswith("*") or words[4].startswith("*"))
+    found = Schedule(minutes, hours, days, months, frozenset(number % 7 for number in weekdays), either)
+    if next_after(found, UTC_ZONE, Instant(0)) is None:
+        raise _bad(f'"{shortened(text)}" never comes', "no month has such a day")
+    return found
+
+
+def zone_of(name: str) -> ZoneInfo:
+    """Raises StackdError `spec.schedule.zone`."""
+    try:
+        return ZoneInfo(name)
+    except (ValueError, OSError, KeyError):  # the last is the parent of ZoneInfoNotFoundError
+        near = nearest(name, available_timezones())
+        hint = f'did you mean "{near}"?' if near else "write it as Europe/Berlin; a host without time zones needs tzdata"
+        raise StackdError("spec.schedule.zone", f'there is no time zone "{shortened(name)}"', hint=hint) from None
+
+
+def next_after(schedule: Schedule, zone: ZoneInfo, at: Instant) -> Instant | None:
+    """The first time after `at`, by the clock on the wall of the zone; None if it never comes."""
+    moment = datetime.fromtimestamp(at // SECOND, UTC)
+    first = moment.astimezone(zone).date() - timedelta(days=1)  # what is skipped at midnight comes on the next day
+    for offset in range(YEARS * 366):
+        day = first + timedelta(days=offset)
+        if schedule.has(day) and (found := min((one for one in _moments(schedule, zone, day) if one > moment), default=None)):
+            return Instant(round(found.timestamp()) * SECOND)
+    return None
+
+
+def _moments(schedule: Schedule, zone: ZoneInfo, day: date) -> Iterator[datetime]:
+    for hour in schedule.hours:
+        for minute in schedule.minutes:
+            yield datetime.combine(day, time(hour, minute), zone).astimezone(UTC)
+
+
+def _numbers(word: str, name: str, lowest: int, highest: int, words: tuple[str, ...]) -> frozenset[int]:
+    """What one field names: `*`, `*/10`, `1-5`, `mon,wed`."""
+    found: set[int] = set()
+    for part in word.split(","):
+        said = _PART.fullmatch(part)
+        if said is None:
+            raise _bad(f'"{shortened(part)}" is no {name}', f"write {_FORM}")
+        first, last, step = said.groups()
+        if first == "*":
+            begin, end = lowest, highest
+        else:
+            begin = _number(first, name, lowest, highest, words)
+            end = _number(last, name, lowest, highest, words) if last else (highest if step else begin)
+        if end < begin or step == "0" or (first == "*" and last):
+            raise _bad(f'"{shortened(part)}" is no range of {name}s', "the first comes before the last")
+        found.update(range(begin, end + 1, int(step or 1)))
+    return frozenset(found)
+
+
+def _number(text: str, name: str, lowest: int, highest: int, words: tuple[str, ...]) -> int:
+    number = words.index(text) + (1 if words is _MONTHS else 0) if text in words else int(text) if text.isdecimal() else -1
+    if not lowest <= number <= highest:
+        raise _bad(f'"{shortened(text)}" is no {name}', f"{name}s go from {lowest} to {highest}")
+    return number
+
+
+def _bad(message: str, hint: str) -> StackdError:
+    return StackdError("spec.schedule.bad", message, hint=hint)
+
+
+UTC_ZONE = ZoneInfo("UTC")

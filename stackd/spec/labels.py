@@ -1,0 +1,114 @@
+"""Host names in the labels of other proxies: those of Traefik, and of caddy-docker-proxy. Pure.
+
+Only what has the same meaning here is read. A name with anything else to it leads nowhere, as a middleware may ask for a
+password, and its label is named.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator, Mapping
+from typing import NamedTuple
+
+from stackd.base.errors import StackdError
+from stackd.spec.read.routes import host_name, path_prefix
+from stackd.spec.stack import Route
+
+
+class Labelled(NamedTuple):
+    """The routes that labels name, and the labels for which others aren't served."""
+
+    routes: tuple[Route, ...] = ()
+    unread: tuple[str, ...] = ()
+
+
+_PREFIXES = ("traefik.", "caddy")
+
+_ROUTER = re.compile(r"traefik\.http\.routers\.([^.]+)\.(.+)")
+_SERVICE = re.compile(r"traefik\.http\.services\.([^.]+)\.loadbalancer\.(.+)")
+_OWN_WAY = re.compile(r"entrypoints|tls|tls\.certresolver|tls\.domains.*")
+"""What says how Traefik does what is done here anyway."""
+
+_HARMLESS = re.compile(r"traefik\.(enable|docker\.network|docker\.lbswarm|swarm\.network|swarm\.lbswarm|constraint-label)")
+_HOSTS = re.compile(r"Host\(\s*(`[^`]+`(?:\s*,\s*`[^`]+`)*)\s*\)")
+_PREFIX = re.compile(r"PathPrefix\(\s*`([^`]+)`\s*\)")
+
+_SITE = re.compile(r"(caddy(?:_\d+)?)(?:\.(.+))?")
+_UPSTREAMS = re.compile(r"\{\{\s*upstreams(?:\s+(https?|h2c))?(?:\s+(\d+))?\s*\}\}")
+
+
+def routes_in(labels: Mapping[str, str]) -> Labelled:
+    """What the labels of a service say of host names."""
+    ours = {name: value for name, value in labels.items() if name.startswith(_PREFIXES)}
+    if not ours or labels.get("traefik.enable", "").lower() == "false":
+        return Labelled()
+    found = [*_of_traefik(ours), *_of_caddy(ours)]
+    routes = {(route.host, route.path): route for one in found for route in one.routes}
+    return Labelled(tuple(routes[key] for key in sorted(routes)), tuple(sorted({name for one in found for name in one.unread})))
+
+
+def _of_traefik(labels: Mapping[str, str]) -> Iterator[Labelled]:
+    routers: dict[str, dict[str, str]] = {}
+    ports: dict[str, dict[str, str]] = {}
+    for name, value in labels.items():
+        if match := _ROUTER.fullmatch(name):
+            routers.setdefault(match[1], {})[match[2].lower()] = value
+        elif match := _SERVICE.fullmatch(name):
+            ports.setdefault(match[1], {})[match[2].lower()] = value
+        elif name.startswith("traefik.") and not _HARMLESS.fullmatch(name.lower()):
+            yield Labelled(unread=(name,))
+    for router, said in routers.items():
+        prefix = f"traefik.http.routers.{router}"
+        target = said.get("service") or (next(iter(ports)) if len(ports) == 1 else router)
+        server = ports.get(target, {})
+        unread = [f"{prefix}.{key}" for key in said if key not in ("rule", "service") and not _OWN_WAY.fullmatch(key)]
+        unread += [
+            f"traefik.http.services.{target}.loadbalancer.{key}"
+            for key, value in server.items()
+            if key != "server.port" and (key, value) not in (("server.scheme", "http"), ("server.scheme", "h2c"))
+        ]
+        if not server.get("server.port", "").isdecimal():
+            unread.append(f"{prefix}.rule")
+        routes = _by_rule(said.get("rule", ""), server) if not unread else ()
+        yield Labelled(routes, tuple(unread) if unread or routes else (f"{prefix}.rule",))
+
+
+def _by_rule(rule: str, server: Mapping[str, str]) -> tuple[Route, ...]:
+    """Names and at most one path for each; () for every other rule."""
+    routes: list[Route] = []
+    try:
+        for part in rule.split("||"):
+            hosts, prefix = _HOSTS.search(part), _PREFIX.search(part)
+            rest = _PREFIX.sub("", _HOSTS.sub("", part, count=1), count=1)
+            if hosts is None or rest.strip(" ()") != ("&&" if prefix else ""):
+                return ()
+            path = path_prefix(prefix[1]) if prefix else "/"
+            http2, port = server.get("server.scheme") == "h2c", int(server["server.port"])
+            routes += [
+                Route(host=host_name(name.strip(" `")), path=path, port=port, http2=http2) for name in hosts[1].split(",")
+            ]
+    except StackdError:
+        return ()
+    return tuple(routes)
+
+
+def _of_caddy(labels: Mapping[str, str]) -> Iterator[Labelled]:
+    sites: dict[str, dict[str, str]] = {}
+    for name, value in labels.items():
+        if match := _SITE.fullmatch(name):
+            sites.setdefault(match[1], {})[match[2] or ""] = value
+    for site, said in sites.items():
+        unread = [f"{site}.{key}" for key in said if key not in ("", "reverse_proxy")]
+        upstreams = _UPSTREAMS.fullmatch(said.get("reverse_proxy", "").strip())
+        if "" not in said or upstreams is None or upstreams[1] == "https":
+            unread.append(site if "" in said else next(iter(unread), site))
+        if unread or upstreams is None:
+            yield Labelled(unread=tuple(unread))
+            continue
+        port, http2 = int(upstreams[2] or 80), upstreams[1] == "h2c"
+        try:
+            names = [host_name(name) for name in re.split(r"[\s,]+", said[""].strip())]
+        except StackdError:
+            yield Labelled(unread=(site,))
+            continue
+        yield Labelled(tuple(Route(host=name, port=port, http2=http2) for name in names))

@@ -1,0 +1,123 @@
+// Which revision did what, how it ended and how long it took; any two side by side.
+
+import { doing } from './actions.js';
+import { h } from './dom.js';
+import { field } from './now.js';
+import { state } from './store.js';
+import { ago, badge, few, maker, short, span } from './words.js';
+
+export function historyView(ui) {
+  const revisions = [...state.revisions.values()].sort((a, b) => (a.deployed_at < b.deployed_at ? 1 : -1));
+  const [to, from] = ui.pair ?? [revisions[0]?.id, revisions[1]?.id];
+  const pick = (which, id) => ui.set({ pair: which ? [to, id] : [id, from] });
+  const radio = (which, revision) =>
+    h('input', {
+      type: 'radio',
+      name: which ? 'from' : 'to',
+      checked: revision.id === (which ? from : to),
+      'aria-label': `Compare ${which ? 'from' : 'to'} ${short(revision.commit)}`,
+      onchange: () => pick(which, revision.id),
+    });
+  if (!revisions.length) return [h('h1', { key: 'none' }, 'History'), h('p', { key: 'why' }, 'Nothing was deployed yet.')];
+  return [
+    h('header.title', { key: 'title' }, h('h1', {}, 'History')),
+    h(
+      'div.columns.even',
+      { key: 'columns' },
+      h(
+        'div',
+        {},
+        h(
+          'div',
+          {},
+          h(
+            'p.rows.heads',
+            { 'aria-hidden': 'true' },
+            ['From', 'To', 'Revision', 'Result'].map((text) => h('span', {}, text)),
+          ),
+          h(
+            'ol.rows.revisions',
+            {},
+            revisions.map((revision) =>
+              h(
+                'li',
+                { key: revision.id },
+                radio(1, revision),
+                radio(0, revision),
+                h(
+                  'div',
+                  {},
+                  h('p', {}, h('code', {}, short(revision.commit)), ' ', revision.subject),
+                  h('p.soft', {}, maker(revision), ', ', ago(revision.deployed_at)),
+                ),
+                h(
+                  'div',
+                  {},
+                  h(
+                    'p',
+                    {},
+                    badge(revision.result),
+                    revision.duration_seconds != null && h('span.soft', {}, ` in ${span(revision.duration_seconds)}`),
+                  ),
+                  h('p.soft', {}, revision.message),
+                ),
+              ),
+            ),
+          ),
+        ),
+      ),
+      compare(revisions, from, to),
+    ),
+  ];
+}
+
+function compare(revisions, from, to) {
+  if (revisions.length < 2) return h('section.compare', {}, h('p.soft', {}, 'Two revisions can be compared here.'));
+  const at = (id) => revisions.findIndex((revision) => revision.id === id);
+  const [newer, older] = [at(to), at(from)].sort((a, b) => a - b);
+  const fields = new Map();
+  for (const revision of revisions.slice(newer, older).reverse())
+    for (const change of revision.changes) {
+      const name = change.service + ' ' + change.field;
+      fields.set(name, { ...change, before: fields.get(name)?.before ?? change.before });
+    }
+  const services = [...Map.groupBy(fields.values(), (change) => change.service)];
+  return h(
+    'section.compare',
+    { 'aria-live': 'polite' },
+    h('h2', {}, 'From ', h('code', {}, short(revisions[older].commit)), ' to ', h('code', {}, short(revisions[newer].commit))),
+    services.length
+      ? services.map(([name, changes]) =>
+          h(
+            'div',
+            { key: name },
+            h('h3', {}, name),
+            h(
+              'ul.changes',
+              {},
+              changes.map((change) =>
+                h(
+                  'li',
+                  {},
+                  h('span', {}, change.field || change.action),
+                  field(change),
+                  change.file && h('code.soft', {}, `${change.file}:${change.line}`),
+                ),
+              ),
+            ),
+          ),
+        )
+      : h('p', {}, 'They say the same.'),
+    h(
+      'p.next',
+      {},
+      revisions[older].kept &&
+        doing(
+          'revision',
+          { commit: revisions[older].commit, source: revisions[older].source },
+          `Go back to ${short(revisions[older].commit)}…`,
+        ),
+      h('span.soft', {}, `${few(services.length, 'service')} would change`),
+    ),
+  );
+}

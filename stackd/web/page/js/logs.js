@@ -1,0 +1,107 @@
+// Lines of many tasks as one stream. Written past the view layer: lines come and go by the thousand.
+
+import { clock } from './words.js';
+
+const MOST = 2000;
+
+const make = (tag, props = {}, ...children) => {
+  const el = Object.assign(document.createElement(tag), props);
+  el.append(...children);
+  return el;
+};
+
+/** Fills an element with the logs of some services, and goes on for as long as it is on the page. */
+export function logPane(root, services) {
+  const search = make('input', { type: 'search', placeholder: 'Search the logs', ariaLabel: 'Search the logs' });
+  const filter = make('input', { type: 'checkbox' }),
+    errors = make('input', { type: 'checkbox' });
+  const found = make('span', { className: 'soft', role: 'status' });
+  const list = make('ol', { tabIndex: 0, ariaLabel: 'Lines of the log, the newest last' });
+  const latest = make('button', { type: 'button', className: 'latest', hidden: true, textContent: 'To the newest line' });
+  root.append(
+    make('h2', { textContent: 'Logs' }),
+    make(
+      'div',
+      { className: 'bar' },
+      search,
+      make('label', {}, filter, ' Only what matches'),
+      make('label', {}, errors, ' Only errors'),
+      found,
+    ),
+    list,
+    latest,
+  );
+
+  let follow = true;
+  const bottom = () => {
+    list.scrollTop = list.scrollHeight;
+  };
+  list.onscroll = () => {
+    follow = list.scrollHeight - list.scrollTop - list.clientHeight < 40;
+    latest.hidden = follow;
+  };
+  latest.onclick = bottom;
+
+  const show = (line) => {
+    const el = make(
+      'li',
+      { className: line.stream === 'stderr' ? 'error' : '' },
+      make('time', { textContent: clock(line.at), dateTime: line.at }),
+      make('b', {
+        textContent: services.length > 1 ? line.task : line.task.slice(line.task.lastIndexOf('.') + 1),
+        title: `${line.task} on ${line.node}`,
+      }),
+      make('span'),
+    );
+    mark(el, line);
+    return el;
+  };
+  // A match is marked where it stands, and the lines around it stay, unless one asks for matches only.
+  const mark = (el, line) => {
+    const text = search.value.toLowerCase(),
+      at = text ? line.line.toLowerCase().indexOf(text) : -1;
+    el.lastChild.replaceChildren(
+      ...(at < 0
+        ? [line.line]
+        : [
+            line.line.slice(0, at),
+            make('mark', { textContent: line.line.slice(at, at + text.length) }),
+            line.line.slice(at + text.length),
+          ]),
+    );
+    el.hidden = (filter.checked && text && at < 0) || (errors.checked && line.stream !== 'stderr');
+    return at >= 0;
+  };
+
+  let shown = [];
+  const add = (more) => {
+    const fresh = more.map((line) => [show(line), line]);
+    if (!fresh.length) return;
+    list.append(...fresh.map(([el]) => el));
+    const last = shown.at(-1)?.[1].at ?? '';
+    shown.push(...fresh);
+    if (fresh[0][1].at < last) {
+      shown.sort(([, a], [, b]) => (a.at < b.at ? -1 : a.at > b.at ? 1 : 0)); // tasks of other nodes answer later
+      list.append(...shown.map(([el]) => el));
+    }
+    for (const [el] of shown.splice(0, Math.max(0, shown.length - MOST))) el.remove();
+    if (follow) bottom();
+  };
+  const again = () => {
+    const hits = shown.filter(([el, line]) => mark(el, line)).length;
+    found.textContent = search.value ? `${hits} found` : '';
+    if (search.value && hits && !filter.checked)
+      list.querySelector('li:not([hidden]) mark:last-of-type')?.scrollIntoView({ block: 'nearest' });
+    else if (follow) bottom();
+  };
+  search.oninput = filter.onchange = errors.onchange = again;
+
+  // A stream begins with the last lines of each task, also after the connection was lost.
+  const stream = new EventSource('logs?services=' + services.map(encodeURIComponent).join(','));
+  stream.onopen = () => {
+    list.replaceChildren();
+    shown = [];
+  };
+  stream.onmessage = (message) => (root.isConnected ? add(JSON.parse(message.data)) : stream.close());
+  requestAnimationFrame(bottom);
+}

@@ -1,0 +1,113 @@
+"""Backups on an sftp server, which knows the cluster by a key of its own, and on one for S3."""
+
+from __future__ import annotations
+
+import asyncio
+import random
+import signal
+import subprocess
+from collections.abc import Iterator
+from contextlib import contextmanager
+from pathlib import Path
+
+import pytest
+from msgspec.structs import replace
+from stackd.backup.repository import Repository, check_repository
+from stackd.backup.restic import Restic
+from stackd.backup.snapshots import WHOLE
+from stackd.base.errors import StackdError
+
+from git_servers import SSH_PORT, ssh_server
+
+
+@pytest.mark.needs("root", "sshd", "restic")
+def test_a_volume_goes_to_an_sftp_server_and_comes_back(tmp_path: Path) -> None:
+    volume, home = tmp_path / "volume/_data", tmp_path / "home"
+    volume.mkdir(parents=True, mode=0o700)
+    home.mkdir()
+    (volume / "table").write_text("rows")
+
+    async def story(repository: Repository) -> None:
+        check_repository(repository)
+        with Restic(repository, tmp_path / "cache") as restic:
+            await restic.open()
+            made = await restic.back_up(volume, "shop_data", (WHOLE,))
+            await restic.restore(made.snapshot, tmp_path / "back")
+        assert (tmp_path / "back/_data/table").read_text() == "rows"
+        assert (tmp_path / "back/_data").stat().st_mode & 0o777 == 0o700
+        unknown = replace(repository, ssh_key=(home / "stranger").read_text())
+        with Restic(unknown, tmp_path / "cache") as restic, pytest.raises(StackdError):
+            await restic.open()
+
+    with ssh_server((), home):
+        kind, key = (home / "host.pub").read_text().split()[:2]
+        repository = Repository(
+            location=f"sftp://root@127.0.0.1:{SSH_PORT}/{tmp_path}/backups",
+            password="x",
+            ssh_key=(home / "deploy").read_text(),
+            known_hosts=f"[127.0.0.1]:{SSH_PORT} {kind} {key}\n",
+        )
+        asyncio.run(story(repository))
+
+
+@contextmanager
+def s3_server(place: Path) -> Iterator[tuple[subprocess.Popen[str], str]]:
+    """A server with an empty bucket, and the bucket's address."""
+    (place / "bucket").mkdir(parents=True)
+    command = [
+        "rclone",
+        "serve",
+        "s3",
+        "--addr",
+        "127.0.0.1:0",
+        "--auth-key",
+        "some-id,some-key",
+        "--config",
+        "/dev/null",
+        str(place),
+    ]
+    server = subprocess.Popen(command, stderr=subprocess.PIPE, text=True)
+    try:
+        assert server.stderr is not None
+        address = next(line.split("[")[1].split("]")[0] for line in server.stderr if "http://" in line)
+        yield server, f"s3:{address}bucket/shop"
+    finally:
+        server.kill()
+        server.communicate()
+
+
+@pytest.mark.needs("restic", "s3")
+def test_a_volume_goes_to_s3_and_who_does_not_answer_is_given_up(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    volume = tmp_path / "volume/_data"
+    volume.mkdir(parents=True)
+    (volume / "table").write_bytes(random.Random(1).randbytes(1 << 20))
+
+    async def story(server: subprocess.Popen[str], location: str) -> None:
+        keys = (("AWS_ACCESS_KEY_ID", "some-id"), ("AWS_SECRET_ACCESS_KEY", "some-key"))
+        repository = Repository(location=location, password="x", variables=keys)
+        check_repository(repository)
+        with Restic(repository, tmp_path / "cache") as restic:
+            await restic.open()
+            made = await restic.back_up(volume, "shop_data", (WHOLE,))
+            assert [one.id for one in await restic.snapshots("shop_data")] == [made.snapshot]
+            await restic.restore(made.snapshot, tmp_path / "back")
+            assert (tmp_path / "back/_data/table").read_bytes() == (volume / "table").read_bytes()
+            stranger = replace(repository, variables=(("AWS_ACCESS_KEY_ID", "another"), keys[1]))
+            with Restic(stranger, tmp_path / "cache") as other, pytest.raises(StackdError, match="Access Key"):
+                await other.snapshots("shop_data")
+
+            server.send_signal(signal.SIGSTOP)
+            monkeypatch.setattr("stackd.backup.restic.OPEN_SECONDS", 1.0)
+            monkeypatch.setattr("stackd.backup.restic.STALLED_SECONDS", 1.0)
+            with pytest.raises(StackdError, match="has taken nothing for") as stalled:
+                await restic.back_up(volume, "shop_data", (WHOLE,))
+        with Restic(repository, tmp_path / "cache") as restic, pytest.raises(StackdError, match="doesn't answer") as silent:
+            await restic.snapshots("shop_data")
+        assert {stalled.value.code, silent.value.code} == {"backup.repository.failed"}
+        server.kill()
+        with Restic(repository, tmp_path / "cache") as restic, pytest.raises(StackdError) as away:
+            await restic.snapshots("shop_data")
+        assert away.value.code == "backup.repository.failed"
+
+    with s3_server(tmp_path / "served") as (server, location):
+        asyncio.run(story(server, location))

@@ -1,0 +1,222 @@
+"""Backups and restores that go wrong: nobody stays held, nothing is half there, and the words say why. restic is real, the
+tasks aren't."""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import shutil
+import signal
+import subprocess
+import time
+from collections.abc import AsyncGenerator, Awaitable, Callable
+from contextlib import asynccontextmanager
+from pathlib import Path
+from types import SimpleNamespace
+from typing import Any
+
+import pytest
+from stackd.agent.holding import Holding
+from stackd.agent.volumekeeper import VolumeKeeper
+from stackd.api.volumework import BackUp, Restore
+from stackd.backup.repository import Repository
+from stackd.backup.restic import Made, Restic
+from stackd.backup.snapshots import whole_ones
+from stackd.base.errors import StackdError
+from stackd.base.ids import TaskId
+from stackd.engine.state.taskstate import TaskState
+from stackd.simulation.host import MemoryTaskStates
+from stackd.simulation.loop import run as in_virtual_time
+
+pytestmark = pytest.mark.needs("restic")
+
+DATA = BackUp(volume="data", label="data")
+
+
+class Node:
+    """Volumes on disk, and one task that writes to them: at each pause and at its end it counts."""
+
+    def __init__(self, place: Path) -> None:
+        self.place = place
+        self.paused = self.stopped = 0
+        self.is_paused = False
+        self.exit_code = 0
+        worker: Any = SimpleNamespace(
+            controller=self, status=SimpleNamespace(state=TaskState.RUNNING), assignment=SimpleNamespace(id=TaskId("t1"))
+        )
+        self._workers = [worker]
+        self.keeper = VolumeKeeper(self, self, Holding(MemoryTaskStates(), lambda _: worker), lambda: "east")  # type: ignore[arg-type]
+
+    # As an executor.
+
+    async def volume_folder(self, name: str, *, make: bool = False) -> Path | None:
+        folder = self.place / "volumes" / name / "_data"
+        if make:
+            folder.mkdir(parents=True, exist_ok=True)
+        return folder if folder.exists() else None
+
+    async def remove_volume(self, name: str) -> None:
+        shutil.rmtree(self.place / "volumes" / name)
+
+    # As the workforce.
+
+    def users_of(self, volume: str) -> list[Any]:
+        return self._workers
+
+    @asynccontextmanager
+    async def withheld(self, volume: str) -> AsyncGenerator[None]:
+        yield
+
+    async def until_unused(self, volume: str) -> None:
+        self.stopped += 1
+        self._workers = []
+
+    # As the task.
+
+    async def pause(self) -> None:
+        self.paused, self.is_paused = self.paused + 1, True
+
+    async def resume(self) -> None:
+        self.is_paused = False
+
+    async def run(self, command: object) -> Any:
+        async def output() -> AsyncGenerator[tuple[str, bytes]]:
+            yield "stderr", b"no such database"
+
+        async def over() -> int:
+            return self.exit_code
+
+        return SimpleNamespace(output=output, ended=over, close=over)
+
+    def names(self) -> list[str]:
+        return sorted(path.name for path in (self.place / "volumes").iterdir())
+
+
+def beside(place: Path, story: Callable[[Node, Restic, Path], Awaitable[None]]) -> None:
+    async def main() -> None:
+        node = Node(place)
+        folder = await node.volume_folder("data", make=True)
+        assert folder is not None
+        (folder / "table").write_text("one")
+        with Restic(Repository(location=f"{place}/repository", password="x"), place / "cache") as restic:
+            await story(node, restic, folder)
+        assert not node.is_paused
+
+    asyncio.run(main())
+
+
+def silent(step: str, *, stops: bool = False) -> None:
+    pass
+
+
+def test_a_repository_that_is_away_and_a_command_that_fails_hold_nobody(tmp_path: Path) -> None:
+    async def story(node: Node, restic: Restic, folder: Path) -> None:
+        with pytest.raises(StackdError) as away:
+            await node.keeper.back_up(restic, DATA, silent)
+        assert away.value.code == "backup.repository.missing"
+        await restic.open()
+        node.exit_code = 3
+        with pytest.raises(StackdError, match="ended with code 3: no such database"):
+            await node.keeper.back_up(restic, BackUp(volume="data", label="data", before="dump"), silent)
+        assert (node.paused, await restic.snapshots("data")) == (0, ())
+
+    beside(tmp_path, story)
+
+
+def test_nobody_is_held_longer_than_a_minute(tmp_path: Path) -> None:
+    class Slow(Restic):
+        """Finds something new each time, and takes an hour for it once the service is held."""
+
+        async def back_up(self, *what: object, gently: bool = False, **how: object) -> Made:
+            await asyncio.sleep(1 if gently else 3600)
+            return Made(snapshot="a", size_bytes=1, added_bytes=1, changed=True)
+
+    async def story() -> None:
+        node, loop = Node(tmp_path), asyncio.get_running_loop()
+        await node.volume_folder("data", make=True)
+        begun = loop.time()
+        with pytest.raises(StackdError) as late:
+            await node.keeper.back_up(Slow(Repository(location="/nowhere"), None), DATA, silent)
+        assert (late.value.code, round(loop.time() - begun)) == ("backup.held_too_long", 61)
+        assert (node.paused, node.is_paused) == (1, False)
+
+    in_virtual_time(story())
+
+
+def test_a_restore_that_breaks_off_leaves_everything_as_it_was(tmp_path: Path) -> None:
+    class BreaksOff(Restic):
+        async def restore(self, snapshot: str, target: Path) -> None:
+            await super().restore(snapshot, target)
+            raise StackdError("backup.repository.failed", "connection reset by peer")
+
+    async def story(node: Node, restic: Restic, folder: Path) -> None:
+        await restic.open()
+        made = await node.keeper.back_up(restic, DATA, silent)
+        (folder / "table").write_text("two")
+        with (
+            BreaksOff(Repository(location=f"{tmp_path}/repository", password="x"), None) as broken,
+            pytest.raises(StackdError, match="reset by peer"),
+        ):
+            await node.keeper.restore(broken, Restore(snapshot=made.snapshot, into="before", over="data"), silent)
+        assert (node.names(), node.stopped, (folder / "table").read_text()) == (["data"], 0, "two")
+
+    beside(tmp_path, story)
+
+
+def test_a_volume_is_held_if_it_has_changed_and_comes_back_at_one_stroke(tmp_path: Path) -> None:
+    async def story(node: Node, restic: Restic, folder: Path) -> None:
+        await restic.open()
+        first = await node.keeper.back_up(restic, DATA, silent)
+        again = BackUp(volume="data", label="data", parent=first.snapshot)
+        assert (await node.keeper.back_up(restic, again, silent)).held_ns == 0
+        assert node.paused == 1, "nothing had changed"
+        assert len(whole_ones(await restic.snapshots("data"))) == 2
+        (folder / "table").write_text("two")
+
+        with pytest.raises(StackdError):
+            await node.keeper.restore(restic, Restore(snapshot="nothing", into="before", over="data"), silent)
+        assert (node.names(), node.stopped, (folder / "table").read_text()) == (["data"], 0, "two")
+        assert await node.keeper.restore(restic, Restore(snapshot=first.snapshot, into="before", over="data"), silent)
+        assert ((folder / "table").read_text(), node.stopped) == ("one", 1)
+        assert (tmp_path / "volumes/before/_data/table").read_text() == "two"
+        with pytest.raises(StackdError) as there:
+            await node.keeper.restore(restic, Restore(snapshot=first.snapshot, into="before"), silent)
+        assert there.value.code == "backup.volume.exists"
+
+    beside(tmp_path, story)
+
+
+def test_who_finds_the_repository_locked_waits_for_the_others(tmp_path: Path) -> None:
+    environment = {**os.environ, "RESTIC_REPOSITORY": f"{tmp_path}/repository", "RESTIC_PASSWORD": "x"}
+
+    def is_locked() -> bool:
+        return any("tmp" not in path.name for path in (tmp_path / "repository/locks").iterdir())
+
+    def lock() -> subprocess.Popen[bytes]:
+        """Somebody who frees room there, and stands still."""
+        while True:
+            other = subprocess.Popen(["restic", "--no-cache", "prune"], env=environment, stdout=subprocess.DEVNULL)
+            while other.poll() is None and not is_locked():
+                time.sleep(0.001)
+            other.send_signal(signal.SIGSTOP)
+            if other.poll() is None and is_locked():
+                return other
+            other.send_signal(signal.SIGCONT)
+            other.wait()
+
+    async def story(node: Node, restic: Restic, folder: Path) -> None:
+        await restic.open()
+        other = lock()
+        try:
+            with pytest.raises(StackdError) as locked:
+                await restic.forget("latest")
+            assert locked.value.code == "backup.repository.locked"
+            assert await restic.snapshots("data") == (), "who only reads needs no lock"
+            asyncio.get_running_loop().call_later(2, other.send_signal, signal.SIGCONT)
+            made = await node.keeper.back_up(restic, DATA, silent)
+        finally:
+            other.kill()
+            other.wait()
+        assert [one.id for one in await restic.snapshots("data")] == [made.snapshot]
+
+    beside(tmp_path, story)

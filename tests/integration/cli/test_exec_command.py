@@ -1,0 +1,186 @@
+"""`stackd exec` as people type it, against a manager in this process whose one node runs the commands as plain processes."""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import tempfile
+from collections.abc import AsyncIterator, Awaitable, Callable
+from contextlib import asynccontextmanager
+from pathlib import Path
+from typing import Any
+
+import pytest
+from stackd.api.control import METHODS
+from stackd.api.server import serve_unix
+from stackd.spec.stack import ContainerSpec, ServiceSpec, StackSpec, TaskSpec
+
+from control_builders import ANN, LiveManager
+from node import STACKD, Ended
+from plain_tasks import PlainTasks, visits
+
+SECONDS = 30.0
+
+SHOP = StackSpec(name="shop", services=(ServiceSpec(name="web", task=TaskSpec(container=ContainerSpec(image="a:1"))),))
+
+
+class Host:
+    def __init__(self, manager: LiveManager, tasks: PlainTasks, socket: Path) -> None:
+        self.manager, self.tasks, self._socket = manager, tasks, socket
+
+    async def start(self, *arguments: str, command: str = "exec", **streams: Any) -> asyncio.subprocess.Process:
+        environment = {**os.environ, "STACKD_HOST": f"unix://{self._socket}"}
+        return await asyncio.create_subprocess_exec(*STACKD, command, *arguments, env=environment, **streams)
+
+    async def run(self, *arguments: str, command: str = "exec", given: bytes | None = None) -> Ended:
+        pipe = asyncio.subprocess.PIPE
+        process = await self.start(*arguments, command=command, stdin=pipe, stdout=pipe, stderr=pipe)
+        async with asyncio.timeout(SECONDS):
+            out, err = await process.communicate(given)
+        assert process.returncode is not None
+        return Ended(process.returncode, out.decode(), err.decode())
+
+
+@asynccontextmanager
+async def host(root: Path | None) -> AsyncIterator[Host]:
+    with tempfile.TemporaryDirectory(prefix="stackd-exec-") as folder:
+        async with asyncio.TaskGroup() as group, LiveManager().running() as manager:
+            tasks = PlainTasks(group, root)
+            manager.logs.commands = tasks.session
+            await manager.apply(SHOP)
+            await manager.settle()
+            socket = Path(folder) / "stackd.sock"
+            async with serve_unix(socket, METHODS, lambda _: manager.calls, lambda _: ANN):
+                yield Host(manager, tasks, socket)
+
+
+def beside(story: Callable[[Host], Awaitable[None]], root: Path | None = None) -> None:
+    """`root` has the files of the tasks."""
+
+    async def main() -> None:
+        async with host(root) as present:
+            await story(present)
+
+    asyncio.run(main())
+
+
+def test_a_command_has_its_input_its_outputs_and_its_exit_code() -> None:
+    async def story(host: Host) -> None:
+        said = await host.run("-e", "A=1", "shop_web", "sh", "-c", "echo $TASK$A; echo wrong >&2; exit 7")
+        assert said == Ended(7, "11\n", "wrong\n")
+        large = await host.run("-i", "shop_web.1", "wc", "-c", given=b"x" * 1_000_000)
+        assert (large.code, large.out.strip()) == (0, "1000000")
+        missing = await host.run("shop_web", "no-such-program")
+        assert (missing.code, "not found in $PATH" in missing.err) == (127, True)
+        assert "error[service.unknown]" in (await host.run("shop_db", "ls")).err
+        told = [event for event in host.manager.view.events.values() if event.kind == "task.command"]
+        assert (told[0].subject, told[0].message, told[0].principal) == ("shop_web.1", "sh is run in it", ANN.principal)
+
+    beside(story)
+
+
+def test_a_shell_has_a_terminal_of_our_size_and_gets_ctrl_c() -> None:
+    async def story(host: Host) -> None:
+        ours, theirs = os.openpty()
+        os.set_blocking(ours, False)
+        script = "stty size; trap 'echo caught; exit 3' INT; echo ready; while :; do sleep 0.1; done"
+        process = await host.start("-it", "shop_web", "sh", "-c", script, stdin=theirs, stdout=theirs, stderr=theirs)
+        os.close(theirs)
+        shown = b""
+        async with asyncio.timeout(SECONDS):
+            while b"ready" not in shown:
+                shown += _read(ours)
+                await asyncio.sleep(0.02)
+            os.write(ours, b"\x03")
+            while b"caught" not in shown:
+                shown += _read(ours)
+                await asyncio.sleep(0.02)
+            assert await process.wait() == 3
+        os.close(ours)
+
+    beside(story)
+
+
+def test_a_command_ends_with_whoever_wants_it() -> None:
+    async def story(host: Host) -> None:
+        process = await host.start("shop_web", "sleep", "1000", stdout=asyncio.subprocess.DEVNULL)
+        async with asyncio.timeout(SECONDS):
+            while not host.tasks.running:
+                await asyncio.sleep(0.02)
+            process.kill()
+            await process.wait()
+            while visits():
+                await asyncio.sleep(0.02)
+
+    beside(story)
+
+
+@pytest.mark.needs("root")
+def test_files_are_copied_out_of_a_task_and_into_it(tmp_path: Path) -> None:
+    root, mine = tmp_path / "root", tmp_path / "mine"
+    (root / "data/deep").mkdir(parents=True)
+    (root / "data/deep/page").write_bytes(b"x" * 3_000_000)
+    (root / "data/now").symlink_to("deep")
+    mine.mkdir()
+
+    async def story(host: Host) -> None:
+        async def copied(*arguments: str, given: bytes | None = None) -> Ended:
+            ended = await host.run(*arguments, command="cp", given=given)
+            assert ended.code == 0, ended.err
+            return ended
+
+        assert (await copied("shop_web:/data", str(mine))).err == "copied 4 files and folders from shop_web.1\n"
+        assert (mine / "data/deep/page").stat().st_size == 3_000_000
+        await copied("shop_web.1:data/deep/page", f"{mine}/new")
+        await copied("-L", "shop_web:/data/now", str(mine))
+        assert (mine / "now/page").is_file()
+        (mine / "small").write_text("small")
+        for place, name in ((f"{mine}/small", "/data/now"), (f"{mine}/small", "/data/other"), (f"{mine}/now/.", "/data/deep")):
+            await copied(place, f"shop_web:{name}")
+        assert [(root / "data" / one).read_text() for one in ("deep/small", "other")] == ["small", "small"]
+        archive = await copied("shop_web:/data/other", "-")
+        await copied("-", "shop_web:/", given=archive.out.encode())
+        assert (root / "other").read_text() == "small"
+
+        used = (await host.run("shop_web", "-o", "json", command="stats")).json()
+        assert [(one["task"], one["threads"] > 0) for one in used["items"]] == [("shop_web.1", True)]
+
+        for source, target, words in (
+            ("shop_web:/missing", str(mine), "/missing: No such file"),
+            (f"{mine}/missing", "shop_web:/", "missing: No such file"),
+            (f"{mine}/data", "shop_web:/data/other", "is a file, and what is copied is a folder"),
+            (f"{mine}/small", "shop_web:/no/such/place", "/no/such: No such file"),
+            ("shop_web:/data", f"{mine}/no/such", "there is no folder"),
+            (str(mine), str(mine), "one of the two has to be in a task"),
+        ):
+            refused = await host.run(source, target, command="cp")
+            assert (refused.code != 0, words in refused.err) == (True, True), refused
+
+    beside(story, root)
+
+
+def test_a_detached_command_goes_on_without_whoever_began_it(tmp_path: Path) -> None:
+    async def story(host: Host) -> None:
+        wait = f"until test -e {tmp_path}/go; do sleep 0.05; done"
+        script = f"echo lost; {wait}; test -t 1 && echo terminal > {tmp_path}/done || echo none > {tmp_path}/done"
+        for options, word in ((("-d",), "none"), (("-dt",), "terminal")):
+            assert await host.run(*options, "shop_web", "sh", "-c", script) == Ended(0, "", "")
+            assert not (tmp_path / "done").exists()
+            (tmp_path / "go").touch()
+            async with asyncio.timeout(SECONDS):
+                while not (tmp_path / "done").exists() or not (tmp_path / "done").read_text():
+                    await asyncio.sleep(0.02)
+            assert (tmp_path / "done").read_text() == f"{word}\n"
+            (tmp_path / "done").unlink()
+            (tmp_path / "go").unlink()
+        missing = await host.run("-d", "shop_web", "no-such-program")
+        assert (missing.code, "not found in $PATH" in missing.err) == (127, True)
+
+    beside(story)
+
+
+def _read(descriptor: int) -> bytes:
+    try:
+        return os.read(descriptor, 4096)
+    except OSError:
+        return b""

@@ -1,0 +1,127 @@
+"""Networks and published ports of a cluster lead from node to node."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+
+from between_nodes import inside
+from cluster import Cluster, ClusterNode, cluster_of
+
+pytestmark = [pytest.mark.needs("root", "net"), pytest.mark.timeout(300)]
+
+SERVER = """
+import os, socketserver
+class Who(socketserver.BaseRequestHandler):
+    def handle(self):
+        self.request.sendall(f"{os.environ['NODE']} {self.client_address[0].removeprefix('::ffff:')}".encode())
+class Server(socketserver.ThreadingTCPServer):
+    address_family, request_queue_size = socketserver.socket.AF_INET6, 100
+Server(("::", 80), Who).serve_forever()
+"""
+
+STACK = f"""
+name: my
+services:
+  web:
+    image: python:3-alpine
+    command: [python3, -c, {json.dumps(SERVER)}]
+    environment: {{NODE: "{{{{.Node.Hostname}}}}"}}
+    networks: [front]
+    ports: ["8080:80"]
+    deploy:
+      replicas: 3
+      placement: {{max_replicas_per_node: 1}}
+  client:
+    image: python:3-alpine
+    command: [sleep, "1000"]
+    networks: [front]
+    deploy: {{mode: global}}
+networks:
+  front: {{name: my-network, external: true}}
+"""
+
+ASK = """
+import json, socket, sys
+def ask(family, address):
+    with socket.socket(family) as client:
+        client.settimeout(3)
+        try:
+            client.connect((address, 80))
+            return client.recv(99).decode().split()[0]
+        except OSError as error:
+            return type(error).__name__
+def names(name, family):
+    return sorted({found[4][0] for found in socket.getaddrinfo(name, 80, family, socket.SOCK_STREAM)})
+v4, v6 = (names("web", family) for family in (socket.AF_INET, socket.AF_INET6))
+print(json.dumps({
+    "virtual": v4 + v6,
+    "tasks": names("tasks.web", socket.AF_INET),
+    "v4": sorted({ask(socket.AF_INET, v4[0]) for _ in range(30)}),
+    "v6": sorted({ask(socket.AF_INET6, v6[0]) for _ in range(30)}),
+}))
+"""
+
+KNOCK = """
+import socket, sys
+for _ in range(30):
+    with socket.create_connection((sys.argv[1], 8080), timeout=3) as client:
+        print(client.recv(99).decode())
+"""
+
+
+@pytest.fixture
+def cluster() -> Iterator[Cluster]:
+    with cluster_of(3) as cluster:
+        cluster.form(managers=1)
+        yield cluster
+
+
+def as_seen_by(node: ClusterNode) -> dict[str, list[str]]:
+    found: dict[str, list[str]] = json.loads(inside(node, "my_client", "python3", "-c", ASK))
+    return found
+
+
+def knocked(client: ClusterNode, entrance: str) -> set[str]:
+    """Who answers at the published port there, and whom he sees."""
+    return set(client.host_of.run("python3", "-c", KNOCK, entrance).splitlines())
+
+
+def test_a_service_is_reached_from_every_node_wherever_its_tasks_are(cluster: Cluster) -> None:
+    first, everybody = cluster[0], ["node1", "node2", "node3"]
+    file = Path(first.home / "stack.yaml")
+    file.write_text(STACK)
+    assert first.cli("network", "create", "--ipv6", "my-network").code == 0
+    done = first.cli("apply", "-f", file)
+    assert done.code == 0, done.err
+    assert "can't reach each other" not in done.out + done.err
+
+    def reached_from(node: ClusterNode) -> dict[str, list[str]] | None:
+        """What the node's client sees, once it reaches all tasks in both ways."""
+        view = as_seen_by(node)
+        return view if view["v4"] == view["v6"] == everybody else None
+
+    views = [
+        cluster.eventually(lambda node=node: reached_from(node), f"{node.name} reaches all tasks") for node in cluster.nodes
+    ]
+    assert views[0] == views[1] == views[2]
+    assert (len(views[0]["virtual"]), len(views[0]["tasks"])) == (2, 3)
+
+    # All nodes say that this is so, and what isn't.
+    inspect = ("network", "inspect", "--verbose", "my-network")
+    cluster.eventually(lambda: first.cli(*inspect).out.count("as it is to be") == 3, "all nodes say so")
+
+    # The published port answers on every node, and leads to the tasks of all; those elsewhere see the client, too.
+    client = cluster[2].host_of.address
+    everybody_sees = {f"node1 {client}", f"node2 {client}", f"node3 {cluster[0].host_of.address}"}
+    cluster.eventually(lambda: knocked(cluster[2], cluster[0].host_of.address) == everybody_sees, "all tasks answer")
+    file.write_text(STACK.replace("replicas: 3", "replicas: 1"))
+    assert first.cli("apply", "-f", file).code == 0
+    (task,) = first.running_tasks("my_web")
+    for node in cluster.nodes:
+        cluster.eventually(
+            lambda node=node: {text.split()[0] for text in knocked(node, "127.0.0.1")} == {task.node}, "the last one answers"
+        )

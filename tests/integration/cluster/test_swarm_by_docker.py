@@ -1,0 +1,73 @@
+"""Docker's own command forms a cluster of three, works through a manager that doesn't lead, and while the leader dies."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+import pytest
+
+from cluster import Cluster, cluster_of
+from docker_commands import DockerCommand, type_all
+from image_archives import busybox_image
+
+pytestmark = [pytest.mark.needs("root", "net", "docker"), pytest.mark.timeout(240)]
+
+IMAGE = "hello:1"
+
+
+@pytest.fixture
+def cluster() -> Iterator[Cluster]:
+    """Three daemons that belong to no cluster yet."""
+    with cluster_of(3) as cluster:
+        yield cluster
+
+
+def test_the_tutorial_of_swarm_forms_a_cluster_that_outlives_its_leader(cluster: Cluster) -> None:
+    one, two, three = map(DockerCommand, cluster.nodes)
+    assert "This node is not a swarm manager" in one.refused("node ls")
+    said = one("swarm init --advertise-addr eth0")
+    assert "docker swarm join --token STKN-1-" in said
+    assert "already part of a swarm" in one.refused("swarm init")
+    join = next(line for line in one("swarm join-token manager").splitlines() if "swarm join" in line)
+    assert "is not a whole join token" in two.refused("swarm join --token SWMTKN-1-x 10.213.0.1:2377")
+    for docker in (two, three):
+        assert "joined a swarm as a manager" in docker(join.strip().removeprefix("docker "))
+    cluster.until_ready(3)
+
+    archive = cluster[0].home / "hello.tar"
+    archive.write_bytes(busybox_image(name=IMAGE))
+    assert cluster[0].cli("image", "push", "--file", archive).code == 0
+    type_all(two, cluster[1].home, image=IMAGE, node="node2")
+
+    one("service create --detach --no-resolve-image --name before IMAGE sleep 1000".replace("IMAGE", IMAGE))
+    cluster[0].kill()
+    two(f"service create --detach --no-resolve-image --name after {IMAGE} sleep 1000")  # nobody leads for a moment
+    assert {"before", "after"} <= set(three("service ls --format '{{.Name}}'").split())
+    cluster.eventually(lambda: "Unreachable" in two("node ls"), "the managers miss it")
+
+    cluster[0].start()
+    cluster.until_ready(3)
+    old = two("swarm join-token --quiet worker")
+    assert two("swarm join-token --quiet --rotate worker") != old
+    keys = cluster[2].data / "key"
+    unlocked = keys.read_bytes()
+    two("swarm update --task-history-limit 3 --autolock --dispatcher-heartbeat 9s")
+    shown = two("info")
+    assert "Heartbeat Period: 9 seconds" in shown
+    assert "no effect here: Dispatcher.HeartbeatPeriod" in shown
+    key = two("swarm unlock-key --quiet").strip()
+    cluster.eventually(lambda: keys.read_bytes() != unlocked, "the third manager has locked its keys")
+    cluster[2].kill()
+    cluster[2].start()
+    assert "locked" in three("info --format '{{.Swarm.LocalNodeState}}'")
+    assert three.run("swarm unlock", "wrong\n").code
+    assert three.run("swarm unlock", f"{key}\n").code == 0
+    cluster.until_ready(3)
+    two("swarm update --autolock=false")
+    root = two("swarm ca")
+    assert "BEGIN CERTIFICATE" in root
+    assert two("swarm ca --rotate --quiet") != root
+    assert two("swarm ca") != root
+    three("swarm leave --force")
+    assert "inactive" in three("info --format '{{.Swarm.LocalNodeState}}'")
+    cluster.eventually(lambda: "node3" not in two("node ls"), "the others have let go of it")

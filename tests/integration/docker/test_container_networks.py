@@ -1,0 +1,174 @@
+"""Containers on networks of the cluster: everything is there in their first moment, and outlives daemons."""
+
+from __future__ import annotations
+
+import asyncio
+import subprocess
+from collections.abc import Callable, Mapping
+from dataclasses import replace
+from typing import TYPE_CHECKING
+
+import msgspec
+import pytest
+from stackd.agent.executor.base import Controller, TaskContext
+from stackd.agent.executor.docker import DockerExecutor
+from stackd.agent.executor.process.clusternetworks import look_at_networks
+from stackd.agent.executor.process.listeners import open_ports
+from stackd.api.dispatch import KNOWS_NETWORKS
+from stackd.base.errors import TaskFault
+from stackd.base.ids import NetworkId, NodeId, ServiceId
+from stackd.base.time import Instant
+from stackd.engine.state.values import Attachment
+from stackd.net.intent import Member, NetworkIntent, NetworkService, NodeNetworks
+from stackd.spec.stack import NetworkAttachment, NetworkSpec
+
+from docker_builders import a_context, shell
+
+if TYPE_CHECKING:
+    from conftest import Bench
+
+pytestmark = pytest.mark.needs("root", "docker", "net")
+
+Run = Callable[..., None]
+
+SERVE = "mkdir /www; echo {name} > /www/index.html; exec httpd -f -p 80 -h /www"
+FIRST_WORDS = "wget -qO- http://web/; nslookup web; nslookup tasks.web; ip -o address; hostname -i"
+
+
+def on(context: TaskContext, addresses: Mapping[str, str], *, internal: bool = False) -> TaskContext:
+    """The task with these addresses, by network."""
+    return replace(
+        context,
+        assignment=msgspec.structs.replace(
+            context.assignment,
+            attachments=tuple(
+                Attachment(network=NetworkId(name), v4=f"{address}/24", v6=f"fd00:9::{address.rpartition('.')[2]}/64")
+                for name, address in addresses.items()
+            ),
+        ),
+        spec=msgspec.structs.replace(context.spec, networks=tuple(NetworkAttachment(network=name) for name in addresses)),
+        networks={name: NetworkSpec(name=name, internal=internal) for name in addresses},
+    )
+
+
+def a_server(name: str, address: str) -> TaskContext:
+    return on(a_context(shell(SERVE.format(name=name)), stop_signal="SIGKILL"), {"front": address})
+
+
+def intent(*servers: TaskContext) -> NodeNetworks:
+    members = tuple(
+        Member(task_id=one.id, node_id=NodeId("node"), slot=1, v4=one.assignment.attachments[0].v4.partition("/")[0])
+        for one in servers
+    )
+    web = NetworkService(id=ServiceId("web"), name="shop_web", stack="shop", aliases=("web",), v4="10.9.0.100", members=members)
+    return NodeNetworks(
+        generation=1, complete=True, networks=(NetworkIntent(id=NetworkId("front"), name="front", services=(web,)),)
+    )
+
+
+async def running(executor: DockerExecutor, context: TaskContext) -> Controller:
+    task = executor.controller(context)
+    await task.prepare()
+    await task.start()
+    return task
+
+
+async def serving(executor: DockerExecutor, context: TaskContext) -> Controller:
+    """A task of `a_server` that answers."""
+    task = await running(executor, context)
+    while 80 not in open_ports(await task.pid()):
+        await asyncio.sleep(0.01)
+    return task
+
+
+async def said(task: Controller) -> str:
+    """All that it has written, once it has ended."""
+    await task.wait()
+    return "\n".join(
+        [line.line.decode() async for block in task.logs(follow=False, tail=-1, since=Instant(0)) for line in block]
+    )
+
+
+async def asked(bench: Bench, container: str, command: str) -> str:
+    """What a command says in a running container."""
+    return await asyncio.to_thread(bench.dockerd.docker, "exec", container, "sh", "-c", command)
+
+
+def test_a_container_finds_and_reaches_others_in_its_first_moment(bench: Bench, run: Run) -> None:
+    async def scenario() -> None:
+        async with bench.executor() as executor:
+            assert KNOWS_NETWORKS in (await executor.describe()).features
+            server = a_server("one", "10.9.0.2")
+            executor.heed_networks(intent(server))
+            await serving(executor, server)
+            words = await said(await running(executor, on(a_context(shell(FIRST_WORDS)), {"front": "10.9.0.3"})))
+            assert words.startswith("one\n")
+            assert "Address: 10.9.0.100" in words
+            assert "Address: 10.9.0.2" in words
+            assert "inet 10.9.0.3/24" in words
+            assert "inet6 fd00:9::3/64" in words
+            assert words.split()[-1] == "10.9.0.3"
+
+            lonely = on(a_context(shell("ip -o link; cat /proc/net/route")), {"back": "10.8.0.2"}, internal=True)
+            words = await said(await running(executor, lonely))
+            assert "eth1" in words
+            assert "eth0" not in words
+
+            with pytest.raises(TaskFault, match='exec: "nothing": executable file not found') as fault:
+                await running(executor, on(a_context(("nothing",)), {"front": "10.9.0.4"}))
+            assert fault.value.code == "agent.docker.start"
+
+    run(scenario)
+
+
+def test_names_and_addresses_outlive_daemons_and_are_mended(bench: Bench, run: Run) -> None:
+    async def scenario() -> None:
+        server = a_server("one", "10.9.0.2")
+        async with bench.executor() as executor:
+            executor.heed_networks(intent(server))
+            task = await serving(executor, server)
+            container, pid = bench.containers()[0], await task.pid()
+        assert await asked(bench, container, "wget -qO- http://web/") == "one\n"
+        async with bench.executor() as executor:
+            found = executor.controller(server)
+            assert (await found.adopt()).running  # type: ignore[union-attr]
+            assert await asked(bench, container, "wget -qO- http://tasks.web/") == "one\n"
+            await asyncio.to_thread(
+                subprocess.run, ["nsenter", "-t", str(pid), "-n", "ip", "link", "delete", "eth1"], check=True
+            )
+            assert look_at_networks(bench.state_dir)[1] or executor.mended
+            while look_at_networks(bench.state_dir) != (1, []):
+                await asyncio.sleep(0.1)
+            assert executor.mended
+            await found.stop()
+            await found.remove()
+            assert await executor.known_tasks() == ()
+
+    run(scenario)
+
+
+def test_containers_on_the_engines_networks_go_on_and_find_new_ones(bench: Bench, run: Run) -> None:
+    """As those that an earlier version has started."""
+
+    async def scenario() -> None:
+        old, new = a_server("old", "10.9.0.2"), a_server("new", "10.9.0.3")
+        async with bench.executor() as executor:
+            executor._host.front.home = None
+            before = await serving(executor, old)
+            container, pid = bench.containers()[0], await before.pid()
+        async with bench.executor() as executor:
+            executor.heed_networks(intent(old, new))
+            found = executor.controller(old)
+            await found.adopt()
+            assert await found.pid() == pid
+            await serving(executor, new)
+            answers: set[str] = set()
+            while answers != {"old\n", "new\n"}:
+                answers.add(await asked(bench, container, "wget -qO- http://web/"))
+            words = await said(await running(executor, on(a_context(shell(FIRST_WORDS)), {"front": "10.9.0.4"})))
+            assert "Address: 10.9.0.2" in words
+            await found.stop()
+            await found.remove()
+            assert "front" not in bench.dockerd.docker("network", "ls")
+
+    run(scenario)

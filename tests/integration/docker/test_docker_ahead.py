@@ -1,0 +1,106 @@
+"""Containers that are started before their turn: nothing of theirs runs until it comes, and none is left if it never does."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable
+from dataclasses import replace
+from typing import TYPE_CHECKING
+
+import msgspec
+import pytest
+from stackd.agent.executor.base import Controller, TaskContext
+from stackd.base.time import Instant
+from stackd.engine.state.taskstate import TaskState
+from stackd.spec.stack import Healthcheck
+
+from docker_builders import a_context, shell
+
+if TYPE_CHECKING:
+    from conftest import Bench
+
+pytestmark = pytest.mark.needs("root", "docker", "net")
+
+Run = Callable[..., None]
+
+BEGIN = shell("trap 'exit 3' TERM; echo begun; sleep 1000000 & wait")
+
+
+def held(context: TaskContext) -> TaskContext:
+    """The task, made while its predecessor still runs."""
+    return replace(context, assignment=msgspec.structs.replace(context.assignment, desired=TaskState.READY))
+
+
+async def said(task: Controller) -> list[bytes]:
+    return [line.line async for block in task.logs(follow=False, tail=-1, since=Instant(0)) for line in block]
+
+
+async def begun(task: Controller) -> None:
+    while await said(task) != [b"begun"]:
+        await asyncio.sleep(0.02)
+
+
+def test_a_container_is_started_ahead_and_its_program_begins_at_its_turn(bench: Bench, run: Run) -> None:
+    context = held(a_context(BEGIN))
+
+    def state() -> dict[str, object]:
+        return bench.dockerd.inspect(bench.containers()[0])["State"]  # type: ignore[no-any-return]
+
+    async def scenario() -> None:
+        async with bench.task(context) as task:
+            await task.prepare()
+            await task.stand_by()
+            assert state()["Running"]
+        async with bench.task(context) as task:  # a later daemon
+            found = await task.adopt()
+            assert found is not None
+            assert (found.running, found.exit, await said(task)) == (False, None, [])
+            since = state()["StartedAt"]
+            await task.start()
+            await begun(task)
+            assert state()["StartedAt"] == since
+            stopped = await task.stop()
+            assert stopped is not None
+            assert stopped.code == 3
+            await task.remove()
+
+    run(scenario)
+
+
+def test_a_container_whose_turn_never_comes_or_that_is_killed_before_does_no_harm(bench: Bench, run: Run) -> None:
+    async def scenario() -> None:
+        async with bench.executor() as executor:
+            unneeded, killed, hurried, probed = (
+                executor.controller(held(a_context(BEGIN, healthcheck=check)))
+                for check in (None, None, None, Healthcheck(test=("CMD", "true")))
+            )
+            for task in (unneeded, killed, hurried, probed):
+                await task.prepare()
+            await asyncio.gather(unneeded.stand_by(), killed.stand_by(), probed.stand_by())
+            assert await unneeded.pid()
+            assert not await probed.pid()
+            assert await unneeded.stop() is None
+            assert not await unneeded.pid()
+
+            found = await killed.adopt()
+            assert found is not None
+            await asyncio.to_thread(bench.dockerd.docker, "kill", found.handle.container_id)
+            assert (await killed.wait()).code == 137
+            await killed.start()
+            await begun(killed)
+
+            waiting = asyncio.ensure_future(hurried.stand_by())
+            await asyncio.sleep(0.01)
+            waiting.cancel()
+            await hurried.start()
+            await begun(hurried)
+            ended = asyncio.ensure_future(hurried.wait())
+            stopped = await hurried.stop()
+            assert stopped is not None
+            assert (stopped.code, (await ended).code) == (3, 3)
+            for task in (unneeded, killed, hurried, probed):
+                await task.remove()
+            assert bench.containers() == []
+            assert await executor.known_tasks() == ()
+
+    run(scenario)

@@ -1,0 +1,27 @@
+"""Files, processes and figures of a container, asked for by its task."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import TYPE_CHECKING
+
+import pytest
+
+from docker_builders import a_context
+from opened_tasks import is_open
+
+if TYPE_CHECKING:
+    from conftest import Bench
+
+pytestmark = [pytest.mark.needs("root", "docker")]
+
+
+def test_a_container_is_open_to_whoever_asks_its_task(bench: Bench, run: Callable[..., None]) -> None:
+    async def scenario() -> None:
+        async with bench.task(a_context()) as task:
+            await task.prepare()
+            await task.start()
+            await is_open(task)
+            await task.remove()
+
+    run(scenario)

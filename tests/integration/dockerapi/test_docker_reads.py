@@ -1,0 +1,110 @@
+"""Docker's own command looks at a cluster, and at the engine of the node that it asks."""
+
+from __future__ import annotations
+
+import asyncio
+
+import pytest
+from stackd.spec.stack import ContainerSpec, ServiceSettings, ServiceSpec, StackSpec, TaskSpec
+
+from docker_clients import SECONDS, DockerHost, SmallEngine, with_docker
+
+pytestmark = pytest.mark.needs("docker")
+
+SHOP = StackSpec(
+    name="shop",
+    services=(
+        ServiceSpec(
+            name="web",
+            task=TaskSpec(container=ContainerSpec(image="busybox:1", command=("sleep", "9"))),
+            settings=ServiceSettings(replicas=2, labels=(("tier", "front"),)),
+        ),
+    ),
+)
+
+
+def test_the_cluster_is_what_dockers_command_shows() -> None:
+    async def story(host: DockerHost) -> None:
+        await host.manager.apply(SHOP)
+        await host.manager.settle()
+        (service,) = await host.told("service", "ls", "--filter", "label=tier=front")
+        assert (service["Name"], service["Replicas"], service["Image"]) == ("shop_web", "2/2", "busybox:1")
+        tasks = await host.told("service", "ps", "shop_web")
+        assert [(task["Name"], task["Node"]) for task in tasks] == [("shop_web.1", "host1"), ("shop_web.2", "host1")]
+        assert [task["Name"] for task in await host.told("stack", "ps", "shop")] == ["shop_web.1", "shop_web.2"]
+        assert [(stack["Name"], stack["Services"]) for stack in await host.told("stack", "ls")] == [("shop", "1")]
+        (node,) = await host.told("node", "ls")
+        assert (node["Hostname"], node["Self"], node["ManagerStatus"]) == ("host1", True, "Leader")
+        (info,) = await host.told("info")
+        assert (info["Swarm"]["LocalNodeState"], info["Swarm"]["Nodes"]) == ("active", 1)
+        pretty = await host.docker("service", "inspect", "--pretty", "shop_web")
+        assert "Args:\t\tsleep 9" in pretty.out
+        assert "no such service: nope" in (await host.docker("service", "inspect", "nope")).err
+        assert "invalid filter 'bogus'" in (await host.docker("service", "ls", "--filter", "bogus=1")).err
+        assert "without a Docker engine" in (await host.docker("ps")).err
+
+    with_docker(story)
+
+
+def test_everything_else_is_between_the_client_and_the_engine() -> None:
+    engine = SmallEngine(oldest="1.44", api="1.50")
+
+    async def story(host: DockerHost) -> None:
+        assert [one["Names"] for one in await host.told("ps")] == ["there"]
+        assert [one["Name"] for one in await host.told("network", "ls")] == ["bridge"]  # not what stackd has made for itself
+        status, _ = await host.ask("GET /v1.24/containers/json HTTP/1.1")
+        assert status == 200
+        assert engine.heads[-1].startswith(b"GET /v1.44/containers/json ")
+        reader, writer = await asyncio.open_unix_connection(str(host.socket))
+        writer.write(b"POST /v1.44/echo HTTP/1.1\r\nHost: x\r\nConnection: Upgrade\r\nUpgrade: tcp\r\n\r\n")
+        head = await reader.readuntil(b"\r\n\r\n")
+        assert head.startswith(b"HTTP/1.1 101 UPGRADED")
+        sent = bytes(range(256)) * 20_000
+        writer.write(sent)
+        writer.write_eof()  # the answer to it comes all the same
+        async with asyncio.timeout(SECONDS):
+            assert await reader.read() == sent + b"%d bytes" % len(sent)
+        writer.close()
+
+    with_docker(story, engine)
+
+
+def test_clients_that_leave_in_the_middle_leave_nothing_behind() -> None:
+    engine = SmallEngine()
+
+    async def story(host: DockerHost) -> None:
+        clients = []
+        for path in (b"events", b"containers/there/logs") * 10:
+            reader, writer = await asyncio.open_unix_connection(str(host.socket))
+            writer.write(b"GET /v1.41/%s HTTP/1.1\r\nHost: x\r\n\r\n" % path)
+            await reader.readuntil(b"\r\n\r\n")
+            clients.append(writer)
+        async with asyncio.timeout(SECONDS):
+            while engine.open < len(clients):
+                await asyncio.sleep(0.01)
+        for writer in clients:
+            writer.transport.abort()
+        async with asyncio.timeout(SECONDS):
+            while engine.open:
+                await asyncio.sleep(0.01)
+
+    with_docker(story, engine)
+
+
+@pytest.mark.parametrize(
+    ("request_line", "status"),
+    [
+        ("GET /v1.41/services?filters={ HTTP/1.1", 400),
+        ("GET /v1.41/nothing/there HTTP/1.1", 404),
+        ("GET /v1.12/services HTTP/1.1", 400),
+        ("GET /v1.41/services/a/b/c HTTP/1.1", 404),
+        ("GET /services HTTP/1.1", 200),
+    ],
+)
+def test_requests_get_the_status_that_clients_act_on(request_line: str, status: int) -> None:
+    async def story(host: DockerHost) -> None:
+        answer = await host.ask(request_line)
+        assert answer[0] == status
+        assert status == 200 or b'{"message":"' in answer[1]
+
+    with_docker(story, SmallEngine())

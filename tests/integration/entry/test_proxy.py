@@ -1,0 +1,23 @@
+"""The proxy of an entry node, with real clients: curl, gRPC, a websocket."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+
+from entry_place import told_alone
+
+pytestmark = pytest.mark.needs("root", "net", "haproxy")
+
+
+def test_clients_get_what_they_ask_for_whatever_changes_and_a_proxy_is_found_again_and_mended(tmp_path: Path) -> None:
+    found = told_alone(Path(__file__).with_name("proxy_story.py"), tmp_path)
+    first, second, third = (f"127.0.1.{number}" for number in (1, 2, 3))
+    assert found["paths"] == [first, second, second, first, third, "No service h"], "the longest path wins"
+    assert (found["call"], found["stream"]) == ("hi", 5)
+    assert (found["after_change"], found["finishes"]) == (third, first), "a request goes on with the task that it has"
+    assert found["websocket"] == "still there"
+    assert found["without_us"] == third
+    assert found["found_again"]
+    assert found["removed"] == ""

@@ -1,0 +1,129 @@
+"""Nobody between two hosts reads what an encrypted network carries, and connections outlive the hosts' keys."""
+
+from __future__ import annotations
+
+import json
+import subprocess
+import sys
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+from stackd.engine.state.nodekeys import KEY, NEXT, READY, ROUND
+
+import wired_host
+from hosts import Host, network_of_hosts
+
+pytestmark = pytest.mark.needs("root", "net", "wireguard")
+
+WORD = "a secret word"
+
+SERVER = f"""
+import socket, time
+server = socket.create_server(("", 80))
+print("listens", flush=True)
+client, _ = server.accept()
+try:
+    while True:
+        client.sendall(b"{WORD} " * 100)
+        time.sleep(0.01)
+except OSError:
+    pass  # it has heard enough
+"""
+
+CLIENT = """
+import select, socket, sys, time
+longest, total, left = 0, 0, 100_000
+with socket.create_connection(("10.9.0.2", 80), timeout=10) as client:
+    print("connected", flush=True)
+    while left > 0:
+        before, is_asked = time.monotonic(), select.select([sys.stdin], [], [], 0)[0]
+        heard = len(client.recv(99999))
+        longest = max(longest, time.monotonic() - before)
+        total, left = total + heard, left - heard * bool(is_asked)
+print(total, longest)
+"""
+
+WIRE = f"""
+import select, socket, sys
+wire, ports, read = socket.socket(socket.AF_PACKET, socket.SOCK_RAW, socket.htons(3)), set(), False
+wire.bind(("eth0", 0))
+print("listens", flush=True)
+while wire in select.select([wire, sys.stdin], [], [])[0]:
+    packet = wire.recv(2000)
+    read = read or b"{WORD}" in packet
+    if packet[12:14] == bytes([8, 0]) and packet[23] == socket.IPPROTO_UDP:
+        ports.add(int.from_bytes(packet[36:38], "big"))
+print(read, *ports)
+"""
+
+
+@pytest.fixture
+def hosts() -> Iterator[list[Host]]:
+    with network_of_hosts(2) as network:
+        yield network.hosts
+
+
+def key_in(words: list[str], prefix: str) -> str:
+    return next((word.removeprefix(prefix) for word in words if word.startswith(prefix)), "")
+
+
+def test_tasks_reach_each_other_and_nothing_is_to_be_read_on_the_wire(hosts: list[Host], tmp_path: Path) -> None:
+    running: list[subprocess.Popen[str]] = []
+
+    def run(*command: str) -> subprocess.Popen[str]:
+        running.append(subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True))
+        return running[-1]
+
+    def said(process: subprocess.Popen[str]) -> str:
+        assert process.stdout is not None
+        return process.stdout.readline()
+
+    def tell(keys: list[str], coming: list[str], key_round: int) -> list[list[str]]:
+        """All hosts hear of these keys; what they say then."""
+        peers = [(host.address, *both) for host, *both in zip(hosts, keys, coming, strict=True)]
+        for process in wired:
+            assert process.stdin is not None
+            process.stdin.write(json.dumps((peers, key_round)) + "\n")
+            process.stdin.flush()
+        answers = [said(process).split() for process in wired]
+        assert [answer[0] for answer in answers] == ["ready", "ready"]
+        return answers
+
+    try:
+        wired = [
+            run(*host.enter, sys.executable, wired_host.__file__, str(tmp_path / host.namespace), str(host.number + 1))
+            for host in hosts
+        ]
+        first = [said(process).split() for process in wired]
+        tasks, keys = [words[0] for words in first], [key_in(words, KEY) for words in first]
+        tell(keys, ["", ""], 0)
+        inside = [("nsenter", "--net", "--target", task, sys.executable, "-c") for task in tasks]
+        wire, server = run(*hosts[0].enter, sys.executable, "-c", WIRE), run(*inside[1], SERVER)
+        assert said(wire) == said(server) == "listens\n"
+        client = run(*inside[0], CLIENT)
+        assert said(client) == "connected\n"
+
+        # New keys are asked for: each host makes one, is ready for that of the other, and changes over.
+        coming = [key_in(words, NEXT) for words in tell(keys, ["", ""], 1)]
+        assert all(coming)
+        assert not {*coming} & {*keys}
+        ready = [key_in(words, READY) for words in tell(keys, coming, 1)]
+        assert ready == [coming[1][:8], coming[0][:8]]
+        changed = tell(coming, ["", ""], 1)
+        assert [key_in(words, KEY) for words in changed] == coming
+        assert [key_in(words, ROUND) for words in changed] == ["1", "1"]
+        assert not any(key_in(words, NEXT) or key_in(words, READY) for words in changed)
+        # The connection goes on, under the new keys: it ends when so much more has come.
+        total, longest = client.communicate("\n", timeout=60)[0].split()
+        print(f"{total} bytes, longest silence {float(longest):.3f} s")
+        assert float(longest) < 3.0
+
+        read, *ports = wire.communicate(timeout=10)[0].split()
+        assert (read, ports) == ("False", ["2378"])
+        for process in wired:
+            process.communicate(timeout=20)
+    finally:
+        for process in running:
+            process.kill()
+            process.wait()

@@ -1,0 +1,38 @@
+"""libnftables works in a process that has thousands of files open."""
+
+from __future__ import annotations
+
+import os
+import subprocess
+import sys
+
+import pytest
+from stackd.net.lowdescriptors import KEPT
+
+pytestmark = pytest.mark.needs("root", "net")
+
+SCRIPT = """
+import os, resource, time
+from stackd.net.nftables import open_nft
+from stackd.net import nftables
+resource.setrlimit(resource.RLIMIT_NOFILE, (4096, 4096))
+first = open_nft()
+others = [os.open("/dev/null", os.O_RDONLY) for _ in range(1500)]
+opened = [open_nft() for _ in range(int(os.environ["KEPT"]) - 1)]
+first.run("add table inet a")
+opened[-1].run("add table inet b")
+beyond = open_nft()
+print(type(opened[-1]).__name__, type(beyond).__name__, *sorted(beyond.run("list tables").split()))
+opened.pop().close()
+until = time.monotonic() + 20
+while type(open_nft()).__name__ != "_Library":  # it is closed in the background
+    assert time.monotonic() < until
+    time.sleep(0.01)
+"""
+
+
+def test_rules_are_changed_in_a_process_with_thousands_of_descriptors() -> None:
+    """Without the room that is kept for it, the library ends the process."""
+    command = ["unshare", "--net", sys.executable, "-c", SCRIPT]
+    done = subprocess.run(command, capture_output=True, text=True, check=False, env={**os.environ, "KEPT": str(KEPT)})
+    assert (done.returncode, done.stdout) == (0, "_Library _Command a b inet inet table table\n"), done.stderr

@@ -1,0 +1,197 @@
+"""A published port answers on every host, whichever has the tasks; namespaces are the hosts."""
+
+from __future__ import annotations
+
+import json
+import subprocess
+import sys
+import time
+from collections import Counter
+from collections.abc import Callable, Iterator
+from pathlib import Path
+
+import pytest
+
+import mesh_host
+from hosts import Host, Network, network_of_hosts
+
+pytestmark = pytest.mark.needs("root", "net")
+
+SERVER = """
+import socket, sys
+server = socket.create_server(("", int(sys.argv[2])), backlog=100)
+print("listens", flush=True)
+while True:
+    client, address = server.accept()
+    client.sendall(f"{sys.argv[1]} {address[0]}".encode())
+    client.close()
+"""
+
+CLIENT = """
+import socket, sys
+for _ in range(int(sys.argv[2])):
+    try:
+        print(socket.create_connection((sys.argv[1], 8080), timeout=10).recv(99).decode())
+    except OSError as error:
+        print(type(error).__name__)
+"""
+
+
+FROM_ONE_PORT = """
+import socket, sys
+held = []
+for number in range(20):
+    for address in sys.argv[1:]:
+        client = socket.socket()
+        client.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+        client.bind(("", 20000 + number))
+        client.settimeout(10)
+        try:
+            client.connect((address, 8080))
+            print(client.recv(99).decode())
+        except OSError as error:
+            print(type(error).__name__)
+        held.append(client)
+"""
+
+
+SLOW_SERVER = """
+import socket
+server = socket.create_server(("", 8080))
+print("listens", flush=True)
+client, _ = server.accept()
+server.close()
+client.sendall(client.recv(99))
+"""
+
+SLOW_CLIENT = """
+import socket, sys
+client = socket.create_connection((sys.argv[1], 8080), timeout=30)
+print("connected", flush=True)
+client.sendall(sys.stdin.readline().encode())
+print(client.recv(99).decode(), end="", flush=True)
+"""
+
+
+class Ground:
+    """Four hosts, of which the last isn't in the cluster."""
+
+    def __init__(self, network: Network, directory: Path) -> None:
+        self.hosts = network.hosts
+        self._directory = directory
+        self._processes: list[subprocess.Popen[str]] = []
+        self.meshes: list[subprocess.Popen[str]] = []
+
+    def spawn(self, host: Host, *command: str) -> subprocess.Popen[str]:
+        """A program on a host that has said its first word."""
+        process = subprocess.Popen([*host.enter, *command], stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True)
+        self._processes.append(process)
+        assert process.stdout is not None
+        assert process.stdout.readline()
+        return process
+
+    def serve(self, host: Host, name: str, port: int = 8080) -> None:
+        self.spawn(host, "python3", "-c", SERVER, name, str(port))
+
+    def mesh(self, tasks: dict[int, int]) -> None:
+        """Have the first three lead port 8080 to this many tasks of each."""
+        for host in self.hosts[:3]:
+            message = self.message(host, tasks)
+            self.meshes.append(
+                self.spawn(host, sys.executable, mesh_host.__file__, str(self._directory / str(host.number)), message)
+            )
+
+    def message(self, host: Host, tasks: dict[int, int]) -> str:
+        hosts = [one.address for one in self.hosts[:3]]
+        ports = {8080: {self.hosts[number].address: count for number, count in tasks.items()}}
+        return json.dumps({"here": host.address, "hosts": hosts, "ports": ports})
+
+    def tell(self, number: int, line: str) -> None:
+        mesh = self.meshes[number]
+        assert mesh.stdin is not None
+        mesh.stdin.write(f"{line}\n")
+        mesh.stdin.flush()
+
+    def ask(self, number: int, question: str) -> str:
+        self.tell(number, question)
+        mesh = self.meshes[number]
+        assert mesh.stdout is not None
+        return mesh.stdout.readline().strip()
+
+    def answers(self, client: int, address: str, times: int = 1) -> Counter[str]:
+        """Who answers there, and whom he sees."""
+        return Counter(self.hosts[client].run("python3", "-c", CLIENT, address, str(times)).splitlines())
+
+    def end(self) -> None:
+        for process in self._processes:
+            process.kill()
+            process.wait()
+
+
+@pytest.fixture
+def ground(tmp_path: Path) -> Iterator[Ground]:
+    with network_of_hosts(4) as network:
+        made = Ground(network, tmp_path)
+        yield made
+        made.end()
+
+
+def until(true: Callable[[], object], what: str, seconds: float = 60.0) -> None:
+    deadline = time.monotonic() + seconds
+    while not true():
+        assert time.monotonic() < deadline, f"not within {seconds} s: {what}"
+        time.sleep(0.05)
+
+
+def test_a_port_answers_on_every_host_and_the_task_sees_the_client(ground: Ground) -> None:
+    one, two, three, outside = (host.address for host in ground.hosts)
+    ground.serve(ground.hosts[1], "b")
+    ground.serve(ground.hosts[2], "c")
+    ground.mesh({1: 1, 2: 2})
+    for entrance in (one, two, three):
+        found = ground.answers(3, entrance, 200)  # who answers is chosen at random
+        assert found.keys() == {f"b {outside}", f"c {outside}"}, found
+        assert found[f"c {outside}"] > found[f"b {outside}"], found
+
+    # One that asks at several hosts from the same port, and keeps its connections.
+    found = Counter(ground.hosts[3].run("python3", "-c", FROM_ONE_PORT, one, two, three).splitlines())
+    assert found.keys() == {f"b {outside}", f"c {outside}"}, found
+
+    # Clients on the hosts themselves, also by way of another one.
+    for client, entrance in ((0, "127.0.0.1"), (0, one), (1, one), (2, one), (1, "127.0.0.1")):
+        seen = ground.answers(client, entrance, 60)
+        assert {text.split()[0] for text in seen} == {"b", "c"}, (client, entrance, seen)
+
+    # What somebody removes is back, and counted.
+    ground.hosts[0].run("nft", "delete", "table", "ip", "stackd_mesh")
+    ground.hosts[0].run("ip", "rule", "delete", "priority", "2000")
+    until(lambda: ground.ask(0, "mended") == "2", "both are mended")
+    assert ground.answers(3, one, 60).keys() == {f"b {outside}", f"c {outside}"}
+
+    # A task that has left gets nothing; without any the port is closed.
+    ground.tell(0, ground.message(ground.hosts[0], {2: 1}))
+    until(lambda: ground.answers(3, one, 10).keys() == {f"c {outside}"}, "only c answers")
+    ground.tell(0, ground.message(ground.hosts[0], {}))
+    until(lambda: ground.answers(3, one).keys() == {"ConnectionRefusedError"}, "nobody answers")
+
+
+def test_a_port_on_which_the_host_itself_listens_stays_the_hosts(ground: Ground) -> None:
+    outside = ground.hosts[3].address
+    ground.serve(ground.hosts[0], "own")
+    ground.serve(ground.hosts[1], "task")
+    ground.mesh({1: 1})
+    assert ground.answers(3, ground.hosts[0].address, 5).keys() == {f"own {outside}"}
+    assert ground.answers(3, ground.hosts[2].address, 5).keys() == {f"task {outside}"}
+    (told,) = json.loads(ground.ask(0, "clashes")).values()
+    assert told.startswith("port 8080/tcp of shop_web is taken here by python3, process ")
+
+
+def test_a_connection_goes_on_when_its_port_leads_nowhere_any_more(ground: Ground) -> None:
+    entrance = ground.hosts[0].address
+    ground.spawn(ground.hosts[1], "python3", "-c", SLOW_SERVER)
+    ground.mesh({1: 1})
+    client = ground.spawn(ground.hosts[3], "python3", "-c", SLOW_CLIENT, entrance)
+    for host in ground.hosts[:3]:
+        ground.tell(host.number, ground.message(host, {}))
+    until(lambda: "tcp . 8080" not in ground.hosts[0].run("nft", "list", "ruleset"), "it leads nowhere")
+    assert client.communicate("last words\n", timeout=30)[0] == "last words\n"

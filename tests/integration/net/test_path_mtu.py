@@ -1,0 +1,106 @@
+"""Large answers arrive where the way between hosts takes smaller packets than its ends, and nobody says so."""
+
+from __future__ import annotations
+
+import json
+import subprocess
+import sys
+import time
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+from stackd.net.wiring.paths import _Echo, _listen, tried
+
+import wired_host
+from hosts import Network, network_of_hosts
+
+pytestmark = pytest.mark.needs("root", "net")
+
+SERVER = """
+import socket
+server = socket.create_server(("", 80))
+print("listens", flush=True)
+while True:
+    client, _ = server.accept()
+    client.sendall(bytes(300_000))
+    client.close()
+"""
+
+CLIENT = """
+import socket
+with socket.create_connection(("10.9.0.2", 80), timeout=30) as client:
+    print(sum(len(part) for part in iter(lambda: client.recv(99999), b"")))
+"""
+
+
+@pytest.fixture
+def network() -> Iterator[Network]:
+    with network_of_hosts(2) as network:
+        yield network
+
+
+def test_large_answers_arrive_over_a_narrow_way_and_follow_its_changes(network: Network, tmp_path: Path) -> None:
+    running: list[subprocess.Popen[str]] = []
+
+    def run(*command: str) -> subprocess.Popen[str]:
+        running.append(subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True))
+        return running[-1]
+
+    def said(process: subprocess.Popen[str]) -> str:
+        assert process.stdout is not None
+        return process.stdout.readline()
+
+    def sizes() -> list[int]:
+        """The largest packets that the tasks send."""
+        link = [subprocess.check_output([*task, "ip", "-o", "link", "show", "eth1"], text=True) for task in inside]
+        return [int(text.split(" mtu ")[1].split()[0]) for text in link]
+
+    network.narrow(network.hosts[1], 1400)
+    for host in network.hosts:
+        host.run("ip", "link", "set", "eth0", "gso_max_segs", "1")  # as on a wire: no packet is many
+    try:
+        wired = [
+            run(*host.enter, sys.executable, wired_host.__file__, str(tmp_path / host.namespace), str(host.number + 1))
+            for host in network.hosts
+        ]
+        inside = [("nsenter", "--net", "--target", said(process).split()[0]) for process in wired]
+        for process in wired:
+            assert process.stdin is not None
+            process.stdin.write(json.dumps(([(host.address, "", "") for host in network.hosts], 0)) + "\n")
+            process.stdin.flush()
+        assert [said(process).split()[0] for process in wired] == ["ready", "ready"]
+        assert sizes() == [1350, 1350]
+        server = run(*inside[1], sys.executable, "-c", SERVER)
+        assert said(server) == "listens\n"
+        ask = [*inside[0], sys.executable, "-c", CLIENT]
+        assert subprocess.run(ask, capture_output=True, text=True, check=True).stdout == "300000\n"
+
+        for host in network.hosts:
+            host.run("ip", "link", "set", "eth0", "mtu", "1380")
+        deadline = time.monotonic() + 60
+        while sizes() != [1330, 1330]:
+            assert time.monotonic() < deadline, sizes()
+            time.sleep(0.1)
+        assert subprocess.run(ask, capture_output=True, text=True, check=True).stdout == "300000\n"
+        for process in wired:
+            process.communicate(timeout=20)
+    finally:
+        for process in running:
+            process.kill()
+            process.wait()
+
+
+def test_hosts_of_either_ip_version_answer() -> None:
+    assert tried({"127.0.0.1": 1500, "::1": 1400}) == {"127.0.0.1": 1500, "::1": 1400}
+
+
+def test_an_answer_counts_that_has_come_while_the_host_was_busy() -> None:
+    """Else a narrow way is taken for a wide one until the kernel thinks otherwise of it."""
+    echo = _Echo("127.0.0.1", 1500)
+    echo.send([1400])
+    deadline = time.monotonic() + 10
+    while not echo.answered and time.monotonic() < deadline:
+        _listen([echo], seconds=0)
+    assert echo.answered == 1400
+    echo.close()

@@ -1,0 +1,37 @@
+"""Docker's own command line on a node's `docker.sock`, and a shell in a task, with an engine that really runs."""
+
+from __future__ import annotations
+
+import socket
+
+from docker_commands import DockerCommand, type_all
+from node import RunningNode
+from node_stacks import workers
+
+IMAGE = "python:3-alpine"
+
+
+def test_all_that_docker_has_for_clusters_works_beside_a_stack_from_files(docker_node: RunningNode) -> None:
+    node = docker_node
+    docker = DockerCommand(node)
+    node.write("work.yaml", workers(replicas=1))
+    node.converged("work_job")
+    type_all(docker, node.home, image=IMAGE, node=socket.gethostname())
+
+    assert 'stack "work" is owned by source "main"' in docker.refused("service update --replicas 2 work_job")
+    assert docker(f"run --rm {IMAGE} echo plain") == "plain\n"
+    shell = node.cli("exec", "work_job", "sh", "-c", "echo here; exit 3")
+    assert (shell.code, shell.out) == (3, "here\n"), shell.err
+
+    create = ("service", "create", "--name", "hello", "--update-monitor", "200ms")
+    made = node.cli(*create, IMAGE, "sleep", "1000")
+    assert (made.code, made.out) == (0, "hello converged\n"), made.err
+    task = node.tasks("hello")[0].id
+    printed = node.cli(*create, "--print-stack", IMAGE, "sleep", "1000")
+    (node.home / "hello.yaml").write_text(printed.out)
+    assert node.cli("apply", "-f", node.home / "hello.yaml").code == 0
+    assert node.cli("service", "update", "hello", "--label-add", "a=b").code == 0
+    assert [one.id for one in node.tasks("hello")] == [task]
+    assert docker("ps --format {{.Names}}").count("hello.") == 1
+    docker("service rm hello")
+    node.until(lambda services: "hello" not in services, "it is gone")

@@ -1,0 +1,72 @@
+"""A release that needs a migration starts after it, and one that fails costs nothing."""
+
+from __future__ import annotations
+
+from node import RunningNode
+
+STACK = """
+name: shop
+services:
+  migrate:
+    image: python:3-alpine
+    command: [sh, -c, "sleep 1; echo {release} > /data/release; exit {exit_code}"]
+    volumes: [data:/data]
+    deploy: {{mode: replicated-job, restart_policy: {{condition: none}}}}
+  web:
+    image: python:3-alpine
+    command: [sh, -c, "test \\"$$(cat /data/release)\\" -ge {wanted} && exec sleep 1000"]
+    volumes: [data:/data]
+    stop_signal: SIGKILL
+    depends_on: {{migrate: {{condition: service_completed_successfully}}}}
+    deploy: {{replicas: 2, update_config: {{monitor: 500ms, delay: {delay}}}}}
+volumes:
+  data:
+"""
+"""`web` ends at once if its data is older than its release."""
+
+
+def test_each_release_starts_after_its_migration_and_a_failed_one_leaves_the_last_alone(process_node: RunningNode) -> None:
+    node = process_node
+    file = node.home / "shop.yaml"
+
+    def apply(release: int, *options: str, exit_code: int = 0, wanted: int = 0, delay: str = "0s") -> int:
+        file.write_text(STACK.format(release=release, exit_code=exit_code, wanted=wanted or release, delay=delay))
+        return node.cli("apply", "-f", file, *options).code
+
+    assert apply(1) == 0
+    assert apply(2) == 0
+    assert not [task for task in node.history("shop_web") if task.exit_code == 1]
+    good = {task.id for task in node.tasks("shop_web")}
+
+    assert apply(3, exit_code=1) == 5
+    assert {task.id for task in node.tasks("shop_web") if task.state == "running"} == good
+    assert "waits until shop_migrate has completed" in node.cli("status").out
+
+    assert apply(4, "--on-failure", "revert", wanted=99) == 6
+    node.until(lambda services: services["shop_web"].converged, "release 2 runs again")
+    assert node.cli("history", "-o", "json").json()["items"][0]["back_from"]
+
+    assert apply(6, "--detach", delay="20s") == 0
+    node.until(lambda services: services["shop_web"].updated == 1, "one of two is updated")
+    assert "paused" in node.cli("service", "pause", "shop_web").out
+    assert node.services()["shop_web"].health == "progressing"
+    assert apply(7) == 0
+    assert node.cli("service", "resume", "shop_web").code == 3
+
+
+def test_a_source_goes_back_from_a_state_that_fails_and_follows_the_next(process_node: RunningNode) -> None:
+    node = process_node
+
+    def release(number: int, wanted: int = 0) -> None:
+        node.write("shop.yaml", STACK.format(release=number, exit_code=0, wanted=wanted or number, delay="0s"))
+
+    node.write(".stackd.yaml", "on_failure: revert\n")
+    release(1)
+    good = node.converged("shop_web")["shop_web"].spec_digest
+    release(2, wanted=99)
+    node.eventually(lambda: node.status().sources[0].hold is not None, "the source is held")
+    assert node.converged("shop_web")["shop_web"].spec_digest == good
+    assert "has failed; a newer commit ends that" in node.cli("status").out
+    release(4)
+    node.eventually(lambda: node.status().sources[0].hold is None, "the source is followed again")
+    assert node.converged("shop_web")["shop_web"].spec_digest != good

@@ -1,0 +1,88 @@
+"""`stackd ui` in a real browser, beside a node that really runs."""
+
+from __future__ import annotations
+
+import time
+import urllib.error
+import urllib.request
+from pathlib import Path
+
+import pytest
+
+from browser import Browser
+from node import RunningNode
+from node_stacks import workers
+
+MARKUP = "<img src=x onerror=document.title=1>"
+
+BAD = f"""\
+name: bad
+services:
+  loop:
+    image: python:3-alpine
+    command:
+      - sh
+      - -c
+      - echo '{MARKUP}' >&2; exit 3
+    deploy:
+      restart_policy: {{delay: 200ms}}
+"""
+
+
+def link_of(ui) -> str:
+    return next(word for word in ui.stdout.readline().split() if word.startswith("http://"))
+
+
+def refused(url: str, **headers: str) -> int:
+    try:
+        with urllib.request.urlopen(urllib.request.Request(url, headers=headers), timeout=10) as answer:
+            return answer.status
+    except urllib.error.HTTPError as error:
+        return error.code
+
+
+@pytest.mark.needs("chromium")
+def test_the_page_shows_what_runs_and_what_is_wrong_and_keeps_up(process_node: RunningNode, tmp_path: Path) -> None:
+    node = process_node
+    node.write("work.yaml", workers(replicas=2))
+    node.write("bad.yaml", BAD)
+    node.converged("work_job")
+    node.eventually(lambda: node.services()["bad_loop"].failures > 2, "it has failed again and again")
+
+    with node.cli_in_background("ui", "--no-browser") as ui, Browser(tmp_path / "browser") as browser:
+        link = link_of(ui)
+        shown = browser.open(link, "Needs you")
+        assert "1 thing needs you" in shown
+        assert "bad_loop.1 failed" in shown
+        assert MARKUP in shown
+
+        (node.source / "bad.yaml").unlink()
+        browser.run("location.hash = '#/stack/work/work_job'")
+        browser.wait_for("2 running")
+        seconds = []
+        for replicas in range(3, 8):
+            began = time.monotonic()
+            node.write("work.yaml", workers(replicas=replicas))
+            browser.wait_for(f"{replicas} running")
+            seconds.append(time.monotonic() - began)
+            if seconds[-1] < 1:
+                break
+        assert min(seconds) < 5, "a square fills within a second; beside other tests it may take longer"
+
+        browser.run("[...document.querySelectorAll('button')].find(one => one.textContent == 'Scale…').click()")
+        browser.wait_for("stackd service scale work_job=3 --override")
+        browser.run("{const i = document.querySelector('dialog input'); i.value = 1; i.dispatchEvent(new Event('input'))}")
+        browser.run("document.querySelector('dialog button[type=submit]').click()")
+        node.until(lambda services: services["work_job"].replicas == 1, "the page has scaled the service")
+        browser.wait_for("work_job was changed by hand")
+
+        for view, text in (("nodes", "1 node"), ("history", "Result"), ("events", "By people and sources"), ("", "Stacks")):
+            browser.run(f"location.hash = '#/{view}'")
+            browser.wait_for(text)
+            assert browser.run("document.documentElement.scrollWidth <= innerWidth"), view
+        assert browser.run("document.title").endswith("stackd")
+        assert [said for said in browser.said if "ERR_NETWORK_CHANGED" not in said] == []
+
+        home = browser.run("location.href.split('#')[0]")
+        assert refused(f"{home}watch") == 403  # without the cookie
+        assert refused(link.partition("#")[0], Host="evil.example") == 403

@@ -1,0 +1,85 @@
+"""Traefik's provider for Swarm on a node's `docker.sock`: it finds services by their labels, and follows them."""
+
+from __future__ import annotations
+
+import http.client
+import shutil
+
+import pytest
+
+from docker_commands import DockerCommand
+from node import RunningNode, free_port
+
+pytestmark = pytest.mark.needs("traefik")
+
+IMAGE = "python:3-alpine"
+
+STACK = """
+version: "3.8"
+services:
+  traefik:
+    image: {image}
+    command:
+      - /traefik
+      - --providers.swarm.endpoint=unix:///var/run/docker.sock
+      - --providers.swarm.exposedByDefault=false
+      - --providers.swarm.network=shop_front
+      - --providers.swarm.refreshSeconds=1
+      - --entryPoints.web.address=:80
+      - --log.level=INFO
+      - --global.checkNewVersion=false
+      - --global.sendAnonymousUsage=false
+    ports: ["{port}:80"]
+    volumes: ["{traefik}:/traefik:ro", "{socket}:/var/run/docker.sock"]
+    networks: [front]
+  page:
+    image: {image}
+    command: [sh, -c, "mkdir /www; hostname > /www/index.html; exec httpd -f -p 8080 -h /www"]
+    stop_grace_period: 0s
+    networks: [front]
+    deploy:
+      labels:
+        traefik.enable: "true"
+        traefik.http.routers.page.rule: Host(`shop.test`)
+        traefik.http.services.page.loadbalancer.server.port: "8080"
+networks: {{front: {{}}}}
+"""
+
+
+def test_traefik_finds_services_by_their_labels_and_follows_them(docker_node: RunningNode) -> None:
+    node, port = docker_node, free_port()
+    docker = DockerCommand(node)
+
+    def asked(host: str) -> str:
+        """What a browser gets, "" for nothing good."""
+        connection = http.client.HTTPConnection("127.0.0.1", port, timeout=5)
+        try:
+            connection.request("GET", "/", headers={"Host": host, "Connection": "close"})
+            answer = connection.getresponse()
+            return answer.read().decode().strip() if answer.status == 200 else ""
+        except OSError:
+            return ""
+        finally:
+            connection.close()
+
+    def answering(host: str, pages: int) -> None:
+        """Wait until this many tasks answer, and no other ones."""
+        node.eventually(lambda: len({asked(host) for _ in range(2 * pages)} - {""}) == pages, f"{pages} answer for {host}")
+
+    file = node.home / "stack.yml"
+    place = {"traefik": shutil.which("traefik"), "socket": node.data / "docker.sock"}
+    file.write_text(STACK.format(image=IMAGE, port=port, **place))
+    docker(f"stack deploy --detach --resolve-image never -c {file} shop")
+    answering("shop.test", 1)
+    assert asked("other.test") == ""
+
+    docker("service scale --detach shop_page=3")
+    answering("shop.test", 3)
+    by_address = (
+        "--label-add traefik.swarm.lbswarm=true"  # Traefik asks the service's own address, and that has one task answer
+    )
+    docker(f"service update --detach {by_address} --label-add 'traefik.http.routers.page.rule=Host(`other.test`)' shop_page")
+    node.eventually(lambda: asked("other.test"), "the service answers by its new name")
+    assert asked("shop.test") == ""
+    docker("service rm shop_page")
+    node.eventually(lambda: not asked("other.test"), "Traefik has forgotten the service")

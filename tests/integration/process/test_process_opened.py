@@ -1,0 +1,33 @@
+"""Files, processes and figures of a process task, as those of a container are had."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+from stackd.agent.executor.running import Command
+from stackd.api.taskrequest import read_request
+
+from opened_tasks import is_open, said
+from process_host import Bench, drive, sh
+
+pytestmark = pytest.mark.needs("root", "net")
+
+
+def test_a_process_is_as_open_as_a_container(tmp_path: Path) -> None:
+    async def script(bench: Bench) -> None:
+        await is_open(await bench.running(sh("sleep 1000000 & wait")))
+
+    drive(tmp_path, script)
+
+
+def test_a_command_beside_a_task_ends_with_it(tmp_path: Path) -> None:
+    async def script(bench: Bench) -> None:
+        task = await bench.running(sh("sleep 1000000 & wait"))
+        beside = await task.run(Command(argv=("sleep", "1000")))
+        assert (await said(await task.answer(read_request("POST kill?signal=KILL"))))[0].status == 204
+        assert [piece async for piece in beside.output()] == []
+        assert await beside.ended() == 137
+        await beside.close()
+
+    drive(tmp_path, script)

@@ -1,0 +1,141 @@
+"""The page in a real browser, on a cluster that is only a state: what it looks like and how it behaves."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+import pytest
+from stackd.base.time import SECOND
+from stackd.engine.admit.inputs import PutSource, ReportSource, ScaleService
+from stackd.engine.state.model import Source
+from stackd.engine.state.values import SYSTEM, SourceKind, UserRole
+from stackd.spec.stack import FailureAction, Placement, UpdateConfig
+
+from browser import Browser
+from engine_builders import BAD, FLAPPING, SOMEBODY, ToyCluster, a_spec, settings
+from page_stage import a_cluster_of_today, on_stage
+
+pytestmark = pytest.mark.needs("chromium")
+
+MARKUP = "<img src=x onerror=document.title=1>"
+VIEWS = {
+    "": "Stacks",
+    "nodes": "3 nodes",
+    "history": "Result",
+    "events": "By people and sources",
+    "stack/shop": "Where it runs",
+}
+
+
+def a_day(cluster: ToyCluster) -> None:
+    """Something of everything: healthy, failing, waiting for a node, rolled back, changed by hand, under way; a bad commit."""
+    safe = settings(2, update=UpdateConfig(monitor_ns=SECOND, failure_action=FailureAction.ROLLBACK))
+    cluster.submit(PutSource(source=Source(name="main", kind=SourceKind.GIT, location="x", ref="main"), principal=SYSTEM))
+    stacks = {
+        "shop": [("web", a_spec("shop/web:1.4"), safe), ("db", a_spec("postgres:16"), settings())],
+        "blog": [("app", a_spec("blog:2"), settings(3))],
+        "gpu": [("train", a_spec("train:1", placement=Placement(constraints=("node.labels.gpu == yes",))), settings(2))],
+    }
+    for number, (stack, services) in enumerate(stacks.items()):
+        label = f"{number}c0d2e1f9a7b4c5d6e7f8091a2b3c4d5e6f70812"
+        cluster.deploy(*services, stack=stack, source="main", label=label, author=f"Ann {MARKUP}", subject=f"Begin {MARKUP}")
+    cluster.rounds(30)
+    web = [("web", a_spec(BAD), safe), ("db", a_spec("postgres:16"), settings())]
+    cluster.deploy(*web, stack="shop", source="main", label="5" * 40, author="Ben", subject="New images")
+    cluster.rounds(40)
+    cluster.deploy(("loop", a_spec(FLAPPING), settings()), stack="bad")
+    cluster.rounds(20)
+    cluster.submit(ScaleService(name="blog_app", replicas=2, principal=SOMEBODY, override=True))
+    cluster.rounds(10)
+    error = f'shop.yaml:6:7: unknown key "{MARKUP}"'
+    cluster.submit(ReportSource(name="main", seen="6" * 40, error=error, error_code="spec.key.unknown"))
+
+
+@pytest.fixture(scope="module")
+def browser(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Browser]:
+    with Browser(tmp_path_factory.mktemp("browser")) as browser:
+        yield browser
+
+
+def said(browser: Browser) -> list[str]:
+    """What the console has, but for loading that the host's other tests break off."""
+    return [one for one in browser.said if "ERR_NETWORK_CHANGED" not in one]
+
+
+def test_all_views_in_all_widths_light_and_dark_without_a_complaint(browser: Browser) -> None:
+    cluster = a_cluster_of_today(3)
+    a_day(cluster)
+    with on_stage(cluster, lines=[f"line with {MARKUP}"]) as stage:
+        browser.said.clear()
+        shown = browser.open(stage.link(), "Needs you")
+        assert f'unknown key "{MARKUP}"' in shown
+        for scheme in ("dark", "light"):
+            browser.prefer(scheme)
+            for view, text in VIEWS.items():
+                browser.run(f"location.hash = '#/{view}'")
+                browser.wait_for(text)
+                for width in (320, 390, 768, 1024, 1280):
+                    browser.resize(width)
+                    too_wide = browser.run("document.documentElement.scrollWidth - innerWidth")
+                    assert too_wide <= 0, f"{view} at {width} px is {too_wide} px too wide"  # type: ignore[operator]
+                unnamed = browser.run(
+                    "[...document.querySelectorAll('button, a, input, dialog')].filter(one => !(one.textContent.trim()"
+                    " || one.ariaLabel || one.labels?.length || one.getAttribute('aria-labelledby'))).map(one => one.outerHTML)"
+                )
+                assert unnamed == []
+        browser.wait_for(f"line with {MARKUP}")
+        assert str(browser.run("document.title")).endswith("stackd")
+        assert said(browser) == []
+        assert {url.partition("/")[0] for url in browser.asked_for} == {f"127.0.0.1:{stage.port}"}
+
+
+def test_everything_is_found_by_keyboard_and_the_focus_stays_while_news_arrive(browser: Browser) -> None:
+    cluster = a_cluster_of_today(3)
+    a_day(cluster)
+    with on_stage(cluster) as stage:
+        browser.open(stage.link(), "Needs you")
+        browser.press("k", control=True)
+        browser.write("blog_a")
+        browser.press("Enter")
+        browser.wait_for("2 running")
+        assert browser.run("document.activeElement.id") == "main"
+
+        browser.run("document.querySelector('header .home').focus()")
+        stage.play(lambda cluster: cluster.submit(ScaleService(name="blog_app", replicas=4, principal=SOMEBODY, override=True)))
+        stage.play(lambda cluster: cluster.rounds(10))
+        browser.wait_for("4 running")
+        assert browser.run("document.activeElement.className") == "home"
+
+        browser.run("[...document.querySelectorAll('button')].find(one => one.textContent == 'Why?').click()")
+        browser.wait_for("The same as stackd why blog_app")
+        browser.press("Escape")
+
+
+def test_a_server_that_is_gone_is_told_and_one_that_is_back_heals_everything(browser: Browser) -> None:
+    cluster = a_cluster_of_today(3)
+    a_day(cluster)
+    with on_stage(cluster) as stage:
+        browser.open(stage.link(), "Needs you")
+        stage.stop()
+        browser.wait_for("No connection")
+        cluster.deploy(("new", a_spec("v1"), settings()), stack="late")
+        cluster.rounds(10)
+        stage.start()
+        browser.wait_for("late")
+        browser.wait_for("live")
+
+
+def test_who_may_not_change_anything_is_told_so(browser: Browser) -> None:
+    cluster = a_cluster_of_today(3)
+    cluster.run(wanted=settings(2))
+    cluster.rounds(10)
+    with on_stage(cluster, role=UserRole.VIEWER) as stage:
+        browser.open(stage.link(), "Stacks")
+        browser.run("location.hash = '#/stack/shop/shop_web'")
+        browser.wait_for("Where it runs")
+        title = browser.run("[...document.querySelectorAll('button')].find(one => one.textContent == 'Scale…').title")
+        assert title == "Needs the role deployer; you are viewer"
+        scale = "fetch('do/scale', {method: 'POST', headers: %s, body: '{\"service\": \"shop_web\", \"value\": 5}'})"
+        asked = f"{scale}.then(async answer => [answer.status, await answer.text()])"
+        assert browser.run(asked % "{}")[0] == 403  # type: ignore[index]  # without the header of the page
+        assert stage.cluster.service().settings.replicas == 2

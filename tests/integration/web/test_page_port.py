@@ -1,0 +1,153 @@
+"""The page on a manager's own address: who is invited sees it, over TLS, as far as their role reaches."""
+
+from __future__ import annotations
+
+import asyncio
+import http.client
+import json
+import ssl
+from collections.abc import Awaitable, Callable
+from typing import Any
+
+import pytest
+from stackd.api.local import Invitation, InviteRequest
+from stackd.base.errors import NotFound, Refused
+from stackd.daemon.clock import SystemClock
+from stackd.daemon.pageport import Node, PagePort
+from stackd.engine.admit.inputs import FoundAuthority, PutUser, RemoveUser
+from stackd.engine.state.values import SYSTEM, UserRole
+from stackd.manager.authority import Issuer, new_authority
+from stackd.security.keys import Purpose
+from stackd.simulation.stacks import a_service, a_stack
+
+from control_builders import ANN, NODE, LiveManager
+from node import free_port
+
+SECONDS = 20
+HERE = "127.0.0.1"
+
+
+class Phone:
+    """A browser that trusts the cluster's authority, or one that comes through a proxy."""
+
+    def __init__(self, port: int, roots: bytes, host: str = "") -> None:
+        self._context = ssl.create_default_context(cadata=roots.decode()) if roots else None
+        self._port = port
+        self.host = host or f"{HERE}:{port}"
+        self.origin = f"https://{self.host}"
+        self.cookie = ""
+        self.home = ""
+
+    async def ask(self, method: str, path: str, body: str = "", **headers: str) -> tuple[int, str]:
+        return await asyncio.to_thread(self._ask, method, path, body, headers)
+
+    def _ask(self, method: str, path: str, body: str, headers: dict[str, str]) -> tuple[int, str]:
+        given = {"Host": self.host, "Origin": self.origin, "Cookie": self.cookie} | headers
+        connection = (
+            http.client.HTTPSConnection(HERE, self._port, timeout=SECONDS, context=self._context)
+            if self._context
+            else http.client.HTTPConnection(HERE, self._port, timeout=SECONDS)
+        )
+        connection.request(method, path, body, given)
+        answer = connection.getresponse()
+        if cookie := answer.getheader("Set-Cookie"):
+            assert "; Secure" in cookie
+            self.cookie = cookie.partition(";")[0]
+        if answer.getheader("Content-Type") == "text/event-stream":
+            text = answer.readline().decode() + answer.readline().decode() + answer.readline().decode()
+        else:
+            text = answer.read().decode()
+        connection.close()
+        return answer.status, text
+
+    async def enter(self, invitation: Invitation) -> int:
+        link, _, code = invitation.url.partition("/#")
+        assert link == self.origin
+        status, self.home = await self.ask("POST", "/enter", code)
+        return status
+
+
+def on_a_manager(address: str, story: Callable[[LiveManager, PagePort, int, Issuer], Awaitable[None]], url: str = "") -> None:
+    async def main() -> None:
+        async with LiveManager().running() as manager:
+            clock = SystemClock()
+            sealer = manager.key.sealer(Purpose.AUTHORITY)
+            await manager.submit(FoundAuthority(authority=new_authority(sealer, "shop", clock.now()), principal=SYSTEM))
+            issuer = Issuer(lambda: manager.view.authority, sealer, clock)
+            node = Node(
+                calls=lambda: manager.calls,
+                view=lambda: manager.view,
+                issuer=lambda: issuer,
+                node_id=lambda: NODE,
+                places=lambda: (HERE, "localhost"),
+                clock=clock,
+            )
+            for name, role in (("ann", UserRole.VIEWER), ("ben", UserRole.DEPLOYER)):
+                await manager.submit(PutUser(name=name, role=role, principal=SYSTEM))
+            await manager.apply(a_stack("shop", a_service(replicas=2)))
+            page = PagePort(node, address, url)
+            async with page.serving() as port:
+                await story(manager, page, port, issuer)
+
+    asyncio.run(main())
+
+
+async def invited(page: PagePort, user: str) -> Invitation:
+    return await page.invite(InviteRequest(user=user, stay_seconds=60), ANN)
+
+
+def test_an_invitation_lets_one_phone_in_as_a_user_whose_role_holds() -> None:
+    async def story(manager: LiveManager, page: PagePort, port: int, issuer: Issuer) -> None:
+        phone, other = Phone(port, issuer.roots), Phone(port, issuer.roots)
+        assert (await phone.ask("GET", "/page/"))[0] == 403
+        invitation = await invited(page, "ann")
+        assert invitation.role == "viewer"
+        assert await phone.enter(invitation) == 200
+        assert await other.enter(invitation) == 403
+        assert (await phone.ask("GET", phone.home))[0] == 200
+
+        _, event = await phone.ask("GET", f"{phone.home}watch")
+        me = json.loads(event.splitlines()[1].removeprefix("data: "))["me"]
+        assert (me["name"], me["role"]) == ("ann", "viewer")
+        scale: dict[str, Any] = {"body": '{"service": "shop_web", "value": 3}', "X-Stackd-Csrf": me["csrf"]}
+        status, text = await phone.ask("POST", f"{phone.home}do/scale", **scale)
+        assert status == 409
+        assert "ann has the role viewer" in text
+        assert (await phone.ask("POST", f"{phone.home}do/scale", scale["body"]))[0] == 403
+
+        assert await other.enter(await invited(page, "ben")) == 200
+        _, event = await other.ask("GET", f"{other.home}watch")
+        scale["X-Stackd-Csrf"] = json.loads(event.splitlines()[1].removeprefix("data: "))["me"]["csrf"]
+        assert (await other.ask("POST", f"{other.home}do/scale", **scale))[0] == 200
+        assert manager.service().settings.replicas == 3
+        assert {str(one.principal) for one in manager.view.events_after(0)} >= {"certificate:ben"}
+
+        await manager.submit(RemoveUser(name="ben", principal=SYSTEM))
+        status, text = await other.ask("GET", f"{other.home}why?name=shop_web")
+        assert (status, "there is no user ben" in text) == (409, True)
+
+    on_a_manager(f"0.0.0.0:{free_port()}", story)
+
+
+def test_behind_a_proxy_the_page_answers_under_the_name_that_people_know() -> None:
+    async def story(manager: LiveManager, page: PagePort, port: int, issuer: Issuer) -> None:
+        phone = Phone(port, b"", host="stackd.example.com")
+        assert await phone.enter(await invited(page, "ann")) == 200
+        assert (await phone.ask("GET", phone.home))[0] == 200
+        phone.host = f"{HERE}:{port}"
+        assert (await phone.ask("GET", phone.home))[0] == 403
+
+    on_a_manager(f"{HERE}:{free_port()}", story, url="https://stackd.example.com/")
+
+
+def test_nobody_is_invited_who_is_no_user_or_where_there_is_no_page() -> None:
+    async def story(manager: LiveManager, page: PagePort, port: int, issuer: Issuer) -> None:
+        if port:
+            with pytest.raises(NotFound, match="no user"):
+                await invited(page, "eve")
+        else:
+            with pytest.raises(Refused, match="serves no page"):
+                await invited(page, "ann")
+
+    on_a_manager(f"{HERE}:{free_port()}", story)
+    on_a_manager("", story)

@@ -1,0 +1,92 @@
+"""What people do with a running task beside running commands in it, and the contract that tasks of every executor keep."""
+
+from __future__ import annotations
+
+import asyncio
+import io
+import json
+import tarfile
+from collections.abc import Awaitable, Callable
+
+from stackd.agent.executor.base import Controller
+from stackd.agent.executor.running import Command, Running
+from stackd.api.taskrequest import HEAD, AnswerHead, read_head, read_request
+
+
+async def said(running: Running, given: bytes = b"") -> tuple[AnswerHead, bytes]:
+    """A whole answer."""
+
+    async def feed() -> None:
+        await running.write(given)
+        await running.write(b"")
+
+    feeding = asyncio.create_task(feed())
+    try:
+        pieces = [piece async for piece in running.output()]
+    finally:
+        feeding.cancel()
+        await running.close()
+    assert [stream for stream, _ in pieces[:1]] == [HEAD]
+    return read_head(pieces[0][1]), b"".join(data for _, data in pieces[1:])
+
+
+def an_archive(**files: bytes) -> bytes:
+    stream = io.BytesIO()
+    with tarfile.open(fileobj=stream, mode="w") as archive:
+        for name, data in files.items():
+            entry = tarfile.TarInfo(name)
+            entry.size = len(data)
+            archive.addfile(entry, io.BytesIO(data))
+    return stream.getvalue()
+
+
+async def is_open(task: Controller) -> None:
+    """Holds for a task that runs `sleep`, or a shell that waits for one, as root on a root of its own. Ends it."""
+
+    async def ask(text: str, given: bytes = b"") -> tuple[int, bytes]:
+        head, body = await said(await task.answer(read_request(text)), given)
+        return head.status, body
+
+    async def run(line: str, **more: object) -> bytes:
+        running = await task.run(Command(argv=("sh", "-c", line), **more))  # type: ignore[arg-type]
+        try:
+            return b"".join([data async for _, data in running.output()])
+        finally:
+            await running.close()
+
+    ended = asyncio.create_task(ask("POST wait"))
+
+    # files
+    assert await ask("PUT archive?path=/tmp&noOverwriteDirNonDir=true", an_archive(new=b"x" * 300_000)) == (200, b"")
+    assert await run("wc -c < /tmp/new; ln -s ../../../.. /tmp/up") == b"300000\n"
+    status, body = await ask("GET archive?path=/tmp/up/tmp/new")
+    assert status == 200
+    with tarfile.open(fileobj=io.BytesIO(body)) as archive:
+        assert [(entry.name, entry.size) for entry in archive] == [("new", 300_000)]
+    assert (await ask("HEAD archive?path=/tmp"))[0] == 200
+    for text in ("GET archive?path=/no", "PUT archive?path=/no"):
+        assert (await ask(text, an_archive(new=b"")))[0] == 404, text
+    assert (await ask("PUT archive?path=/tmp/new", an_archive(new=b"")))[0] in (400, 500)  # the second by older engines
+
+    # what runs, and what it uses
+    top = json.loads((await ask("GET top?ps_args=-eo+pid,args"))[1])
+    assert any("sleep" in row[1] for row in top["Processes"])
+    assert len(top["Processes"]) < 5
+    figures = json.loads((await ask("GET stats?stream=0&one-shot=1"))[1])
+    assert figures["memory_stats"]["usage"] > 0
+    assert figures["pids_stats"]["current"] > 0
+
+    # a command that is left alone
+    assert await run("sleep 0.3; tty > /tmp/done", detached=True, terminal=True) == b""
+    await _until(lambda: run("cat /tmp/done"), b"/dev/")
+
+    # its end
+    assert (await ask("POST kill?signal=KILL"))[0] == 204
+    status, body = await ended
+    assert (status, json.loads(body)["StatusCode"]) == (200, 137)
+
+
+async def _until(look: Callable[[], Awaitable[bytes]], wanted: bytes) -> None:
+    async with asyncio.timeout(20):
+        while wanted not in await look():
+            await asyncio.sleep(0.1)

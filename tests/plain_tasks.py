@@ -1,0 +1,106 @@
+"""A node that runs the commands of people as plain processes of this one, for tests of the way there."""
+
+from __future__ import annotations
+
+import asyncio
+import os
+from collections.abc import AsyncIterator, Sequence
+from pathlib import Path
+from types import SimpleNamespace
+from typing import Any
+
+from stackd.agent.commands import Commands as AgentCommands
+from stackd.agent.executor.monitor.plan import Plan, RightsPlan
+from stackd.agent.executor.process.answers import Subject, answer_of
+from stackd.agent.executor.process.visits import Visit
+from stackd.agent.executor.running import Command, Running
+from stackd.api.dispatch import CommandInput, CommandOutput, CommandRequest, LogLine
+from stackd.api.taskrequest import TaskRequest
+from stackd.base.time import Instant
+from stackd.manager.commands import Commands
+
+
+class PlainTasks:
+    """The agent of the node, and the manager's session with it. A command has the variable TASK. The files of tasks are in
+    `root`, and they write `LINES`."""
+
+    LINES = (("stdout", b"one"), ("stderr", b"two"))
+
+    def __init__(self, group: asyncio.TaskGroup, root: Path | None = None) -> None:
+        self.root = root
+        self.ended = asyncio.Event()
+        worker: Any = SimpleNamespace(controller=self)
+        stream: Any = SimpleNamespace(send=self._send)
+        self.session = Commands(self._request)
+        self.agent = AgentCommands(lambda _task: worker, stream, group)
+        self.running = 0
+
+    def _request(self, message: CommandRequest | CommandInput) -> None:
+        if isinstance(message, CommandRequest):
+            self.agent.begin(message)
+        else:
+            self.agent.handle(message)
+
+    async def _send(self, message: CommandOutput) -> None:
+        self.running -= message.is_over
+        self.session.take_in(message)
+
+    def lose(self) -> None:
+        """The session breaks off: the manager hears no more of its commands, and the node ends them."""
+        self.session.break_off()
+        for task in asyncio.all_tasks():
+            if task.get_name().startswith("command in "):
+                task.cancel()
+
+    async def run(self, command: Command) -> Running:
+        self.running += 1
+        env = (f"PATH={os.environ['PATH']}", "TASK=1", *command.env)
+        rights = RightsPlan(no_new_privileges=False)
+        plan = Plan(
+            argv=command.argv,
+            env=env,
+            working_dir="/",
+            isolated=False,
+            rights=rights,
+            terminal=command.terminal,
+            detached=command.detached,
+        )
+        return await Visit.begin(os.getpid(), plan, command.rows, command.columns)
+
+    async def answer(self, request: TaskRequest) -> Running:
+        self.running += 1
+        return answer_of(
+            request,
+            Subject(
+                pid=os.getpid(),
+                id="t1",
+                name="web.1.t1",
+                root=str(self.root or ""),
+                user="",
+                terminal=False,
+                memory_bytes=0,
+                logs=self._logs,
+                ended=self._ended,
+            ),
+        )
+
+    async def _logs(self, *, follow: bool, tail: int, since: Instant) -> AsyncIterator[Sequence[LogLine]]:
+        yield [LogLine(at=Instant(1), stream=stream, line=line) for stream, line in self.LINES]
+        if follow:
+            await self.ended.wait()
+
+    async def _ended(self) -> int:
+        await self.ended.wait()
+        return 3
+
+
+def visits() -> list[str]:
+    """The commands that run, as processes that are ours."""
+    return [pid for pid in Path(f"/proc/self/task/{os.getpid()}/children").read_text().split() if _is_visit(pid)]
+
+
+def _is_visit(pid: str) -> bool:
+    try:
+        return b"visit.py" in Path(f"/proc/{pid}/cmdline").read_bytes()
+    except OSError:
+        return False

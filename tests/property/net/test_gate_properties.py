@@ -1,0 +1,25 @@
+"""Tasks let each other in from the node's own network if, and only if, they have no other way on a network that they share."""
+
+from __future__ import annotations
+
+from ipaddress import IPv4Network
+
+from hypothesis import given
+from hypothesis import strategies as st
+from stackd.net.wiring.gate import Gate, let_in
+
+OWN = IPv4Network("10.213.0.0/20")
+NETWORKS = st.frozensets(st.sampled_from(("back", "front", "third")))
+
+
+@given(st.lists(st.tuples(NETWORKS, NETWORKS), max_size=5))
+def test_tasks_let_each_other_in_where_there_is_no_other_way(tasks: list[tuple[frozenset[str], frozenset[str]]]) -> None:
+    gates = {
+        number: Gate(f"10.213.0.{number}", OWN, addressed | bare, bare)
+        for number, (addressed, bare) in enumerate(tasks, start=2)
+    }
+    found = let_in(gates)
+    for one, gate in gates.items():
+        for other, its in gates.items():
+            wayless = gate.networks & its.networks & (gate.bare | its.bare)
+            assert (its.address in found[one]) == (one != other and bool(wayless))

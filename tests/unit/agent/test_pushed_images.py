@@ -1,0 +1,67 @@
+"""Images that the cluster has itself: who fetches them, when, and that no registry is asked."""
+
+from __future__ import annotations
+
+import asyncio
+import hashlib
+import json
+from collections.abc import AsyncGenerator
+from pathlib import Path
+
+import pytest
+from stackd.agent.executor.docker import DockerExecutor
+from stackd.base.errors import TaskFault, Unavailable
+from stackd.base.time import Instant
+from stackd.content.carrier import Carrier, Piece
+from stackd.content.store import ContentStore
+from stackd.engine.state.values import PushedImage
+
+from docker_builders import a_context
+from fake_engine import FakeEngine, fake_engine
+
+ARCHIVE = b"an archive"
+CONTENT = hashlib.sha256(ARCHIVE).hexdigest()
+WEB = PushedImage(name="shop/web:1", content=CONTENT, size_bytes=10, pushed_at=Instant(1), ids=("0" * 64,))
+
+
+def carrier(tmp_path: Path, *, is_there: bool = True) -> Carrier:
+    async def fetch(digest: str, offset: int) -> AsyncGenerator[Piece]:
+        if not is_there:
+            raise Unavailable("content.nowhere", "no manager can be asked")
+        yield Piece(ARCHIVE[offset:], len(ARCHIVE))
+
+    return Carrier(ContentStore(tmp_path / "content"), fetch)
+
+
+def prepared(engine: FakeEngine, tmp_path: Path, carrier: Carrier, *, is_manager: bool = False, tasks: int = 1) -> None:
+    """Prepare tasks with the image on a new executor that knows it."""
+
+    async def main() -> None:
+        executor = DockerExecutor(engine.url, tmp_path / "state")
+        executor.pushed.connect(carrier, lambda: is_manager)
+        executor.pushed.heed((WEB,))
+        try:
+            await executor.start()
+            for _ in range(tasks):
+                async with asyncio.timeout(30):
+                    await executor.controller(a_context(image="docker.io/shop/web:1")).prepare()
+        finally:
+            await executor.close()
+
+    asyncio.run(main())
+
+
+@pytest.mark.parametrize("is_manager", [False, True])
+def test_an_engine_gets_a_pushed_image_once_and_asks_no_registry(tmp_path: Path, is_manager: bool) -> None:
+    road = carrier(tmp_path)
+    with fake_engine(tmp_path / "docker.sock") as engine:
+        prepared(engine, tmp_path, road, is_manager=is_manager, tasks=2)
+        assert (engine.loads, engine.logins) == (1, [])
+    assert road.store.has(CONTENT) is is_manager, "others fetch from managers; elsewhere it would lie there twice"
+
+
+def test_a_task_waits_for_an_image_that_no_manager_can_give_now(tmp_path: Path) -> None:
+    with fake_engine(tmp_path / "docker.sock") as engine, pytest.raises(TaskFault) as fault:
+        prepared(engine, tmp_path, carrier(tmp_path, is_there=False))
+    assert fault.value.code == "content.nowhere"
+    assert json.dumps(engine.logins) == "[]"

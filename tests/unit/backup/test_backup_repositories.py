@@ -1,0 +1,56 @@
+"""Which snapshots of a volume count, and what can be a repository."""
+
+from __future__ import annotations
+
+import pytest
+from stackd.backup.repository import Repository, SftpPlace, check_repository, sftp_place
+from stackd.backup.snapshots import WHOLE, Snapshot, whole_ones
+from stackd.base.errors import StackdError
+from stackd.base.time import Instant
+
+KEYS = (("AWS_ACCESS_KEY_ID", "a"), ("AWS_SECRET_ACCESS_KEY", "b"))
+
+
+def test_a_snapshot_of_a_volume_in_use_counts_if_it_has_the_content_of_a_whole_one() -> None:
+    def a_snapshot(name: str, at: int, tree: str, *tags: str) -> Snapshot:
+        return Snapshot(id=name, at=Instant(at), tree=tree, tags=tags)
+
+    whole, same = a_snapshot("whole", 2, "x", WHOLE, "node:w1"), a_snapshot("unchanged", 3, "x")
+    others = (a_snapshot("broken-off", 4, "z"), a_snapshot("first-reading", 1, "y"))
+    assert whole_ones((whole, *others, same)) == [same, whole]
+    assert whole.node == "w1"
+
+
+@pytest.mark.parametrize(
+    ("location", "place"),
+    [
+        ("/mnt/nas/backups", None),
+        ("sftp:ann@office:/backups", SftpPlace("ann@office", "")),
+        ("sftp://ann@office:2222//backups", SftpPlace("ann@office", "2222")),
+        ("s3:https://s3.test:9000/bucket/shop", None),
+    ],
+)
+def test_a_directory_an_sftp_server_and_a_bucket_can_be_repositories(location: str, place: SftpPlace | None) -> None:
+    variables = KEYS if location.startswith("s3:") else ()
+    check_repository(Repository(location=location, password="x", variables=variables))
+    assert sftp_place(location) == place
+
+
+@pytest.mark.parametrize(
+    ("repository", "code"),
+    [
+        (Repository(location="backups", password="x"), "backup.target.location"),
+        (Repository(location="sftp:-oProxyCommand=x:/b", password="x"), "backup.target.location"),
+        (Repository(location="rest:http://h/b", password="x"), "backup.target.location"),
+        (Repository(location="/b"), "backup.target.bad"),
+        (Repository(location="/b", password="x\ny"), "backup.target.bad"),
+        (Repository(location="/b", password="x", variables=KEYS), "backup.target.bad"),
+        (Repository(location="s3:h/b", password="x"), "backup.target.bad"),
+        (Repository(location="s3:h/b", password="x", variables=(*KEYS, ("LD_PRELOAD", "x"))), "backup.target.bad"),
+        (Repository(location="sftp:h:/b", password="x", ssh_key="k"), "backup.target.bad"),
+    ],
+)
+def test_what_opens_nothing_is_refused(repository: Repository, code: str) -> None:
+    with pytest.raises(StackdError) as refused:
+        check_repository(repository)
+    assert refused.value.code == code

@@ -1,0 +1,43 @@
+"""The terminal of a command elsewhere has the size that its client says, whenever it says it."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+
+from stackd.spec.stack import ContainerSpec, ServiceSpec, StackSpec, TaskSpec
+
+from docker_clients import SECONDS, DockerHost, with_docker
+from plain_tasks import PlainTasks
+
+SHOP = StackSpec(name="shop", services=(ServiceSpec(name="web", task=TaskSpec(container=ContainerSpec(image="a:1"))),))
+
+
+def test_a_size_counts_before_the_start_and_after_it() -> None:
+    async def story(host: DockerHost) -> None:
+        async with asyncio.TaskGroup() as group:
+            host.manager.logs.commands = PlainTasks(group).session
+            await host.manager.apply(SHOP)
+            await host.manager.settle()
+            (task,) = host.manager.tasks()
+            script = "while stty size; do sleep 0.1; done"
+            wanted = json.dumps({"Cmd": ["sh", "-c", script], "Tty": True, "AttachStdin": True, "AttachStdout": True})
+            head = f"POST /v1.41/containers/{task.id}/exec HTTP/1.1\nContent-Length: {len(wanted)}"
+            made = json.loads((await host.ask(head, wanted.encode()))[1])["Id"]
+
+            async def resize(rows: int, columns: int) -> None:
+                assert (await host.ask(f"POST /v1.41/exec/{made}/resize?h={rows}&w={columns} HTTP/1.1"))[0] == 200
+
+            await resize(30, 100)
+            reader, writer = await asyncio.open_unix_connection(str(host.socket))
+            start = f"POST /v1.41/exec/{made}/start HTTP/1.1\r\nHost: x\r\nUpgrade: tcp\r\nContent-Length: 2\r\n\r\n{{}}"
+            writer.write(start.encode())
+            async with asyncio.timeout(SECONDS):
+                await reader.readuntil(b"30 100\r\n")
+                await resize(40, 120)
+                await reader.readuntil(b"40 120\r\n")
+            again = await host.ask(f"POST /v1.41/exec/{made}/start HTTP/1.1\nContent-Length: 2", b"{}")
+            assert again[0] == 409
+            writer.close()
+
+    with_docker(story)

@@ -1,0 +1,129 @@
+"""What the cluster knows of backups, and tasks that make way for one."""
+
+from __future__ import annotations
+
+from stackd.base.levels import FEATURE_LEVEL
+from stackd.base.time import SECOND, Instant
+from stackd.engine.admit.inputs import (
+    MoveVolumes,
+    NoteRestored,
+    RaiseLevel,
+    Rejected,
+    ReportBackup,
+    RestartUsers,
+    UpdateCluster,
+)
+from stackd.engine.state.status import VolumeBackup
+from stackd.engine.state.values import SYSTEM
+from stackd.spec.stack import BackupSettings, ContainerSpec, Mount, MountType, RestartCondition, RestartPolicy
+
+from engine_builders import QUICK, TaskSpec, ToyCluster, settings
+
+
+def a_database(image: str = "v1", condition: RestartCondition = RestartCondition.ANY) -> TaskSpec:
+    mounts = (Mount(type=MountType.VOLUME, source="shop_data", target="/data"),)
+    return TaskSpec(container=ContainerSpec(image=image, mounts=mounts), restart=RestartPolicy(condition=condition))
+
+
+def make_way(cluster: ToyCluster, node_id: str) -> object:
+    return cluster.submit(RestartUsers(name="shop_data", node=node_id, reason="its volume is restored", principal=SYSTEM))
+
+
+def test_tasks_make_way_and_come_back_once_whatever_their_restart_policy() -> None:
+    for condition in RestartCondition:
+        cluster = ToyCluster(nodes=2)
+        cluster.run(a_database(condition=condition), settings(1))
+        cluster.settle()
+        (before,) = cluster.running()
+        make_way(cluster, before.node_id)
+        cluster.settle()
+        (now,) = cluster.running()
+        assert (now.node_id, now.why_made) == (before.node_id, "its volume is restored")
+        assert now.id != before.id
+        assert cluster.view.tasks.get(before.id).why_stopped == "its volume is restored"
+        assert now.failures == 0
+
+
+def test_a_failed_backup_leaves_the_last_good_one_on_record() -> None:
+    cluster = ToyCluster(nodes=1)
+    cluster.submit(RaiseLevel(level=FEATURE_LEVEL))
+    cluster.run(a_database(), settings(1))
+    cluster.settle()
+    (copy,) = cluster.view.volumes.values()
+
+    def report(**fields: str) -> VolumeBackup:
+        backup = VolumeBackup(target="nas", **fields)
+        cluster.submit(ReportBackup(name=copy.name, node=copy.node_id, backup=backup, principal=SYSTEM))
+        found = cluster.view.volumes.get(copy.key).backup
+        assert found is not None
+        return found
+
+    good = report(snapshot="5f3a")
+    assert (good.at, good.error) == (cluster.view.now, "")
+    cluster.rounds(1, SECOND)
+    bad = report(error="no route to host")
+    assert (bad.at, bad.snapshot, bad.error) == (good.at, "5f3a", "no route to host")
+    assert bad.failed_at > good.at
+    assert report(snapshot="6a4b").error == ""
+
+
+def test_the_state_of_the_cluster_has_its_own_record() -> None:
+    cluster = ToyCluster(nodes=1)
+    cluster.submit(RaiseLevel(level=FEATURE_LEVEL))
+    cluster.submit(UpdateCluster(principal=SYSTEM, backup=BackupSettings(schedule="@daily", to="nas")))
+    for backup in (VolumeBackup(target="nas", snapshot="5f3a"), VolumeBackup(target="nas", error="no route to host")):
+        cluster.submit(ReportBackup(name="", node="", backup=backup, principal=SYSTEM))
+    last = cluster.view.cluster.last_backup
+    assert last is not None
+    assert (last.snapshot, last.error) == ("5f3a", "no route to host")
+    cluster.submit(UpdateCluster(principal=SYSTEM, no_backup=True))
+    assert cluster.view.cluster.backup is None
+
+
+def test_a_restore_puts_its_volumes_on_record() -> None:
+    cluster = ToyCluster(nodes=1)
+    cluster.submit(RaiseLevel(level=FEATURE_LEVEL))
+    backup = VolumeBackup(target="nas", at=Instant(5), snapshot="5f3a")
+    cluster.submit(NoteRestored(name="data", node="node1", backup=backup, kept="data.before-5f3a", principal=SYSTEM))
+    found = {copy.name: copy.backup for copy in cluster.view.volumes.values()}
+    assert found == {"data": backup, "data.before-5f3a": None}
+
+
+def test_nobody_makes_way_in_the_middle_of_an_update() -> None:
+    cluster = ToyCluster(nodes=1)
+    cluster.run(a_database(), settings(1, update=QUICK))
+    cluster.settle()
+    (before,) = cluster.running()
+    cluster.run(a_database("v2"), settings(1, update=QUICK))
+    reply = make_way(cluster, before.node_id)
+    assert isinstance(reply, Rejected)
+    assert reply.code == "volume.rollout"
+
+
+def test_a_service_follows_its_data_and_leaves_the_old_copy_alone() -> None:
+    cluster = ToyCluster(nodes=3)
+    cluster.run(a_database(), settings(1))
+    cluster.settle()
+    (before,) = cluster.running()
+    to = next(f"node{number}" for number in (1, 2, 3) if f"node{number}" != before.node_id)
+    cluster.submit(MoveVolumes(names=("shop_data",), node=before.node_id, to=to, principal=SYSTEM))
+    cluster.settle()
+    (now,) = cluster.running()
+    assert now.node_id == to
+    assert {copy.node_id: bool(copy.holders) for copy in cluster.view.volumes.values()} == {before.node_id: False, to: True}
+    again = cluster.submit(MoveVolumes(names=("shop_data",), node=before.node_id, to=to, principal=SYSTEM))
+    assert isinstance(again, Rejected)
+
+
+def test_who_waits_for_a_lost_node_is_told_of_the_backup() -> None:
+    cluster = ToyCluster(nodes=2)
+    cluster.submit(RaiseLevel(level=FEATURE_LEVEL))
+    cluster.run(a_database(), settings(1))
+    cluster.settle()
+    (copy,) = cluster.view.volumes.values()
+    made = VolumeBackup(target="nas", snapshot="5f3a")
+    cluster.submit(ReportBackup(name=copy.name, node=copy.node_id, backup=made, principal=SYSTEM))
+    cluster.crash(int(copy.node_id.removeprefix("node")))
+    cluster.rounds(50, SECOND)
+    said = [cluster.view.status_of(task.id).error for task in cluster.live()]
+    assert any("restore its backup: `stackd volume restore shop_data --to NODE`, or start without" in text for text in said)

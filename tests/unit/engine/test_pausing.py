@@ -1,0 +1,60 @@
+"""A rollout that people stop, and let go on."""
+
+from __future__ import annotations
+
+import pytest
+from stackd.base.time import SECOND, Duration
+from stackd.engine.admit.inputs import PauseService, Rejected
+from stackd.spec.stack import UpdateConfig
+
+from engine_builders import SOMEBODY, ToyCluster, a_spec, settings
+
+
+def submit(cluster: ToyCluster, *, resume: bool = False) -> object:
+    return cluster.submit(PauseService(name="shop_web", principal=SOMEBODY, resume=resume))
+
+
+def updating(image: str = "v2") -> ToyCluster:
+    """In the middle of an update."""
+    cluster = ToyCluster()
+    slow = settings(3, update=UpdateConfig(delay_ns=Duration(SECOND), monitor_ns=1))
+    cluster.run(a_spec("v1"), slow)
+    cluster.settle()
+    cluster.run(a_spec(image), slow)
+    cluster.rounds(5)
+    return cluster
+
+
+def test_a_paused_rollout_stays_where_it_is_and_goes_on_when_it_is_resumed() -> None:
+    cluster = updating()
+    submit(cluster)
+    cluster.rounds(50)
+    assert sorted(cluster.images()) == ["v1", "v1", "v2"]
+    assert cluster.health() == ("progressing", False, "update paused: by somebody")
+    assert [row.state for row in cluster.view.revisions.values()] == ["converged", "rolling"]
+    assert not submit(cluster).changed
+    submit(cluster, resume=True)
+    assert not submit(cluster, resume=True).changed
+    cluster.settle()
+    assert cluster.images() == ["v2"] * 3
+    assert [row.state for row in cluster.view.revisions.values()] == ["converged", "converged"]
+
+
+def test_a_rollout_that_failed_is_tried_again() -> None:
+    cluster = updating("not there")
+    cluster.broken.add("not there")
+    cluster.until(lambda: cluster.health().health == "failed")
+    cluster.broken.clear()
+    submit(cluster, resume=True)
+    cluster.settle()
+    assert cluster.images() == ["not there"] * 3
+
+
+@pytest.mark.parametrize("resume", [False, True])
+def test_where_nothing_is_rolled_out_nothing_can_be_paused(resume: bool) -> None:
+    cluster = ToyCluster()
+    cluster.run()
+    cluster.settle()
+    refused = submit(cluster, resume=resume)
+    assert isinstance(refused, Rejected)
+    assert refused.code == "service.pause.none"

@@ -1,0 +1,62 @@
+"""When a window is open, by the clock of its place."""
+
+from __future__ import annotations
+
+from datetime import datetime, time
+from zoneinfo import ZoneInfo
+
+import pytest
+from stackd.base.time import SECOND, Instant
+from stackd.gitops.windows import Window, days_of, opening
+
+BERLIN = ZoneInfo("Europe/Berlin")
+
+
+def at(text: str) -> Instant:
+    return Instant(round(datetime.fromisoformat(text).replace(tzinfo=BERLIN).timestamp()) * SECOND)
+
+
+def a_window(days: str, start: str, end: str) -> Window:
+    return Window(days_of(days), time.fromisoformat(start), time.fromisoformat(end), BERLIN)
+
+
+@pytest.mark.parametrize(
+    ("now", "opens"),
+    [
+        ("2026-12-23 21:59", "2026-12-23 22:00"),  # a Wednesday
+        ("2026-12-23 22:00", "2026-12-23 22:00"),
+        ("2026-12-24 05:59", "2026-12-24 05:59"),
+        ("2026-12-24 06:00", "2026-12-24 22:00"),
+        ("2026-12-26 05:00", "2026-12-26 05:00"),  # a Saturday, but it opened on Friday
+        ("2026-12-26 22:30", "2026-12-28 22:00"),
+    ],
+)
+def test_a_window_over_midnight_belongs_to_the_day_on_which_it_opens(now: str, opens: str) -> None:
+    assert opening([a_window("mon-fri", "22:00", "06:00")], at(now)) == at(opens)
+
+
+def test_of_several_windows_the_next_counts() -> None:
+    windows = [a_window("sun", "10:00", "12:00"), a_window("thu", "04:00", "05:00")]
+    assert opening(windows, at("2026-12-23 12:00")) == at("2026-12-24 04:00")
+    assert opening(windows, at("2026-12-27 12:00")) == at("2026-12-31 04:00")
+    assert opening([], at("2026-12-23 12:00")) == at("2026-12-23 12:00")
+
+
+def test_a_window_of_one_day_comes_again_after_a_week() -> None:
+    assert opening([a_window("wed", "10:00", "11:00")], at("2026-12-23 11:00")) == at("2026-12-30 10:00")
+
+
+def test_the_clock_that_is_changed_in_spring_and_autumn_moves_the_window() -> None:
+    window = [a_window("", "04:00", "05:00")]
+    day = 24 * 3600 * SECOND
+    assert at("2027-03-28 04:00") - at("2027-03-27 04:00") == day - 3600 * SECOND
+    assert opening(window, at("2027-03-27 05:00")) == at("2027-03-28 04:00")
+    assert opening(window, at("2027-10-30 05:00")) == at("2027-10-31 04:00")
+
+
+@pytest.mark.parametrize(
+    ("text", "days"),
+    [("", {0, 1, 2, 3, 4, 5, 6}), ("mon-fri", {0, 1, 2, 3, 4}), ("fri-mon", {4, 5, 6, 0}), ("sat, sun", {5, 6}), ("tue", {1})],
+)
+def test_days_are_named_singly_or_from_one_to_another(text: str, days: set[int]) -> None:
+    assert days_of(text) == days

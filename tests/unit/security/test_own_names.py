@@ -1,0 +1,40 @@
+"""The cluster's own authority for host names: what it signs is accepted for names at home, and for no others."""
+
+from __future__ import annotations
+
+import time
+from datetime import UTC, datetime
+
+import pytest
+from cryptography import x509
+from cryptography.x509.verification import PolicyBuilder, Store, VerificationError
+from stackd.base.time import Instant
+from stackd.security import names
+
+NOW = Instant(time.time_ns())
+
+
+def verify(host: str, asked: str) -> None:
+    root, key = names.new_root("cluster", NOW)
+    chain, _ = names.issue(root, key, host, NOW)
+    store = Store([x509.load_pem_x509_certificate(root)])
+    verifier = (
+        PolicyBuilder().store(store).time(datetime.now(UTC).replace(tzinfo=None)).build_server_verifier(x509.DNSName(asked))
+    )
+    verifier.verify(x509.load_pem_x509_certificate(chain), [])
+
+
+@pytest.mark.parametrize(("host", "asked"), [("app.localhost", "app.localhost"), ("*.shop.test", "a.shop.test")])
+def test_a_name_at_home_has_a_certificate_that_browsers_accept(host: str, asked: str) -> None:
+    verify(host, asked)
+
+
+def test_whoever_has_the_key_of_the_root_can_be_no_public_name() -> None:
+    with pytest.raises(VerificationError):
+        verify("app.example.com", "app.example.com")
+
+
+def test_which_names_are_the_clusters_own() -> None:
+    assert [names.is_own(host) for host in ("a.test", "wiki.internal", "localhost", "a.example.com", "latest")] == [
+        True
+    ] * 3 + [False] * 2

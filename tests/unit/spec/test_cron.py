@@ -1,0 +1,62 @@
+"""When a schedule is due next: by the clock on the wall of its zone, whatever that clock does."""
+
+from __future__ import annotations
+
+from datetime import datetime
+
+import pytest
+from stackd.base.errors import StackdError
+from stackd.base.time import SECOND, Instant
+from stackd.spec.cron import next_after, schedule_of, zone_of
+
+
+def following(text: str, after: str, zone: str = "UTC") -> str:
+    at = Instant(round(datetime.fromisoformat(after).timestamp()) * SECOND)
+    found = next_after(schedule_of(text), zone_of(zone), at)
+    assert found is not None
+    return datetime.fromtimestamp(found / SECOND, zone_of(zone)).isoformat(timespec="minutes")
+
+
+@pytest.mark.parametrize(
+    ("text", "after", "next"),
+    [
+        ("0 3 * * *", "2026-05-01T02:59:59+00:00", "2026-05-01T03:00+00:00"),
+        ("0 3 * * *", "2026-05-01T03:00:00+00:00", "2026-05-02T03:00+00:00"),
+        ("*/20 8-9 * * mon-fri", "2026-05-01T09:40:00+00:00", "2026-05-04T08:00+00:00"),
+        ("5,35 * * * *", "2026-12-31T23:35:00+00:00", "2027-01-01T00:05+00:00"),
+        ("0 0 13 * fri", "2026-05-01T00:00:00+00:00", "2026-05-08T00:00+00:00"),
+        ("0 0 29 feb *", "2026-05-01T00:00:00+00:00", "2028-02-29T00:00+00:00"),
+        ("0 0 * * 7", "2026-05-01T00:00:00+00:00", "2026-05-03T00:00+00:00"),
+        ("@monthly", "2026-05-01T00:00:00+00:00", "2026-06-01T00:00+00:00"),
+    ],
+)
+def test_the_next_time_comes_after_the_last_one(text: str, after: str, next: str) -> None:
+    assert following(text, after) == next
+
+
+@pytest.mark.parametrize(
+    ("after", "next"),
+    [
+        ("2026-03-28T12:00:00+01:00", "2026-03-29T03:30+02:00"),  # there is no 2:30 on that day
+        ("2026-03-29T03:30:00+02:00", "2026-03-30T02:30+02:00"),
+        ("2026-10-24T12:00:00+02:00", "2026-10-25T02:30+02:00"),  # 2:30 comes twice
+        ("2026-10-25T02:30:00+02:00", "2026-10-26T02:30+01:00"),
+    ],
+)
+def test_a_clock_that_is_put_forward_or_back_costs_no_time_and_repeats_none(after: str, next: str) -> None:
+    assert following("30 2 * * *", after, "Europe/Berlin") == next
+
+
+@pytest.mark.parametrize(
+    "text", ["", "3", "0 25 * * *", "0 3 * * lun", "*/0 * * * *", "5-1 * * * *", "0 0 31 feb *", "a b c d e"]
+)
+def test_what_is_no_schedule_is_refused(text: str) -> None:
+    with pytest.raises(StackdError) as refused:
+        schedule_of(text)
+    assert refused.value.code == "spec.schedule.bad"
+
+
+def test_a_zone_that_does_not_exist_is_refused_with_the_one_that_was_meant() -> None:
+    with pytest.raises(StackdError) as refused:
+        zone_of("Europe/Berln")
+    assert refused.value.hint == 'did you mean "Europe/Berlin"?'

@@ -1,0 +1,105 @@
+"""Host names in stack files: the short form, the long one, and what is wrong with them, with its place."""
+
+from __future__ import annotations
+
+import pytest
+from stackd.spec.labels import routes_in
+from stackd.spec.stack import Route
+
+from spec_builders import a_service, problem_of, service_file
+
+SHOP = Route(host="app.example.com", port=8000)
+API = Route(host="app.example.com", path="/api", port=8000)
+A, B = Route(host="a.test", port=8000), Route(host="b.test", port=8000)
+GRPC = Route(host="a.test", port=9000, http2=True)
+
+
+@pytest.mark.parametrize(
+    ("written", "meant"),
+    [
+        ("app.example.com:8000", [SHOP]),
+        ("App.Example.com/api/:8000", [Route(host="app.example.com", path="/api", port=8000)]),
+        ('"*.example.com:80"', [Route(host="*.example.com", port=80)]),
+        ("{host: app.example.com, port: 8000}", [SHOP]),
+        (
+            "{host: app.localhost, port: 9000, path: /rpc, tls: off, http2: true}",
+            [Route(host="app.localhost", port=9000, path="/rpc", tls="off", http2=True)],
+        ),
+        ("[app.example.com:8000, {host: a.test, port: 1}]", [Route(host="a.test", port=1), SHOP]),
+    ],
+)
+def test_a_route_has_one_meaning_however_it_is_written(written: str, meant: list[Route]) -> None:
+    assert list(a_service(f"x-stackd: {{route: {written}}}").settings.routes) == meant
+
+
+def test_a_service_without_a_route_is_what_it_was() -> None:
+    assert a_service().settings.routes == ()
+
+
+@pytest.mark.parametrize(
+    ("written", "said"),
+    [
+        ("app.example.com", "port on which the service listens"),
+        ("https://app.example.com:80", "leave out http://"),
+        ("app.example.com:70000", "65535"),
+        ("192.0.2.1:80", "letters, digits"),
+        ("münchen.example.com:80", "xn--"),
+        ("{host: a.test}", "app.example.com:8000"),
+        ("{host: a.test, port: 80, path: api}", "begins with /"),
+        ("{host: a.test, port: 80, drain: 30s}", "drain_time"),
+    ],
+)
+def test_what_is_no_route_is_refused_at_its_place_with_a_hint(written: str, said: str) -> None:
+    problem = problem_of(service_file(f"x-stackd: {{route: {written}}}"))
+    assert problem.position.line == 4
+    assert said in (problem.hint or "")
+
+
+def test_one_name_leads_to_one_service() -> None:
+    other = "  api: {image: nginx, x-stackd: {route: app.example.com:1}}"
+    problem = problem_of(service_file("x-stackd: {route: app.example.com:8000}") + other)
+    assert problem.code == "spec.route.duplicate"
+    assert problem.position.line == 6
+
+
+TRAEFIK = {
+    "traefik.enable": "true",
+    "traefik.http.routers.shop.rule": "Host(`app.example.com`)",
+    "traefik.http.routers.shop.entrypoints": "websecure",
+    "traefik.http.routers.shop.tls.certresolver": "le",
+    "traefik.http.services.shop.loadbalancer.server.port": "8000",
+}
+RULE = "traefik.http.routers.shop.rule"
+
+
+@pytest.mark.parametrize(
+    ("labels", "meant"),
+    [
+        (TRAEFIK, [SHOP]),
+        ({**TRAEFIK, RULE: "Host(`app.example.com`) && PathPrefix(`/api`)"}, [API]),
+        ({**TRAEFIK, RULE: "Host(`b.test`) || Host(`a.test`)"}, [A, B]),
+        ({"caddy": "app.example.com", "caddy.reverse_proxy": "{{upstreams 8000}}"}, [SHOP]),
+        ({"caddy_0": "a.test", "caddy_0.reverse_proxy": "{{upstreams h2c 9000}}"}, [GRPC]),
+        ({"team": "web"}, []),
+        ({**TRAEFIK, "traefik.enable": "false"}, []),
+    ],
+)
+def test_plain_labels_of_other_proxies_are_read(labels: dict[str, str], meant: list[Route]) -> None:
+    found = routes_in(labels)
+    assert (list(found.routes), found.unread) == (meant, ())
+
+
+@pytest.mark.parametrize(
+    ("labels", "named"),
+    [
+        ({**TRAEFIK, "traefik.http.routers.shop.middlewares": "login"}, "traefik.http.routers.shop.middlewares"),
+        ({**TRAEFIK, RULE: "Host(`a.test`) && Header(`x`, `y`)"}, RULE),
+        ({**TRAEFIK, RULE: "HostRegexp(`.*`)"}, RULE),
+        ({"traefik.tcp.routers.db.rule": "HostSNI(`*`)"}, "traefik.tcp.routers.db.rule"),
+        ({"caddy": "a.test", "caddy.reverse_proxy": "{{upstreams 80}}", "caddy.basic_auth": "x"}, "caddy.basic_auth"),
+    ],
+)
+def test_a_name_with_more_to_it_leads_nowhere_since_that_may_be_a_password(labels: dict[str, str], named: str) -> None:
+    found = routes_in(labels)
+    assert found.routes == ()
+    assert named in found.unread

@@ -1,0 +1,76 @@
+"""`stackd ui` from the link to the first picture, beside a daemon that answers on a real socket."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+import urllib.error
+import urllib.request
+from collections.abc import AsyncIterator
+from pathlib import Path
+
+from stackd.api.calls import answers
+from stackd.api.client import Client
+from stackd.api.control import SYNC, WHO, SyncRequest
+from stackd.api.method import Caller, Empty
+from stackd.api.picture import PICTURE, PictureNews
+from stackd.api.views import CallerView, StatusView
+from stackd.web.site import serve_page
+
+from cli_control import a_status
+from control_server import Daemon
+
+
+class Answers:
+    @answers(WHO)
+    async def who(self, request: Empty, caller: Caller) -> CallerView:
+        return CallerView(name="ann", role="admin")
+
+    @answers(PICTURE)
+    async def picture(self, request: Empty, caller: Caller) -> AsyncIterator[PictureNews]:
+        yield PictureNews(news=b'{"whole": true}')
+        await asyncio.Event().wait()
+
+    @answers(SYNC)
+    async def sync(self, request: SyncRequest, caller: Caller) -> StatusView:
+        return a_status(leader=request.source)
+
+
+def ask(url: str, data: bytes | None = None, events: int = 0, **headers: str) -> tuple[int, list[str], str]:
+    """Status, lines and cookie of the answer; of a stream the first line and events."""
+    request = urllib.request.Request(url, data, {name.replace("_", "-"): value for name, value in headers.items()})
+    try:
+        with urllib.request.urlopen(request, timeout=10) as answer:
+            lines = (
+                [answer.readline().decode() for _ in range(1 + 2 * events)] if events else answer.read().decode().splitlines()
+            )
+            return answer.status, lines, (answer.headers["Set-Cookie"] or "").partition(";")[0]
+    except urllib.error.HTTPError as error:
+        return error.code, error.read().decode().splitlines(), ""
+
+
+def test_a_link_leads_to_the_picture_and_to_deeds(tmp_path: Path) -> None:
+    path = tmp_path / "stackd.sock"
+
+    async def browse() -> None:
+        async with serve_page(lambda: Client(f"unix://{path}")) as link:
+            await asyncio.to_thread(look, link)
+
+    def look(link: str) -> None:
+        address, _, code = link.partition("/#")
+        assert ask(f"{address}/")[0] == 200
+        assert ask(f"{address}/elsewhere/watch")[0] == 403
+        status, (home,), cookie = ask(f"{address}/enter", code.encode(), Origin=address)
+        assert status == 200
+        status, lines, _ = ask(f"{address}{home}watch", events=2, Cookie=cookie)
+        me, whole = (json.loads(line.removeprefix("data: ")) for line in lines[1::2])
+        assert me["me"]["name"] == "ann"
+        assert whole == {"whole": True}
+        deed = {"Cookie": cookie, "Origin": address, "X_Stackd_Csrf": me["me"]["csrf"]}
+        status, (answer,), _ = ask(f"{address}{home}do/sync", b'{"source": "main"}', **deed)
+        assert (status, json.loads(answer)["leader"]) == (200, "main")
+        assert ask(f"{address}{home}do/dance", b"{}", **deed)[0] == 404
+        assert ask(f"{address}{home}do/sync", b"{}", Cookie=cookie, Origin=address)[0] == 403
+
+    with Daemon(path, Answers()):
+        asyncio.run(browse())

@@ -1,0 +1,38 @@
+"""Answers in fewer bytes, for who takes them so."""
+
+from __future__ import annotations
+
+import asyncio
+import gzip
+import zlib
+from collections.abc import AsyncGenerator
+
+from stackd.http.messages import Head, Response
+from stackd.web.packing import packed
+
+
+def asked(encoding: str) -> Head:
+    return Head(method="GET", path="/", query="", headers={"accept-encoding": encoding}, raw=b"")
+
+
+def test_only_who_takes_it_gets_it_squeezed() -> None:
+    response = Response(200, b"stackd " * 1000, {"Content-Type": "text/css"})
+    assert packed(asked("br"), response) is response
+    small = packed(asked("br, gzip"), response)
+    assert gzip.decompress(small.body) == response.body  # type: ignore[arg-type]  # it was bytes
+    assert small.headers["Content-Encoding"] == "gzip"
+    assert "Content-Encoding" not in packed(asked("gzip"), Response(200, b"{}")).headers
+
+
+def test_each_piece_can_be_read_as_soon_as_it_has_come() -> None:
+    async def pieces() -> AsyncGenerator[bytes, None]:
+        yield b"data: one\n\n"
+        yield b"data: two\n\n"
+
+    async def read() -> list[bytes]:
+        response = packed(asked("gzip"), Response(200, pieces()))
+        reader = zlib.decompressobj(wbits=31)
+        assert not isinstance(response.body, bytes)
+        return [reader.decompress(piece) async for piece in response.body]
+
+    assert asyncio.run(read()) == [b"data: one\n\n", b"data: two\n\n", b""]

@@ -1,0 +1,106 @@
+"""A page reaches the cluster by a client that blocks, and holds up nobody."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+from collections.abc import AsyncIterator
+from contextlib import aclosing, nullcontext
+from pathlib import Path
+from typing import Any
+
+import pytest
+from stackd.api.calls import answers
+from stackd.api.client import Client
+from stackd.api.control import EVENTS, WHO, EventsRequest
+from stackd.api.method import Caller, Empty
+from stackd.api.picture import PICTURE, PictureNews
+from stackd.api.views import CallerView, EventView
+from stackd.base.errors import Refused, StackdError
+from stackd.web.reach import FromHere
+from stackd.web.watching import follow_picture
+
+from cli_control import MemoryDaemon, a_service, an_event
+from control_server import Daemon
+
+
+class Answers:
+    def __init__(self) -> None:
+        self.streams = 0
+
+    @answers(WHO)
+    async def who(self, request: Empty, caller: Caller) -> CallerView:
+        return CallerView(name="ann", role="admin")
+
+    @answers(EVENTS)
+    async def events(self, request: EventsRequest, caller: Caller) -> AsyncIterator[EventView]:
+        self.streams += 1
+        try:
+            for seq in range(1000):
+                yield an_event(seq)
+                await asyncio.sleep(0)
+            if request.stack:
+                raise Refused("stack.unknown", "no such stack")
+            await asyncio.Event().wait()
+        finally:
+            self.streams -= 1
+
+    @answers(PICTURE)
+    async def picture(self, request: Empty, caller: Caller) -> AsyncIterator[PictureNews]:
+        yield PictureNews(news=b'{"whole": true}')
+        raise Refused("api.access.denied", "ann may not call Picture any more")
+
+
+def asked(tmp_path: Path, story: Any, handler: Any = None) -> Any:
+    path = tmp_path / "stackd.sock"
+    with Daemon(path, handler or Answers()):
+        return asyncio.run(asyncio.wait_for(story(FromHere(lambda: Client(f"unix://{path}"))), 30))
+
+
+def test_calls_and_streams_give_what_the_daemon_says(tmp_path: Path) -> None:
+    async def story(cluster: FromHere) -> None:
+        assert (await cluster.call(WHO, Empty())).name == "ann"
+        events = cluster.stream(EVENTS, EventsRequest(stack="shop"))
+        assert [(await anext(events)).seq for _ in range(1000)] == list(range(1000))
+        with pytest.raises(Refused, match="no such stack"):
+            await anext(events)
+
+    asked(tmp_path, story)
+
+
+def test_a_stream_that_nobody_reads_on_ends(tmp_path: Path) -> None:
+    handler = Answers()
+
+    async def story(cluster: FromHere) -> None:
+        async with aclosing(cluster.stream(EVENTS, EventsRequest())) as events:
+            assert (await anext(events)).seq == 0
+        while handler.streams:
+            await asyncio.sleep(0.01)
+
+    asked(tmp_path, story, handler)
+
+
+def test_who_may_see_it_no_longer_is_told_so(tmp_path: Path) -> None:
+    async def story(cluster: FromHere) -> list[Any]:
+        return [json.loads(message) async for message in follow_picture(cluster)]
+
+    assert asked(tmp_path, story) == [{"whole": True}, {"lost": "ann may not call Picture any more"}]
+
+
+def test_a_manager_that_keeps_no_picture_is_asked_for_everything() -> None:
+    daemon = MemoryDaemon()
+    daemon.service_list = (a_service(),)
+
+    def unknown(_: Empty) -> None:
+        raise StackdError("api.method.unknown", "the daemon does not know this call")
+
+    daemon.answers[PICTURE] = unknown
+
+    async def first() -> Any:
+        async with aclosing(follow_picture(FromHere(lambda: nullcontext(daemon)))) as messages:
+            return json.loads(await anext(messages))
+
+    told = asyncio.run(first())
+    assert told["whole"]
+    assert [service["name"] for service in told["services"]] == ["shop_web"]
+    assert [stack["name"] for stack in told["stacks"]] == ["shop"]

@@ -1,0 +1,53 @@
+"""A name server of a test's own: all names have one address, and their texts are in a file that programs change.
+
+    zone_server.py ADDRESS FILE EVERYBODY
+
+It listens at port 53 of ADDRESS, says so, and is itself the name server of `example.com`. Each line of FILE is a name and a
+text.
+"""
+
+from __future__ import annotations
+
+import socket
+import struct
+import sys
+from pathlib import Path
+
+from stackd.net.dns.message import Unanswerable, read_query, reply, wire_name
+
+A, NS, TXT = 1, 2, 16
+ZONE, SERVER = wire_name("example.com"), wire_name("ns.example.com")
+
+
+def record(kind: int, data: bytes) -> bytes:
+    return b"\xc0\x0c" + struct.pack(">HHIH", kind, 1, 0, len(data)) + data
+
+
+def texts(file: Path, name: bytes) -> list[str]:
+    lines = [line.split() for line in file.read_text().splitlines()] if file.exists() else []
+    return [text for owner, text in lines if wire_name(owner) == name]
+
+
+def main(address: str, file: str, everybody: str) -> None:
+    with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as door:
+        door.bind((address, 53))
+        print("listening", flush=True)
+        while True:
+            question, client = door.recvfrom(4096)
+            try:
+                query = read_query(question)
+            except Unanswerable as refusal:
+                door.sendto(refusal.reply, client)
+                continue
+            found: list[bytes] = []
+            if query.kind == A:
+                found = [record(A, socket.inet_aton(address if query.name == SERVER else everybody))]
+            elif query.kind == NS and query.name == ZONE:
+                found = [record(NS, SERVER)]
+            elif query.kind == TXT:
+                found = [record(TXT, bytes((len(text),)) + text.encode()) for text in texts(Path(file), query.name)]
+            door.sendto(reply(question, query, found), client)
+
+
+if __name__ == "__main__":
+    main(*sys.argv[1:])
