@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 import os
+import re
 import shlex
+import shutil
 import subprocess
 import time
 from pathlib import Path
@@ -57,11 +59,11 @@ TABLE = (
     ("service rollback --detach web", ""),
     ("service inspect web --format '{{.Spec.TaskTemplate.ContainerSpec.Env}}'", "[A=1]"),
     ("service rm web", "web"),
-    ("stack deploy --detach --resolve-image never -c FOLDER/stack.yml shop", "shop_web"),
+    ("stack deploy --resolve-image never -c FOLDER/stack.yml shop", "shop_web"),
     ("stack ls", "shop"),
     ("stack services shop", "shop_web"),
     ("stack ps shop", "shop_web.2"),
-    ("stack rm --detach=false shop", "shop_inner"),
+    ("stack rm shop", "shop_inner"),
     ("config rm page", ""),
     ("secret rm key", ""),
     ("network rm front", ""),
@@ -70,15 +72,26 @@ TABLE = (
 """What is typed, and what is seen then. IMAGE has a shell, NODE is one of the cluster's, FOLDER has the files."""
 
 
+def clients() -> dict[str, str]:
+    """Each release of Docker's command that is on the PATH, by its version."""
+    found = {}
+    for program in filter(None, (shutil.which("docker", path=folder) for folder in os.get_exec_path())):
+        said = subprocess.run([program, "--version"], capture_output=True, text=True, check=False).stdout
+        if version := re.match(r"Docker version (\d+\.\d+)", said):
+            found[version[1]] = program
+    return found
+
+
 class DockerCommand:
     """Docker's command, asking this node. A call types a line that has to succeed, and gives what it prints."""
 
-    def __init__(self, node: RunningNode) -> None:
+    def __init__(self, node: RunningNode, program: str = "docker") -> None:
         self._node = node
+        self._program = program
 
     def run(self, line: str, typed: str = "") -> Ended:
         """`typed` is what the command reads."""
-        command = ["docker", "-H", f"unix://{self._node.data}/docker.sock", *shlex.split(line)]
+        command = [self._program, "-H", f"unix://{self._node.data}/docker.sock", *shlex.split(line)]
         environment = {**os.environ, "DOCKER_CONFIG": str(self._node.home)}
         done = subprocess.run(
             command,

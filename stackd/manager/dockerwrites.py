@@ -126,7 +126,7 @@ class DockerWrites:
                 await self._command(
                     RollbackService(name=service.name, principal=principal, version=service.version, override=override)
                 )
-            case "":
+            case "" | "none":
                 wanted = wanted_service(view, told_in(request.body))
                 row = view.specs.get(service.submitted.spec)
                 if row is not None and row.spec.container.image != wanted.spec.container.image:
@@ -137,7 +137,7 @@ class DockerWrites:
                 if inputs:
                     await self._command(*inputs)
             case other:
-                raise HttpError(400, f'invalid rollback "{other}": the only one is "previous"')
+                raise HttpError(400, f'invalid rollback "{other}": it is "previous" or "none"')
         return _answer(200, {"Warnings": self._warnings(request)})
 
     def _warnings(self, request: DockerRequest) -> list[str] | None:

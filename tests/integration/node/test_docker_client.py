@@ -4,16 +4,20 @@ from __future__ import annotations
 
 import socket
 
-from docker_commands import DockerCommand, type_all
+import pytest
+
+from docker_commands import DockerCommand, clients, type_all
 from node import RunningNode
 from node_stacks import workers
 
 IMAGE = "python:3-alpine"
+CLIENTS = clients()
 
 
-def test_all_that_docker_has_for_clusters_works_beside_a_stack_from_files(docker_node: RunningNode) -> None:
+@pytest.mark.parametrize("version", CLIENTS)
+def test_all_that_docker_has_for_clusters_works_beside_a_stack_from_files(docker_node: RunningNode, version: str) -> None:
     node = docker_node
-    docker = DockerCommand(node)
+    docker = DockerCommand(node, CLIENTS[version])
     node.write("work.yaml", workers(replicas=1))
     node.converged("work_job")
     type_all(docker, node.home, image=IMAGE, node=socket.gethostname())

@@ -51,6 +51,20 @@ def test_an_update_without_a_change_replaces_no_task_and_another_one_only_what_i
     play(story)
 
 
+def test_an_update_may_say_that_it_is_no_rollback_as_dockers_client_29_does() -> None:
+    async def story(live: LiveManager) -> None:
+        await live.apply(SHOP)
+        _, told = await asked(live, "GET", "services/shop_web")
+        told["Spec"]["TaskTemplate"]["ContainerSpec"]["Image"] = "a:2"
+        update = ("POST", "services/shop_web/update", told["Spec"])
+        version = str(told["Version"]["Index"])
+        assert (await asked(live, *update, version=version, rollback="next"))[0] == 400
+        assert (await asked(live, *update, version=version, rollback="none"))[0] == 200
+        assert live.view.specs[live.service().spec].spec.container.image == "a:2"
+
+    play(story)
+
+
 def test_a_service_without_a_stack_lives_and_goes() -> None:
     async def story(live: LiveManager) -> None:
         told = {"Name": "hello", "TaskTemplate": {"ContainerSpec": {"Image": "a:1"}}, "Mode": {"Replicated": {"Replicas": 2}}}
