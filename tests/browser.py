@@ -27,13 +27,13 @@ _OPTIONS = (
 
 class Browser:
     """One page. `said` is what it has written to the console, violations of the policy included; `asked_for` are the addresses
-    that it has loaded, without `http://`. `enter` begins a command that runs on another host."""
+    that it has loaded, without `http://`. `enter` begins a command that runs on another host, `more` are further options."""
 
-    def __init__(self, home: Path, size: str = "1280,900", enter: Sequence[str] = ()) -> None:
+    def __init__(self, home: Path, size: str = "1280,900", enter: Sequence[str] = (), more: Sequence[str] = ()) -> None:
         to_us, to_it = os.pipe(), os.pipe()
         root = ("--no-sandbox",) if os.geteuid() == 0 else ()  # Chromium doesn't start as root with it
 
-        options = (*_OPTIONS, *root, f"--user-data-dir={home}", f"--window-size={size}", "about:blank")
+        options = (*_OPTIONS, *root, *more, f"--user-data-dir={home}", f"--window-size={size}", "about:blank")
         place_pipes = f'exec "$@" 3<&{to_it[0]} 4>&{to_us[1]}'  # it reads from 3 and writes to 4
         self._process = subprocess.Popen(
             [*enter, "bash", "-c", place_pipes, "bash", str(CHROMIUM), *options],

@@ -6,6 +6,7 @@ import os
 import shutil
 import subprocess
 import sys
+from functools import partial
 from pathlib import Path
 
 CHROMIUM = shutil.which("chromium") or shutil.which("chromium-browser") or shutil.which("google-chrome")
@@ -15,6 +16,10 @@ POSTGRES = next((path.parent for path in sorted(Path("/usr/lib/postgresql").glob
 
 def _search_path() -> str:
     return os.environ.get("PATH", "") + ":/usr/sbin:/sbin"
+
+
+def _program(name: str) -> str | None:
+    return None if shutil.which(name, path=_search_path()) else f"no {name}"
 
 
 def _root() -> str | None:
@@ -34,39 +39,15 @@ def _net() -> str | None:
     return f"missing: {', '.join(missing)}" if missing else None
 
 
-def _git() -> str | None:
-    return None if shutil.which("git") else "no git"
-
-
-def _gpg() -> str | None:
-    return None if shutil.which("gpg") else "no gpg"
-
-
-def _sshd() -> str | None:
-    return None if shutil.which("sshd", path=_search_path()) else "no sshd"
-
-
-def _systemd() -> str | None:
-    return None if shutil.which("systemd-analyze") else "no systemd-analyze"
-
-
 def _debootstrap() -> str | None:
     if sys.version_info[:2] != (3, 11):
         return "packages for this Python don't fit the one of Debian 12"
     return None if shutil.which("debootstrap", path=_search_path()) else "no debootstrap"
 
 
-def _registry() -> str | None:
-    return None if shutil.which("docker-registry") else "no docker-registry"
-
-
 def _wireguard() -> str | None:
     missing = [tool for tool in ("wg", "wireguard-go") if not shutil.which(tool, path=_search_path())]
     return f"missing: {', '.join(missing)}" if missing else None
-
-
-def _restic() -> str | None:
-    return None if shutil.which("restic") else "no restic"
 
 
 def _s3() -> str | None:
@@ -81,18 +62,6 @@ def _postgres() -> str | None:
     return None if POSTGRES else "no PostgreSQL server"
 
 
-def _haproxy() -> str | None:
-    return None if shutil.which("haproxy", path=_search_path()) else "no haproxy"
-
-
-def _pebble() -> str | None:
-    return None if shutil.which("pebble") else "no pebble"
-
-
-def _traefik() -> str | None:
-    return None if shutil.which("traefik") else "no traefik"
-
-
 def _chromium() -> str | None:
     return None if CHROMIUM else "no Chromium"
 
@@ -101,20 +70,21 @@ _CHECKS = {
     "root": _root,
     "docker": _docker,
     "net": _net,
-    "git": _git,
-    "gpg": _gpg,
-    "sshd": _sshd,
-    "systemd": _systemd,
+    "git": partial(_program, "git"),
+    "gpg": partial(_program, "gpg"),
+    "sshd": partial(_program, "sshd"),
+    "systemd": partial(_program, "systemd-analyze"),
     "debootstrap": _debootstrap,
-    "registry": _registry,
+    "registry": partial(_program, "docker-registry"),
     "wireguard": _wireguard,
     "chromium": _chromium,
-    "restic": _restic,
+    "certutil": partial(_program, "certutil"),
+    "restic": partial(_program, "restic"),
     "postgres": _postgres,
     "s3": _s3,
-    "haproxy": _haproxy,
-    "pebble": _pebble,
-    "traefik": _traefik,
+    "haproxy": partial(_program, "haproxy"),
+    "pebble": partial(_program, "pebble"),
+    "traefik": partial(_program, "traefik"),
 }
 
 

@@ -15,6 +15,7 @@ from stackd.agent.executor.process.proxynetwork import PLACE
 from stackd.entry.runtime import Runtime
 from stackd.entry.zone import resolvers
 
+from browser import Browser
 from cluster import Cluster, ClusterNode, cluster_of
 from dockerd import private_dockerd
 from hosts import network_of_hosts
@@ -143,6 +144,23 @@ def test_the_clusters_own_names_have_https_and_http_leads_there(cluster: Cluster
         assert moved == "308 https://app.test/x?y=1"
     names = {one["name"]: one for one in json.loads(said(cluster[0], "status", "-o", "json"))["names"]}
     assert (names["app.test"]["https"], names["plain.test"]["https"]) == (True, False)
+
+
+@pytest.mark.needs("chromium", "certutil")
+def test_a_browser_takes_the_certificate_once_it_trusts_the_cluster(cluster: Cluster, tmp_path: Path) -> None:
+    cluster.eventually(lambda: ask(cluster, 0, "https://app.test/", "-k"), "https")
+    root, store = tmp_path / "names.pem", tmp_path / ".pki" / "nssdb"
+    root.write_text(said(cluster[0], "trust", "--print"))
+    store.mkdir(parents=True)
+    enter = (*cluster[2].host_of.enter, "env", f"HOME={tmp_path}")
+    names = (f"--host-resolver-rules=MAP app.test {cluster[0].host_of.address}, MAP * ~NOTFOUND", "--no-proxy-server")
+    with Browser(tmp_path / "stranger", enter=enter, more=names) as browser:
+        browser.open("http://app.test/", "ERR_CERT_AUTHORITY_INVALID")
+    subprocess.run(["certutil", "-d", f"sql:{store}", "-A", "-t", "C,,", "-n", "stackd", "-i", root], check=True)
+    with Browser(tmp_path / "friend", enter=enter, more=names) as browser:
+        browser.open("http://app.test/", f"{cluster[2].host_of.address} https")
+        assert browser.run("location.href") == "https://app.test/"
+        assert browser.run("performance.getEntriesByType('navigation')[0].nextHopProtocol") == "h2"
 
 
 def test_no_request_fails_while_a_service_is_updated(cluster: Cluster) -> None:
