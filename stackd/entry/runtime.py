@@ -31,11 +31,13 @@ _STAR = "_"
 
 _PEM = re.compile(rb"-----BEGIN CERTIFICATE-----(.*?)-----END CERTIFICATE-----", re.DOTALL)
 _FINGERPRINT = re.compile(r"SHA1 FingerPrint: ([0-9A-F]+)")
-_CHECKS = (
-    "pool-max-conn 0 check inter 30s fastinter 500ms downinter 1s fall 2 rise 1 observe layer4 error-limit 1 on-error fastinter"
-)
-"""No connection is kept for another request: the task may just be closing it. Managers say who takes requests, so only a task
-that can't be reached is looked at closely: some servers log each look."""
+_CHECKS = "check inter 30s fastinter 500ms downinter 1s fall 2 rise 1 observe layer4 error-limit 1 on-error fastinter"
+"""Managers say who takes requests, so only a task that can't be reached is looked at closely: some servers log each look."""
+
+_POOL = "pool-max-conn -1 pool-purge-delay 10ms"
+"""Half of the idle connections to a task are closed this often, so the proxy closes them long before the task does. A request
+is lost if the task closes its connection just as the request is sent, and a POST can't be tried again. HAProxy 2.6 keeps
+no connections to a server that was added at run time, unless it is given both settings."""
 
 _LINE_BYTES = 12_000
 """Each connection to the socket takes longer than what it is for, on a busy host ten times as long. A line has to fit the
@@ -188,8 +190,8 @@ class Runtime:
                 yield f"set server {place}/{name} state ready"
                 self._served.leaving.discard((place, name))
             else:
-                options = f"{_CHECKS} proto h2" if name.endswith("h") else _CHECKS
-                yield f"add server {place}/{name} {address} {options}"
+                protocol = " proto h2" if name.endswith("h") else ""
+                yield f"add server {place}/{name} {address} {_CHECKS} {_POOL}{protocol}"
                 yield f"enable health {place}/{name}"
                 yield f"enable server {place}/{name}"
             present.add(name)

@@ -11,6 +11,7 @@ import sys
 import threading
 import time
 from concurrent.futures import ThreadPoolExecutor
+from http.client import HTTPConnection
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
 from typing import Any
@@ -26,7 +27,8 @@ from stackd.security import names
 from entry_place import Place
 
 PORTS = (8080, 8443)
-GRPC, SOCKET = "127.0.1.8", "127.0.1.9"
+KEPT, GRPC, SOCKET = "127.0.1.7", "127.0.1.8", "127.0.1.9"
+REQUESTS = 200
 
 
 class Page(BaseHTTPRequestHandler):
@@ -69,6 +71,43 @@ def upgrade(listener: socket.socket) -> None:
             client.sendall(heard)
 
 
+class Keeper:
+    """A task that keeps idle connections for two seconds, as gunicorn does. `closed_by` says who ended each that had a request."""
+
+    def __init__(self) -> None:
+        self.connections = 0
+        self.closed_by: list[str] = []
+        threading.Thread(target=self._accept, args=(socket.create_server((KEPT, 9000)),), daemon=True).start()
+
+    def _accept(self, listener: socket.socket) -> None:
+        while True:
+            threading.Thread(target=self._serve, args=(listener.accept()[0],), daemon=True).start()
+
+    def _serve(self, client: socket.socket) -> None:
+        client.settimeout(2)
+        asked, who = 0, "proxy"
+        try:
+            while client.recv(4096):
+                self.connections += not asked
+                asked += 1
+                client.sendall(b"HTTP/1.1 204 No Content\r\n\r\n")
+        except OSError as error:
+            who = "task" if isinstance(error, TimeoutError) else who
+        self.closed_by += [who] if asked else []
+        client.close()
+
+
+def kept_connections() -> dict[str, Any]:
+    """What a task sees of a client that sends many requests, and then stays without a word."""
+    task, client = Keeper(), HTTPConnection("127.0.0.1", 8080, timeout=5)
+    until(lambda: get("http://kept.test:8080/", "-w", "%{http_code}") == "204", "the proxy has found the task")
+    for _ in range(REQUESTS):
+        client.request("POST", "/", headers={"Host": "kept.test"})
+        client.getresponse().read()
+    until(lambda: len(task.closed_by) == task.connections, "no connection is left")
+    return {"are_reused": task.connections < REQUESTS, "closed_by": sorted(set(task.closed_by))}
+
+
 def site(host: str, *addresses: str, path: str = "/", **more: Any) -> Site:
     servers = tuple(Server(task=TaskId(f"t{address[-1]}"), address=address) for address in addresses)
     return Site(host=host, path=path, service=f"{host}{path}", port=9000, servers=servers, **more)
@@ -107,6 +146,8 @@ def main(folder: str) -> None:
     tell(proxy, *sites, site("ws.test", SOCKET), rpc, complete=True, chains=(chain,))
     urls = ("a.test:8080/", "a.test:8080/api", "a.test:8080/api/x", "a.test:8080/apix", "b.w.test:8080/", "no.test:8080/")
     found["paths"] = [get(f"http://{url}")[:12] for url in urls]
+    tell(proxy, site("kept.test", KEPT))
+    found["kept"] = kept_connections()
 
     options = (("grpc.ssl_target_name_override", "rpc.test"), ("grpc.default_authority", "rpc.test"))
     channel = grpc.secure_channel("127.0.0.1:8443", grpc.ssl_channel_credentials(root), options)

@@ -15,6 +15,7 @@ def test_clients_get_what_they_ask_for_whatever_changes_and_a_proxy_is_found_aga
     found = told_alone(Path(__file__).with_name("proxy_story.py"), tmp_path)
     first, second, third = (f"127.0.1.{number}" for number in (1, 2, 3))
     assert found["paths"] == [first, second, second, first, third, "No service h"], "the longest path wins"
+    assert found["kept"] == {"are_reused": True, "closed_by": ["proxy"]}, "a task that closes first may lose a request"
     assert (found["call"], found["stream"]) == ("hi", 5)
     assert (found["after_change"], found["finishes"]) == (third, first), "a request goes on with the task that it has"
     assert found["websocket"] == "still there"
