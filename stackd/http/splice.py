@@ -13,6 +13,7 @@ import os
 import select
 import socket
 import threading
+import time
 from concurrent.futures import ThreadPoolExecutor
 
 _PIPE_BYTES = 1 << 20
@@ -26,6 +27,9 @@ _THREADS = 8
 
 _SILENT_MS = 50
 """After which one gives its thread back."""
+
+_FEW_BYTES, _GATHER_SECONDS = 128 << 10, 0.0002
+"""After so few the thread waits for more to gather: waking it and the client for each small write costs a tenth of the rate."""
 
 _MOVE = os.SPLICE_F_MOVE | os.SPLICE_F_NONBLOCK
 
@@ -119,11 +123,14 @@ def _move_on(source: int, target: int, leave: threading.Event) -> bool:
                 continue
             if not moved:
                 return True
+            are_few = moved < _FEW_BYTES
             while moved and not leave.is_set():
                 try:
                     moved -= os.splice(reader, target, moved, flags=_MOVE)
                 except BlockingIOError:
                     room.poll(_SILENT_MS)
+            if are_few:
+                time.sleep(_GATHER_SECONDS)
         return True
     finally:
         _give_back(reader, writer, source, target)
