@@ -11,7 +11,9 @@ from dataclasses import replace
 
 from stackd.http.messages import Head, Response
 
-LEVEL = 6
+LEVEL = 7
+"""For a thousand tasks: 5 % less than the default level in about the same time. The next one takes twice as long."""
+
 SMALL_BYTES = 512
 """Nothing is gained below this."""
 
