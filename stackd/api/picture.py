@@ -59,6 +59,20 @@ def table(name: str, views: Iterable[View], before: Picture) -> Table:
     return found if is_new or len(found) != len(known) else known
 
 
+def amended(known: Table, views: Mapping[str, View | None]) -> Table:
+    """The table with these records, and without those that are None; `known` itself if that changes nothing."""
+    changed = {key: view for key, view in views.items() if known.get(key) != view}
+    if not changed:
+        return known
+    found = dict(known)
+    for key, view in changed.items():
+        if view is None:
+            del found[key]
+        else:
+            found[key] = view
+    return found
+
+
 def news(before: Picture, after: Picture) -> dict[str, Any]:
     """What a page that shows `before` has to be told to show `after`; empty if there is nothing to tell."""
     told: dict[str, Any] = {}

@@ -1,31 +1,33 @@
 """Keeps one picture of the cluster for all who watch it.
 
-A look costs what has changed: what is known of a task, a service or a node counts as long as its rows are the same. Nothing is
-looked at while nobody watches, and looking takes a small share of the manager's time however large the cluster is.
+A look costs what has changed: it reads only the tasks that entries have named, and services and nodes whose rows differ.
+Nothing is looked at while nobody watches, and looking takes a small share of the manager's time however large the cluster is.
 """
 
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncIterator, Callable, Iterator
+from collections.abc import AsyncIterator, Callable, Iterable, Iterator
 from typing import NamedTuple
 
 import msgspec
 
 from stackd.api.calls import answers
 from stackd.api.method import Caller, Empty
-from stackd.api.picture import EVENTS_SHOWN, PICTURE, REVISIONS_SHOWN, Picture, PictureNews, news, table
+from stackd.api.picture import EVENTS_SHOWN, PICTURE, REVISIONS_SHOWN, Picture, PictureNews, Table, amended, news, table
 from stackd.api.views import EventView, NodeView, ServiceView, StatusView, TaskView
-from stackd.base.ids import NodeId
+from stackd.base.ids import NodeId, TaskId
 from stackd.engine.slots.explain import Trouble, service_trouble
 from stackd.engine.state.model import Node, Service, Task
 from stackd.engine.state.status import NodeStatus, Rollout, TaskStatus
+from stackd.engine.state.store import Changes
 from stackd.engine.state.view import View
 from stackd.manager import present
+from stackd.manager.lookup import node_name
 from stackd.manager.writer import Writer
 
-REST_SECONDS = 0.25
-"""Between two looks at least: pages are drawn no more often."""
+REST_SECONDS = 0.4
+"""Between two looks at least: each look costs a message to every viewer. A change after a quiet time is told at once."""
 
 REST = 24
 """Looking takes at most one part in so many of the time."""
@@ -35,14 +37,6 @@ LOOK_SECONDS = 10.0
 
 ALIVE_SECONDS = 15.0
 """Something is said at least this often, so that a page notices when nobody is there any more."""
-
-
-class _KnownTask(NamedTuple):
-    task: Task
-    status: TaskStatus
-    service: Service | None
-    node: NodeStatus | None
-    shown: TaskView
 
 
 class _KnownService(NamedTuple):
@@ -71,9 +65,20 @@ class PictureDesk:
         self._turn = asyncio.Lock()
         self._said: dict[int, bytes] = {}
         """What leads to the present picture, by the identity of the one before."""
-        self._tasks: dict[str, _KnownTask] = {}
+        self._tasks: dict[TaskId, Task] = {}
+        self._named: set[TaskId] | None = None
+        """The tasks that entries have named since the last look. None: all have to be looked at."""
         self._services: dict[str, _KnownService] = {}
         self._nodes: dict[str, _KnownNode] = {}
+        writer.listen(self._notice)
+
+    def _notice(self, changes: Changes) -> None:
+        if self._named is None:
+            return
+        self._named.update(row.id for row in changes.puts if isinstance(row, Task | TaskStatus))
+        self._named.update(TaskId(key) for name, key in changes.deletes if name == "tasks")
+        if len(self._named) > len(self._tasks):  # so it doesn't grow while nobody watches
+            self._named = None
 
     @answers(PICTURE)
     async def picture(self, request: Empty, caller: Caller) -> AsyncIterator[PictureNews]:
@@ -123,9 +128,9 @@ class PictureDesk:
     def _look(self) -> None:
         view, before = self._writer.view, self._picture
         self._index = self._writer.applied.index
-        services, nodes = self._look_at_tasks(view)
-        self._look_at_services(view, services)
-        self._look_at_nodes(view, nodes)
+        tasks, touched = self._look_at_tasks(view)
+        self._look_at_services(view, {task.service_id for task in touched})
+        self._look_at_nodes(view, {task.node_id for task in touched})
         status = self._status({known.service.id: known.trouble for known in self._services.values()})
         found = {
             "clusters": (status,),
@@ -133,37 +138,40 @@ class PictureDesk:
             "sources": status.sources,
             "stacks": status.stacks,
             "services": sorted((known.shown for known in self._services.values()), key=lambda shown: shown.name),
-            "tasks": (known.shown for known in self._tasks.values()),
             "nodes": sorted((known.shown for known in self._nodes.values()), key=lambda shown: shown.hostname),
             "revisions": present.history(view, limit=REVISIONS_SHOWN),
             "events": self._events(view),
         }
-        picture = {name: table(name, views, before) for name, views in found.items()}
+        picture = {name: table(name, views, before) for name, views in found.items()} | {"tasks": tasks}
         if any(rows is not before.get(name) for name, rows in picture.items()):
             self._picture = picture
             self._said = {}
 
-    def _look_at_tasks(self, view: View) -> tuple[set[str], set[str]]:
-        """The services and nodes of which a task is new, different or gone."""
-        services, nodes = set[str](), set[str]()
-        known, self._tasks = self._tasks, {}
-        for task in view.tasks.values():
-            status, service = view.status_of(task.id), view.services.get(task.service_id)
-            node = view.node_statuses.get(task.node_id)
-            one = known.pop(task.id, None)
-            if one is None or not (
-                one.task is task and one.status is status and one.service is service and _is_called_alike(one.node, node)
-            ):
-                if one is not None:
-                    nodes.add(one.task.node_id)
-                services.add(task.service_id)
-                nodes.add(task.node_id)
-                one = _KnownTask(task, status, service, node, present.task_view(view, task))
-            self._tasks[task.id] = one
-        for gone in known.values():
-            services.add(gone.task.service_id)
-            nodes.add(gone.task.node_id)
-        return services, nodes
+    def _look_at_tasks(self, view: View) -> tuple[Table, list[Task]]:
+        """The table of tasks, and those that are new, different or gone: as they were, and as they are."""
+        shown: dict[str, TaskView | None] = {}
+        touched: list[Task] = []
+        for id in self._stale_tasks(view):
+            former, task = self._tasks.pop(id, None), view.tasks.get(id)
+            shown[id] = present.task_view(view, task) if task is not None else None
+            touched += filter(None, (former, task))
+            if task is not None:
+                self._tasks[id] = task
+        self._named = set()
+        return amended(self._picture.get("tasks", {}), shown), touched
+
+    def _stale_tasks(self, view: View) -> Iterable[TaskId]:
+        """A task also shows the names of its service and its node, and whether it has the service's spec."""
+        if self._named is None:
+            return dict.fromkeys((*self._tasks, *(task.id for task in view.tasks.values())))
+        stale = set(self._named)
+        for known in self._services.values():
+            if view.services.get(known.service.id) is not known.service:
+                stale.update(task.id for task in view.tasks_of_service(known.service.id))
+        for one in self._nodes.values():
+            if node_name(view, one.node.id) != one.shown.hostname:
+                stale.update(task.id for task in view.tasks_of_node(one.node.id))
+        return sorted(stale)
 
     def _look_at_services(self, view: View, touched: set[str]) -> None:
         """One that is well stays so until something of it changes, or a node: the others change with time alone."""
@@ -198,10 +206,3 @@ class PictureDesk:
         for event in view.events_after(max(0, view.event_seq - EVENTS_SHOWN)):
             shown = known.get(str(event.seq))
             yield shown if isinstance(shown, EventView) else present.event_view(view, event)
-
-
-def _is_called_alike(one: NodeStatus | None, other: NodeStatus | None) -> bool:
-    """Whether a task's node has kept its name: nodes say something new of themselves all the time."""
-    if one is other:
-        return True
-    return one is not None and other is not None and one.description.hostname == other.description.hostname

@@ -72,7 +72,7 @@ def upgrade(listener: socket.socket) -> None:
 
 
 class Keeper:
-    """A task that keeps idle connections for two seconds, as gunicorn does. `closed_by` says who ended each that had a request."""
+    """A task that keeps idle connections for two seconds, as gunicorn does. `closed_by` says who ended each one."""
 
     def __init__(self) -> None:
         self.connections = 0

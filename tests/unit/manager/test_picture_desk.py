@@ -85,6 +85,29 @@ def test_news_add_up_to_what_the_other_calls_say() -> None:
     play(story)
 
 
+def test_tasks_that_no_entry_names_follow_their_service_and_their_node() -> None:
+    async def story(manager: LiveManager) -> None:
+        await manager.apply(a_stack("shop", a_service(replicas=20)))
+        await manager.settle()
+        page = Page(manager.calls.stream(PICTURE, Empty(), ANN))
+        await caught_up(manager, page)
+        known = manager.registration()
+        description = msgspec.structs.replace(known.description, hostname="renamed")
+        await manager.submit(msgspec.structs.replace(known, description=description))
+        await page.hear()
+        assert {task["node"] for task in page.tables["tasks"].values()} == {"renamed"}
+        await manager.apply(a_stack("shop", a_service(replicas=20, image="img:v2")))
+        await page.hear()
+        assert not any(task["current"] for task in page.tables["tasks"].values() if task["image"] != "img:v2")
+        await manager.settle()
+        await caught_up(manager, page)
+        await manager.calls.call(SCALE_SERVICE, ScaleRequest(name="shop_web", replicas=19), ANN)
+        await manager.settle()
+        await caught_up(manager, page)
+
+    play(story)
+
+
 def test_ten_pages_take_one_look() -> None:
     async def story(manager: LiveManager) -> None:
         await manager.apply(a_stack("shop", a_service(replicas=3)))
