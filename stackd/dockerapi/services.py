@@ -120,7 +120,10 @@ def service_status(view: View, service: Service) -> Body:
     completed, desired = 0, service.settings.replicas
     if service.iteration:
         completed = len(runs_of(view, service).completed)
-        desired = wanted_completions(view, service) - completed
+        if service.settings.mode is ServiceMode.GLOBAL_JOB:
+            desired = wanted_completions(view, service) - completed
+        else:  # as in Swarm: how many may run at once, also when all have completed
+            desired = service.settings.max_concurrent or desired
     elif service.settings.mode is ServiceMode.GLOBAL:
         desired = len({task.node_id for task in live})
     return {"RunningTasks": running, "DesiredTasks": desired, "CompletedTasks": completed}

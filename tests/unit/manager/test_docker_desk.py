@@ -82,6 +82,18 @@ def test_a_service_without_a_stack_lives_and_goes() -> None:
     play(story)
 
 
+def test_a_job_desires_as_many_tasks_as_may_run_at_once() -> None:
+    async def story(live: LiveManager) -> None:
+        mode = {"ReplicatedJob": {"MaxConcurrent": 2, "TotalCompletions": 5}}
+        told = {"Name": "work", "TaskTemplate": {"ContainerSpec": {"Image": "a:1"}}, "Mode": mode}
+        assert (await asked(live, "POST", "services/create", told))[0] == 201
+        await live.until(lambda: live.running_tasks("work") == 2)
+        _, (listed,) = await asked(live, "GET", "services", status="true")
+        assert listed["ServiceStatus"] == {"RunningTasks": 2, "DesiredTasks": 2, "CompletedTasks": 0}
+
+    play(story)
+
+
 def test_the_counter_of_forced_updates_is_the_clients() -> None:
     async def story(live: LiveManager) -> None:
         await live.apply(SHOP)
