@@ -112,7 +112,9 @@ def _check_turn(old: View, new: View, service: Service) -> Iterator[str]:
     """A version that waited takes the place of the one before only when nothing is in its way."""
     before = old.services.get(service.id)
     version = before.next if before is not None else None
-    if version is None or service.next is not None or service.spec_version != version.spec_version:
+    if version is None or service.next is not None:
         return
+    if (service.spec, service.spec_version) != (version.spec, version.spec_version):
+        return  # it was taken back, or another one has come
     for hurdle in in_the_way(new, msgspec.structs.replace(service, next=version)):
         yield f"{service.name} has changed although it {hurdle.why}"

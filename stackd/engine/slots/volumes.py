@@ -121,7 +121,7 @@ def settle_volumes(slots: Slots) -> None:
             volumes, state = kept[task.id], draft.status_of(task.id).state
             if is_live(task) and TaskState.ASSIGNED <= state <= TaskState.FAILED:
                 hold(draft, service, task, volumes)
-            elif task.node_id not in open_at:
+            elif task.node_id in written or task.node_id not in open_at:
                 _settle_ended(draft, service, task, volumes, has_data=task.node_id in written)
 
 
@@ -135,7 +135,8 @@ def _may_have_written(view: View, task: Task) -> bool:
 
 
 def _settle_ended(draft: Draft, service: Service, task: Task, volumes: tuple[str, ...], *, has_data: bool) -> None:
-    """All tasks of the slot on this node have ended: the copy has data, or, if none of them ran, the slot lets go of it."""
+    """The copy has data once a task that may have run has ended: its record may go before the others have ended. If all tasks
+    of the slot on this node have ended and none ran, the slot lets go of the copy."""
     holder = _holder(service, task)
     for name in volumes:
         copy = draft.volumes.get(f"{name}@{task.node_id}")

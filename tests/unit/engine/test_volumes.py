@@ -142,6 +142,21 @@ def test_what_never_started_binds_nobody() -> None:
     assert running_on(cluster) != home
 
 
+def test_a_task_that_ran_only_after_it_was_told_to_stop_leaves_data_also_if_its_record_goes_first() -> None:
+    cluster = ToyCluster(nodes=2)
+    cluster.run(a_database(), settings(1))
+    (first,) = cluster.live()
+    cluster.run(a_database("v2"), settings(1))
+    (second,) = [task for task in cluster.tasks() if task.id != first.id]
+    cluster.run(a_database("v2"), settings(0))
+    cluster.report(first, TaskState.SHUTDOWN, exit_code=0)
+    cluster.report(second, TaskState.SHUTDOWN)
+    assert not cluster.tasks()
+    cluster.drain(number_of(first.node_id))
+    cluster.run(a_database("v2"), settings(1))
+    assert the_reason(cluster)[0] == "schedule.volume_elsewhere"
+
+
 def test_tasks_that_ran_before_the_cluster_could_note_it_are_kept_where_they_are() -> None:
     cluster = a_running_database(level=1)
     assert not len(cluster.view.volumes)
