@@ -82,8 +82,9 @@ chaos-raft: $(STAMP)  ## SEED=7 DURATION=120: kill, cut off and starve a real cl
 chaos: $(STAMP)  ## SEED=7 DURATION=120: the same for a whole cluster that is worked with; needs root, and dockerd for one node
 	$(BIN)/python -m benchmarks.chaos --seed $(or $(SEED),1) --duration $(or $(DURATION),60) $(ARGS)
 
-churn: $(STAMP)  ## CYCLES=500 SEED=7: tasks on networks come and go while daemons are killed; nothing may be left; needs root
-	@place=$$(mktemp -d) && unshare --net $(BIN)/python tests/integration/process/network_churn.py $$place/state $(or $(CYCLES),500) $(or $(SEED),7); \
+churn: $(STAMP)  ## EXECUTOR=docker CYCLES=500 SEED=7: tasks on networks come and go while daemons and engines are killed; nothing may be left; needs root
+	@place=$$(mktemp -d) && unshare --net $(BIN)/python tests/network_churn.py $(or $(EXECUTOR),process) $$place/state \
+	  $(or $(CYCLES),500) $(or $(SEED),7); \
 	  code=$$?; rm -r $$place; exit $$code
 
 attack: $(STAMP) ## CONNECTIONS=10000: silent connections against a manager's ports; needs root

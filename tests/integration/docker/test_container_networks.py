@@ -4,8 +4,10 @@ from __future__ import annotations
 
 import asyncio
 import subprocess
+import sys
 from collections.abc import Callable, Mapping
 from dataclasses import replace
+from pathlib import Path
 from typing import TYPE_CHECKING
 
 import msgspec
@@ -22,6 +24,7 @@ from stackd.engine.state.values import Attachment
 from stackd.net.intent import Member, NetworkIntent, NetworkService, NodeNetworks
 from stackd.spec.stack import NetworkAttachment, NetworkSpec
 
+import network_churn
 from docker_builders import a_context, shell
 
 if TYPE_CHECKING:
@@ -172,3 +175,11 @@ def test_containers_on_the_engines_networks_go_on_and_find_new_ones(bench: Bench
             assert "front" not in bench.dockerd.docker("network", "ls")
 
     run(scenario)
+
+
+@pytest.mark.timeout(300)
+def test_daemons_and_engines_that_are_killed_at_any_moment_leave_nothing_behind(tmp_path: Path) -> None:
+    """In the long form it is `make churn EXECUTOR=docker`."""
+    command = ("unshare", "--net", sys.executable, network_churn.__file__, "docker", tmp_path / "state", "5")
+    done = subprocess.run(command, capture_output=True, text=True, check=False)
+    assert done.returncode == 0, done.stdout + done.stderr

@@ -16,6 +16,7 @@ from stackd.base.errors import TaskFault
 from stackd.base.ids import NetworkId, NodeId, ServiceId
 from stackd.net.intent import Member, NetworkIntent, NetworkService, NodeNetworks
 
+import network_churn
 from process_host import Bench, a_task, drive, joined, no_traces, output_of, until_logged
 
 pytestmark = pytest.mark.needs("root", "net")
@@ -134,7 +135,6 @@ def test_a_task_without_an_address_on_the_network_is_reached_all_the_same(tmp_pa
 
 def test_daemons_that_are_killed_at_any_moment_leave_nothing_behind(tmp_path: Path) -> None:
     """In the long form it is `make churn`."""
-    churn = Path(__file__).with_name("network_churn.py")
-    command = ("unshare", "--net", sys.executable, churn, tmp_path / "state", "15")
+    command = ("unshare", "--net", sys.executable, network_churn.__file__, "process", tmp_path / "state", "15")
     done = subprocess.run(command, capture_output=True, text=True, check=False, timeout=115)
     assert done.returncode == 0, done.stdout + done.stderr
