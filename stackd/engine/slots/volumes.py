@@ -2,7 +2,8 @@
 
 A *copy* is such a volume on one node (`status.Volume`). Its holders are the slots whose data it has: a slot holds a copy from
 the moment in which a task of it is given to the node, and lets go of it if that task never got as far as being started. After
-that only people let go of it, or the service itself where it asks for that (`when_lost`).
+that only people let go of it, or the service itself where it asks for that (`when_lost`). A slot never keeps two copies of one
+volume: that of its newest task that was started counts.
 """
 
 from __future__ import annotations
@@ -117,12 +118,30 @@ def settle_volumes(slots: Slots) -> None:
             continue
         open_at = {task.node_id for task in slot.tasks if not is_terminal(draft.status_of(task.id).state)}
         written = {task.node_id for task in slot.tasks if _may_have_written(draft, task)}
-        for task in [task for task in slot.tasks if task.id in kept]:
-            volumes, state = kept[task.id], draft.status_of(task.id).state
+        used_on: dict[str, NodeId] = {}  # by the newest task that was started
+        for task in [task for task in reversed(slot.tasks) if task.id in kept]:
+            volumes = tuple(name for name in kept[task.id] if used_on.get(name, task.node_id) == task.node_id)
+            state = draft.status_of(task.id).state
             if is_live(task) and TaskState.ASSIGNED <= state <= TaskState.FAILED:
-                hold(draft, service, task, volumes)
+                if not _is_away(draft, task.node_id):  # else its data may have been given up
+                    hold(draft, service, task, volumes)
+                    used_on |= dict.fromkeys(volumes if state >= TaskState.STARTING else (), task.node_id)
             elif task.node_id in written or task.node_id not in open_at:
-                _settle_ended(draft, service, task, volumes, has_data=task.node_id in written)
+                _settle_ended(draft, service, task, kept[task.id], has_data=task.node_id in written)
+            _leave(draft, service, task, [name for name in kept[task.id] if name not in volumes])
+
+
+def _is_away(view: View, node_id: NodeId) -> bool:
+    status = view.node_statuses.get(node_id)
+    return status is None or status.state is NodeState.DOWN
+
+
+def _leave(draft: Draft, service: Service, task: Task, volumes: list[str]) -> None:
+    """A later task of the slot was started with these volumes on another node. A slot holds one copy of each."""
+    holder = _holder(service, task)
+    for name in volumes:
+        if (copy := draft.volumes.get(f"{name}@{task.node_id}")) is not None and holder in copy.holders:
+            release(draft, copy, holder)
 
 
 def _may_have_written(view: View, task: Task) -> bool:
@@ -152,8 +171,7 @@ def give_up_lost(draft: Draft, service: Service, task: Task, volumes: tuple[str,
     """Let the slot start without its data where the node that has it is down or gone."""
     holder = _holder(service, task)
     for copy in [copy for name in volumes for copy in draft.copies_of(name) if holder in copy.holders]:
-        status = draft.node_statuses.get(copy.node_id)
-        if status is None or status.state is NodeState.DOWN:
+        if _is_away(draft, copy.node_id):
             release(draft, copy, holder)
             name, where = task_name(service, task), copy.hostname or copy.node_id
             draft.event("volume.given_up", name, f"starts without its data in {copy.name} on {where}", stack=service.stack)

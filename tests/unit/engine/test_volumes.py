@@ -6,13 +6,15 @@ import pytest
 from msgspec.structs import replace
 from stackd.base.levels import FEATURE_LEVEL
 from stackd.base.time import SECOND
-from stackd.engine.admit.inputs import RaiseLevel, RemoveStack
+from stackd.engine.admit.inputs import RaiseLevel, RemoveStack, Wake
 from stackd.engine.slots.volumes import kept_volumes
 from stackd.engine.state.taskstate import TaskState
-from stackd.engine.state.values import SYSTEM, Availability, VolumeHome
-from stackd.spec.stack import ContainerSpec, Mount, MountType, ServiceMode, UpdateOrder, WhenLost
+from stackd.engine.state.values import SYSTEM, Availability, NodeTrouble, VolumeHome
+from stackd.spec.stack import ContainerSpec, Mount, MountType, Placement, ServiceMode, UpdateOrder, WhenLost
 
 from engine_builders import NO_WAIT, QUICK, TaskSpec, ToyCluster, settings
+
+NOWHERE = Placement(constraints=("node.hostname == none",))
 
 
 def a_volume(name: str = "shop_data", **fields: object) -> Mount:
@@ -165,6 +167,30 @@ def test_tasks_that_ran_before_the_cluster_could_note_it_are_kept_where_they_are
     (copy,) = cluster.view.volumes.values()
     assert (copy.name, copy.node_id) == ("shop_data", home)
     assert copy.since
+
+
+def test_a_slot_that_was_moving_when_the_cluster_began_to_note_data_has_one_copy_in_the_end() -> None:
+    cluster = a_running_database(nodes=2, level=1)
+    former = running_on(cluster)
+    cluster.drain(number_of(former), Availability.PAUSE)
+    cluster.run(a_database("v2"), settings(1))
+    cluster.submit(RaiseLevel(level=FEATURE_LEVEL))
+    cluster.settle()
+    present = running_on(cluster)
+    assert present != former
+    assert {copy.node_id: len(copy.holders) for copy in cluster.view.volumes.values()} == {former: 0, present: 1}
+
+
+def test_a_fenced_task_that_may_run_on_takes_back_no_data_that_was_given_up() -> None:
+    cluster = ToyCluster(nodes=2)
+    cluster.run(a_database(fence=True), settings(1, when_lost=WhenLost.EMPTY))
+    cluster.settle()
+    home = running_on(cluster)
+    cluster.run(a_database("v2", fence=True, placement=NOWHERE), settings(1, when_lost=WhenLost.EMPTY))
+    cluster.trouble(number_of(home), NodeTrouble(reason="no answer from its engine", unattended=True, lasting=True))
+    cluster.until(lambda: "volume.given_up" in cluster.kinds())
+    cluster.submit(Wake(services=(cluster.service().id,)))
+    assert cluster.kinds().count("volume.given_up") == 1
 
 
 def test_a_stack_that_is_deployed_again_has_its_data() -> None:
