@@ -13,8 +13,8 @@ import time
 
 PORT = 80
 CONNECTIONS = 4_000
-TURNS = 10
-TURN_SECONDS = 0.3
+TURNS = 100
+TURN_SECONDS = 0.05
 PIECE = bytes(1 << 20)
 
 
