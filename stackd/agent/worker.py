@@ -410,8 +410,8 @@ class Worker:
         handle: Handle | None,
         last_lines: tuple[str, ...] = (),
     ) -> None:
-        """First on file, then to the manager. An end that has no room on the disk takes its file's place: without one the next
-        life of the agent asks the manager and the host, and a task that is over is never held up by its node."""
+        """First on file, then to the manager. A full disk doesn't hold up the end of a task. If the task has run, its file
+        stays: the next life of the agent then asks the host. If not, its file goes, or that life would start it."""
         before = self.status
         status = TaskStatus(
             id=before.id,
@@ -432,7 +432,8 @@ class Worker:
         except OSError as exc:
             if not is_terminal(state):
                 raise TaskFault("agent.state.unwritable", f"cannot write the task's state: {exc}", retry=Retry.LATER) from exc
-            self._drop_file()
+            if before.state < TaskState.RUNNING and exit_code is None:
+                self._drop_file()
         self._task = task
         self._report(status)
 

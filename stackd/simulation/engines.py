@@ -28,6 +28,10 @@ class Engines:
         self._led_since = 0.0
         self._others_since: dict[NodeId, float] = {}
 
+    def wait_anew(self) -> None:
+        """The leader has room for its log again: until now it could tell no task to leave."""
+        self._led_since = asyncio.get_running_loop().time()
+
     def observe(self, _past: View, present: View, changes: Changes) -> None:
         now = asyncio.get_running_loop().time()
         if any(isinstance(row, NodeStatus) and row.state is NodeState.UNKNOWN for row in changes.puts):

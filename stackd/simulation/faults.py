@@ -221,6 +221,7 @@ class Faults:
                 self._cluster.log.set_full(manager.name, True)
                 await self._last()
                 self._cluster.log.set_full(manager.name, False)
+                self._cluster.engines.wait_anew()
 
     def _manager(self, *, leader: bool) -> SimulatedManager | None:
         """The leader or any follower, if there is one."""

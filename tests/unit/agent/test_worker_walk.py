@@ -51,7 +51,7 @@ class Bench:
     def _hear(self, status: TaskStatus) -> None:
         kept = {task.assignment.id: task.status for task in self.host.states.load()}
         if self.host.states.full and is_terminal(status.state):
-            assert status.id not in kept, "what is on file is out of date"
+            assert status.id not in kept or kept[status.id].state >= TaskState.STARTING, "the next worker would start it"
         else:
             assert kept[status.id].state >= status.state, "a status was reported before it was on file"
         self.said.append(status)
@@ -312,11 +312,23 @@ def test_a_task_ends_on_a_full_disk_and_a_restarted_worker_learns_of_it_from_the
             host.states.full = True
             bench.wish(TaskState.SHUTDOWN)
             await bench.reach(TaskState.SHUTDOWN)
-            assert host.states.load() == ()
-        async with working(host, state=TaskState.RUNNING, desired=TaskState.SHUTDOWN) as bench:
+        (kept,) = host.states.load()  # without it, a manager that never heard of the start would have it run again
+        async with working(host, state=kept.status.state, desired=kept.assignment.desired) as bench:
             host.states.full = False
             await bench.reach(TaskState.FAILED)
         assert host.starts[TaskId("t1")] == 1
+
+    scenario(main)
+
+
+def test_a_task_that_is_stopped_on_a_full_disk_before_it_has_run_leaves_no_file() -> None:
+    async def main(host: FakeHost) -> None:
+        async with working(host, desired=TaskState.READY) as bench:
+            await bench.reach(TaskState.READY)
+            host.states.full = True
+            bench.wish(TaskState.SHUTDOWN)
+            await bench.reach(TaskState.SHUTDOWN)
+        assert host.states.load() == ()
 
     scenario(main)
 
