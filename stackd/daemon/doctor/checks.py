@@ -202,7 +202,7 @@ def _publishing(facts: HostFacts) -> Finding:
 
 def _ports(facts: HostFacts) -> Iterator[Finding]:
     if not facts.taken_ports:
-        yield _ok("ports", f"free, all {facts.ports_seen} that are wanted")
+        yield _ok("ports", f"no other program has a port that stackd needs ({facts.ports_seen} checked)")
     for taken in facts.taken_ports:
         port, holder = taken.port, f" by {taken.holder}" if taken.holder else ""
         name = f"port {port.number}/{port.protocol}"
@@ -215,11 +215,13 @@ def _ports(facts: HostFacts) -> Iterator[Finding]:
 
 
 def _networks(facts: HostFacts) -> Iterator[Finding]:
-    """Nothing where no task is on a network that stackd itself makes."""
+    """How containers get their networks, and whether tasks have theirs."""
     if facts.uses_docker and facts.engine_networks:
         yield _ok("networks", f"those of Docker: {facts.engine_networks}")
+    elif facts.uses_docker and facts.engine is Engine.ANSWERS and facts.has_nftables:
+        yield _ok("containers", "get stackd's networks; each waits for them in an entrypoint of stackd's")
     if facts.interfaces and not facts.network_faults:
-        yield _ok("networks", f"as they are to be: {facts.interfaces} interfaces of tasks")
+        yield _ok("networks", f"all interfaces of tasks are as they should be ({facts.interfaces} checked)")
     for fault in facts.network_faults:
         remedy = "" if facts.daemon_version else "start the daemon"
         after = "; the daemon mends it within seconds" if facts.daemon_version else ""

@@ -58,6 +58,13 @@ def test_what_networks_lack_is_told_and_who_mends_it() -> None:
     assert found(replace(hurt, daemon_version="0.1.0"), "networks").message.endswith("the daemon mends it within seconds")
 
 
+def test_it_is_told_how_containers_get_their_networks() -> None:
+    assert "entrypoint" in found(SERVER, "containers").message
+    podman = replace(SERVER, engine_networks="the engine is Podman")
+    assert found(podman, "networks").message == "those of Docker: the engine is Podman"
+    assert "containers" not in {one.name for facts in (podman, BARE) for one in examine(facts)}
+
+
 def test_packages_are_named_in_words_where_the_system_is_not_debian() -> None:
     facts = replace(BARE, is_debian=False, system="Alpine Linux v3.20")
     assert found(facts, "git").remedy == "install git, as Alpine Linux v3.20 does it"
