@@ -83,6 +83,10 @@ def _as_if_healthy(right: Any) -> Any:
     return service_health
 
 
+def _without(code: str) -> Callable[[Any], Any]:
+    return lambda filters: tuple(one for one in filters if one.code != code)
+
+
 def _never(_right: Any) -> Any:
     return lambda *_given, **_options: False
 
@@ -142,8 +146,8 @@ def _no_wakeups(right: Any) -> Any:
 
 BUGS = (
     Bug("one slot too many is updated at once", "stackd.engine.slots.update:config_of", _one_more_at_once),
-    Bug("ports in use are not looked at", "stackd.engine.schedule.filters:FreePorts.check", _always),
-    Bug("nodes that take no tasks get some", "stackd.engine.schedule.filters:Ready.check", _always),
+    Bug("ports in use are not looked at", "stackd.engine.schedule.filters:FILTERS", _without("schedule.port_in_use")),
+    Bug("nodes that take no tasks get some", "stackd.engine.schedule.filters:FILTERS", _without("schedule.not_ready")),
     Bug("drained nodes keep their tasks", "stackd.engine.slots.slots:why_evicting", _but_for_drains),
     Bug("a new leader forgets the failures of an update", "stackd.engine.admit:_full_pass", _forgets_failures),
     Bug("restarts are not counted", "stackd.engine.slots.advance:attempts_after", _nothing),
