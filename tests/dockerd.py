@@ -145,6 +145,14 @@ class PrivateDockerd:
     def inspect(self, container: str) -> Any:
         return json.loads(self.docker("inspect", container))[0]
 
+    def processes(self) -> set[int]:
+        """Those of its containers, also of the ones that it has lost sight of."""
+        found: set[int] = set()
+        for group in self._cgroups():
+            with contextlib.suppress(OSError):  # it has just been removed
+                found.update(map(int, (group / "cgroup.procs").read_text().split()))
+        return found
+
     def _end_shims(self) -> None:
         """End the containers' keepers that an engine which was killed has lost sight of."""
         place = os.fsencode(self.directory)
@@ -213,8 +221,19 @@ class PrivateDockerd:
     def _ip(self, *arguments: str) -> None:
         _run("ip", *(("-n", self._namespace) if self._namespace else ()), *arguments)
 
+    def _cgroups(self) -> list[Path]:
+        """Its own in each hierarchy, each after those of its containers."""
+        own = [*Path("/sys/fs/cgroup").glob(f"*/{self._name}"), Path("/sys/fs/cgroup") / self._name]
+        return [path for group in own for path in (*group.glob("*"), group) if path.is_dir()]
+
     def _remove_cgroups(self) -> None:
-        for group in [*Path("/sys/fs/cgroup").glob(f"*/{self._name}"), Path("/sys/fs/cgroup") / self._name]:
+        """An engine that was killed leaves those of containers behind, some with processes in them."""
+        for pid in self.processes():
+            with contextlib.suppress(ProcessLookupError):
+                os.kill(pid, signal.SIGKILL)
+        with contextlib.suppress(TimeoutError):
+            wait_until(lambda: not self.processes(), STOP_SECONDS, "processes of containers did not end")
+        for group in self._cgroups():
             with contextlib.suppress(OSError):
                 group.rmdir()
 

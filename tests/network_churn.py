@@ -25,12 +25,13 @@ from pathlib import Path
 
 from stackd.agent.executor.base import Controller, Executor
 from stackd.agent.executor.docker import DockerExecutor
+from stackd.agent.executor.docker.body import ENTER
 from stackd.agent.executor.process import ProcessExecutor
 from stackd.base.errors import TaskFault
 from stackd.spec.stack import Port
 
 from docker_builders import IMAGE, a_context, with_id
-from dockerd import PrivateDockerd, private_dockerd
+from dockerd import PrivateDockerd, private_dockerd, wait_until
 from images import busybox_archive
 from process_host import a_task, joined, no_traces
 
@@ -58,6 +59,12 @@ def objects(engine: PrivateDockerd | None) -> list[str]:
     said = [subprocess.run(command, check=True, capture_output=True, text=True).stdout for command in OBJECTS]
     lines = [line for text in said for line in text.splitlines()]
     return [line for line in lines if engine is None or not re.search(rf"{engine.group}|\bveth[0-9a-f]{{7}}\b", line)]
+
+
+def waits_at_entrance(pid: int) -> bool:
+    with contextlib.suppress(OSError):
+        return Path(f"/proc/{pid}/cmdline").read_text().startswith(ENTER)
+    return False
 
 
 async def remove(task: Controller, *, is_patient: bool) -> None:
@@ -161,7 +168,9 @@ def main(executor: str, state_dir: Path, cycles: int, seed: int = 7) -> None:
         while sorted(after := objects(engine)) != sorted(before) and time.monotonic() < deadline:
             time.sleep(0.05)  # the kernel takes interfaces down in the background
         assert sorted(after) == sorted(before), set(after) ^ set(before)
-        assert engine is None or not engine.docker("ps", "--all", "--quiet")
+        if engine is not None:
+            assert not engine.docker("ps", "--all", "--quiet")
+            wait_until(lambda: not any(map(waits_at_entrance, engine.processes())), 10, "a container still waits for us")
     print(f"{happened}, nothing is left")
 
 

@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import asyncio
 import os
+import select
 import threading
 from pathlib import Path
 
@@ -11,6 +13,7 @@ from stackd.agent.executor.base import TaskContext
 from stackd.agent.executor.docker.entrance import entered, in_words, lay_out, let_in, turn_away
 from stackd.agent.executor.docker.etcfiles import hosts, wanted_servers
 from stackd.agent.executor.docker.sides import engine_side, with_addresses
+from stackd.agent.executor.docker.tasknetworks import TaskNetworks
 from stackd.base.ids import NetworkId, NodeId, ServiceId
 from stackd.engine.state.values import Attachment
 from stackd.net.intent import Member, NetworkIntent, NetworkService, NodeNetworks, Subnet
@@ -68,6 +71,18 @@ def test_nobody_is_waited_for_who_has_ended(tmp_path: Path) -> None:
     lay_out(tmp_path)
     assert let_in(tmp_path, lambda: False) == 0
     turn_away(tmp_path)
+
+
+def test_a_container_that_its_engine_has_lost_is_sent_away_when_its_task_is_removed(tmp_path: Path) -> None:
+    networks, task = TaskNetworks(tmp_path), a_context()
+    (mount,) = networks.lay_out(task)
+    gate = os.open(Path(mount.source) / "open", os.O_RDONLY | os.O_NONBLOCK)
+    container = select.poll()
+    container.register(gate, select.POLLIN)
+    assert container.poll(0) == []
+    asyncio.run(networks.leave(task.id))
+    assert container.poll(0) == [(gate, select.POLLHUP)]
+    os.close(gate)
 
 
 def test_a_program_that_is_missing_is_told_in_the_engines_words() -> None:

@@ -312,6 +312,7 @@ class TaskNetworks:
         self._names.leave(task_id)
         self._networks.leave(task_id)
         self._keeping.drop(directory.path)
+        self.turn_away(task_id)  # an engine that is killed while it starts a container may lose sight of it
         directory.remove()
 
     async def _connect(self, task_id: TaskId, record: TaskRecord) -> None:
