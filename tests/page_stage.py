@@ -17,6 +17,7 @@ from stackd.base.errors import StackdError
 from stackd.base.ids import NodeId
 from stackd.base.time import SECOND, Instant
 from stackd.engine.admit.inputs import ScaleService
+from stackd.engine.state.store import Changes
 from stackd.engine.state.values import UserRole
 from stackd.http.server import serve_tcp
 from stackd.manager import present
@@ -47,6 +48,7 @@ class Stage:
     def __init__(self, cluster: ToyCluster, role: UserRole = UserRole.ADMIN, lines: Sequence[str] = ()) -> None:
         self.cluster = cluster
         self.applied = Watermark(cluster.store.index)
+        self._listener: Callable[[Changes], None] = lambda _changes: None
         self.port = 0
         self._role = role
         self._lines = lines
@@ -62,6 +64,16 @@ class Stage:
     @property
     def view(self) -> Any:
         return self.cluster.view
+
+    def listen(self, listener: Callable[[Changes], None]) -> None:
+        self._listener = listener
+
+    def _announce(self) -> None:
+        """Tell of the entries that the cluster has applied since the last time."""
+        for changes in self.cluster.history:
+            if changes.index > self.applied.index:
+                self._listener(changes)
+        self.applied.advance(self.cluster.store.index)
 
     def _status(self, troubles: present.Troubles | None = None) -> Any:
         return present.status_view(self.view, leader="host1", version="1.0", looks={}, troubles=troubles)
@@ -83,7 +95,7 @@ class Stage:
         if not self._role.allows(UserRole.DEPLOYER):
             raise StackdError("api.access.denied", "ann has the role viewer, and Scale needs deployer")
         self.cluster.submit(ScaleService(name=request.name, replicas=request.replicas, principal=SOMEBODY, override=True))
-        self.applied.advance(self.cluster.store.index)
+        self._announce()
         return present.service_view(self.view, self.cluster.service(request.name))
 
     # What tests do.
@@ -121,7 +133,7 @@ class Stage:
 
         async def happen() -> None:
             change(self.cluster)
-            self.applied.advance(self.cluster.store.index)
+            self._announce()
 
         asyncio.run_coroutine_threadsafe(happen(), self._loop).result(60)
 
