@@ -12,7 +12,9 @@ from __future__ import annotations
 import errno
 import hashlib
 import logging
+import math
 import os
+import random
 import shutil
 import socket
 import struct
@@ -55,6 +57,13 @@ _UNUSED = "unused"
 _DISCARD = 9
 """The port where nobody listens (RFC 863)."""
 
+_GREETINGS = 8
+"""How often a host that doesn't answer under a new key is greeted again. That covers the five seconds after which WireGuard
+repeats a handshake by itself."""
+
+_GREETING_SECONDS = (0.4, 0.8)
+"""The pause between two greetings: longer than a round trip, and by chance, so that two hosts don't keep in step."""
+
 
 def inner_address(host: str) -> str:
     """Where a host is on the encrypted way."""
@@ -76,6 +85,10 @@ class WireGuard:
         """This host's public key; "" if it can't encrypt."""
         self._next = ""
         """The one that it is about to use."""
+        self.greet_at = math.inf
+        """When `greet_again` is due, by `time.monotonic`."""
+        self._others: Sequence[Peer] = ()
+        self._greetings_left = 0
 
     def open(self) -> str:
         """Find out whether this host can encrypt; why not, "" if it can."""
@@ -121,22 +134,51 @@ class WireGuard:
         with Netlink() as netlink:
             if here is None or not others:
                 netlink.delete(self.device)  # the program ends with it
-                self._peers = ()
+                self._peers = self._others = ()
                 return
             if not any(link.name == self.device for link in netlink.links()):
                 self._start(netlink, here)
             elif self._peers == peers:
                 return
-        text = f"[Interface]\nPrivateKey = {self._file.read_text().strip()}\nListenPort = {PORT}\n"
-        for peer in others:
-            host = f"[{peer.host}]" if ":" in peer.host else peer.host
-            text += f"[Peer]\nPublicKey = {peer.key}\nEndpoint = {host}:{PORT}\nAllowedIPs = {inner_address(peer.host)}/128\n"
-            if peer.next:
-                text += f"[Peer]\nPublicKey = {peer.next}\nEndpoint = {host}:{PORT}\n"
-        _run("wg", "syncconf", self.device, "/dev/stdin", said=text)
-        self._peers = tuple(peers)
+        # `setconf` forgets all handshakes, so `greet_again` sees only those under the new key.
+        _run("wg", "setconf" if has_turned else "syncconf", self.device, "/dev/stdin", said=self._configuration(others))
+        self._peers, self._others = tuple(peers), others
         if has_turned:
-            _greet(others)
+            self._greetings_left = _GREETINGS
+            self._greet(others)
+
+    def greet_again(self) -> None:
+        """Begin a new handshake with each host that hasn't answered under our new key. Raises OSError.
+
+        All hosts hear of new keys at the same moment, so two of them often begin a handshake at once. Then both fail, and
+        WireGuard begins no other for five seconds, unless the peer is removed and added again."""
+        self.greet_at = math.inf
+        if not self._others:
+            return
+        handshakes = dict(line.split() for line in _run("wg", "show", self.device, "latest-handshakes").splitlines())
+        if silent := [peer for peer in self._others if handshakes.get(peer.key, "0") == "0"]:
+            _run("wg", "set", self.device, *(word for peer in silent for word in ("peer", peer.key, "remove")))
+            try:
+                _run("wg", "addconf", self.device, "/dev/stdin", said="".join(map(_section, silent)))
+            except OSError:
+                self._peers = ()  # the next look puts them back
+                raise
+            self._greetings_left -= 1
+            self._greet(silent)
+
+    def _greet(self, peers: Sequence[Peer]) -> None:
+        """Have the first packet under a new key go out at once: a host that only answers would wait until others have given
+        up the old one."""
+        with socket.socket(socket.AF_INET6, socket.SOCK_DGRAM) as greeting:
+            for peer in peers:
+                with suppress(OSError):
+                    greeting.sendto(b"", (inner_address(peer.host), _DISCARD))
+        if self._greetings_left:
+            self.greet_at = time.monotonic() + random.uniform(*_GREETING_SECONDS)
+
+    def _configuration(self, others: Sequence[Peer]) -> str:
+        own = f"[Interface]\nPrivateKey = {self._file.read_text().strip()}\nListenPort = {PORT}\n"
+        return own + "".join(map(_section, others))
 
     def _turn(self, key_round: int) -> None:
         """The next key counts from now on."""
@@ -190,13 +232,11 @@ def _public(path: Path) -> str:
     return _run("wg", "pubkey", said=path.read_text()).strip()
 
 
-def _greet(peers: Sequence[Peer]) -> None:
-    """Have the first packet under a new key go out at once: a host that only answers would wait until others have given up
-    the old one."""
-    with socket.socket(socket.AF_INET6, socket.SOCK_DGRAM) as greeting:
-        for peer in peers:
-            with suppress(OSError):
-                greeting.sendto(b"", (inner_address(peer.host), _DISCARD))
+def _section(peer: Peer) -> str:
+    """Another host in the words of `wg`. Its next key may shake hands already, but nothing is sent under it."""
+    host = f"[{peer.host}]" if ":" in peer.host else peer.host
+    text = f"[Peer]\nPublicKey = {peer.key}\nEndpoint = {host}:{PORT}\nAllowedIPs = {inner_address(peer.host)}/128\n"
+    return text + (f"[Peer]\nPublicKey = {peer.next}\nEndpoint = {host}:{PORT}\n" if peer.next else "")
 
 
 def _make(netlink: Netlink, name: str) -> bool:

@@ -327,7 +327,7 @@ class Wiring:
         """Look every few seconds, however often managers have something to say meanwhile."""
         look_at = time.monotonic() + LOOK_SECONDS
         while not self._closed.is_set():
-            is_news = self._due.wait(max(0.0, look_at - time.monotonic()))
+            is_news = self._due.wait(max(0.0, min(look_at, self._encryption.greet_at) - time.monotonic()))
             self._due.clear()
             began, work = time.monotonic(), time.thread_time()
             waiting = [self._waiting.popleft() for _ in range(len(self._waiting))]
@@ -335,6 +335,8 @@ class Wiring:
                 with self._lock:
                     if self._closed.is_set():
                         return
+                    if began >= self._encryption.greet_at:
+                        self._greet_again()
                     is_news = is_news or bool(waiting or self._news)  # whoever spoke since the pause ended woke nobody
                     if is_news:
                         self._take_news()
@@ -431,6 +433,12 @@ class Wiring:
                 self._encryption.settle(self._peers if is_needed else (), self._key_round)
             except OSError as error:
                 log.warning("encrypted networks don't lead to other nodes: error=%s", error)
+
+    def _greet_again(self) -> None:
+        try:
+            self._encryption.greet_again()
+        except OSError as error:
+            log.warning("other nodes not greeted under the new key: error=%s", error)
 
     def _balance(self, members: Iterable[Member] | None = None) -> None:
         """Bring the virtual addresses up to date that these tasks know, by default all. Then what fails is left for the next

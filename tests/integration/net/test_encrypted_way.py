@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import json
 import subprocess
 import sys
@@ -57,6 +58,9 @@ while wire in select.select([wire, sys.stdin], [], [])[0]:
 print(read, *ports)
 """
 
+LOSE_A_HANDSHAKE = "add rule inet cut input udp dport 2378 @th,64,8 1 quota until 200 bytes counter drop"
+"""The next packet that begins one, of 176 bytes. If both hosts lose one, it is as if the two had crossed."""
+
 
 @pytest.fixture
 def hosts() -> Iterator[list[Host]]:
@@ -110,6 +114,8 @@ def test_tasks_reach_each_other_and_nothing_is_to_be_read_on_the_wire(hosts: lis
         assert not {*coming} & {*keys}
         ready = [key_in(words, READY) for words in tell(keys, coming, 1)]
         assert ready == [coming[1][:8], coming[0][:8]]
+        for host in hosts:
+            host.run("nft", LOSE_A_HANDSHAKE)
         changed = tell(coming, ["", ""], 1)
         assert [key_in(words, KEY) for words in changed] == coming
         assert [key_in(words, ROUND) for words in changed] == ["1", "1"]
@@ -117,13 +123,15 @@ def test_tasks_reach_each_other_and_nothing_is_to_be_read_on_the_wire(hosts: lis
         # The connection goes on, under the new keys: it ends when so much more has come.
         total, longest = client.communicate("\n", timeout=60)[0].split()
         print(f"{total} bytes, longest silence {float(longest):.3f} s")
-        assert float(longest) < 3.0
+        assert float(longest) < 4.8, "WireGuard alone takes five seconds for another handshake"
+        assert any("packets 1 " in host.run("nft", "list chain inet cut input") for host in hosts)
 
         read, *ports = wire.communicate(timeout=10)[0].split()
         assert (read, ports) == ("False", ["2378"])
-        for process in wired:
-            process.communicate(timeout=20)
     finally:
+        for process in running[: len(hosts)]:
+            with contextlib.suppress(subprocess.TimeoutExpired):
+                process.communicate(timeout=20)  # a host ends wireguard-go when its input ends
         for process in running:
             process.kill()
             process.wait()
