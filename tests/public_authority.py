@@ -41,7 +41,8 @@ class PublicAuthority:
 
 @contextlib.contextmanager
 def public_authority(folder: Path, address: str, everybody: str, enter: Sequence[str] = ()) -> Iterator[PublicAuthority]:
-    """All names have the address `everybody`."""
+    """All names have the address `everybody`. A name that was proved once stays so, as with Let's Encrypt: a test that is about
+    a proof needs a new name. (Told never to keep a proof, pebble keeps one in a hundred.)"""
     found = PublicAuthority(folder, address, enter)
     subprocess.run(
         f"openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -days 2 -subj /CN=pebble "
@@ -60,7 +61,7 @@ def public_authority(folder: Path, address: str, everybody: str, enter: Sequence
             stdout=log,
             stderr=log,
             cwd=folder,
-            env={**os.environ, "PEBBLE_VA_NOSLEEP": "1", "PEBBLE_WFE_NONCEREJECT": "0", "PEBBLE_AUTHZREUSE": "0"},
+            env={**os.environ, "PEBBLE_VA_NOSLEEP": "1", "PEBBLE_WFE_NONCEREJECT": "0", "PEBBLE_AUTHZREUSE": "100"},
         )
     try:
         with name_server(address, found.zone, enter, everybody):

@@ -20,7 +20,7 @@ from stackd.base.errors import Unavailable
 from stackd.base.ids import NodeId
 from stackd.base.records import pairs
 from stackd.base.time import SECOND, Instant
-from stackd.engine.admit.inputs import Input, PutCertificates, UpdateCluster, UpdateNode
+from stackd.engine.admit.inputs import Input, UpdateCluster, UpdateNode
 from stackd.engine.state.model import ENTRY_LABEL
 from stackd.engine.state.values import Acme
 from stackd.entry import zone
@@ -38,7 +38,7 @@ from network_builders import FRONT, joining
 from public_authority import PublicAuthority, public_authority
 
 NODE, AUTHORITY, NOWHERE = "192.0.2.1", "192.0.2.9", "192.0.2.77"
-HOST, STAR = "app.example.com", "*.example.com"
+HOST, REFUSED, BY_TLS, STAR = HOSTS = "app.example.com", "refused.example.com", "tls.example.com", "*.example.com"
 
 HOOK = """#!/bin/sh
 cd "$(dirname "$0")"
@@ -73,7 +73,7 @@ class Story:
         )
         self.prove()
         self.cluster.submit(UpdateNode(id=NodeId("node1"), labels=pairs({ENTRY_LABEL: "on"}), principal=SOMEBODY))
-        wanted = settings(routes=(Route(host=HOST, port=80), Route(host=STAR, port=80)))
+        wanted = settings(routes=tuple(Route(host=host, port=80) for host in HOSTS))
         self.cluster.deploy(("web", joining("shop_front"), wanted), objects={"networks": (FRONT,)})
         self.tell()
 
@@ -119,9 +119,6 @@ class Story:
     def later(self, seconds: int) -> None:
         self.time = Instant(self.time + seconds * SECOND)
 
-    def forget(self) -> None:
-        self.cluster.submit(PutCertificates(removed=(HOST,), finished=(HOST,)))
-
 
 def in_dns(name: str, text: str) -> bool | None:
     return zone.shows(name, text, [AUTHORITY])
@@ -147,17 +144,16 @@ def main(folder: str) -> None:
                 found[f"died_after_{steps}"] = story.look()
             found["renewed"] = story.look()
             found["https"] = served()
-            story.forget()
             story.is_deaf = True
-            found["refused"] = story.look()
+            found["refused"] = story.look(REFUSED)
             story.is_deaf = False
-            found["too_early"] = story.look()
+            found["too_early"] = story.look(REFUSED)
             story.later(61)
-            found["again"] = story.look()
+            found["again"] = story.look(REFUSED)
             story.prove(challenge="tls-alpn-01")
             story.tell()
             found["https_while_asked_by_tls"] = served()
-            found["by_tls"] = story.look()
+            found["by_tls"] = story.look(BY_TLS)
             story.prove(hook=str(hook))
             found["hook_fails"] = story.look(STAR)
             Path("key").touch()

@@ -33,7 +33,7 @@ def test_a_name_gets_a_certificate_whatever_happens_to_the_leader_and_refusals_a
 
     assert "Pebble" in found["https_while_asked_by_tls"], "authorities and browsers share the port"
     assert found["by_tls"]["ordered"] == found["again"]["ordered"] + 1
-    assert found["by_tls"]["trouble"] == ""
+    assert (found["by_tls"]["certificate"], found["by_tls"]["trouble"]) == (True, "")
 
     assert "no key for the zone" in found["hook_fails"]["trouble"]
     assert found["hook_fails"]["attempts"] == 0, "the authority wasn't asked"
