@@ -150,7 +150,7 @@ def _failure(verb: str, status: int, complaints: str, file_limit_bytes: int | No
     lines = [line.strip() for line in complaints.splitlines()]
     lines = [line for line in lines if line and not line.startswith("warning:")]
     fatal = [line for line in lines if line.startswith("fatal:")]
-    said = "; ".join(dict.fromkeys(line.removeprefix("fatal: ") for line in (*lines[:1], *fatal[:1])))
+    said = "; ".join(dict.fromkeys(line.removeprefix("fatal: ").rstrip(".") for line in (*lines[:1], *fatal[:1])))
     return StackdError(
         "source.git.failed", f"git {verb}: {both_ends(printable(said), 300) or f'exit status {status}'}", retry=Retry.LATER
     )

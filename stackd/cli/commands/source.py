@@ -32,6 +32,7 @@ from stackd.cli.listing import print_list
 from stackd.cli.options import DurationType, example, host_option, output_option
 from stackd.cli.output import list_document, table
 from stackd.cli.sourcepages import source_page, source_table
+from stackd.gitops.advice import advice_on_git
 from stackd.gitops.credentials import NO_CREDENTIALS
 
 _DETACH = click.option("--detach", is_flag=True, help="Return once it is stored, without waiting for the first look.")
@@ -232,10 +233,11 @@ def _put(invocation: Invocation, request: PutSourceRequest, *, detach: bool) -> 
             one = _named(daemon, request.name)
     _show(invocation, one)
     if trouble is not None:
+        hint = trouble.hint or advice_on_git(request.name, trouble.code, trouble.message)
         raise StackdError(
             trouble.code,
             f"source {request.name} is stored, but can't be deployed yet: {trouble.message}",
-            hint=trouble.hint or f"`stackd source update {request.name}` changes it",
+            hint=hint or f"`stackd source update {request.name}` changes it",
         )
 
 

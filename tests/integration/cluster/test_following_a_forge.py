@@ -106,6 +106,7 @@ def test_the_next_leader_fetches_with_the_same_key_and_goes_on_with_the_same_rev
     wrong = follower.cli(*add, "--ssh-key", forge.home / "stranger")
     assert wrong.code == 1
     assert "Permission denied" in wrong.err
+    assert "as a deploy key" in wrong.err
     assert not cluster.leader().status().stacks
     done = follower.cli("source", "update", "ops", "--ssh-key", forge.home / "deploy", *hosts)
     assert done.code == 0, done.err
@@ -149,6 +150,7 @@ def test_a_token_opens_a_repository_behind_a_private_authority_and_is_seen_nowhe
     untrusted = leader.cli(*add)
     assert untrusted.code == 1
     assert "certificate" in untrusted.err
+    assert "`stackd source update site --ca FILE`" in untrusted.err
     done = leader.cli("source", "update", "site", "--token-file", forge.home / "token", "--ca", forge.home / "ca.crt")
     assert done.code == 0, done.err
     cluster.eventually(lambda: leader.running_tasks("site_job"), "the site runs")

@@ -1,0 +1,31 @@
+"""Each usual way in which a repository can't be read has its own next step."""
+
+from __future__ import annotations
+
+import pytest
+from stackd.gitops.advice import advice_on_git
+
+
+@pytest.mark.parametrize(
+    ("words", "step"),
+    [
+        (
+            "No ED25519 host key is known for git.example.org and you have requested strict checking",
+            "`ssh-keyscan HOST > FILE`",
+        ),
+        ("git@git.example.org: Permission denied (publickey); Could not read from remote repository", "as a deploy key"),
+        ("Authentication failed for 'https://git.example.org/ops.git/'", "`stackd source update ops --token-file FILE`"),
+        ("could not read Username for 'https://git.example.org': terminal prompts disabled", "--token-file"),
+        ("unable to access 'https://git.example.org/': server certificate verification failed", "--ca FILE"),
+        ("repository 'https://git.example.org/certificates.git/' not found", "check the URL"),
+        ("ssh: connect to host git.example.org port 22: Connection refused", "that the managers reach the server"),
+        ("unable to access 'https://git.example.org/': Could not resolve host: git.example.org", "`stackd sync ops`"),
+    ],
+)
+def test_the_cause_decides_the_next_step(words: str, step: str) -> None:
+    assert step in advice_on_git("ops", "source.git.failed", f"git ls-remote: {words}")
+
+
+def test_nothing_is_advised_where_the_cause_is_unknown_or_not_gits() -> None:
+    assert advice_on_git("ops", "source.git.failed", "git fetch: early EOF") == ""
+    assert advice_on_git("ops", "spec.file.missing", "shop.yaml:3:1: the file does not exist") == ""
