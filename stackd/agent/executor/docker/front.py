@@ -32,7 +32,7 @@ from stackd.agent.executor.process.listeners import (
     UNDER_WAY_SECONDS,
     default_gateway,
     has_clients,
-    listener,
+    in_use,
     until_listening,
 )
 from stackd.base.errors import TaskFault
@@ -343,6 +343,4 @@ def _fault(unusable: PortUnusable) -> TaskFault:
     if unusable.number != errno.EADDRINUSE:
         text = f"port {unusable.place} can't be used: {os.strerror(unusable.number).lower()}"
         return TaskFault("agent.docker.port", text)
-    holder = listener(protocol, int(number))
-    who = f" (by {holder})" if holder else ""
-    return TaskFault("agent.docker.port_in_use", f"port {unusable.place} is already in use on this host{who}")
+    return TaskFault("agent.docker.port_in_use", in_use(protocol, int(number)))

@@ -23,7 +23,7 @@ from stackd.agent.cgroup import Group, Groups
 from stackd.agent.executor.process.clusternetworks import ClusterNetworks, endpoint_name
 from stackd.agent.executor.process.directory import PortRecord, TaskDirectory, TaskRecord
 from stackd.agent.executor.process.images import Images
-from stackd.agent.executor.process.listeners import listener
+from stackd.agent.executor.process.listeners import in_use
 from stackd.agent.executor.process.resolving import Resolving
 from stackd.agent.executor.process.rootless import trouble_with_images
 from stackd.agent.executor.process.spec import HOST, volume_data
@@ -363,9 +363,7 @@ def port_fault(port: Port, number: int) -> TaskFault:
     if number != errno.EADDRINUSE:
         where = f" on {port.host_ip}" if port.host_ip else ""
         return TaskFault("agent.process.port", f"{name} can't be used{where}: {os.strerror(number).lower()}")
-    holder = listener(port.protocol, port.published)
-    who = f" (by {holder})" if holder else ""
-    return TaskFault("agent.process.port_in_use", f"{name} is already in use on this host{who}")
+    return TaskFault("agent.process.port_in_use", in_use(port.protocol, port.published))
 
 
 def check_port_free(port: Port) -> None:

@@ -39,6 +39,12 @@ _CONNECTED = ("01", "03", "04", "08", "09", "0B")
 client hasn't got all of the answer: what is left of that goes with the task's network."""
 
 
+def in_use(protocol: str, port: int) -> str:
+    """The sentence for a port that a task can't have."""
+    holder = listener(protocol, port)
+    return f"port {port}/{protocol} is already in use on this host{f' (by {holder})' if holder else ''}"
+
+
 def listener(protocol: str, port: int) -> str:
     """`nginx, process 4711`, or the task whose monitor holds it; "" if that can't be told (it belongs to another user, or has
     just gone)."""
