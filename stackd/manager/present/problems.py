@@ -19,8 +19,9 @@ from stackd.engine.state.model import Service, Task
 from stackd.engine.state.taskstate import TaskState
 from stackd.engine.state.values import SYSTEM, NodeState, RolloutState, WaitReason
 from stackd.engine.state.view import View
+from stackd.gitops.advice import advice_on_git
 from stackd.manager.lookup import node_name
-from stackd.manager.present.advice import advice_on, told
+from stackd.manager.present.advice import advice_on, advice_on_node, told
 from stackd.manager.present.counts import tasks_that_run
 from stackd.manager.present.placing import change_for
 from stackd.manager.present.revisions import place_in, revision_label
@@ -52,7 +53,6 @@ _NEXT_FOR_NO_NODE = {
 """What to do about a task that finds no node, by the reason of that, where the nodes aren't compared."""
 
 _NEXT_FOR_NODE = "`stackd node inspect {}` shows more"
-_NEXT_FOR_NO_NAMES = "mend that, or do without it: `stackd node update --entry off {}`; other entry nodes go on"
 _NEXT_FOR_DOWN = "start it, or its stackd, again; if it is gone for good: `stackd node rm {}`"
 
 _INSTEAD = {"schedule.constraints": "change the constraints", "schedule.volume_elsewhere": "", "schedule.volume_stale": ""}
@@ -238,7 +238,7 @@ def node_problems(view: View) -> Iterator[ProblemView]:
             since=rfc3339(status.at),
             what=f"node {name}{'' if is_ready else f' is {status.state}'}",
             why=status.message,
-            next=(_NEXT_FOR_DOWN if is_down else _NEXT_FOR_NO_NAMES if is_shut else _NEXT_FOR_NODE).format(name),
+            next=advice_on_node(name, status.message) or (_NEXT_FOR_DOWN if is_down else _NEXT_FOR_NODE).format(name),
             effect="other nodes take over its tasks, where they can" if is_down else "",
         )
 
@@ -275,7 +275,7 @@ def source_problems(source: SourceView, since: str | None = None) -> Iterator[Pr
         yield problem("suspended", KNOW, f"source {source.name} isn't followed for now", why, then)
         return
     if source.error:
-        then = "mend it there"
+        then = advice_on_git(source.name, source.error_code, source.error) or "mend it there"
         if source.error_code.startswith("spec."):
             then = "mend it there; `stackd validate` shows all errors"
         what, effect = f"source {source.name} can't be followed", "what runs stays as it is"

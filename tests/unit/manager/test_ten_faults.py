@@ -1,5 +1,5 @@
-"""What the first screen says of ten faults: what is wrong, what still works, and what to do. The errors are those that nodes
-report; `tests/integration/node/test_faults_on_the_page.py` makes eight of them real."""
+"""What the first screen says of usual faults: what is wrong, what still works, and what to do. The errors are in the words that
+real nodes report."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from stackd.base.time import SECOND
 from stackd.engine.admit.inputs import PutSource, ReportSource
 from stackd.engine.state.model import Source
 from stackd.engine.state.taskstate import TaskState
-from stackd.engine.state.values import SYSTEM, SourceKind
+from stackd.engine.state.values import SYSTEM, NodeTrouble, SourceKind
 from stackd.manager import present
 from stackd.spec.stack import FailureAction, Placement, UpdateConfig
 
@@ -77,6 +77,20 @@ FAULTS: dict[str, tuple[Fault, str, str, str, str]] = {
         "its task doesn't run",
         "correct the image's name or tag, or push it: `stackd image push`",
     ),
+    "registry away": (
+        fails('Get "https://registry.example.com/v2/": dial tcp 192.0.2.1:443: connection refused', TaskState.REJECTED),
+        "shop_web.1 rejected 3 times",
+        'Get "https://registry.example.com/v2/": dial tcp 192.0.2.1:443: connection refused',
+        "its task doesn't run",
+        "check the image's name, and that host1 reaches the registry; `stackd image push` needs no registry",
+    ),
+    "no login": (
+        fails("without a login nobody may pull registry.example.com/shop/web", TaskState.REJECTED),
+        "shop_web.1 rejected 3 times",
+        "without a login nobody may pull registry.example.com/shop/web",
+        "its task doesn't run",
+        "give the cluster a login for the registry: `stackd registry login HOST`",
+    ),
     "no node with a label": (
         no_label,
         "shop_web.1 can't be placed",
@@ -126,6 +140,14 @@ FAULTS: dict[str, tuple[Fault, str, str, str, str]] = {
         "what runs stays as it is",
         "mend it there; `stackd validate` shows all errors",
     ),
+    "wrong key for git": (
+        source_says(error="git ls-remote: Permission denied (publickey)", error_code="source.git.failed"),
+        "source main can't be followed",
+        "git ls-remote: Permission denied (publickey)",
+        "what runs stays as it is",
+        "add the public key to the repository as a deploy key, or give another one:"
+        " `stackd source update main --ssh-key KEY --known-hosts FILE`",
+    ),
     "removal held back": (
         source_says(held_prune=("blog", "shop")),
         "source main no longer has blog, shop",
@@ -152,3 +174,20 @@ def test_the_first_screen_says_what_is_wrong_and_what_to_do(name: str) -> None:
     found: ProblemView = problems[0]
     assert (found.what, found.why, found.effect, found.next) == (what, why, effect, then)
     assert found.level == ("know" if name == "rollback" else "act")
+
+
+@pytest.mark.parametrize(
+    ("reason", "then"),
+    [
+        ("nothing can be written to its data directory (No space left on device)", "free some room on host1"),
+        ("no room where its Docker engine keeps containers", "free some room on host1"),
+        ("no answer from its Docker engine", "start Docker on host1"),
+        ("no more processes can be made on it", "end processes on host1"),
+    ],
+)
+def test_a_node_that_cant_work_is_shown_with_what_to_do(reason: str, then: str) -> None:
+    cluster = ToyCluster()
+    cluster.trouble(1, NodeTrouble(reason=reason))
+    (found,) = present.status_view(cluster.view, leader="host1", version="1", looks={}).problems or ()
+    assert found.why == reason
+    assert found.next.startswith(then)
