@@ -106,10 +106,11 @@ class RevisionDesk:
 
 
 def revision_named(view: View, name: str, source: str = "") -> Revision:
-    """The latest revision with this id, or whose commit begins so. Raises NotFound, or Refused for several commits."""
+    """The latest revision whose id or commit begins so. Raises NotFound, or Refused for several commits."""
     if (row := view.revisions.get(name)) is not None:
         return row
-    found = [row for row in view.revisions.values() if row.label.startswith(name) and source in ("", row.source)]
+    rows = [row for row in view.revisions.values() if source in ("", row.source)]
+    found = [row for row in rows if row.label.startswith(name)] or [row for row in rows if row.id.startswith(name)]
     if not found or (len(name) < SHORTEST_NAME and all(row.label != name for row in found)):
         hint = f"{_LIST_HINT}; `stackd service rollback` is for one service"
         raise NotFound("revision.unknown", f'no revision "{name}" is on record', hint=hint)

@@ -50,7 +50,8 @@ def history(invocation: Invocation, revision: str, source: str, limit: int) -> N
 
 def _named(revisions: Sequence[RevisionView], name: str) -> RevisionView:
     """The latest that is called so: a commit may have been deployed more than once."""
-    found = next((one for one in revisions if one.commit.startswith(name) or one.id == name), None)
+    found = next((one for one in revisions if one.commit.startswith(name)), None)
+    found = found or next((one for one in revisions if one.id.startswith(name)), None)
     if found is None:
         raise NotFound("revision.unknown", f'no revision "{name}" is on record', hint="`stackd history` lists the latest")
     return found

@@ -69,6 +69,11 @@ def test_a_revision_that_failed_shows_what_its_tasks_said_last(stackd: Stackd) -
     )
 
 
+def test_a_revision_is_found_by_what_apply_prints_of_its_id(stackd: Stackd) -> None:
+    stackd.control.revision_list = (a_revision(), a_revision(id="n15ipl8t1nlk3x7yq0w2c9d4e", subject="by hand"))
+    assert "by hand" in stackd("history", "n15ipl8t1nlk").out
+
+
 def test_a_revision_that_nobody_knows_is_an_error(stackd: Stackd) -> None:
     ended = stackd("history", "beef")
     assert ended.code == 1

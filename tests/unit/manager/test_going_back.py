@@ -77,6 +77,20 @@ def test_going_back_twice_leads_further_back_and_resuming_follows_the_present_co
     play(story)
 
 
+def test_a_revision_is_found_by_the_beginning_of_its_id_which_apply_prints() -> None:
+    async def story(manager: LiveManager) -> None:
+        repository = Repository(manager)
+        await repository.follow()
+        await repository.push("aaaa1111", shop="v1")
+        (first,) = manager.view.revisions.values()
+        await repository.push("bbbb2222", shop="v2")
+        assert len(first.id) > 12
+        done = await manager.calls.call(GO_BACK, GoBackRequest(revision=first.id[:12]), ANN)
+        assert done.revision.commit == "aaaa1111"
+
+    play(story)
+
+
 def test_most_stacks_go_only_when_somebody_approves_that() -> None:
     async def story(manager: LiveManager) -> None:
         repository = Repository(manager)
