@@ -19,7 +19,8 @@ from stackd.api.local import (
     LocalNodeView,
 )
 from stackd.api.method import Empty
-from stackd.api.sources import MAIN, PUT_SOURCE, PutSourceRequest
+from stackd.api.sources import MAIN, PUT_SOURCE, SOURCES, PutSourceRequest
+from stackd.base.errors import Refused
 from stackd.base.time import Duration
 from stackd.cli.background import in_background
 from stackd.cli.clusterpages import allowed_page, join_page
@@ -32,7 +33,7 @@ from stackd.cli.settling import Sight, settle
 from stackd.engine.state.policy import HOST
 from stackd.engine.state.values import Availability, Role
 
-_IDLE = "idle"
+_IDLE, _ALONE = "idle", "alone"
 _GOES_ON = "what has begun goes on; `stackd cluster info` shows it"
 
 _LISTEN = click.option(
@@ -92,6 +93,8 @@ def init(
         key=content_of(ca_key) if ca_key else b"",
     )
     with invocation.own_daemon() as daemon:
+        if git:
+            _check_follows_nothing(daemon)
         here = daemon.call(INIT_CLUSTER, request)
         token = daemon.call(JOIN_TOKEN, JoinTokenRequest(role=Role.WORKER))
         allowed = daemon.call(CLUSTER_INFO, Empty()).cluster.allowed
@@ -106,6 +109,14 @@ def init(
         click.echo(f"\nIt follows {git} as the source {MAIN}; `stackd status` shows what comes of that.")
     if HOST not in allowed:
         click.echo(f"\n{allowed_page(allowed)}")
+
+
+def _check_follows_nothing(daemon: Daemon) -> None:
+    """Raises Refused if `stackd up` has given the node its main source already: that is found before the cluster is founded."""
+    sources = daemon.call(SOURCES, Empty()).items if daemon.call(LOCAL_NODE, Empty()).state == _ALONE else ()
+    if main := next((one for one in sources if one.name == MAIN), None):
+        hint = f"`stackd cluster init` without --git keeps it; then `stackd source update {MAIN} --git URL` changes it"
+        raise Refused("source.exists", f'there is a source "{MAIN}" already, which follows {main.location}', hint=hint)
 
 
 @click.command(epilog=example("stackd cluster join --token STKN-1-... 10.0.0.1", "stackd cluster join --token - 10.0.0.1:2377"))

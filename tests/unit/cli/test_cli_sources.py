@@ -6,6 +6,7 @@ from pathlib import Path
 
 import msgspec
 from stackd.api.control import SYNC, ListRequest, SyncRequest
+from stackd.api.local import InitRequest
 from stackd.api.sources import (
     APPROVE_SOURCE,
     PUT_SOURCE,
@@ -26,7 +27,7 @@ from stackd.base.errors import StackdError
 from stackd.base.time import HOUR
 from stackd.gitops.credentials import NO_CREDENTIALS, Credentials
 
-from cli_control import a_service, a_source, a_status
+from cli_control import a_local_node, a_service, a_source, a_status
 from cli_runner import Stackd
 
 SUSPENDED = SuspensionView(
@@ -114,6 +115,15 @@ def test_options_that_say_nothing_or_dont_belong_together_are_refused(stackd: St
     ):
         assert stackd(*arguments).code == 64, arguments
     assert stackd.control.requests == []
+
+
+def test_no_cluster_is_founded_if_the_node_follows_something_else_already(stackd: Stackd) -> None:
+    with_sources(stackd, a_source())
+    stackd.control.here = a_local_node("alone")
+    done = stackd("cluster", "init", "--git", "https://git.example.org/other.git")
+    assert done.code == 3
+    assert "`stackd source update main --git URL`" in done.err
+    assert not [one for one in stackd.control.requests if isinstance(one, InitRequest | PutSourceRequest)]
 
 
 def test_a_cluster_can_follow_git_from_its_first_minute(stackd: Stackd) -> None:
