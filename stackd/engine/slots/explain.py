@@ -80,13 +80,14 @@ class Trouble(NamedTuple):
 
 
 class _Trouble(NamedTuple):
-    """One of many. Of thousands one is told, so the others are not put into words."""
+    """One of many. Of thousands one is told, so the others are not put into words. `is_stop`: old tasks haven't ended yet."""
 
     health: str
     words: Callable[[], str]
     kind: Kind = Kind.UNDERWAY
     task: Task | None = None
     why: Callable[[], str] = str
+    is_stop: bool = False
 
     def told(self) -> Trouble:
         return Trouble(self.health, self.kind, self.words(), self.why(), self.task)
@@ -119,7 +120,8 @@ def service_trouble(view: View, service: Service, scope: Scope = None) -> Troubl
     worst = next((trouble for trouble in troubles if trouble.health == FAILED), None)
     worst = worst or next((trouble for trouble in troubles if trouble.health == DEGRADED), None)
     if worst is None and rollout is not None and rollout.state in ACTIVE:
-        return Trouble(PROGRESSING, Kind.UNDERWAY, rollout.message)
+        stop = next((trouble for trouble in troubles if trouble.is_stop), None)
+        return Trouble(PROGRESSING, Kind.UNDERWAY, f"{rollout.message}; {stop.words()}" if stop else rollout.message)
     worst = worst or next(iter(troubles), None)
     return worst.told() if worst is not None else None
 
@@ -177,10 +179,16 @@ def _troubles(view: View, service: Service, scope: Scope) -> list[_Trouble]:
         troubles.append(_Trouble(PROGRESSING, lambda: f"{_are(missing)} still to be created"))
     if surplus:
         troubles.append(_Trouble(PROGRESSING, lambda: f"{_are(surplus)} still to be removed"))
-    stopping = sum(_still_stops(view, task) for slot in slots.values() for task in slot.tasks)
-    if stopping:
-        troubles.append(_Trouble(PROGRESSING, lambda: f"{_are(stopping, 'old task')} still stopping"))
+    if stopping := [task for slot in slots.values() for task in slot.tasks if _still_stops(view, task)]:
+        troubles.append(_Trouble(PROGRESSING, lambda: _still_stopping(view, stopping), is_stop=True))
     return troubles
+
+
+def _still_stopping(view: View, tasks: list[Task]) -> str:
+    """A program that ignores its stop signal takes all the time that it has: people wonder what they wait for."""
+    row = view.specs.get(tasks[0].spec)
+    limit = f" (stop_grace_period: {row.spec.container.stop_grace_ns / SECOND:g} s)" if row is not None else ""
+    return f"{_are(len(tasks), 'old task')} still stopping{limit}"
 
 
 def _are(number: int, what: str = "task") -> str:

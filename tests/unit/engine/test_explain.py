@@ -135,5 +135,6 @@ def test_an_update_that_waits_by_its_settings_says_until_when() -> None:
         seen.append(cluster.health().message)
         cluster.round(SECOND)
     told = [re.sub(r"\d\d:\d\d:\d\d", "TIME", one) for one in dict.fromkeys(seen)]
+    assert "update in progress; 1 old task is still stopping (stop_grace_period: 10 s)" in told
     assert "update in progress; goes on at TIME UTC (delay)" in told
     assert told[-1] == "update in progress; watches the new tasks until TIME UTC (monitor)"
