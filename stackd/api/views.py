@@ -117,7 +117,8 @@ class ServiceView(View, frozen=True, kw_only=True):
     """A service. `running` counts tasks that run the current or an older spec, `updated` those that run the current one.
     Of a job `replicas` is how many runs have to complete, `completed` how many have; `iteration` counts how often the job as a
     whole was started (0: the service is no job). `refused`: a task of it won't run as things are. `failures` counts the tasks
-    that have failed, as long as it hasn't converged again. `problem` says what is wrong with it."""
+    that have failed, as long as it hasn't converged again. `problem` says what is wrong with it. `has_previous`: it can be
+    rolled back."""
 
     id: str
     name: str
@@ -145,6 +146,7 @@ class ServiceView(View, frozen=True, kw_only=True):
     refused: RefusalView | None = None
     failures: int = 0
     problem: ProblemView | None = None
+    has_previous: bool = True
 
 
 class WarningView(View, frozen=True, kw_only=True):

@@ -57,6 +57,7 @@ def service_view(view: View, service: Service, troubles: Troubles | None = None)
         refused=_refusal_view(view, service) if trouble else None,
         failures=sum(task.failures for task in live) if trouble else 0,
         problem=service_problem(view, service, trouble),
+        has_previous=service.previous is not None,
     )
 
 

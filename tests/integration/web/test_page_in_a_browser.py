@@ -25,6 +25,8 @@ VIEWS = {
     "events": "By people and sources",
     "stack/shop": "Where it runs",
 }
+CARDS = """[...document.querySelectorAll('article.problem')].map(card => ({
+    what: card.querySelector('h3').textContent, buttons: [...card.querySelectorAll('button')].map(one => one.textContent)}))"""
 
 
 def a_day(cluster: ToyCluster) -> None:
@@ -47,7 +49,7 @@ def a_day(cluster: ToyCluster) -> None:
     cluster.rounds(20)
     cluster.submit(ScaleService(name="blog_app", replicas=2, principal=SOMEBODY, override=True))
     cluster.rounds(10)
-    error = f'shop.yaml:6:7: unknown key "{MARKUP}"'
+    error = f'shop.yaml:6:7: unknown key "{MARKUP}" in {"a1" * 40}'
     cluster.submit(ReportSource(name="main", seen="6" * 40, error=error, error_code="spec.key.unknown"))
 
 
@@ -69,6 +71,9 @@ def test_all_views_in_all_widths_light_and_dark_without_a_complaint(browser: Bro
         browser.said.clear()
         shown = browser.open(stage.link(), "Needs you")
         assert f'unknown key "{MARKUP}"' in shown
+        buttons = {one["what"]: one["buttons"] for one in browser.run(CARDS)}  # type: ignore[attr-defined]
+        (new,) = (names for what, names in buttons.items() if what.startswith("bad_loop.1 failed"))
+        assert new == ["Why?"], "a service in its first version can't be rolled back"
         for scheme in ("dark", "light"):
             browser.prefer(scheme)
             for view, text in VIEWS.items():

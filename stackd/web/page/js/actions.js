@@ -46,6 +46,7 @@ const ACTIONS = {
   rollback: {
     label: 'Roll back…',
     needs: 'deployer',
+    isUseless: ({ service }) => state.services.get(service)?.has_previous === false,
     cli: ({ service }) => `stackd service rollback ${service} --override`,
     title: ({ service }) => `Roll ${service} back?`,
     tell: ({ service }) => [`Tasks that run ${tag(state.services.get(service).image)} are replaced by the version before.`, GIT],
@@ -128,6 +129,7 @@ function drained(node) {
 export function doing(name, about, label = ACTIONS[name].label) {
   const action = ACTIONS[name],
     may = RANK[state.me.role] >= RANK[action.needs];
+  if (action.isUseless?.(about)) return null;
   return h(
     'button' + (action.danger ? '.danger' : ''),
     {
