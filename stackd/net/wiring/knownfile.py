@@ -23,6 +23,7 @@ class KnownFile:
     def __init__(self, owner: Path) -> None:
         self._path = owner / _FILE
         self._kept: Known | None = None
+        self._has_failed = False
 
     def read(self) -> Known:
         """None if that can't be read."""
@@ -41,6 +42,8 @@ class KnownFile:
         try:
             fresh.write_bytes(encode(NodeNetworks(generation=0, complete=True, networks=tuple(known.values()))))
             fresh.replace(self._path)
-            self._kept = known
+            self._kept, self._has_failed = known, False
         except OSError as error:
-            log.warning("networks not on file: error=%s", error)
+            if not self._has_failed:  # it is tried every few seconds
+                log.warning("networks not on file: error=%s", error)
+            self._has_failed = True
