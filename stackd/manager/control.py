@@ -54,7 +54,7 @@ from stackd.manager.execdesk import CommandSource, ExecDesk
 from stackd.manager.filekeys import FileKeyDesk
 from stackd.manager.following import follow_logs
 from stackd.manager.logs import LogSource, merge_logs
-from stackd.manager.lookup import node_name, node_of
+from stackd.manager.lookup import no_service, node_name, node_of
 from stackd.manager.namesdesk import NamesDesk, acme_of
 from stackd.manager.networkdesk import NetworkDesk, NodeSource
 from stackd.manager.newsdesk import NewsDesk
@@ -262,7 +262,7 @@ class Control:
 
     def _service(self, name: str) -> Service:
         if (service := self._known(name)) is None:
-            raise NotFound("service.unknown", f'no service named "{name}"', hint="`stackd service ls` lists them")
+            raise no_service(self._view, name, "service")
         return service
 
     def _known(self, name: str) -> Service | None:
@@ -362,7 +362,7 @@ class Control:
             return tuple(task for task in view.tasks_of_service(service.id) if not task.node_id or task.node_id in view.nodes)
         matches = [task for task in self._view.tasks.values() if task.id.startswith(name)] if len(name) >= 4 else []
         if len(matches) != 1:
-            raise NotFound("service.unknown", f'no service or task named "{name}"', hint="`stackd service ls` lists them")
+            raise no_service(view, name)
         return (matches[0],)
 
     # Changing one service by hand.

@@ -22,7 +22,7 @@ from stackd.engine.state.values import Principal
 from stackd.engine.state.view import View
 from stackd.manager import present
 from stackd.manager.commands import Commands, OpenCommand
-from stackd.manager.lookup import PREFIX_LENGTH, node_name
+from stackd.manager.lookup import PREFIX_LENGTH, no_service, node_name
 from stackd.manager.objects import Command
 
 
@@ -113,7 +113,7 @@ class ExecDesk:
             if not found and len(name) >= PREFIX_LENGTH:
                 found = [task for task in view.tasks.values() if task.id.startswith(name)]
         if not found:
-            raise NotFound("service.unknown", f'no service or task named "{name}"', hint="`stackd service ps` lists tasks")
+            raise no_service(view, name)
         running = [task for task in found if view.status_of(task.id).state is TaskState.RUNNING]
         if not running:
             raise Refused("exec.not_running", f"nothing of {name} runs", hint="`stackd ps` lists what runs")

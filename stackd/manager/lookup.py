@@ -1,10 +1,11 @@
-"""Nodes by what people call them."""
+"""Nodes and services by what people call them."""
 
 from __future__ import annotations
 
 from stackd.api.cluster import several_nodes
 from stackd.base.errors import NotFound
 from stackd.base.ids import NodeId
+from stackd.engine.admit.refusal import hint_for_service
 from stackd.engine.state.model import Node
 from stackd.engine.state.view import View
 
@@ -25,6 +26,11 @@ def node_of(view: View, name: str) -> Node:
     if len(named) > 1:
         raise several_nodes(name, ((node.id, _state(view, node)) for node in named))
     return named[0]
+
+
+def no_service(view: View, name: str, what: str = "service or task") -> NotFound:
+    """The error for a name that no service has."""
+    return NotFound("service.unknown", f'no {what} named "{name}"', hint=hint_for_service(view, name))
 
 
 def _state(view: View, node: Node) -> str:

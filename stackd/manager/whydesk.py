@@ -10,7 +10,7 @@ from stackd.api.why import WHY, WhyRequest, WhyView
 from stackd.base.errors import NotFound
 from stackd.engine.state.model import Service, Task
 from stackd.engine.state.view import View
-from stackd.manager.lookup import PREFIX_LENGTH
+from stackd.manager.lookup import PREFIX_LENGTH, no_service
 from stackd.manager.present.tasks import named
 from stackd.manager.present.why import why_view
 
@@ -42,5 +42,5 @@ def _subject(view: View, name: str) -> tuple[Service, Task | None]:
     matches = [task for task in view.tasks.values() if task.id.startswith(name)] if len(name) >= PREFIX_LENGTH else []
     owner = view.services.get(matches[0].service_id) if len(matches) == 1 else None
     if owner is None:
-        raise NotFound("service.unknown", f'no service or task named "{name}"', hint="`stackd service ls` lists them")
+        raise no_service(view, name)
     return owner, matches[0]

@@ -1,7 +1,8 @@
-"""Links between the pages lead somewhere, and every command that a page names exists, with its options."""
+"""Links between the pages lead somewhere, and every command and file that a page or a message names exists."""
 
 from __future__ import annotations
 
+import ast
 import re
 import shlex
 from collections.abc import Iterator
@@ -18,6 +19,7 @@ _LINK = re.compile(r"\]\(([^)\s]+)\)")
 _HEADING = re.compile(r"^#+ (.+)$", re.MULTILINE)
 _TYPED = re.compile(r"^(?:\$ |sudo |[A-Z_]+=\S+ )*(stackd [^#;|<>\n]+)", re.MULTILINE)
 _QUOTED = re.compile(r"`(stackd [^`\n;|]+)`")
+_FILE = re.compile(r"`((?:tests|docs|benchmarks)/[\w/.-]+\.(?:py|md))`")
 _ANYTHING = "..."
 
 
@@ -67,3 +69,28 @@ def test_every_command_that_is_named_exists() -> None:
     named = {(str(page.relative_to(ROOT)), line) for page in PAGES for line in commands(page)}
     assert len(named) > 200
     assert [(page, line, word) for page, line in sorted(named) if (word := unknown(line))] == []
+
+
+def texts(module: Path) -> Iterator[str]:
+    """The strings of a module, without docstrings; what is filled in later is anything."""
+    nodes = list(ast.walk(ast.parse(module.read_text())))
+    docstrings = {node.value for node in nodes if isinstance(node, ast.Expr)}
+    for node in set(nodes) - docstrings:
+        if isinstance(node, ast.JoinedStr):
+            yield "".join(str(part.value) if isinstance(part, ast.Constant) else _ANYTHING for part in node.values)
+        elif isinstance(node, ast.Constant) and isinstance(node.value, str):
+            yield re.sub(r"\{\w*\}", _ANYTHING, node.value)
+
+
+def test_every_command_that_a_hint_names_exists() -> None:
+    modules = ROOT.glob("stackd/**/*.py")
+    named = {(module.name, line) for module in modules for text in texts(module) for line in _QUOTED.findall(text)}
+    assert len(named) > 150
+    assert [(module, line, word) for module, line in sorted(named) if (word := unknown(line)) and _ANYTHING not in word] == []
+
+
+def test_every_file_of_the_project_that_is_named_exists() -> None:
+    files = [*PAGES, *(path for top in ("stackd", "tests", "benchmarks") for path in ROOT.glob(f"{top}/**/*.py"))]
+    named = {(file.name, path) for file in files for path in _FILE.findall(file.read_text())}
+    assert len(named) > 10
+    assert [(file, path) for file, path in sorted(named) if not (ROOT / path).exists()] == []

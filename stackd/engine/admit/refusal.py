@@ -6,6 +6,8 @@ from stackd.engine.admit.inputs import Rejected, Violation
 from stackd.engine.state.model import Service, Stack
 from stackd.engine.state.view import View
 
+_SUGGESTED = 3
+
 
 class Refusal(Exception):
     """The command is refused; `reply` is the answer. Never leaves admission."""
@@ -19,7 +21,7 @@ def service_of(view: View, name: str, version: int | None = None) -> Service:
     """The service with this scoped name. Refuses if there is none, or if the caller saw another version of it."""
     service = view.service_named(name)
     if service is None:
-        raise Refusal("service.unknown", f'no service named "{name}"', "`stackd service ls` lists them")
+        raise Refusal("service.unknown", f'no service named "{name}"', hint_for_service(view, name))
     if version is not None and version != service.version:
         raise Refusal(
             "service.stale",
@@ -27,6 +29,13 @@ def service_of(view: View, name: str, version: int | None = None) -> Service:
             "look at it again and repeat the request",
         )
     return service
+
+
+def hint_for_service(view: View, name: str) -> str:
+    """For a name that no service has. People who know Compose leave out the stack."""
+    names = (service.name for service in view.services.values() if service.name == f"{service.stack}_{name}")
+    meant = " or ".join(f'"{one}"' for one in sorted(names)[:_SUGGESTED])
+    return f"did you mean {meant}?" if meant else "`stackd service ls` lists them"
 
 
 def stack_of(view: View, name: str) -> Stack:

@@ -177,5 +177,8 @@ def test_a_task_is_found_by_its_name_and_by_the_beginning_of_its_id() -> None:
         for name in ("shop_web.99", "shop_db", "x"):
             with pytest.raises(NotFound):
                 await manager.calls.call(WHY, WhyRequest(name=name), ANN)
+        with pytest.raises(NotFound) as raised:
+            await manager.calls.call(WHY, WhyRequest(name="web"), ANN)
+        assert raised.value.hint == 'did you mean "shop_web"?'
 
     play(story)
