@@ -184,11 +184,9 @@ def traces(state_dir: Path) -> dict[str, list[str]]:
     ours = [link["ifname"] for link in links if str(state_dir) in link.get("ifalias", "")]
     rules = [line for line in _said("nft", "list", "tables").splitlines() if line.split()[-1] in ours]
     mounts = [line for line in Path("/proc/self/mountinfo").read_text().splitlines() if str(state_dir) in line]
-    processes = [
-        str(path)
-        for path in Path("/proc").glob("[0-9]*/cmdline")
-        if str(state_dir).encode() in _content(path) and "pytest" not in _content(path).decode(errors="replace")
-    ]
+    commands = (_content(path).decode(errors="replace") for path in Path("/proc").glob("[0-9]*/cmdline"))
+    zygote = f"{state_dir}/tasks/---"  # it lives as long as the executor
+    processes = [command for command in commands if str(state_dir) in command and zygote not in command]
     digest = hashlib.sha256(os.fsencode(state_dir.resolve())).hexdigest()[:12]
     networks = [str(path) for path in kernel.NAMESPACES.glob(f"{digest}/*")]
     groups = [str(path) for form in ("", "*/") for path in Path("/sys/fs/cgroup").glob(f"{form}stackd-{digest}")]
@@ -203,7 +201,7 @@ def no_traces(state_dir: Path) -> Iterator[None]:
     deadline = time.monotonic() + SECONDS
     while (after := traces(state_dir)) != before and time.monotonic() < deadline:
         time.sleep(0.05)  # the kernel takes namespaces down in the background
-    assert after == before
+    assert after == before, after
     assert not list((state_dir / "tasks").iterdir())
 
 
