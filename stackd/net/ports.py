@@ -97,7 +97,10 @@ table ip {bridge} {{
 
 def lead(bridge: str, place: Place, targets: Sequence[Target], but_from: Sequence[str] = ()) -> str:
     """Lead new connections at a port to `targets`, in place of those it has led to; with none the port is forwarded no more.
-    Those from the subnets in `but_from` are left alone."""
+    Those from the subnets in `but_from` are left alone.
+
+    The last rule is for packets that are in the chain at the moment when it is replaced. They go on with the old rules, but the
+    kernel has emptied the map of those already. Without that rule their clients would be refused."""
     chain = f"ip {bridge} {_chain(place)}"
     if not targets:
         return f"delete element ip {bridge} {_map(place)} {{ {_key(place)} }}\nflush chain {chain}\ndelete chain {chain}\n"
@@ -106,6 +109,7 @@ def lead(bridge: str, place: Place, targets: Sequence[Target], but_from: Sequenc
         f"add chain {chain}\nflush chain {chain}\n"
         + "".join(f"add rule {chain} ip saddr {subnet} accept\n" for subnet in but_from)
         + f"add rule {chain} meta l4proto {place.protocol} dnat ip to numgen random mod {len(targets)} map {{ {choices} }}\n"
+        f"add rule {chain} meta l4proto {place.protocol} dnat ip to {targets[0].address}:{targets[0].port}\n"
         f"add element ip {bridge} {_map(place)} {{ {_key(place)} : goto {_chain(place)} }}\n"
     )
 

@@ -62,6 +62,8 @@ class Mesh:
         self._nft: Nft | None = None
         self._has_zones = True
         self._loaded = self._listing = ""
+        self._entrances: Sequence[Entrance] = ()
+        """Those of the loaded table."""
         self._generation = -1
         self._said = ""
         self._thread = threading.Thread(target=self._keep, name="mesh", daemon=True)
@@ -170,13 +172,14 @@ class Mesh:
         text = rules.table(hosts, entrances, here, has_zones=self._has_zones)
         if text == self._loaded and generation(self._reader) == self._generation:
             return
-        present = self._list() if text == self._loaded else ""
-        if text != self._loaded or present != self._listing:
-            self._nft.run(text)
+        is_intact = bool(self._loaded) and self._list() == self._listing
+        if text != self._loaded or not is_intact:
+            has_same_hosts = is_intact and self._loaded == rules.table(hosts, self._entrances, here, has_zones=self._has_zones)
+            self._nft.run(rules.change(hosts, self._entrances, entrances, here) if has_same_hosts else text)
             passage.grant(self._nft, rules.DEVICE)
             if text == self._loaded:
                 self._count("rules of published ports", counts)
-            self._loaded, self._listing = text, self._list()
+            self._loaded, self._listing, self._entrances = text, self._list(), entrances
             self._forget_flows(entrances, here)
         self._generation = generation(self._reader)
 

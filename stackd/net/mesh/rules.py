@@ -23,6 +23,8 @@ MOST_CHOICES = 128
 _MARKS = 0x53000000
 """The marks that are ours: these eight bits, and the last three bytes of the other host's address."""
 
+_Port = tuple[str, int]
+
 
 def mark_of(host: str) -> int:
     """What marks the connections between this host and another one. It is also the number of the route there."""
@@ -50,10 +52,10 @@ delete table {trial}
 
 def table(hosts: Collection[str], entrances: Sequence[Entrance], here: str, *, has_zones: bool = True) -> str:
     """The whole table; replaces one that exists."""
-    led_on = [one for one in entrances if any(share.host != here for share in one.shares)]
+    led_on = _doors(hosts, entrances, here)
     ways = "".join(_way(host) for host in hosts)
-    doors = "".join(_door(one, here, hosts) for one in led_on)
-    elements = ", ".join(f"{one.protocol} . {one.number} : goto {_chain(one)}" for one in led_on)
+    doors = "".join(led_on.values())
+    elements = ", ".join(map(_element, led_on))
     origins = ", ".join(f"{_hardware(host)} : {mark_of(host):#x}" for host in hosts)
     zones = ", ".join(f"{_hardware(host)} : {zone_of(host)}" for host in hosts)
     return f"""\
@@ -102,6 +104,22 @@ table {TABLE} {{
 """
 
 
+def change(hosts: Collection[str], before: Sequence[Entrance], after: Sequence[Entrance], here: str) -> str:
+    """From one loaded table to another with the same hosts. While a whole table is replaced, a packet can slip past both."""
+    old, new = _doors(hosts, before, here), _doors(hosts, after, here)
+    text = ""
+    for port in old:
+        if port not in new:
+            text += f"delete element {TABLE} entrances {{ {port[0]} . {port[1]} }}\n"
+            text += f"flush chain {TABLE} {_chain(port)}\ndelete chain {TABLE} {_chain(port)}\n"
+    for port, door in new.items():
+        if port not in old:
+            text += f"table {TABLE} {{\n{door}}}\nadd element {TABLE} entrances {{ {_element(port)} }}\n"
+        elif door != old[port]:
+            text += f"flush chain {TABLE} {_chain(port)}\ntable {TABLE} {{\n{door}}}\n"
+    return text
+
+
 def drop_table() -> str:
     """Remove everything, also if there is nothing."""
     return f"add table {TABLE}\ndelete table {TABLE}\n"
@@ -112,15 +130,22 @@ def _way(host: str) -> str:
     return f"    chain {_to(host)} {{\n        ct mark set {mark} meta mark set {mark} dnat to {host}\n    }}\n"
 
 
+def _doors(hosts: Collection[str], entrances: Sequence[Entrance], here: str) -> dict[_Port, str]:
+    """The chains of the ports that lead to other hosts, too."""
+    led_on = (one for one in entrances if any(share.host != here for share in one.shares))
+    return {(one.protocol, one.number): _door(one, here, hosts) for one in led_on}
+
+
 def _door(entrance: Entrance, here: str, hosts: Collection[str]) -> str:
+    """The rule without a map takes packets that meet a change of the chain, as in `ports.lead`."""
     verdicts = [
         "accept" if share.host == here else f"goto {_to(share.host)}"
         for share in _scaled([one for one in entrance.shares if one.host == here or one.host in hosts])
         for _ in range(share.tasks)
     ]
     choices = ", ".join(f"{number} : {verdict}" for number, verdict in enumerate(verdicts))
-    choose = f"        numgen random mod {len(verdicts)} vmap {{ {choices} }}\n" if verdicts else ""
-    return f"    chain {_chain(entrance)} {{\n{choose}    }}\n"
+    choose = f"        numgen random mod {len(verdicts)} vmap {{ {choices} }}\n        {verdicts[0]}\n" if verdicts else ""
+    return f"    chain {_chain((entrance.protocol, entrance.number))} {{\n{choose}    }}\n"
 
 
 def _scaled(shares: Sequence[Share]) -> list[Share]:
@@ -138,5 +163,9 @@ def _to(host: str) -> str:
     return f"to_{IPv4Address(host).packed.hex()}"
 
 
-def _chain(entrance: Entrance) -> str:
-    return f"{entrance.protocol}_{entrance.number}"
+def _element(port: _Port) -> str:
+    return f"{port[0]} . {port[1]} : goto {_chain(port)}"
+
+
+def _chain(port: _Port) -> str:
+    return f"{port[0]}_{port[1]}"

@@ -136,14 +136,16 @@ def _chain_with_rules(address: str, backends: Sequence[str]) -> str:
 
 
 def _rules(address: str, backends: Sequence[str]) -> Sequence[str]:
-    """Random, not in turn: each client counts for itself, and all would begin with the same task."""
+    """Random, not in turn: each client counts for itself, and all would begin with the same task. The rule without a map
+    takes packets that meet a change of the chain, as in `ports.lead`."""
     if not backends:
         return "meta l4proto tcp reject with tcp reset", "reject"
     family = "ip6" if ":" in address else "ip"
+    to_first = f"dnat {family} to {backends[0]}"
     if len(backends) == 1:
-        return (f"dnat {family} to {backends[0]}",)
+        return (to_first,)
     choice = ", ".join(f"{number} : {backend}" for number, backend in enumerate(backends))
-    return (f"dnat {family} to numgen random mod {len(backends)} map {{ {choice} }}",)
+    return (f"dnat {family} to numgen random mod {len(backends)} map {{ {choice} }}", to_first)
 
 
 def _map(name: str, kind: str, addresses: Sequence[str]) -> str:

@@ -64,18 +64,18 @@ def _batch(changed: tuple[tuple[str, tuple[str, ...]], ...]) -> bytes:
 
 
 def _lead(number: int, address: str, tasks: Sequence[str]) -> Iterator[_Part]:
-    """The chain of an address with one new rule. `number` is that of the rule's map in the batch."""
+    """The chain of an address with new rules. `number` is that of their map in the batch."""
     table, chain = _text(1, TABLE.split()[1]), _text(2, chain_of(address))
+    family = 10 if ":" in address else 2
+    nat = _expression("nat", _number(1, _DESTINATION), _number(2, family), _number(3, _REGISTER))
     yield _Part(_DELETE_RULE, 0, table + chain)
-    if len(tasks) == 1:
-        choice = _expression("immediate", _number(1, _REGISTER), _nested(2, attribute(1, ip_address(tasks[0]).packed)))
-    else:
+    if len(tasks) > 1:
         yield from _map(number, table, [ip_address(task).packed for task in tasks])
         choice = _expression("numgen", _number(1, _REGISTER), _number(2, len(tasks)), _number(3, _RANDOM), _number(4, 0))
         choice += _expression("lookup", _text(1, _MAP), _number(2, _REGISTER), _number(3, _REGISTER), _number(4, number))
-    family = 10 if ":" in address else 2
-    nat = _expression("nat", _number(1, _DESTINATION), _number(2, family), _number(3, _REGISTER))
-    yield _Part(_NEW_RULE, _CREATE | _APPEND, table + chain + _nested(4, choice, nat))
+        yield _Part(_NEW_RULE, _CREATE | _APPEND, table + chain + _nested(4, choice, nat))
+    first = _expression("immediate", _number(1, _REGISTER), _nested(2, attribute(1, ip_address(tasks[0]).packed)))
+    yield _Part(_NEW_RULE, _CREATE | _APPEND, table + chain + _nested(4, first, nat))
 
 
 def _map(number: int, table: bytes, targets: Sequence[bytes]) -> Iterator[_Part]:

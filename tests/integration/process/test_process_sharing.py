@@ -227,7 +227,7 @@ def test_no_client_is_refused_while_tasks_are_replaced(tmp_path: Path, start_fir
                 if not start_first:
                     await bench.running(new)
             before = len(heard)
-            await until(lambda: len(heard) > before + 50, "they are all asked")
+            await until(lambda: len(heard) > before + 50 or asking.done(), "they are all asked")
         finally:
             over.set()
         await asking

@@ -15,6 +15,7 @@ def test_a_port_leads_to_its_containers_but_not_from_their_own_network() -> None
         "add rule ip stackd-docker-1 tcp_8080 ip saddr 172.17.0.0/16 accept\n"
         "add rule ip stackd-docker-1 tcp_8080 meta l4proto tcp dnat ip to numgen random mod 2 map "
         "{ 0 : 172.17.0.2 . 80, 1 : 172.17.0.3 . 80 }\n"
+        "add rule ip stackd-docker-1 tcp_8080 meta l4proto tcp dnat ip to 172.17.0.2:80\n"
         "add element ip stackd-docker-1 published { tcp . 8080 : goto tcp_8080 }\n"
     )
     assert "hook output" not in text

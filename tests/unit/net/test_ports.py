@@ -21,6 +21,7 @@ def test_a_port_leads_to_each_of_its_targets_with_the_same_chance() -> None:
         "add chain ip stackd0 tcp_8080\nflush chain ip stackd0 tcp_8080\n"
         "add rule ip stackd0 tcp_8080 meta l4proto tcp dnat ip to numgen random mod 2 map "
         "{ 0 : 10.213.0.2 . 80, 1 : 10.213.0.3 . 80 }\n"
+        "add rule ip stackd0 tcp_8080 meta l4proto tcp dnat ip to 10.213.0.2:80\n"
         "add element ip stackd0 published { tcp . 8080 : goto tcp_8080 }\n"
     )
 

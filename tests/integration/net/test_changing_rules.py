@@ -1,0 +1,45 @@
+"""Rules that balance connections change while packets pass them."""
+
+from __future__ import annotations
+
+import json
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+from stackd.net.entrances import Entrance, Share
+from stackd.net.mesh import rules
+
+pytestmark = pytest.mark.needs("root", "net")
+
+
+def alone(*command: str | Path, said: str = "") -> str:
+    done = subprocess.run(["unshare", "--net", *command], input=said, capture_output=True, text=True, timeout=90, check=False)
+    assert done.returncode == 0, done.stderr
+    return done.stdout
+
+
+def test_no_packet_slips_past_rules_at_the_moment_when_they_change() -> None:
+    """With a map as a chain's only rule, up to twenty packets slip past in this time."""
+    found = json.loads(alone(sys.executable, Path(__file__).with_name("changing_rules.py"), "3"))
+    assert {kind: counts["missed"] for kind, counts in found.items()} == dict.fromkeys(found, 0)
+    assert [counts["led"] > 0 for counts in found.values()] == [True] * 3
+
+
+def test_a_changed_table_of_the_mesh_is_the_same_as_a_new_one() -> None:
+    here, other, third = "192.0.2.1", "192.0.2.2", "192.0.2.3"
+
+    def port(number: int, *hosts: str) -> Entrance:
+        return Entrance(protocol="tcp", number=number, service="web", shares=tuple(Share(host=one, tasks=1) for one in hosts))
+
+    def listed(*texts: str) -> list[str]:
+        """Chains are listed in the order in which they were made."""
+        script = "".join(f"nft -f - <<'END'\n{text}END\n" for text in texts) + f"nft list table {rules.TABLE}\n"
+        return sorted(part.strip() for part in alone("sh", "-e", said=script).removesuffix("}\n").split("\n\n"))
+
+    before = [port(80, other), port(81, other), port(82, here, other), port(83, other), port(84, here)]
+    after = [port(80, other), port(82, other, third), port(83, here), port(84, here, third), port(85, third)]
+    old, new = (rules.table((other, third), one, here, has_zones=False) for one in (before, after))
+    assert listed(old, rules.change((other, third), before, after, here)) == listed(new) != listed(old)
+    assert "tcp_80" not in rules.change((other, third), before, after, here)
