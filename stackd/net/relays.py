@@ -6,7 +6,6 @@ One that ends by itself is started again. All operations may be repeated and are
 
 from __future__ import annotations
 
-import contextlib
 import errno
 import logging
 import os
@@ -21,13 +20,13 @@ from pathlib import Path
 
 from stackd.base.errors import Retry, TaskFault
 from stackd.net import relay
+from stackd.net.control import CONTROL, control_address
 from stackd.net.ports import Place, PublishedPort
 from stackd.net.sharing import Sharing
 
 log = logging.getLogger(__name__)
 
 _SCRIPT = str(Path(relay.__file__).with_name("__main__.py"))
-_CONTROL = "control"
 _ANSWER_SECONDS = 10.0
 _ANSWER_BYTES = 256
 
@@ -215,9 +214,9 @@ class Relays:
 def _spawn(directory: Path) -> subprocess.Popen[bytes]:
     """A relay that can be asked at once: the socket is there before it is."""
     directory.mkdir(mode=0o700, parents=True, exist_ok=True)
-    with _at(directory) as place, socket.socket(socket.AF_UNIX, socket.SOCK_STREAM) as control:
-        (directory / _CONTROL).unlink(missing_ok=True)
-        control.bind(f"{place}/{_CONTROL}")
+    with control_address(directory) as address, socket.socket(socket.AF_UNIX, socket.SOCK_STREAM) as control:
+        (directory / CONTROL).unlink(missing_ok=True)
+        control.bind(address)
         control.listen(16)
         with open(directory / "faults", "wb") as faults:
             return subprocess.Popen(
@@ -234,9 +233,9 @@ def _spawn(directory: Path) -> subprocess.Popen[bytes]:
 def _ask(directory: Path, text: str) -> str | None:
     """The answer of the relay that has this directory; None if there is none."""
     try:
-        with _at(directory) as place, socket.socket(socket.AF_UNIX, socket.SOCK_STREAM) as client:
+        with control_address(directory) as address, socket.socket(socket.AF_UNIX, socket.SOCK_STREAM) as client:
             client.settimeout(_ANSWER_SECONDS)
-            client.connect(f"{place}/{_CONTROL}")
+            client.connect(address)
             client.sendall(text.encode())
             client.shutdown(socket.SHUT_WR)
             return client.recv(_ANSWER_BYTES).decode() or None
@@ -244,13 +243,3 @@ def _ask(directory: Path, text: str) -> str | None:
         if error.errno not in (errno.ENOENT, errno.ECONNREFUSED, errno.ECONNRESET, errno.EPIPE):
             log.warning("a relay of published ports doesn't answer: of=%s error=%s", directory.name, error)
         return None
-
-
-@contextlib.contextmanager
-def _at(directory: Path) -> Iterator[str]:
-    """A short path to it: the address of a socket may be 107 bytes long only."""
-    descriptor = os.open(directory, os.O_PATH)
-    try:
-        yield f"/proc/self/fd/{descriptor}"
-    finally:
-        os.close(descriptor)

@@ -14,9 +14,9 @@ from pathlib import Path
 
 from stackd.agent.executor import keeper
 from stackd.agent.executor.monitor.names import send_with
+from stackd.net.control import CONTROL, control_address
 
 _SCRIPT = str(Path(keeper.__file__).with_name("__main__.py"))
-_CONTROL = "control"
 _ANSWER_SECONDS = 5.0
 _ANSWER = b"ok\n"
 _WAITING = 16
@@ -46,9 +46,9 @@ class Keeping:
             self._ask(f"drop {task}".encode(), [])
 
     def _ask(self, request: bytes, sockets: list[socket.socket]) -> None:
-        with _at(self._directory) as place, socket.socket(socket.AF_UNIX, socket.SOCK_STREAM) as client:
+        with control_address(self._directory) as address, socket.socket(socket.AF_UNIX, socket.SOCK_STREAM) as client:
             client.settimeout(_ANSWER_SECONDS)
-            client.connect(f"{place}/{_CONTROL}")
+            client.connect(address)
             send_with(client, request, sockets)
             if client.recv(len(_ANSWER)) != _ANSWER:
                 raise ConnectionError("the keeper of names has ended")
@@ -72,18 +72,8 @@ class Keeping:
 @contextlib.contextmanager
 def _listening(directory: Path) -> Iterator[socket.socket]:
     """A socket that listens as `control` in a directory, in place of an older one."""
-    with _at(directory) as place, socket.socket(socket.AF_UNIX, socket.SOCK_STREAM) as listener:
-        (directory / _CONTROL).unlink(missing_ok=True)
-        listener.bind(f"{place}/{_CONTROL}")
+    with control_address(directory) as address, socket.socket(socket.AF_UNIX, socket.SOCK_STREAM) as listener:
+        (directory / CONTROL).unlink(missing_ok=True)
+        listener.bind(address)
         listener.listen(_WAITING)
         yield listener
-
-
-@contextlib.contextmanager
-def _at(directory: Path) -> Iterator[str]:
-    """A short path to it: the address of a socket may be 107 bytes long only."""
-    descriptor = os.open(directory, os.O_PATH)
-    try:
-        yield f"/proc/self/fd/{descriptor}"
-    finally:
-        os.close(descriptor)

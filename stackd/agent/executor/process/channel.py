@@ -15,6 +15,7 @@ import socket
 from stackd.agent.executor.monitor.plan import Plan, encode_plan
 from stackd.agent.executor.process.directory import TaskDirectory
 from stackd.agent.executor.process.zygote import Zygote
+from stackd.net.control import control_address
 
 _ANSWER_BYTES = 4096
 
@@ -69,17 +70,13 @@ class Monitor:
 
     async def ask(self, request: str) -> str:
         """The monitor's answer to one request; raises MonitorGone."""
-        folder = os.open(self._directory.path, os.O_PATH)
         try:
-            with socket.socket(socket.AF_UNIX, socket.SOCK_STREAM) as client:
+            with control_address(self._directory.path) as address, socket.socket(socket.AF_UNIX, socket.SOCK_STREAM) as client:
                 client.setblocking(False)
-                # Through the descriptor: the address of a socket may be 107 bytes long only.
-                await asyncio.get_running_loop().sock_connect(client, f"/proc/self/fd/{folder}/control")
+                await asyncio.get_running_loop().sock_connect(client, address)
                 answer = await _exchange(client, request.encode() + b"\n")
         except OSError as error:
             raise MonitorGone from error
-        finally:
-            os.close(folder)
         if not answer:
             raise MonitorGone
         return answer

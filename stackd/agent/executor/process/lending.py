@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
-import os
 import socket
 from collections.abc import Sequence
 
 from stackd.agent.executor.monitor.names import receive_with, send_with
 from stackd.agent.executor.process.directory import TaskDirectory
+from stackd.net.control import control_address
 
 _SECONDS = 5.0
 _ANSWER_BYTES = 1024
@@ -27,10 +27,10 @@ def borrow(directory: TaskDirectory) -> tuple[socket.socket, list[socket.socket]
 
 def _ask(directory: TaskDirectory, request: str, sockets: Sequence[socket.socket]) -> tuple[socket.socket, list[socket.socket]]:
     connection = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM)
-    folder = os.open(directory.path, os.O_PATH)
     try:
         connection.settimeout(_SECONDS)
-        connection.connect(f"/proc/self/fd/{folder}/control")  # the address of a socket may be 107 bytes long only
+        with control_address(directory.path) as address:
+            connection.connect(address)
         send_with(connection, request.encode() + b"\n", sockets)
         answer, held = receive_with(connection, _ANSWER_BYTES)
         if answer != b"held\n":
@@ -38,6 +38,4 @@ def _ask(directory: TaskDirectory, request: str, sockets: Sequence[socket.socket
     except BaseException:
         connection.close()
         raise
-    finally:
-        os.close(folder)
     return connection, held
