@@ -1,6 +1,6 @@
 """Asks Docker through its own command, which knows the person's contexts, certificates and SSH hosts. Only reads.
 
-The library that the daemon uses (`agent.executor.docker.engine`) knows none of these, and takes longer to load than all that is
+The library that the daemon uses (`agent.executor.docker.client`) knows none of these, and takes longer to load than all that is
 asked here.
 """
 

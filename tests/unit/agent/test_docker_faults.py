@@ -6,7 +6,7 @@ import os
 import socket
 
 import pytest
-from stackd.agent.executor.docker.engine import EngineRefused
+from stackd.agent.executor.docker.client import EngineRefused
 from stackd.agent.executor.docker.faults import faults
 from stackd.base.errors import TaskFault
 

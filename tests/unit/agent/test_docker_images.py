@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 from stackd.agent.executor.docker import DockerExecutor
-from stackd.agent.executor.docker.engine import EngineRefused, ping
+from stackd.agent.executor.docker.client import EngineRefused, ping
 from stackd.agent.executor.docker.logins import EngineLogins
 from stackd.base.errors import TaskFault
 from stackd.images.logins import RegistryLogin

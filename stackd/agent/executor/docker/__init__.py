@@ -7,10 +7,11 @@ watch       what the event stream says of containers, and waiting for it
 tasknetworks  containers on networks of the cluster; entrance: how they are held until these are there
 files       contents of configs and secrets
 logs        lines from frames
-engine      the one door to docker-py: lanes of threads, the event thread
+engine      lanes of threads for calls, the event thread
+client      the one door to docker-py
 """
 
-from stackd.agent.executor.docker.engine import engine_version, ping, way_of_networks
+from stackd.agent.executor.docker.client import engine_version, ping, way_of_networks
 from stackd.agent.executor.docker.executor import DockerExecutor
 
 __all__ = ["DockerExecutor", "engine_version", "ping", "way_of_networks"]

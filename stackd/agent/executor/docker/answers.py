@@ -6,7 +6,8 @@ import asyncio
 import contextlib
 from collections.abc import AsyncGenerator
 
-from stackd.agent.executor.docker.commands import CHUNK, away, connect
+from stackd.agent.executor.docker.client import engine_away
+from stackd.agent.executor.docker.commands import CHUNK, connect
 from stackd.api.taskrequest import HEAD, AnswerHead, TaskRequest
 
 _PASSED_ON = ("Content-Type", "X-Docker-Container-Path-Stat")
@@ -41,7 +42,7 @@ class EngineAnswer:
         try:
             yield HEAD, _head_of(await self._reader.readuntil(b"\r\n\r\n")).encode()
         except (OSError, EOFError, ValueError) as error:
-            raise away(error) from error
+            raise engine_away(error) from error
         with contextlib.suppress(OSError):  # then it isn't whole, as its reader finds
             while data := await self._reader.read(CHUNK):
                 yield "", data

@@ -15,8 +15,9 @@ from collections.abc import AsyncGenerator
 from pathlib import Path
 from typing import Any
 
+from stackd.agent.executor.docker.client import engine_away
 from stackd.agent.executor.running import STDERR, STDOUT, Command, CommandFailed
-from stackd.base.errors import Retry, TaskFault
+from stackd.base.errors import TaskFault
 
 CHUNK = 64 * 1024
 _HEADER_BYTES = 8
@@ -69,7 +70,7 @@ class EngineCommand:
                 raise CommandFailed(said or f"the engine refused: {status}", _FAILED)
         except (OSError, EOFError) as error:
             self._writer.close()
-            raise away(error) from error
+            raise engine_away(error) from error
         except CommandFailed:
             self._writer.close()
             raise
@@ -163,7 +164,7 @@ async def connect(engine: str) -> tuple[asyncio.StreamReader, asyncio.StreamWrit
         host, _, port = place.rpartition(":")
         return await asyncio.open_connection(host, int(port), limit=CHUNK)
     except (OSError, ValueError) as error:
-        raise away(error) from error
+        raise engine_away(error) from error
 
 
 async def _ask(engine: str, method: str, target: str, told: object = None) -> Any:
@@ -179,7 +180,7 @@ async def _ask(engine: str, method: str, target: str, told: object = None) -> An
             raise TaskFault("agent.command.refused", _message(content) or "the engine refused")
         return json.loads(content) if content.strip() else None
     except (OSError, IndexError, ValueError) as error:
-        raise away(error) from error
+        raise engine_away(error) from error
     finally:
         writer.close()
 
@@ -191,7 +192,3 @@ def _message(content: bytes) -> str:
         return str(json.loads(content[begin:end])["message"])
     except (ValueError, KeyError):
         return content.decode(errors="replace").strip()
-
-
-def away(error: object) -> TaskFault:
-    return TaskFault("agent.docker.engine_away", f"the Docker engine is away: {error}", retry=Retry.LATER)

@@ -8,7 +8,7 @@ from concurrent.futures import Future
 from typing import Any, TypeVar
 
 from stackd.agent.executor.docker.body import DATA_LABEL, TASK_LABEL
-from stackd.agent.executor.docker.engine import EngineRefused
+from stackd.agent.executor.docker.client import EngineRefused
 from stackd.agent.executor.docker.faults import faults
 from stackd.agent.executor.docker.host import DockerHost
 from stackd.agent.executor.docker.spec import Container

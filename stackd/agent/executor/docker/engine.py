@@ -1,9 +1,7 @@
-"""The one door to docker-py: blocking calls in bounded lanes of threads, and one thread that follows the engine's events.
+"""A Docker engine for the event loop: blocking calls in bounded lanes of threads, and one thread that follows its events.
 
-It knows the engine's API and nothing of tasks' lives: it speaks container ids and the records of `spec`. Every
-foreign exception ends here, as `EngineRefused` (the engine said no, in its own words) or as a TaskFault with Retry.LATER
-(the engine is away, which says nothing about its containers). Importing this module loads docker-py, some 12 MB: only a
-daemon that uses Docker does so.
+It knows the engine's API and nothing of tasks' lives: it speaks container ids and the records of `spec`. Calls fail with
+`EngineRefused` or a TaskFault, as `client` says.
 """
 
 from __future__ import annotations
@@ -11,29 +9,28 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import enum
-import json
 import logging
 import os
-import re
 import threading
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Mapping
 from concurrent.futures import Future, ThreadPoolExecutor
-from dataclasses import replace
 from pathlib import Path
-from typing import Any, Protocol, TypeVar
-
-import requests
-from docker.api import APIClient
-from docker.auth import resolve_repository_name
-from docker.errors import APIError, DockerException, InvalidRepository, NotFound
-from docker.types import CancellableStream
-from docker.utils import parse_host, parse_repository_tag
-from docker.utils.config import find_config_file
-from urllib3.exceptions import HTTPError
+from typing import Protocol, TypeVar
 
 from stackd.agent.executor.docker.body import TASK_LABEL, ApiVersion, Body
-from stackd.agent.executor.docker.frames import Chunks
-from stackd.agent.executor.docker.home import Home, home_of, runs_ours, why_not_ours
+from stackd.agent.executor.docker.client import (
+    AWAY,
+    Client,
+    LogStream,
+    check_address,
+    engine_away,
+    find_home,
+    image_id_of,
+    load_images,
+    pull_image,
+    translated,
+)
+from stackd.agent.executor.docker.home import Home
 from stackd.agent.executor.docker.spec import (
     WATCHED_ACTIONS,
     Container,
@@ -43,7 +40,6 @@ from stackd.agent.executor.docker.spec import (
     event_of,
     instant_of,
 )
-from stackd.base.errors import Retry, StackdError, TaskFault
 from stackd.base.ids import TaskId
 from stackd.base.time import SECOND, Instant
 from stackd.engine.state.values import NodeDescription
@@ -52,11 +48,6 @@ T = TypeVar("T")
 
 log = logging.getLogger(__name__)
 
-CALL_SECONDS = 120
-"""A call without an answer for so long counts as an engine that is away. A start on a loaded machine takes seconds."""
-PING_SECONDS = 3
-READ_BYTES = 65536
-"""How much of a log is read at once."""
 RECONNECT_SECONDS = (0.1, 1.0)
 """The first and the longest pause between attempts to reach an engine that is away."""
 
@@ -92,48 +83,6 @@ LANE_THREADS = {
 }
 
 
-class EngineRefused(Exception):
-    """The engine's answer was no: the HTTP status and its own words."""
-
-    def __init__(self, status: int, words: str) -> None:
-        super().__init__(words)
-        self.status = status
-        self.words = words
-
-
-def engine_away(why: object) -> TaskFault:
-    """The fault of an operation that the engine could not be asked for; the same operation may succeed later."""
-    return TaskFault("agent.docker.engine_away", f"the Docker engine is away: {why}", retry=Retry.LATER)
-
-
-def ping(base_url: str) -> bool:
-    """Whether an engine answers at `base_url` within PING_SECONDS."""
-    try:
-        _Client(base_url, PING_SECONDS).close()
-    except (DockerException, requests.RequestException):
-        return False
-    return True
-
-
-def engine_version(base_url: str) -> str:
-    """The version of the engine at `base_url`, which has PING_SECONDS to answer. Raises TaskFault if it doesn't."""
-    try:
-        with contextlib.closing(_Client(base_url, PING_SECONDS)) as client:
-            return str(client.version()["Version"])
-    except (DockerException, requests.RequestException) as exc:
-        raise engine_away(exc) from exc
-
-
-def way_of_networks(base_url: str, place: Path) -> str:
-    """Why containers of the engine at `base_url` would be on networks of the engine; "" if they would be on ours. `place` is a
-    directory where a daemon has its data. Raises TaskFault if the engine doesn't answer."""
-    try:
-        with contextlib.closing(_Client(base_url, PING_SECONDS)) as client:
-            return why_not_ours(_home(client, client.info(), place) if base_url.startswith("unix:") else None)
-    except (DockerException, requests.RequestException) as exc:
-        raise engine_away(exc) from exc
-
-
 class Listener(Protocol):
     """Who is told of the engine; called in the event loop, in order."""
 
@@ -146,38 +95,16 @@ class Listener(Protocol):
     def event(self, event: ContainerEvent) -> None: ...
 
 
-class LogStream:
-    """An open log: bytes in the engine's form, read in a thread of the caller's choice."""
-
-    def __init__(self, pieces: Iterator[bytes], response: Any) -> None:
-        self._pieces = pieces
-        self._response = response
-
-    def pieces(self) -> Iterator[bytes]:
-        """Whatever has arrived, again and again. Raises TaskFault if the engine goes away before the end."""
-        try:
-            yield from self._pieces
-        except (OSError, ValueError, HTTPError) as error:  # ValueError: closed in the middle of a read
-            raise engine_away(error) from error
-
-    def close(self) -> None:
-        """End the stream, also from another thread in the middle of a read."""
-        _end(CancellableStream(self._pieces, self._response))
-
-
 class DockerEngine:
     """One engine at `base_url` (`unix:///run/docker.sock`, `tcp://host:port`). Raises StackdError("agent.docker.host") on a
     URL that can't be one. Calls return concurrent futures: a started call can't be taken back, only no longer awaited."""
 
     def __init__(self, base_url: str) -> None:
-        try:
-            parse_host(base_url, False, False)
-        except DockerException as error:
-            raise StackdError("agent.docker.host", f"not an address of a Docker engine: {base_url} ({error})") from error
+        check_address(base_url)
         self._base_url = base_url
         # Not by label: a container that was taken over has none of ours.
         self._filters = {"type": ["container"], "event": list(WATCHED_ACTIONS)}
-        self._client: _Client | None = None
+        self._client: Client | None = None
         self._root = ""
         """Where it keeps images and containers, if it is on this host."""
         self.home: Home | None = None
@@ -222,7 +149,7 @@ class DockerEngine:
     def ping(self, *, thorough: bool = False) -> Future[None]:
         """Ask the engine for a sign of life, for which it has PING_SECONDS. With `thorough` what it runs containers with has to
         give one as well, which costs it ten times as much."""
-        return self.submit(Lane.PING, _Client.ask_all_parts if thorough else _Client.ask_soon)
+        return self.submit(Lane.PING, Client.ask_all_parts if thorough else Client.ask_soon)
 
     @property
     def room(self) -> int | None:
@@ -264,26 +191,11 @@ class DockerEngine:
 
     def remove_volume(self, name: str) -> Future[None]:
         """Delete a named volume; fine if there is none."""
-
-        def removing(client: _Client) -> None:
-            try:
-                client.remove_volume(name)
-            except NotFound:
-                pass
-
-        return self.submit(Lane.REMOVE, removing)
+        return self.submit(Lane.REMOVE, lambda client: client.drop_volume(name))
 
     def volume(self, name: str, *, make: bool) -> Future[Body | None]:
         """A volume as the engine describes it; None if there is none, which `make` changes."""
-
-        def looking(client: _Client) -> Body | None:
-            try:
-                found: Body = client.create_volume(name) if make else client.inspect_volume(name)
-            except NotFound:
-                return None
-            return found
-
-        return self.submit(Lane.CONTROL, looking)
+        return self.submit(Lane.CONTROL, lambda client: client.find_volume(name, make=make))
 
     def image(self, name: str) -> Future[Body]:
         """The settings of an image that the engine has."""
@@ -296,7 +208,7 @@ class DockerEngine:
         """The containers with all these labels, running or not: id -> task."""
         filters = _label_filters(labels)
 
-        def listing(client: _Client) -> dict[str, TaskId]:
+        def listing(client: Client) -> dict[str, TaskId]:
             found = client.containers(all=True, filters=filters)
             return {item["Id"]: TaskId(item["Labels"].get(TASK_LABEL, "")) for item in found}
 
@@ -319,7 +231,7 @@ class DockerEngine:
         """All labels of each running container that has these and publishes ports."""
         filters = _label_filters(labels)
 
-        def listing(client: _Client) -> list[Mapping[str, str]]:
+        def listing(client: Client) -> list[Mapping[str, str]]:
             found = client.containers(filters=filters)
             return [item["Labels"] for item in found if any(port.get("PublicPort") for port in item.get("Ports") or ())]
 
@@ -339,15 +251,15 @@ class DockerEngine:
     def pull(self, image: str, platform: str, credentials: Mapping[str, str] | None = None) -> Future[None]:
         """Pull an image, with this user's own credentials if none are given. A failure that the engine meets on the way is an
         EngineRefused too."""
-        return self.submit(Lane.PULL, lambda client: _pull(client, image, platform, credentials))
+        return self.submit(Lane.PULL, lambda client: pull_image(client, image, platform, credentials))
 
     def image_id(self, name: str) -> Future[str]:
         """The id of an image; "" if there is none of this name."""
-        return self.submit(Lane.CONTROL, lambda client: _image_id(client, name))
+        return self.submit(Lane.CONTROL, lambda client: image_id_of(client, name))
 
     def load(self, archive: Path, name: str = "") -> Future[None]:
         """Take the images of an archive. `name` is for one that has none there."""
-        return self.submit(Lane.PULL, lambda client: _load(client, archive, name))
+        return self.submit(Lane.PULL, lambda client: load_images(client, archive, name))
 
     def open_logs(self, container_id: str, *, follow: bool, tail: int, since: Instant) -> Future[LogStream]:
         """Open the container's log, each line with its time; `tail` below 0 is all of it."""
@@ -366,12 +278,12 @@ class DockerEngine:
         """Run work that reads a log, in the lane for that."""
         return self._pools[Lane.LOGS].submit(work)
 
-    def submit(self, lane: Lane, operation: Callable[[_Client], T]) -> Future[T]:
+    def submit(self, lane: Lane, operation: Callable[[Client], T]) -> Future[T]:
         """Have a thread of the lane ask something of docker-py's client. Raises TaskFault while the engine is away."""
         client = self._client
         if client is None or self._closing.is_set():
             raise engine_away("no connection")
-        return self._pools[lane].submit(_translated, client, operation)
+        return self._pools[lane].submit(translated, client, operation)
 
     def _follow(self, loop: asyncio.AbstractEventLoop, listener: Listener, place: Path) -> None:
         """The thread behind `watch`. Subscribing precedes `connected`, so that nothing falls between the two."""
@@ -384,212 +296,23 @@ class DockerEngine:
         pause = first
         while not self._closing.is_set():
             try:
-                client = _Client(self._base_url)
+                client = Client(self._base_url)
                 info = client.info()
                 events = client.events(since=_seconds(instant_of(info["SystemTime"])), filters=self._filters, decode=True)
                 self._root = info.get("DockerRootDir", "") if self._base_url.startswith("unix:") else ""
-                self.home = _home(client, info, place) if self._base_url.startswith("unix:") else None
+                self.home = find_home(client, info, place) if self._base_url.startswith("unix:") else None
                 self._client, pause = client, first
                 tell(listener.connected, description_of(info))
                 for message in events:
                     tell(listener.event, event_of(message))
-            except (DockerException, requests.RequestException):
-                pass  # it is away, or was cut off in the middle of a message
+            except AWAY:
+                pass
             except Exception:  # without this thread no exit would ever be seen again
                 log.exception("engine not understood: host=%s", self._base_url)
             self._client = None
             tell(listener.disconnected)
             self._closing.wait(pause)
             pause = min(2 * pause, longest)
-
-
-_NO_IMAGE = f"sha256:{'0' * 64}"
-
-
-class _NoSettings:
-    """In place of the docker command's settings, which docker-py reads as soon as a client is made: nothing in them concerns
-    the connection, and a file that can't be read must not prevent it. Credentials are read when they are needed."""
-
-    def __get__(self, _client: object, _kind: object = None) -> Body:
-        return {"auths": None}
-
-    def __set__(self, _client: object, _settings: object) -> None:
-        pass
-
-
-class _Client(APIClient):  # type: ignore[misc] # docker-py has no types
-    """docker-py's low-level client in the engine's API version, with streams that another thread can end."""
-
-    _general_configs = _NoSettings()
-
-    def __init__(self, base_url: str, timeout_seconds: int = CALL_SECONDS) -> None:
-        self._streams: set[Any] = set()
-        self._parts: set[str] = set()
-        """What the engine consists of."""
-        super().__init__(base_url=base_url, version="auto", timeout=timeout_seconds)
-
-    def ask_soon(self) -> None:
-        """Ask for nothing but an answer."""
-        self._raise_for_status(self._get(self._url("/_ping"), timeout=PING_SECONDS))
-
-    def ask_all_parts(self) -> None:
-        """Ask the engine for its version: it asks containerd for that, waits if that hangs, and leaves it out if it is dead."""
-        response = self._get(self._url("/version", versioned_api=False), timeout=PING_SECONDS)
-        parts = {part["Name"] for part in self._result(response, json=True).get("Components", ())}
-        self._parts |= parts
-        if silent := self._parts - parts:
-            raise DockerException(f"no answer from {', '.join(sorted(silent))}")
-
-    def bridge(self) -> object:
-        """The default network as the engine describes it; None if it has none."""
-        try:
-            return self.inspect_network("bridge")
-        except APIError:
-            return None
-
-    def sees(self, place: Path) -> bool:
-        """Whether a path of ours is the same to the engine: it looks at what is to be mounted before it looks for the image,
-        and there is none."""
-        mount = {"Type": "bind", "Source": str(place), "Target": "/place"}
-        try:
-            self.create_container_from_config({"Image": _NO_IMAGE, "HostConfig": {"Mounts": [mount]}})
-        except APIError as error:
-            return bool(error.status_code == 404)
-        return False
-
-    def open_logs(self, container_id: str, params: Body) -> LogStream:
-        """The log as it comes; docker-py's own form loses which of the two outputs wrote."""
-        response = self._get(self._url("/containers/{0}/logs", container_id), params=params, stream=True, timeout=None)
-        self._raise_for_status(response)
-        return LogStream(self._registered(response, _arriving(response.raw)), response)
-
-    def make_network(self, body: Body) -> None:
-        """Create a network; docker-py's own form knows fewer settings."""
-        self._raise_for_status(self._post_json(self._url("/networks/create"), data=body))
-
-    def join_network(self, network: str, container_id: str, endpoint: Body) -> None:
-        """Connect a container; docker-py's own form takes its settings one by one."""
-        body = {"Container": container_id, "EndpointConfig": endpoint}
-        self._raise_for_status(self._post_json(self._url("/networks/{0}/connect", network), data=body))
-
-    def end_streams(self) -> None:
-        """End every open stream: events, pulls, logs."""
-        for stream in tuple(self._streams):
-            _end(stream)
-
-    def _stream_helper(self, response: Any, decode: bool = False) -> Iterator[Any]:
-        chunks = super()._stream_helper(response, decode)
-        yield from chunks if decode else self._registered(response, chunks)
-
-    def _registered(self, response: Any, items: Iterator[T]) -> Iterator[T]:
-        stream = CancellableStream(items, response)
-        self._streams.add(stream)
-        try:
-            yield from items
-        finally:
-            self._streams.discard(stream)
-
-
-def _arriving(raw: Any) -> Iterator[bytes]:
-    """A response's content, whatever has come by now at a time. The engine sends each line of a log as an HTTP chunk of its
-    own, and urllib3 takes longer for a chunk than the engine for the line; so they are read together, from the file below it,
-    which docker-py uses as well. Raises ConnectionError if the end is missing."""
-    if not raw.chunked:
-        yield from raw.stream(READ_BYTES)
-        return
-    chunks = Chunks()
-    while not chunks.ended:
-        data = raw._fp.fp.read1(READ_BYTES)
-        if not data:
-            raise ConnectionError("it has cut off the log")
-        if content := chunks.content(data):
-            yield content
-
-
-def _home(client: _Client, info: Body, place: Path) -> Home | None:
-    home = home_of(info, client.bridge())
-    if home is not None and runs_ours(info, place) and client.sees(place):
-        return replace(home, runs_ours=True)
-    return home
-
-
-def _end(stream: Any) -> None:
-    with contextlib.suppress(OSError, AttributeError):  # it has ended by itself in this moment
-        stream.close()
-
-
-def _translated(client: _Client, operation: Callable[[_Client], T]) -> T:
-    try:
-        return operation(client)
-    except APIError as error:
-        words = str(error.explanation or error)
-        if any(sign in words for sign in _GOING_AWAY):
-            raise engine_away(words) from error
-        raise EngineRefused(error.status_code, words) from error
-    except InvalidRepository as error:
-        raise EngineRefused(400, str(error)) from error
-    except (DockerException, requests.RequestException) as error:
-        raise engine_away(error) from error
-
-
-_GOING_AWAY = (
-    "context canceled",
-    "transport is closing",
-    "error while dialing",
-    "containerd.sock",
-    "daemon is shutting down",
-    "ttrpc: closed",
-)
-"""What an engine says of calls while it goes down: they are no verdict on the container."""
-
-
-def _pull(client: _Client, image: str, platform: str, given: Mapping[str, str] | None) -> None:
-    """Pull with the credentials of this moment. As with the docker command, one that can't get any may still pull what is
-    public; if that is refused, both reasons are told."""
-    credentials, trouble = (dict(given), "") if given else _credentials(client, image)
-
-    def pull(client: _Client) -> None:
-        for line in client.pull(image, platform=platform or None, stream=True, decode=True, auth_config=credentials):
-            detail = line.get("errorDetail") or {}
-            if words := detail.get("message") or line.get("error"):  # newer engines leave out the second
-                raise EngineRefused(500, str(words))
-
-    try:
-        _translated(client, pull)
-    except EngineRefused as refused:
-        raise EngineRefused(refused.status, f"{refused.words}{trouble}") from refused
-
-
-_LOADED = re.compile(r"Loaded image(?: ID)?: (\S+)")
-
-
-def _image_id(client: _Client, name: str) -> str:
-    try:
-        return str(client.inspect_image(name)["Id"])
-    except NotFound:
-        return ""
-
-
-def _load(client: _Client, archive: Path, name: str) -> None:
-    with open(archive, "rb") as file:
-        for line in client.load_image(file):
-            if words := line.get("error") or (line.get("errorDetail") or {}).get("message"):
-                raise EngineRefused(500, str(words))
-            if name and (loaded := _LOADED.search(line.get("stream", ""))):
-                client.tag(loaded[1], *parse_repository_tag(name))
-
-
-def _credentials(client: _Client, image: str) -> tuple[Body, str]:
-    """What the docker command would log in with ({} for nothing), and what to add to an error if that can't be found out. The
-    file is read anew each time: people log in while the daemon runs, and programs renew tokens that last for hours."""
-    registry, _ = resolve_repository_name(parse_repository_tag(image)[0])
-    try:
-        if (file := find_config_file()) and file.endswith(".json"):
-            json.loads(Path(file).read_bytes())  # docker-py takes a file that it can't read for an empty one
-        client.reload_config()
-        return client._auth_configs.resolve_authconfig(registry) or {}, ""
-    except Exception as error:  # docker-py doesn't check what the file says, and runs other people's programs
-        return {}, f" (no credentials for {registry}: {error.__cause__ or error})"
 
 
 def _label_filters(labels: Mapping[str, str]) -> dict[str, list[str]]:

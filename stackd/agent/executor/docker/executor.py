@@ -19,7 +19,8 @@ import msgspec
 from stackd.agent.executor.base import Controller, TaskContext
 from stackd.agent.executor.docker.adoption import Adoption
 from stackd.agent.executor.docker.body import DATA_LABEL, FRONTED
-from stackd.agent.executor.docker.engine import PING_SECONDS, DockerEngine, EngineRefused
+from stackd.agent.executor.docker.client import PING_SECONDS, EngineRefused
+from stackd.agent.executor.docker.engine import DockerEngine
 from stackd.agent.executor.docker.faults import faults
 from stackd.agent.executor.docker.files import TaskFiles, memory_directory
 from stackd.agent.executor.docker.foreign import ForeignContainers

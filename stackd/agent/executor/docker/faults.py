@@ -6,7 +6,7 @@ import contextlib
 import re
 from collections.abc import Iterator
 
-from stackd.agent.executor.docker.engine import EngineRefused
+from stackd.agent.executor.docker.client import EngineRefused
 from stackd.agent.executor.process.listeners import in_use
 from stackd.base.errors import TaskFault
 

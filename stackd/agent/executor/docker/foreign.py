@@ -9,7 +9,8 @@ from concurrent.futures import Future
 from typing import Any
 
 from stackd.agent.executor.docker.body import Body, Joined
-from stackd.agent.executor.docker.engine import DockerEngine, EngineRefused, Lane
+from stackd.agent.executor.docker.client import EngineRefused
+from stackd.agent.executor.docker.engine import DockerEngine, Lane
 from stackd.agent.executor.docker.ledger import Restart
 from stackd.base.errors import TaskFault
 

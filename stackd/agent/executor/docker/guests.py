@@ -12,7 +12,7 @@ from collections.abc import Callable, Iterable
 from contextlib import suppress
 
 from stackd.agent.executor.docker.body import TASK_LABEL, Body
-from stackd.agent.executor.docker.engine import EngineRefused
+from stackd.agent.executor.docker.client import EngineRefused
 from stackd.agent.executor.docker.foreign import ForeignContainers
 from stackd.agent.executor.docker.spec import Container, ContainerEvent, container_of
 from stackd.agent.executor.docker.tasknetworks import TaskNetworks

@@ -5,7 +5,8 @@ from __future__ import annotations
 import asyncio
 import logging
 
-from stackd.agent.executor.docker.engine import DockerEngine, EngineRefused
+from stackd.agent.executor.docker.client import EngineRefused
+from stackd.agent.executor.docker.engine import DockerEngine
 from stackd.agent.executor.docker.logins import EngineLogins
 from stackd.agent.executor.pulls import Pulls, by_tag
 from stackd.agent.executor.pushed import PushedImages

@@ -9,7 +9,8 @@ from __future__ import annotations
 import asyncio
 from collections.abc import AsyncGenerator, Callable, Iterable, Iterator
 
-from stackd.agent.executor.docker.engine import DockerEngine, LogStream
+from stackd.agent.executor.docker.client import LogStream
+from stackd.agent.executor.docker.engine import DockerEngine
 from stackd.agent.executor.docker.frames import Frame
 from stackd.agent.executor.docker.spec import instant_of
 from stackd.agent.executor.monitor.logfile import LINE_BYTES

@@ -15,7 +15,8 @@ from ipaddress import IPv6Network
 
 from stackd.agent.executor.base import TaskContext
 from stackd.agent.executor.docker.body import DATA_LABEL, NETWORKS_LABEL, TASK_LABEL, Body, Joined
-from stackd.agent.executor.docker.engine import DockerEngine, EngineRefused
+from stackd.agent.executor.docker.client import EngineRefused
+from stackd.agent.executor.docker.engine import DockerEngine
 from stackd.agent.executor.names import service_names
 from stackd.base.errors import TaskFault
 from stackd.base.ids import TaskId

@@ -11,7 +11,7 @@ from dataclasses import dataclass
 from typing import Any
 
 from stackd.agent.executor.docker.body import TASK_LABEL, Body
-from stackd.agent.executor.docker.engine import EngineRefused
+from stackd.agent.executor.docker.client import EngineRefused
 from stackd.agent.executor.docker.foreign import ForeignContainers
 from stackd.api.swarm import SwarmServiceView
 

@@ -26,9 +26,9 @@ from stackd.agent.executor.docker.body import (
     create_body,
     fronted,
 )
+from stackd.agent.executor.docker.client import EngineRefused
 from stackd.agent.executor.docker.commands import EngineCommand
 from stackd.agent.executor.docker.container import OwnContainer
-from stackd.agent.executor.docker.engine import EngineRefused
 from stackd.agent.executor.docker.faults import faults, says_no_such_image
 from stackd.agent.executor.docker.frames import frames_of, terminal_frames
 from stackd.agent.executor.docker.host import DockerHost
