@@ -77,14 +77,18 @@ def backup_warnings(view: View, stack: str) -> Iterator[WarningView]:
             )
             continue
         if settings.to not in targets and (settings.to or len(targets) != 1):
-            what = f"the target {settings.to}" if settings.to else "the only target"
+            what = f"to the target {settings.to}, and there is no such target" if settings.to else _why_no_target(len(targets))
             hint = f"`stackd backup target add {settings.to or 'NAME'} DIR`, or name one that `stackd backup target ls` lists"
-            yield WarningView(message=f"{service.name} is to be backed up to {what}, and there is no such target", hint=hint)
+            yield WarningView(message=f"{service.name} is to be backed up {what}", hint=hint)
         if missing := _without_restic(view, service):
             where = ", ".join(missing)
             yield WarningView(
                 message=f"{service.name} can't be backed up on {where}: no restic", hint=f"`apt install restic` on {where}"
             )
+
+
+def _why_no_target(number: int) -> str:
+    return "but names none of the cluster's targets" if number else "but the cluster has no backup target"
 
 
 def _without_restic(view: View, service: Service) -> list[str]:

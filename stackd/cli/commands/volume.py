@@ -156,7 +156,9 @@ def _services_of(daemon: Daemon, name: str) -> Sight:
     users = {user for one in daemon.call(VOLUMES, Empty()).items if one.name == name for user in one.used_by}
     names = tuple(sorted({user.rpartition(".")[0] or user for user in users}))
     services = daemon.call(SERVICES, ListRequest(names=names)).items if names else ()
-    return Sight({one.name: f"{one.name}: {one.message}" for one in services}, all(one.converged for one in services))
+    return Sight(
+        {one.name: f"{one.name}: {one.message or 'converged'}" for one in services}, all(one.converged for one in services)
+    )
 
 
 def _say(invocation: Invocation, step: str) -> None:

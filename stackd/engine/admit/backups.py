@@ -89,6 +89,7 @@ def move_volumes(draft: Draft, dirty: Dirty, given: MoveVolumes) -> Applied:
         draft.put(msgspec.structs.replace(copy, holders=()))
         draft.event("volume.moved", name, f"from {copy.hostname} to {hostname}", principal=given.principal)
     _restart(draft, dirty, given.node, given.names, "its data is on another node")
+    dirty.room = True  # for tasks that wait already, as those of a drained node do
     return Applied(changed=True, version=draft.next_version)
 
 

@@ -14,6 +14,7 @@ from stackd.engine.state.dirty import EVERYWHERE, key_of
 from stackd.engine.state.draft import Draft
 from stackd.engine.state.model import Service, Task
 from stackd.engine.state.taskstate import TaskState
+from stackd.engine.state.values import NodeState
 from stackd.engine.state.view import View
 from stackd.spec.stack import WhenLost
 
@@ -76,8 +77,15 @@ def verdict_on(draft: Draft, home: Home | None, verdict: Verdict) -> Verdict:
         why = f"its volumes are on two nodes, {name} on {where} and {home.other.name} on {other}"
         return Verdict(ELSEWHERE, f"{why}: `stackd volume release` lets go of one", lacks_room=False)
     if away := why_away(draft, home):
-        has_backup = home.copy.backup is not None and home.copy.backup.at
-        backup = f" restore its backup: `stackd volume restore {name} --to NODE`," if has_backup else ""
-        ways = f"bring {where} back,{backup} or start without the data: `stackd volume release {name}`"
+        ways = f"bring {where} back,{_way_with_data(draft, home)} or start without the data: `stackd volume release {name}`"
         return Verdict(ELSEWHERE, f"its volume {name} is on {where}, which {away}; {ways}", lacks_room=False)
     return replace(verdict, sentence=f"its volume {name} is on {where}: {verdict.sentence}")
+
+
+def _way_with_data(view: View, home: Home) -> str:
+    """A node that answers can hand over all of it; else there may be a backup."""
+    copy, status = home.copy, view.node_statuses.get(home.copy.node_id)
+    if status is not None and status.state is NodeState.READY:
+        return f" move the data: `stackd volume move {copy.name} --to NODE`,"
+    has_backup = copy.backup is not None and copy.backup.at
+    return f" restore its backup: `stackd volume restore {copy.name} --to NODE`," if has_backup else ""

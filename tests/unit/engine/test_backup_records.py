@@ -12,9 +12,10 @@ from stackd.engine.admit.inputs import (
     ReportBackup,
     RestartUsers,
     UpdateCluster,
+    UpdateNode,
 )
 from stackd.engine.state.status import VolumeBackup
-from stackd.engine.state.values import SYSTEM
+from stackd.engine.state.values import SYSTEM, Availability
 from stackd.spec.stack import BackupSettings, ContainerSpec, Mount, MountType, RestartCondition, RestartPolicy
 
 from engine_builders import QUICK, TaskSpec, ToyCluster, settings
@@ -113,6 +114,23 @@ def test_a_service_follows_its_data_and_leaves_the_old_copy_alone() -> None:
     assert {copy.node_id: bool(copy.holders) for copy in cluster.view.volumes.values()} == {before.node_id: False, to: True}
     again = cluster.submit(MoveVolumes(names=("shop_data",), node=before.node_id, to=to, principal=SYSTEM))
     assert isinstance(again, Rejected)
+
+
+def test_who_waits_for_a_drained_node_is_told_to_move_the_data_and_follows_it() -> None:
+    cluster = ToyCluster(nodes=2)
+    cluster.run(a_database(), settings(1))
+    cluster.settle()
+    (before,) = cluster.running()
+    (to,) = {node.id for node in cluster.view.nodes.values()} - {before.node_id}
+    cluster.submit(UpdateNode(id=before.node_id, availability=Availability.DRAIN, principal=SYSTEM))
+    cluster.rounds(20, SECOND)
+    (waiting,) = cluster.live()
+    assert "move the data: `stackd volume move shop_data --to NODE`" in cluster.view.status_of(waiting.id).error
+
+    cluster.submit(MoveVolumes(names=("shop_data",), node=before.node_id, to=to, principal=SYSTEM))
+    assert cluster.view.tasks.get(waiting.id).node_id == to
+    cluster.settle()
+    assert [task.id for task in cluster.running()] == [waiting.id]
 
 
 def test_who_waits_for_a_lost_node_is_told_of_the_backup() -> None:
