@@ -15,6 +15,7 @@ from stackd.api.control import APPLY, PLAN, ApplyRequest, ApplyResponse, PlanReq
 from stackd.api.dispatch import OPENS_TASKS, RUNS_COMMANDS, LogLine
 from stackd.api.method import Caller
 from stackd.api.views import PlanView
+from stackd.base.errors import Unavailable
 from stackd.base.ids import NodeId
 from stackd.base.time import Instant
 from stackd.engine.admit.inputs import DeployRevision, Input, RegisterNode, Reply, ReportTasks
@@ -103,6 +104,8 @@ class MemoryLogs:
         return self.commands
 
     def works_of(self, node_id: NodeId) -> VolumeWorks:
+        if self.volumes is None:
+            raise Unavailable("manager.node.silent", "the node is not connected")
         works: VolumeWorks = self.volumes.works
         return works
 

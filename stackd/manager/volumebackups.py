@@ -11,7 +11,7 @@ from typing import Protocol
 from stackd.api.volumework import MAKES_BACKUPS, BackUp, BackupMade, ListSnapshots, Restore, VolumeReport
 from stackd.backup.repository import Repository
 from stackd.backup.snapshots import Snapshot, whole_ones
-from stackd.base.errors import NotFound, Refused, StackdError
+from stackd.base.errors import NotFound, Refused, StackdError, Unavailable
 from stackd.base.ids import BlobDigest, NodeId
 from stackd.base.records import decoder
 from stackd.engine.admit.inputs import NoteRestored, ReleaseVolume, ReportBackup, RestartUsers
@@ -65,7 +65,13 @@ class VolumeBackups:
             where = node_name(self._view, node_id)
             hint = f"`apt install restic` on {where}; it is found within half a minute"
             raise Refused("backup.restic.missing", f"{where} has no restic, or an older stackd", hint=hint)
-        return self._nodes.works_of(node_id)
+        try:
+            return self._nodes.works_of(node_id)
+        except Unavailable as error:
+            if error.code != "manager.node.silent":
+                raise
+            hint = "bring it back; if it is lost, `stackd volume restore NAME --to NODE` puts the last backup on another one"
+            raise Unavailable(error.code, f"{node_name(self._view, node_id)} is not connected", hint=hint) from error
 
     def target(self, name: str, known: VolumeBackup | None = None) -> BackupTarget:
         """The target of this name; for "" that of the last backup, or the only one. Raises NotFound, Refused."""

@@ -181,6 +181,17 @@ def test_a_restore_takes_the_latest_whole_snapshot_and_has_the_service_make_way(
     beside(story)
 
 
+def test_a_restore_onto_a_node_that_is_away_names_it_and_the_way_out() -> None:
+    async def story(manager: LiveManager, node: Node) -> None:
+        manager.logs.volumes = None
+        with pytest.raises(Unavailable) as refused:
+            await anext(manager.calls.stream(RESTORE_VOLUME, RestoreRequest(volume="shop_data"), ANN))
+        assert refused.value.message == "host1 is not connected"
+        assert "`stackd volume restore NAME --to NODE`" in refused.value.hint
+
+    beside(story)
+
+
 def test_a_volume_moves_with_its_service_and_stays_where_it_was_if_that_fails() -> None:
     async def story(manager: LiveManager, node: Node) -> None:
         async def move(to: str) -> None:
