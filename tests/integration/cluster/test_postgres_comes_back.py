@@ -110,9 +110,10 @@ def check(cluster: Cluster) -> int:
     return number
 
 
-def acknowledged(cluster: Cluster) -> int:
-    """The last row of which the writer has heard that it is written."""
-    return max(map(int, re.findall(r"wrote (\d+)", typed(cluster, "service", "logs", "db_pg"))))
+def acknowledged(cluster: Cluster, task: str) -> list[int]:
+    """The rows of which the writer in one task has heard that they are written. Each writer goes on after the last row that it
+    finds. Tasks from before a restore have written rows that are gone, and rightly so."""
+    return [int(number) for number in re.findall(r"wrote (\d+)", typed(cluster, "service", "logs", task))]
 
 
 def test_a_server_in_a_container_is_backed_up_restored_moved_and_outlives_its_node(cluster: Cluster, tmp_path: Path) -> None:
@@ -149,10 +150,13 @@ def test_a_server_in_a_container_is_backed_up_restored_moved_and_outlives_its_no
     assert check(cluster) >= before
 
     # To the other node, with every row that anybody knows of.
+    (left,) = manager.running_tasks("db_pg")
     typed(cluster, "volume", "move", "db_data", "--to", process.name)
     assert home_of(cluster) is process
-    known = acknowledged(cluster)
-    assert check(cluster) >= known
+    check(cluster)
+    (moved,) = manager.running_tasks("db_pg")
+    since = cluster.eventually(lambda: acknowledged(cluster, moved.id), "the new writer has said something")
+    assert min(since) > max(acknowledged(cluster, left.id))
 
     # That node is lost.
     before = rows(cluster)
