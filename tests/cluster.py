@@ -27,6 +27,7 @@ from stackd.api.views import NodeView, TaskView
 from stackd.base.errors import StackdError
 from stackd.engine.state.values import Role
 from stackd.entry.proxy import end_proxy
+from stackd.net.wireguard import WireGuard
 
 from dockerd import NAMED, PrivateDockerd
 from hosts import Host, Network, network_of_hosts
@@ -159,6 +160,7 @@ class ClusterNode(RunningNode):
         if self.engine is not None and (containers := self.containers()):
             self.engine.docker("rm", "--force", "--volumes", *containers)
         self._end_proxy()
+        self._end_encryption()
         self._unmount()
         self._remove_groups()
 
@@ -168,6 +170,11 @@ class ClusterNode(RunningNode):
             if path.read_text() == str((self.data / self.executor).resolve()):
                 end_proxy(path.parent)
                 forget(path.parent)
+
+    def _end_encryption(self) -> None:
+        """wireguard-go outlives the daemon, and would keep the host's namespace alive; it ends with its device."""
+        with contextlib.suppress(subprocess.CalledProcessError):  # most nodes have none
+            self.host_of.run("ip", "link", "delete", WireGuard(self.data / self.executor).device)
 
     def _is_killed(self) -> bool:
         """Whether no process is left; those that are get killed."""
