@@ -27,6 +27,8 @@ FILES = {
     "sealed_secrets of the authority": "stackd.manager.authority:_Secrets",
     "agent/*.task": "stackd.agent.taskfiles:StoredTask",
     "process/tasks/*/record": "stackd.agent.executor.process.directory:TaskRecord",
+    "adopted containers": "stackd.agent.executor.docker.ledger:_Pages",
+    "a move from Swarm": "stackd.agent.executor.docker.moves:Move",
     "a context": "stackd.cli.contexts:Context",
 }
 """What is stored, and by which record."""
@@ -43,7 +45,13 @@ WIRES = {
 }
 """What is said, apart from the calls."""
 
-METHODS = ("stackd.api.control:METHODS", "stackd.api.cluster:CLUSTER_METHODS", "stackd.api.local:NODE_METHODS")
+METHODS = (
+    "stackd.api.control:METHODS",
+    "stackd.api.cluster:CLUSTER_METHODS",
+    "stackd.api.local:NODE_METHODS",
+    "stackd.api.content:CONTENT_METHODS",
+    "stackd.api.images:IMAGE_METHODS",
+)
 
 CALLED: dict[str, str] = {}
 """The name in the lists for a record that has another name in the code by now: {"engine.Run": "engine.Task"}."""

@@ -4,6 +4,7 @@ It goes into a folder of the commit's name:
 
     offer.txt          every fact that programs, scripts and other versions rely on (offer.py)
     samples.json       bytes of every record that is stored or sent (samples.py)
+    python_names.txt   the public names of `stackd.api` and `stackd.spec` (python_names.py)
     data.tar.gz        the data directory of a manager that has lived a little (life.py), ann.json and shop.backup
     pages.json         what that manager showed with `-o json`
     requirements.txt   the packages that it ran with
@@ -39,7 +40,7 @@ def record(commit: str) -> Path:
     release, folder = Release(commit), RECORDED / commit
     folder.mkdir(exist_ok=True)
     (folder / "requirements.txt").write_text(release.packages())
-    for script, file in (("offer.py", "offer.txt"), ("samples.py", "samples.json")):
+    for script, file in (("offer.py", "offer.txt"), ("samples.py", "samples.json"), ("python_names.py", "python_names.txt")):
         (folder / file).write_bytes(
             subprocess.run([release.python, RECORDED / script], stdout=subprocess.PIPE, check=True).stdout
         )

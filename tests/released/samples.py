@@ -37,6 +37,8 @@ def named(value: Any) -> Any:
         return {field.name: named(getattr(value, field.name)) for field in structs.fields(value)}
     if isinstance(value, tuple) and hasattr(value, "_asdict"):
         return {name: named(one) for name, one in value._asdict().items()}
+    if isinstance(value, dict):
+        return {key: named(one) for key, one in value.items()}
     if isinstance(value, tuple | list):
         return [named(one) for one in value]
     return to_builtins(value)
@@ -65,6 +67,8 @@ def _filled(kind: inspect.Type, name: str, numbers: Iterator[int]) -> Any:
             return (_filled(item, name, numbers), _filled(item, name, numbers))
         case inspect.TupleType(items):
             return tuple(_filled(one, name, numbers) for one in items)
+        case inspect.DictType(key, value):
+            return {_filled(key, name, numbers): _filled(value, name, numbers)}
         case inspect.StrType():
             return f"{name} {next(numbers)}"
         case inspect.BytesType():

@@ -1,0 +1,50 @@
+"""Programs that import `stackd.api` or `stackd.spec` of a recorded release still find every name."""
+
+from __future__ import annotations
+
+import pytest
+from python_names import public_names, why_broken
+from releases import RECORDED, RELEASES
+
+LOST_BEFORE_E7D1E62 = (
+    "stackd.api.client:",
+    "stackd.api.cluster:ClusterHandler",
+    "stackd.api.control:Caller",
+    "stackd.api.control:ControlHandler",
+    "stackd.api.control:Failure",
+    "stackd.api.control:Method",
+    "stackd.api.forward:",
+    "stackd.api.local:NodeHandler",
+    "stackd.api.server:",
+    "stackd.spec.document:Said",
+    "stackd.spec.environment:parse(",
+    "stackd.spec.resolve.deploy:",
+)
+"""Prefixes of names of 9bf87d6 that e7d1e62 had already removed or changed."""
+
+
+@pytest.mark.parametrize("release", RELEASES)
+def test_every_public_name_of_a_release_still_imports_and_takes_the_same_arguments(release):
+    names = (RECORDED / release / "python_names.txt").read_text().splitlines()
+    lost = LOST_BEFORE_E7D1E62 if release == "9bf87d6" else ()
+    assert len(names) > 1000
+    assert [why for name in names if not name.startswith(lost) and (why := why_broken(name))] == []
+
+
+def test_the_current_names_pass_their_own_check():
+    assert [why for name in public_names() if (why := why_broken(name))] == []
+
+
+@pytest.mark.parametrize(
+    "name",
+    [
+        "stackd.api.absent:Client",
+        "stackd.api.client:Absent",
+        "stackd.api.client:Client.absent(self)",
+        "stackd.api.client:Client.call(self, request, method)",
+        "stackd.api.client:Client.call(self)",
+        "stackd.api.client:Client.call(self, method, request, *absent=)",
+    ],
+)
+def test_a_removed_name_or_a_changed_signature_is_reported(name):
+    assert why_broken(name).startswith(name)
