@@ -53,7 +53,7 @@ test-lowest:     ## the oldest releases that pyproject.toml allows: unit tests a
 enter:           ## build the program that containers begin with, for each processor, with Zig's compiler from PyPI
 	$(PYTHON) -m venv build/zig
 	build/zig/bin/python -m pip install -q ziglang
-	cd stackd/agent/executor/docker/entrance && for cpu in x86_64 aarch64; do $(CURDIR)/build/zig/bin/python -m ziglang cc \
+	cd stackd/agent/executor/docker/gate_binaries && for cpu in x86_64 aarch64; do $(CURDIR)/build/zig/bin/python -m ziglang cc \
 	  -target $$cpu-linux-none -Os -nostdlib -static -ffreestanding -fno-stack-protector -fno-asynchronous-unwind-tables \
 	  -Wl,--build-id=none -s enter.c -o enter-$$cpu || exit 1; done
 

@@ -17,12 +17,12 @@ import random
 import sys
 import time
 
-from stackd.agent.session import Agent
-from stackd.api.dispatch import FromAgent, FromManager, Goodbye, Standing
-from stackd.api.join import JoinRequest, join
-from stackd.api.nodes import open_node_stream
-from stackd.api.secure import TlsMaterial
-from stackd.api.stream import Stream
+from stackd.agent.agent import Agent
+from stackd.api.agent.messages import FromAgent, FromManager, Goodbye, Standing
+from stackd.api.rpc.stream import Stream
+from stackd.api.transport.join_protocol import JoinRequest, join
+from stackd.api.transport.mtls import TlsMaterial
+from stackd.api.transport.node_client import open_node_stream
 from stackd.base.errors import StackdError, Unavailable
 from stackd.base.ids import NodeId
 from stackd.daemon.clock import SystemClock

@@ -9,9 +9,9 @@ import signal
 import time
 from collections.abc import Awaitable, Callable, Iterable
 
-from stackd.api.client import Client
-from stackd.api.control import NODES
-from stackd.api.method import Empty
+from stackd.api.control.service import NODES
+from stackd.api.rpc.method import Empty
+from stackd.api.transport.client import Client
 from stackd.base.errors import StackdError
 
 from benchmarks.chaos_ground import Ground

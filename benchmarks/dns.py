@@ -19,11 +19,11 @@ from collections.abc import Sequence
 from pathlib import Path
 
 from stackd.base.ids import NetworkId, NodeId, ServiceId, TaskId
+from stackd.net.bridge.host_network import open_loopback
+from stackd.net.desired_state import Member, NetworkIntent, NetworkService
 from stackd.net.dns.server import Elsewhere, NameServer
 from stackd.net.dns.sockets import ADDRESS, PORT
 from stackd.net.dns.table import NetworkTable, TaskView
-from stackd.net.intent import Member, NetworkIntent, NetworkService
-from stackd.net.sandbox import open_loopback
 
 from benchmarks.figures import figure
 

@@ -33,9 +33,9 @@ from stackd.engine.state.store import Store, Transaction
 from stackd.engine.state.taskstate import TaskState
 from stackd.engine.state.values import NodeDescription, NodeState, Owner, Principal, PrincipalKind
 from stackd.engine.step import step
-from stackd.manager.intake import Prepared, prepare
-from stackd.manager.plan import Asked, make_plan
-from stackd.manager.present import status_view
+from stackd.manager.deploy.plan import Asked, make_plan
+from stackd.manager.deploy.staging import Prepared, prepare
+from stackd.manager.views import status_view
 from stackd.security.keys import RootKey
 from stackd.simulation.stacks import a_service, a_stack
 from stackd.spec.digest import spec_digest

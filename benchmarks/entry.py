@@ -26,8 +26,8 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import Any
 
-from stackd.agent.executor.process.proxynetwork import PLACE
-from stackd.entry.runtime import Runtime
+from stackd.agent.executor.network.proxy_namespace import PLACE
+from stackd.ingress.haproxy_runtime import Runtime
 
 from benchmarks import name_clients
 from benchmarks.figures import figure, ratio

@@ -19,17 +19,12 @@ from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
 from pathlib import Path
 
-from stackd.api.client import Client
-from stackd.api.control import HISTORY, STATUS, SYNC, HistoryRequest, SyncRequest
-from stackd.api.local import INIT_CLUSTER, InitRequest
-from stackd.api.method import Empty
-from stackd.api.revisions import GO_BACK, GoBackRequest
-from stackd.api.sources import (
-    PUT_SOURCE,
-    SUSPEND_SOURCE,
-    PutSourceRequest,
-    SuspendSourceRequest,
-)
+from stackd.api.control.revisions import GO_BACK, GoBackRequest
+from stackd.api.control.service import HISTORY, STATUS, SYNC, HistoryRequest, SyncRequest
+from stackd.api.control.sources import PUT_SOURCE, SUSPEND_SOURCE, PutSourceRequest, SuspendSourceRequest
+from stackd.api.node import INIT_CLUSTER, InitRequest
+from stackd.api.rpc.method import Empty
+from stackd.api.transport.client import Client
 from stackd.api.views import SourceView
 from stackd.base.time import SECOND
 from stackd.gitops.credentials import Credentials

@@ -17,7 +17,7 @@ import time
 from collections.abc import Sequence
 from concurrent.futures import ThreadPoolExecutor
 
-from stackd.agent.executor.process.directory import TaskDirectory
+from stackd.agent.executor.task_dir import TaskDirectory
 
 from benchmarks.figures import figure
 from cluster import Cluster, ClusterNode, cluster_of

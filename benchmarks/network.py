@@ -26,13 +26,13 @@ from pathlib import Path
 
 from stackd.base.ids import NetworkId, NodeId, ServiceId, TaskId
 from stackd.engine.state.values import Attachment
-from stackd.net.intent import Member, NetworkIntent, NetworkService, NodeNetworks
-from stackd.net.wiring import wiring
-from stackd.net.wiring.balance import Balance
-from stackd.net.wiring.endpoint import Endpoint
-from stackd.net.wiring.gate import Gate
-from stackd.net.wiring.plan import plugs_of
-from stackd.net.wiring.wiring import Wiring
+from stackd.net.desired_state import Member, NetworkIntent, NetworkService, NodeNetworks
+from stackd.net.overlay import reconciler as wiring
+from stackd.net.overlay.endpoint import Endpoint
+from stackd.net.overlay.isolation import Gate
+from stackd.net.overlay.load_balancer import Balance
+from stackd.net.overlay.plan import plugs_of
+from stackd.net.overlay.reconciler import Wiring
 
 FRONT = NetworkId("front")
 TASKS = 100

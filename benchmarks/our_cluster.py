@@ -8,10 +8,10 @@ import time
 from collections.abc import Iterator, Mapping
 from pathlib import Path
 
-from stackd.api.client import Client
 from stackd.api.cluster import UPDATE_NODE, UpdateNodeRequest
-from stackd.api.control import APPLY, NODES, REMOVE_STACK, SERVICES, STACKS, ApplyRequest, ListRequest, NameRequest
-from stackd.api.method import Empty
+from stackd.api.control.service import APPLY, NODES, REMOVE_STACK, SERVICES, STACKS, ApplyRequest, ListRequest, NameRequest
+from stackd.api.rpc.method import Empty
+from stackd.api.transport.client import Client
 from stackd.base.errors import StackdError
 from stackd.engine.state.values import Availability, Role
 from stackd.spec.files import DictFiles

@@ -23,13 +23,13 @@ from collections.abc import Iterator, Sequence
 from pathlib import Path
 
 from stackd.agent.executor.monitor.kernel import CLONE_NEWNET, unshare
-from stackd.api.control import SCALE, ScaleRequest
+from stackd.api.control.service import SCALE, ScaleRequest
 from stackd.base.ids import NodeId, ServiceId, TaskId
 from stackd.engine.state.values import Attachment
-from stackd.net.intent import Member, NetworkIntent, NetworkService, NodeNetworks
-from stackd.net.wiring import wiring
-from stackd.net.wiring.plan import plugs_of
-from stackd.net.wiring.wiring import Wiring
+from stackd.net.desired_state import Member, NetworkIntent, NetworkService, NodeNetworks
+from stackd.net.overlay import reconciler as wiring
+from stackd.net.overlay.plan import plugs_of
+from stackd.net.overlay.reconciler import Wiring
 
 from benchmarks.figures import figure, ratio
 from benchmarks.network import FRONT, address, namespace

@@ -19,8 +19,8 @@ from contextlib import contextmanager
 from pathlib import Path
 
 import docker
-from stackd.api.client import Client
-from stackd.api.control import APPLY, REMOVE_STACK, UPDATE, WATCH, ApplyRequest, ListRequest, NameRequest, UpdateRequest
+from stackd.api.control.service import APPLY, REMOVE_STACK, UPDATE, WATCH, ApplyRequest, ListRequest, NameRequest, UpdateRequest
+from stackd.api.transport.client import Client
 from stackd.api.views import ServiceView
 from stackd.spec.files import DictFiles
 from stackd.spec.load import load_stack

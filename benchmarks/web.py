@@ -20,13 +20,13 @@ from itertools import cycle
 from pathlib import Path
 
 import msgspec
-from stackd.api.client import Client
-from stackd.api.control import SCALE, ScaleRequest
-from stackd.api.method import Empty
-from stackd.api.picture import PICTURE
+from stackd.api.control.dashboard import PICTURE
+from stackd.api.control.service import SCALE, ScaleRequest
+from stackd.api.rpc.method import Empty
+from stackd.api.transport.client import Client
 from stackd.base.errors import StackdError
-from stackd.web.packing import LEVEL
-from stackd.web.site import page_files
+from stackd.web.compression import LEVEL
+from stackd.web.server import page_files
 
 from benchmarks.agents import cpu_seconds, crowds, seconds_until
 from benchmarks.figures import figure

@@ -7,9 +7,9 @@ from pathlib import Path
 
 from stackd.api.views import rfc3339
 from stackd.base.time import DAY, MINUTE, SECOND, Instant
-from stackd.daemon.authoritycopy import AuthorityCopy
-from stackd.daemon.credentials import Credentials
-from stackd.manager.authority import Issuer
+from stackd.daemon.state.ca_copy import AuthorityCopy
+from stackd.daemon.state.credentials import Credentials
+from stackd.manager.auth.issuer import Issuer
 from stackd.security.identity import NodeKey
 from stackd.security.keyring import NodeKeys
 from stackd.security.keys import Purpose

@@ -9,8 +9,8 @@ from contextlib import asynccontextmanager
 from typing import Any
 
 import msgspec
-from stackd.agent.session import Agent
-from stackd.api.dispatch import (
+from stackd.agent.agent import Agent
+from stackd.api.agent.messages import (
     Assignment,
     Assignments,
     FileContent,
@@ -21,7 +21,7 @@ from stackd.api.dispatch import (
     TaskReports,
     Welcome,
 )
-from stackd.api.stream import memory_pair
+from stackd.api.rpc.stream import memory_pair
 from stackd.base.errors import Unavailable
 from stackd.base.ids import BlobDigest, NodeId, ServiceId, TaskId
 from stackd.base.time import SECOND, Duration, Instant

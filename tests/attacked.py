@@ -18,21 +18,21 @@ from typing import Any
 import grpc
 import grpc.aio
 import msgspec
-from stackd.api import codec
-from stackd.api.calls import Calls, handlers_of
+from stackd.api.agent.messages import Heartbeat, Hello, Renewal, Welcome
 from stackd.api.cluster import CLUSTER_METHODS
-from stackd.api.codec import Failure
-from stackd.api.dispatch import Heartbeat, Hello, Renewal, Welcome
-from stackd.api.forward import CALLER_KEY, by_certificate
-from stackd.api.grpc_stream import ServerStream, open_session
-from stackd.api.join import serve_joiners
-from stackd.api.method import Caller, Empty, Method
-from stackd.api.secure import TlsMaterial, peer_of, secure_channel, serve_tls
-from stackd.api.server import grpc_handlers
+from stackd.api.rpc import codec
+from stackd.api.rpc.codec import Failure
+from stackd.api.rpc.method import Caller, Empty, Method
+from stackd.api.rpc.router import Calls, handlers_of
+from stackd.api.transport.agent_stream import ServerStream, open_session
+from stackd.api.transport.forwarding import CALLER_KEY, by_certificate
+from stackd.api.transport.join_protocol import serve_joiners
+from stackd.api.transport.mtls import TlsMaterial, peer_of, secure_channel, serve_tls
+from stackd.api.transport.server import grpc_handlers
 from stackd.base.errors import StackdError
 from stackd.base.records import encode
 from stackd.engine.state.values import NodeDescription, Principal, PrincipalKind, Role
-from stackd.manager.peercheck import PeerCheck
+from stackd.manager.auth.peer_check import PeerCheck
 from stackd.raft.address import listen
 from stackd.raft.credentials import Credentials
 from stackd.raft.peers import Connected

@@ -10,7 +10,7 @@ import tempfile
 from collections.abc import Iterator
 from pathlib import Path
 
-from stackd.agent.executor.process.directory import TaskDirectory
+from stackd.agent.executor.task_dir import TaskDirectory
 
 import steady_requests
 from cluster import Cluster, ClusterNode, cluster_of

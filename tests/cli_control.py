@@ -7,7 +7,6 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 from typing import Any
 
 import msgspec
-from stackd.api import codec
 from stackd.api.cluster import (
     BACKUP,
     CHANGE_CERTIFICATES,
@@ -26,7 +25,8 @@ from stackd.api.cluster import (
     UnlockKeyResponse,
     Users,
 )
-from stackd.api.control import (
+from stackd.api.control.revisions import RevisionChangeView, RevisionView
+from stackd.api.control.service import (
     APPLY,
     CONFIGS,
     CREATE_CONFIG,
@@ -72,10 +72,10 @@ from stackd.api.control import (
     VersionResponse,
     Volumes,
 )
-from stackd.api.local import LocalNodeView
-from stackd.api.method import A, AnyMethod, Empty, Q, Streaming, Unary
-from stackd.api.revisions import RevisionChangeView, RevisionView
-from stackd.api.secure import TlsMaterial
+from stackd.api.node import LocalNodeView
+from stackd.api.rpc import codec
+from stackd.api.rpc.method import A, AnyMethod, Empty, Q, Streaming, Unary
+from stackd.api.transport.mtls import TlsMaterial
 from stackd.api.views import (
     ClusterInfoView,
     ClusterView,
@@ -441,7 +441,7 @@ class MemoryStream:
 
 
 class MemoryDaemon:
-    """Stands for `stackd.api.client.Client`: notes what is asked, and answers with what a test has given it.
+    """Stands for `stackd.api.transport.client.Client`: notes what is asked, and answers with what a test has given it.
 
     It decides nothing. `answers` has a function of the request for each method; what it returns is carried over the wire's own
     form, so that it can only be what a daemon can say. `pushed` is what `WATCH` sends, one snapshot after the other; `silent`

@@ -7,7 +7,7 @@ from dataclasses import dataclass
 from datetime import datetime
 
 from stackd.base.time import SECOND, Instant
-from stackd.cli.invocation import Invocation
+from stackd.cli.core.invocation import Invocation
 from stackd.cli.main import run
 
 from cli_control import MemoryDaemon

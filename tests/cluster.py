@@ -18,16 +18,16 @@ from collections.abc import Callable, Iterator, Sequence
 from pathlib import Path
 from typing import Any
 
-from stackd.agent.executor.process.proxynetwork import OWNER, PLACE, forget
+from stackd.agent.executor.network.proxy_namespace import OWNER, PLACE, forget
 from stackd.api.cluster import JOIN_TOKEN, JoinTokenRequest
-from stackd.api.control import NODES, TASKS, ListRequest
-from stackd.api.local import INIT_CLUSTER, JOIN_CLUSTER, LOCAL_NODE, InitRequest, JoinClusterRequest
-from stackd.api.method import Empty
+from stackd.api.control.service import NODES, TASKS, ListRequest
+from stackd.api.node import INIT_CLUSTER, JOIN_CLUSTER, LOCAL_NODE, InitRequest, JoinClusterRequest
+from stackd.api.rpc.method import Empty
 from stackd.api.views import NodeView, TaskView
 from stackd.base.errors import StackdError
 from stackd.engine.state.values import Role
-from stackd.entry.proxy import end_proxy
-from stackd.net.wireguard import WireGuard
+from stackd.ingress.reconciler import end_proxy
+from stackd.net.overlay.wireguard import WireGuard
 
 from dockerd import NAMED, PrivateDockerd
 from hosts import Host, Network, network_of_hosts

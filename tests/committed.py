@@ -15,7 +15,7 @@ from stackd.engine.state.values import SYSTEM, PassedCommit, SourceKind
 from stackd.gitops.runner import SourceRunner
 from stackd.gitops.settings import NO_SETTINGS
 from stackd.gitops.snapshot import SourceSnapshot
-from stackd.manager.proposals import Proposals
+from stackd.manager.sources.deployer import Proposals
 from stackd.simulation.loop import VirtualClock
 from stackd.simulation.stacks import a_service, a_stack
 from stackd.spec.load import LoadedStack

@@ -10,10 +10,10 @@ from contextlib import aclosing, asynccontextmanager
 from typing import Any, TypeVar
 
 import msgspec
-from stackd.api.calls import Calls
-from stackd.api.control import APPLY, PLAN, ApplyRequest, ApplyResponse, PlanRequest
-from stackd.api.dispatch import OPENS_TASKS, RUNS_COMMANDS, LogLine
-from stackd.api.method import Caller
+from stackd.api.agent.messages import OPENS_TASKS, RUNS_COMMANDS, LogLine
+from stackd.api.control.service import APPLY, PLAN, ApplyRequest, ApplyResponse, PlanRequest
+from stackd.api.rpc.method import Caller
+from stackd.api.rpc.router import Calls
 from stackd.api.views import PlanView
 from stackd.base.errors import Unavailable
 from stackd.base.ids import NodeId
@@ -26,13 +26,13 @@ from stackd.engine.state.store import Changes, Store
 from stackd.engine.state.taskstate import Step, TaskState, next_step
 from stackd.engine.state.values import NodeDescription, Owner, Principal, PrincipalKind
 from stackd.engine.state.view import View
-from stackd.manager.access import Access
-from stackd.manager.commands import Commands
-from stackd.manager.control import Control, Identity
-from stackd.manager.intake import deploy, prepare
-from stackd.manager.tags import Tags
-from stackd.manager.volumework import VolumeWorks
-from stackd.manager.writer import Writer
+from stackd.manager.auth.authorization import Access
+from stackd.manager.control.handlers import Control, Identity
+from stackd.manager.core.writer import Writer
+from stackd.manager.deploy.image_tags import Tags
+from stackd.manager.deploy.staging import deploy, prepare
+from stackd.manager.dispatcher.exec_streams import Commands
+from stackd.manager.dispatcher.volume_streams import VolumeWorks
 from stackd.security.keys import KEY_BYTES, RootKey
 from stackd.simulation.loop import VirtualClock, run
 from stackd.spec.stack import CONTAINER, Resources, StackSpec

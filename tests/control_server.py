@@ -8,10 +8,10 @@ import threading
 from pathlib import Path
 from typing import Any
 
-from stackd.api.calls import Calls, handlers_of
-from stackd.api.control import METHODS
-from stackd.api.method import Caller
-from stackd.api.server import serve_unix
+from stackd.api.control.service import METHODS
+from stackd.api.rpc.method import Caller
+from stackd.api.rpc.router import Calls, handlers_of
+from stackd.api.transport.server import serve_unix
 from stackd.engine.state.values import Principal, PrincipalKind
 
 WAIT_SECONDS = 30.0

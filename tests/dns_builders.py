@@ -5,8 +5,8 @@ from __future__ import annotations
 import struct
 
 from stackd.base.ids import NetworkId, NodeId, ServiceId, TaskId
+from stackd.net.desired_state import Member, NetworkIntent, NetworkService, Subnet
 from stackd.net.dns.table import NetworkTable
-from stackd.net.intent import Member, NetworkIntent, NetworkService, Subnet
 
 A, PTR, TXT, AAAA, SRV, ANY = 1, 12, 16, 28, 33, 255
 

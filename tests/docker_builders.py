@@ -11,7 +11,7 @@ from typing import Any
 
 import msgspec
 from stackd.agent.executor.base import Controller, TaskContext
-from stackd.api.dispatch import Assignment
+from stackd.api.agent.messages import Assignment
 from stackd.base.ids import BlobDigest, NodeId, RevisionId, ServiceId, SpecDigest, TaskId
 from stackd.base.time import Instant
 from stackd.engine.state.status import TaskStatus

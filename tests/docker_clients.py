@@ -13,8 +13,8 @@ from pathlib import Path
 from types import SimpleNamespace
 from typing import Any, TypeVar
 
-from stackd.daemon.dockersocket import DockerApi
-from stackd.daemon.role import ALONE
+from stackd.daemon.docker_api.router import DockerApi
+from stackd.daemon.roles.base import ALONE
 from stackd.http.messages import Request, Response, Takeover
 from stackd.http.server import serve_unix
 from stackd.http.stream import Stream

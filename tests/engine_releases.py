@@ -5,14 +5,7 @@ from __future__ import annotations
 from typing import Any
 
 import msgspec
-from stackd.spec.stack import (
-    Dependency,
-    DependencyCondition,
-    RestartPolicy,
-    ServiceMode,
-    ServiceSettings,
-    TaskSpec,
-)
+from stackd.spec.stack import Dependency, DependencyCondition, RestartPolicy, ServiceMode, ServiceSettings, TaskSpec
 
 from engine_builders import ENDING, ToyCluster, a_spec, settings
 

@@ -1,7 +1,7 @@
 """Every setting that a task can have, and how its effect is seen on each executor: the table behind docs/executors.md.
 
 Pure data. `tests/integration/keys` deploys the fragments, all of one `group` in one task, and looks at what the table says;
-`tests/unit/agent/test_key_table.py` sees to it that no field of the records is missing, and that the page says the same.
+`tests/unit/agent/executor/test_key_table.py` sees to it that no field of the records is missing, and that the page says the same.
 """
 
 from __future__ import annotations

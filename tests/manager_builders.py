@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
-from stackd.api.dispatch import Hello
+from stackd.api.agent.messages import Hello
 from stackd.base.ids import BlobDigest, NodeId, ServiceId, TaskId
 from stackd.base.records import encode
 from stackd.base.time import Instant
@@ -15,7 +15,7 @@ from stackd.engine.state.store import Store, Transaction
 from stackd.engine.state.taskstate import TaskState
 from stackd.engine.state.values import NodeDescription, NodeState
 from stackd.engine.state.view import TABLE_OF
-from stackd.manager.dispatcher import Dispatcher
+from stackd.manager.dispatcher.dispatcher import Dispatcher
 from stackd.spec.digest import blob_digest, spec_digest
 from stackd.spec.stack import ContainerSpec, FileRef, ServiceSettings, TaskSpec
 

@@ -12,8 +12,8 @@ from contextlib import asynccontextmanager
 from typing import TypeVar
 
 from stackd.api.cluster import BecomeManagerRequest, RenewRequest
-from stackd.api.join import JoinAnswer, JoinRequest
-from stackd.api.method import Caller
+from stackd.api.rpc.method import Caller
+from stackd.api.transport.join_protocol import JoinAnswer, JoinRequest
 from stackd.base.errors import StackdError
 from stackd.base.ids import NodeId
 from stackd.base.time import Duration, Instant, after
@@ -22,7 +22,7 @@ from stackd.engine.admit.inputs import Applied, FoundAuthority, RegisterNode
 from stackd.engine.state.model import Node
 from stackd.engine.state.store import Store
 from stackd.engine.state.values import SYSTEM, NodeCertificate, NodeDescription, Principal, PrincipalKind, Role
-from stackd.manager.authority import new_authority
+from stackd.manager.auth.issuer import new_authority
 from stackd.manager.manager import Foundation, Manager
 from stackd.raft.frame import Identity
 from stackd.raft.member import ClusterMember

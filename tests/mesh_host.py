@@ -8,9 +8,9 @@ import time
 from pathlib import Path
 
 import msgspec
-from stackd.agent.portmesh import holders
-from stackd.net.entrances import Entrance, NodeEntrances, Share
-from stackd.net.mesh.mesh import Mesh
+from stackd.agent.routing_mesh import holders
+from stackd.net.routing_mesh.desired_state import Entrance, NodeEntrances, Share
+from stackd.net.routing_mesh.reconciler import Mesh
 
 
 def entrances_of(text: str) -> NodeEntrances:

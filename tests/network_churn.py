@@ -25,7 +25,7 @@ from pathlib import Path
 
 from stackd.agent.executor.base import Controller, Executor
 from stackd.agent.executor.docker import DockerExecutor
-from stackd.agent.executor.docker.body import ENTER
+from stackd.agent.executor.docker.engine.container_config import ENTER
 from stackd.agent.executor.process import ProcessExecutor
 from stackd.base.errors import TaskFault
 from stackd.spec.stack import Port

@@ -25,10 +25,10 @@ from collections.abc import Callable, Iterator, Sequence
 from pathlib import Path
 from typing import Any, NamedTuple, TypeVar
 
-from stackd.api.client import Client
-from stackd.api.control import EVENTS, SERVICES, STATUS, TASKS, VERSION, WATCH, EventsRequest, ListRequest
-from stackd.api.locations import socket_path
-from stackd.api.method import Empty
+from stackd.api.control.service import EVENTS, SERVICES, STATUS, TASKS, VERSION, WATCH, EventsRequest, ListRequest
+from stackd.api.rpc.method import Empty
+from stackd.api.transport.client import Client
+from stackd.api.transport.paths import socket_path
 from stackd.api.views import EventView, ServiceView, StatusView, TaskView
 from stackd.base.errors import StackdError
 

@@ -9,8 +9,8 @@ import tarfile
 from collections.abc import Awaitable, Callable
 
 from stackd.agent.executor.base import Controller
-from stackd.agent.executor.running import Command, Running
-from stackd.api.taskrequest import HEAD, AnswerHead, read_head, read_request
+from stackd.agent.executor.exec import Command, Running
+from stackd.api.agent.task_request import HEAD, AnswerHead, read_head, read_request
 
 
 async def said(running: Running, given: bytes = b"") -> tuple[AnswerHead, bytes]:

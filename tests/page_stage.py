@@ -9,9 +9,9 @@ from collections.abc import AsyncIterator, Callable, Sequence
 from contextlib import contextmanager
 from typing import Any
 
-from stackd.api.calls import Calls, answers, handlers_of
-from stackd.api.control import LOGS, SCALE, WHO, LogsRequest, ScaleRequest
-from stackd.api.method import Caller, Empty
+from stackd.api.control.service import LOGS, SCALE, WHO, LogsRequest, ScaleRequest
+from stackd.api.rpc.method import Caller, Empty
+from stackd.api.rpc.router import Calls, answers, handlers_of
 from stackd.api.views import CallerView, LogLineView, ServiceView
 from stackd.base.errors import StackdError
 from stackd.base.ids import NodeId
@@ -20,12 +20,12 @@ from stackd.engine.admit.inputs import ScaleService
 from stackd.engine.state.store import Changes
 from stackd.engine.state.values import UserRole
 from stackd.http.server import serve_tcp
-from stackd.manager import present
-from stackd.manager.picturedesk import PictureDesk
-from stackd.manager.watermark import Watermark
-from stackd.manager.whydesk import WhyDesk
-from stackd.web.signin import Place, SignIn
-from stackd.web.site import LOOPBACK, Site
+from stackd.manager import views as present
+from stackd.manager.control.dashboard import PictureDesk
+from stackd.manager.control.why import WhyDesk
+from stackd.manager.core.watermark import Watermark
+from stackd.web.server import LOOPBACK, Site
+from stackd.web.sessions import Place, SignIn
 
 from control_server import local
 from engine_builders import SOMEBODY, ToyCluster

@@ -9,15 +9,15 @@ from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
 
-from stackd.agent.commands import Commands as AgentCommands
+from stackd.agent.exec import Commands as AgentCommands
+from stackd.agent.executor.exec import Command, Running
 from stackd.agent.executor.monitor.plan import Plan, RightsPlan
-from stackd.agent.executor.process.answers import Subject, answer_of
-from stackd.agent.executor.process.visits import Visit
-from stackd.agent.executor.running import Command, Running
-from stackd.api.dispatch import CommandInput, CommandOutput, CommandRequest, LogLine
-from stackd.api.taskrequest import TaskRequest
+from stackd.agent.executor.process.container_api import Subject, answer_of
+from stackd.agent.executor.process.exec import Visit
+from stackd.api.agent.messages import CommandInput, CommandOutput, CommandRequest, LogLine
+from stackd.api.agent.task_request import TaskRequest
 from stackd.base.time import Instant
-from stackd.manager.commands import Commands
+from stackd.manager.dispatcher.exec_streams import Commands
 
 
 class PlainTasks:

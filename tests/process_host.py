@@ -17,14 +17,14 @@ from typing import Any
 import msgspec
 from stackd.agent.executor.base import Exit, LogLine, TaskContext
 from stackd.agent.executor.process import ProcessExecutor
-from stackd.agent.executor.process.task import ProcessController
-from stackd.api.dispatch import Assignment
+from stackd.agent.executor.process.controller import ProcessController
+from stackd.api.agent.messages import Assignment
 from stackd.base.ids import BlobDigest, NetworkId, NodeId, ServiceId, SpecDigest, TaskId
 from stackd.base.time import SECOND, Duration, Instant
 from stackd.engine.state.status import TaskStatus
 from stackd.engine.state.taskstate import TaskState
 from stackd.engine.state.values import Attachment
-from stackd.net.wiring import kernel
+from stackd.net.overlay import apply as kernel
 from stackd.spec.stack import ContainerSpec, NetworkAttachment, NetworkSpec, Port, Resources, TaskSpec
 
 SECONDS = 30.0

@@ -8,8 +8,8 @@ from contextlib import AbstractAsyncContextManager, asynccontextmanager
 from typing import Any
 
 import pytest
-from stackd.api.dispatch import FromAgent, FromManager, Heartbeat, LogChunk, LogRequest, Welcome
-from stackd.api.stream import Stream, StreamClosed
+from stackd.api.agent.messages import FromAgent, FromManager, Heartbeat, LogChunk, LogRequest, Welcome
+from stackd.api.rpc.stream import Stream, StreamClosed
 from stackd.base.ids import TaskId
 from stackd.base.time import SECOND
 

@@ -14,11 +14,11 @@ from pathlib import Path
 
 from stackd.base.ids import NetworkId, NodeId, ServiceId, TaskId
 from stackd.engine.state.values import Attachment
-from stackd.net.intent import Member, NetworkIntent, NetworkService, NodeNetworks, Peer
-from stackd.net.wireguard import inner_address
-from stackd.net.wiring import wiring
-from stackd.net.wiring.plan import plugs_of
-from stackd.net.wiring.wiring import Wiring
+from stackd.net.desired_state import Member, NetworkIntent, NetworkService, NodeNetworks, Peer
+from stackd.net.overlay import reconciler as wiring
+from stackd.net.overlay.plan import plugs_of
+from stackd.net.overlay.reconciler import Wiring
+from stackd.net.overlay.wireguard import inner_address
 
 FRONT = NetworkId("front")
 

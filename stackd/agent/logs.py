@@ -10,9 +10,9 @@ import asyncio
 import logging
 from collections.abc import AsyncGenerator, Callable, Sequence
 
-from stackd.agent.worker import Worker
-from stackd.api.dispatch import LOG_WINDOW, FromAgent, FromManager, LogBlock, LogChunk, LogLine, LogRequest
-from stackd.api.stream import Stream
+from stackd.agent.tasks.runner import Worker
+from stackd.api.agent.messages import LOG_WINDOW, FromAgent, FromManager, LogBlock, LogChunk, LogLine, LogRequest
+from stackd.api.rpc.stream import Stream
 from stackd.base.errors import StackdError
 from stackd.base.ids import TaskId
 from stackd.base.time import Instant

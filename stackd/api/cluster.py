@@ -1,6 +1,6 @@
 """The Cluster service, `stackd.v1.Cluster`: nodes, certificates, join tokens and who may call from afar.
 
-Like Control (`api/control.py`) it is one table of methods. Some are called by nodes in their own name, with the certificate
+Like Control (`api/control/service.py`) it is one table of methods. Some are called by nodes in their own name, with the certificate
 that they have; the rest by people. What is secret in an answer isn't shown by its repr.
 """
 
@@ -10,7 +10,7 @@ from collections.abc import Iterable
 
 import msgspec
 
-from stackd.api.method import Empty, Message, Streaming, Unary, methods_in
+from stackd.api.rpc.method import Empty, Message, Streaming, Unary, methods_in
 from stackd.api.views import AttachmentView, ClusterInfoView, NodeView, UserView
 from stackd.base.errors import Refused
 from stackd.engine.state.values import Availability, Role, UserRole

@@ -6,7 +6,7 @@ fetch from any manager; people send to the one that leads.
 
 from __future__ import annotations
 
-from stackd.api.method import Message, Streaming, Unary, methods_in
+from stackd.api.rpc.method import Message, Streaming, Unary, methods_in
 from stackd.engine.state.values import Role, UserRole
 
 PIECE_BYTES = 2 * 1024 * 1024

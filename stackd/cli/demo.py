@@ -26,18 +26,18 @@ from typing import NoReturn
 
 import click
 
-from stackd.api.locations import socket_path
+from stackd.api.transport.paths import socket_path
 from stackd.base.errors import StackdError
 from stackd.base.time import SECOND, Duration
-from stackd.cli.background import in_background
-from stackd.cli.ending import end_after
-from stackd.cli.errors import RolloutFailed, RolloutTimedOut, describe, exit_code
-from stackd.cli.invocation import Invocation
-from stackd.cli.options import example
-from stackd.cli.progress import NoLines, wait_for
-from stackd.cli.rollout import Expectation
+from stackd.cli.core.background import in_background
+from stackd.cli.core.errors import RolloutFailed, RolloutTimedOut, describe, exit_code
+from stackd.cli.core.exit import end_after
+from stackd.cli.core.invocation import Invocation
+from stackd.cli.core.options import example
+from stackd.cli.wait.progress import NoLines, wait_for
+from stackd.cli.wait.verdict import Expectation
 from stackd.daemon.executors import AUTO, DOCKER, PROCESS
-from stackd.daemon.identity import load_identity
+from stackd.daemon.state.identity import load_identity
 
 EXAMPLE = files("stackd.cli") / "hello.yaml"
 """As in `examples/stacks/hello`: a copy that is inside of the wheel; a test keeps the two equal."""

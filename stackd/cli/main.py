@@ -11,67 +11,65 @@ from typing import NoReturn
 import click
 
 from stackd.base.errors import StackdError
-from stackd.cli.ending import end_after, interrupt_surely
-from stackd.cli.errors import describe, exit_code
-from stackd.cli.groups import LazyGroup
-from stackd.cli.invocation import Invocation
-from stackd.cli.options import example
+from stackd.cli.core.errors import describe, exit_code
+from stackd.cli.core.exit import end_after, interrupt_surely
+from stackd.cli.core.groups import LazyGroup
+from stackd.cli.core.invocation import Invocation
+from stackd.cli.core.options import example
 
 COMPLETE_VARIABLE = "_STACKD_COMPLETE"
 """Set by the completion scripts of `stackd completion`."""
-
-_PACKAGE = "stackd.cli.commands"
 
 
 @click.group(
     cls=LazyGroup,
     commands_at={
-        "up": f"{_PACKAGE}.local:up",
-        "down": f"{_PACKAGE}.local:down",
-        "daemon": f"{_PACKAGE}.local:daemon",
-        "service-unit": f"{_PACKAGE}.serviceunit:service_unit",
-        "new": f"{_PACKAGE}.new:new",
-        "validate": f"{_PACKAGE}.validate:validate",
-        "schema": f"{_PACKAGE}.new:schema",
-        "import": f"{_PACKAGE}.importing:import_",
-        "plan": f"{_PACKAGE}.plan:plan",
-        "apply": f"{_PACKAGE}.apply:apply",
-        "release": f"{_PACKAGE}.release:release",
-        "doctor": f"{_PACKAGE}.doctor:doctor",
-        "explain": f"{_PACKAGE}.explain:explain",
-        "status": f"{_PACKAGE}.status:status",
-        "why": f"{_PACKAGE}.why:why",
-        "ui": f"{_PACKAGE}.ui:ui",
-        "sync": f"{_PACKAGE}.status:sync",
-        "source": f"{_PACKAGE}.source:source",
-        "ps": f"{_PACKAGE}.service:running",
-        "events": f"{_PACKAGE}.events:events",
-        "exec": f"{_PACKAGE}.execute:exec_",
-        "cp": f"{_PACKAGE}.copying:copy",
-        "stats": f"{_PACKAGE}.usage:stats",
-        "history": f"{_PACKAGE}.history:history",
-        "approve": f"{_PACKAGE}.approve:approve",
-        "diff": f"{_PACKAGE}.rollback:diff",
-        "rollback": f"{_PACKAGE}.rollback:rollback",
-        "stack": f"{_PACKAGE}.stack:stack",
-        "service": f"{_PACKAGE}.service:service",
-        "node": f"{_PACKAGE}.node:node",
-        "network": f"{_PACKAGE}.network:network",
-        "volume": f"{_PACKAGE}.volume:volume",
-        "backup": f"{_PACKAGE}.backup:backup",
-        "image": f"{_PACKAGE}.image:image",
-        "registry": f"{_PACKAGE}.registry:registry",
-        "trust": f"{_PACKAGE}.trust:trust",
-        "config": f"{_PACKAGE}.config:config",
-        "secret": f"{_PACKAGE}.secret:secret",
-        "cluster": f"{_PACKAGE}.cluster:cluster",
-        "completion": f"{_PACKAGE}.local:completion",
-        "version": f"{_PACKAGE}.local:version",
+        "up": "stackd.cli.commands.host.daemon:up",
+        "down": "stackd.cli.commands.host.daemon:down",
+        "daemon": "stackd.cli.commands.host.daemon:daemon",
+        "service-unit": "stackd.cli.commands.host.service_unit:service_unit",
+        "new": "stackd.cli.commands.stacks.new:new",
+        "validate": "stackd.cli.commands.stacks.validate:validate",
+        "schema": "stackd.cli.commands.stacks.new:schema",
+        "import": "stackd.cli.commands.takeover.import_:import_",
+        "plan": "stackd.cli.commands.stacks.plan:plan",
+        "apply": "stackd.cli.commands.stacks.apply:apply",
+        "release": "stackd.cli.commands.takeover.release:release",
+        "doctor": "stackd.cli.commands.host.doctor:doctor",
+        "explain": "stackd.cli.commands.host.explain:explain",
+        "status": "stackd.cli.commands.sources.status:status",
+        "why": "stackd.cli.commands.services.why:why",
+        "ui": "stackd.cli.commands.host.ui:ui",
+        "sync": "stackd.cli.commands.sources.status:sync",
+        "source": "stackd.cli.commands.sources.source:source",
+        "ps": "stackd.cli.commands.services.service:running",
+        "events": "stackd.cli.commands.services.events:events",
+        "exec": "stackd.cli.commands.tasks.exec:exec_",
+        "cp": "stackd.cli.commands.tasks.cp:copy",
+        "stats": "stackd.cli.commands.tasks.stats:stats",
+        "history": "stackd.cli.commands.sources.history:history",
+        "approve": "stackd.cli.commands.sources.approve:approve",
+        "diff": "stackd.cli.commands.sources.rollback:diff",
+        "rollback": "stackd.cli.commands.sources.rollback:rollback",
+        "stack": "stackd.cli.commands.stacks.stack:stack",
+        "service": "stackd.cli.commands.services.service:service",
+        "node": "stackd.cli.commands.cluster.node:node",
+        "network": "stackd.cli.commands.objects.network:network",
+        "volume": "stackd.cli.commands.volumes.volume:volume",
+        "backup": "stackd.cli.commands.volumes.backup:backup",
+        "image": "stackd.cli.commands.images.image:image",
+        "registry": "stackd.cli.commands.images.registry:registry",
+        "trust": "stackd.cli.commands.host.trust:trust",
+        "config": "stackd.cli.commands.stacks.config:config",
+        "secret": "stackd.cli.commands.objects.secret:secret",
+        "cluster": "stackd.cli.commands.cluster.cluster:cluster",
+        "completion": "stackd.cli.commands.host.daemon:completion",
+        "version": "stackd.cli.commands.host.daemon:version",
     },
     aliases_at={
-        "info": f"{_PACKAGE}.cluster:info",
-        "logs": f"{_PACKAGE}.logs:logs",
-        "swarm": f"{_PACKAGE}.cluster:cluster",
+        "info": "stackd.cli.commands.cluster.cluster:info",
+        "logs": "stackd.cli.commands.services.logs:logs",
+        "swarm": "stackd.cli.commands.cluster.cluster:cluster",
     },
     context_settings={"help_option_names": ["-h", "--help"]},
     epilog=example("stackd up ./stacks", "stackd status", "stackd service ps hello_web"),

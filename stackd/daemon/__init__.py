@@ -14,13 +14,13 @@ def run_up(options: UpOptions, observer: Observer | None = None) -> int:
     """Run one node in the foreground until a signal or `stackd down` ends it; returns the exit code. Tasks keep running
     after a signal. Raises StackdError when the node can't start; then nothing has changed. `stackd daemon` is the same with
     `options.waits`."""
-    from stackd.daemon.node import run_node
+    from stackd.daemon.main import run_node
 
     return run_node(options, observer)
 
 
 def run_down(options: UpOptions, observer: Observer | None = None) -> int:
     """Remove every task and stack of a node whose daemon is not running. Raises StackdError like `run_up`."""
-    from stackd.daemon.node import run_node_down
+    from stackd.daemon.main import run_node_down
 
     return run_node_down(options, observer)

@@ -9,8 +9,8 @@ from pathlib import Path
 
 from stackd.agent.executor.base import Executor
 from stackd.base.errors import Refused
-from stackd.daemon.identity import Identity
 from stackd.daemon.options import UpOptions
+from stackd.daemon.state.identity import Identity
 
 DOCKER = "docker"
 PROCESS = "process"

@@ -49,7 +49,7 @@ class Metrics:
         self._failures.labels(code).inc()
 
     def called(self, method: str, outcome: str, answered: str, seconds: float) -> None:
-        """A call has ended (`api.metering.Called`)."""
+        """A call has ended (`api.rpc.metrics.Called`)."""
         self._calls.labels(method, outcome, answered).observe(seconds)
 
     def text(self, state: Iterable[Metric]) -> bytes:

@@ -16,17 +16,17 @@ from pathlib import Path
 from stackd.base.errors import Refused
 from stackd.base.ids import NodeId, new_id
 from stackd.base.time import Instant
-from stackd.daemon.addresses import Addresses, chosen
 from stackd.daemon.clock import SystemClock
 from stackd.daemon.executors import DOCKER, choose_executor, docker_host
-from stackd.daemon.home import Home, NodeMode
-from stackd.daemon.identity import Identity
 from stackd.daemon.options import UpOptions
+from stackd.daemon.roles.listen_addresses import Addresses, chosen
+from stackd.daemon.state.data_dir import Home, NodeMode
+from stackd.daemon.state.identity import Identity
 from stackd.engine.state.model import Authority
 from stackd.engine.state.store import Store
 from stackd.engine.state.values import Role
 from stackd.engine.state.view import View
-from stackd.manager.authority import Issuer, roots_of
+from stackd.manager.auth.issuer import Issuer, roots_of
 from stackd.raft.backup import Backup, content_of, key_file_in, open_backup, write_backup
 from stackd.raft.directory import DirectoryLock
 from stackd.raft.frame import Kind

@@ -12,21 +12,21 @@ from collections.abc import AsyncGenerator, Callable, Coroutine, Sequence
 from contextlib import aclosing
 from typing import Any
 
-from stackd.api.dispatch import FromAgent, FromManager, Goodbye, LogLine
-from stackd.api.stream import Stream
-from stackd.api.swarm import SwarmRequest, SwarmView
+from stackd.api.agent.messages import FromAgent, FromManager, Goodbye, LogLine
+from stackd.api.control.swarm_migration import SwarmRequest, SwarmView
+from stackd.api.rpc.stream import Stream
 from stackd.base.errors import Unavailable
 from stackd.base.ids import NodeId
 from stackd.base.time import Duration, Instant
 from stackd.engine.state.model import Node, Task
 from stackd.engine.state.store import Changes
-from stackd.manager.agent_session import Now
-from stackd.manager.assignments import OpenBlob
-from stackd.manager.commands import Commands
-from stackd.manager.dispatcher import HEARTBEAT, Dispatcher, turn_away
-from stackd.manager.volumework import VolumeWorks
-from stackd.manager.writer import Writer
-from stackd.net.intent import Known, NetworkSight
+from stackd.manager.core.interfaces import OpenBlob
+from stackd.manager.core.writer import Writer
+from stackd.manager.dispatcher.dispatcher import HEARTBEAT, Dispatcher, turn_away
+from stackd.manager.dispatcher.exec_streams import Commands
+from stackd.manager.dispatcher.session import Now
+from stackd.manager.dispatcher.volume_streams import VolumeWorks
+from stackd.net.desired_state import Known, NetworkSight
 from stackd.raft.consensus import Consensus
 
 NOT_LEADING = "this manager does not lead"

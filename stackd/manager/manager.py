@@ -18,31 +18,31 @@ from stackd.engine.state.status import NodeStatus
 from stackd.engine.state.store import Store
 from stackd.engine.state.view import View
 from stackd.images.logins import RegistryLogin
-from stackd.manager.access import Access
-from stackd.manager.authority import Issuer
-from stackd.manager.autolock import Autolock, KeyFile
-from stackd.manager.backup import Backups
-from stackd.manager.backupschedule import BackupSchedule
-from stackd.manager.certificates import LOOK_SECONDS as CERTIFICATES_SECONDS
-from stackd.manager.certificates import NameCertificates
-from stackd.manager.claims import Claims
-from stackd.manager.cluster import ClusterControl
-from stackd.manager.clusterbackups import ClusterBackups
-from stackd.manager.dispatcher import HEARTBEAT
-from stackd.manager.duty import Duty
-from stackd.manager.joining import Joiners
+from stackd.manager.auth.authorization import Access
+from stackd.manager.auth.autolock import Autolock, KeyFile
+from stackd.manager.auth.issuer import Issuer
+from stackd.manager.auth.root_rotation import RootRotation
+from stackd.manager.cluster.backup_scheduler import ClusterBackups
+from stackd.manager.cluster.handlers import ClusterControl
+from stackd.manager.cluster.join import Joiners
+from stackd.manager.cluster.role_manager import MEMBERS_SECONDS, RoleManager
+from stackd.manager.cluster.state_backup import Backups
+from stackd.manager.core.controller import Duty
+from stackd.manager.core.peers import Managers
+from stackd.manager.core.reply import accepted
+from stackd.manager.core.writer import Meter, Writer
+from stackd.manager.dispatcher.dispatcher import HEARTBEAT
+from stackd.manager.dispatcher.volume_streams import VolumeWorks
+from stackd.manager.images.registry_logins import login_for
+from stackd.manager.ingress.acme_orders import Claims
+from stackd.manager.ingress.certificates import LOOK_SECONDS as CERTIFICATES_SECONDS
+from stackd.manager.ingress.certificates import NameCertificates
 from stackd.manager.leader import LeaderDuty, LeaderRole
-from stackd.manager.lostvolumes import LostVolumes
-from stackd.manager.managers import Managers
-from stackd.manager.membership import MEMBERS_SECONDS, RoleManager
-from stackd.manager.registries import login_for
-from stackd.manager.reply import accepted
-from stackd.manager.rotation import RootRotation
-from stackd.manager.sources import opened_credentials
-from stackd.manager.telling import LOOK_SECONDS, NEWSWORTHY, Telling
-from stackd.manager.volumebackups import VolumeBackups
-from stackd.manager.volumework import VolumeWorks
-from stackd.manager.writer import Meter, Writer
+from stackd.manager.notify.sender import LOOK_SECONDS, NEWSWORTHY, Telling
+from stackd.manager.sources.handlers import opened_credentials
+from stackd.manager.volumes.auto_restore import LostVolumes
+from stackd.manager.volumes.backup_scheduler import BackupSchedule
+from stackd.manager.volumes.backups import VolumeBackups
 from stackd.raft import consensus
 from stackd.security.keys import Purpose, RootKey
 

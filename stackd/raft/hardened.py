@@ -17,18 +17,7 @@ from collections.abc import Collection
 from typing import Any
 
 from stackd.raft.library import Idle, Name, Post, Surroundings, SyncObj, SyncObjConf, drive
-from stackd.raft.message import (
-    AnyMessage,
-    Append,
-    Appended,
-    AskPreVote,
-    AskVote,
-    Behind,
-    LogEntry,
-    PreVote,
-    TakeOver,
-    Vote,
-)
+from stackd.raft.message import AnyMessage, Append, Appended, AskPreVote, AskVote, Behind, LogEntry, PreVote, TakeOver, Vote
 
 _FOLLOWER, _CANDIDATE, _LEADER = 0, 1, 2
 _AT_ONCE = -math.inf

@@ -24,8 +24,8 @@ from stackd.engine.state.store import Store
 from stackd.engine.state.values import SYSTEM, Owner
 from stackd.engine.state.view import View
 from stackd.engine.step import Decision
-from stackd.manager.intake import deploy, prepare
-from stackd.manager.writer import Writer
+from stackd.manager.core.writer import Writer
+from stackd.manager.deploy.staging import deploy, prepare
 from stackd.raft.ensemble import Ensemble, Pace
 from stackd.security.keys import KEY_BYTES, RootKey
 from stackd.simulation.checker import Checker, differing

@@ -17,7 +17,7 @@ from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 
-from stackd.api.revisions import RevisionView
+from stackd.api.control.revisions import RevisionView
 from stackd.base.errors import SpecErrors, StackdError
 from stackd.engine.admit.inputs import ApproveSource, PutSource, Rejected
 from stackd.engine.admit.sources import PASSED_KEPT
@@ -29,8 +29,8 @@ from stackd.engine.state.view import View
 from stackd.gitops.runner import SourceRunner
 from stackd.gitops.settings import SETTINGS_FILE
 from stackd.gitops.snapshot import SourceSnapshot, StackReader
-from stackd.manager.present.revisions import history
-from stackd.manager.proposals import Proposals
+from stackd.manager.sources.deployer import Proposals
+from stackd.manager.views.revisions import history
 from stackd.simulation.cluster import ANSWER_SECONDS, ASK_AGAIN_SECONDS, SimulatedCluster, Violation
 from stackd.simulation.faults import Faults
 from stackd.simulation.loop import VirtualClock, run

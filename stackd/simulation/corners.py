@@ -15,7 +15,7 @@ from stackd.base.time import HOUR
 from stackd.engine.admit.inputs import ForceUpdate, ReleaseVolume, RemoveNode, RemoveStack, ScaleService, StageContent
 from stackd.engine.state.taskstate import TaskState
 from stackd.engine.state.values import SYSTEM, Availability, Owner, RolloutState
-from stackd.manager.intake import prepare
+from stackd.manager.deploy.staging import prepare
 from stackd.simulation.cluster import Violation
 from stackd.simulation.deployments import DEPLOYMENTS
 from stackd.simulation.fences import EXCUSED_SECONDS

@@ -12,11 +12,11 @@ from collections.abc import AsyncIterator, Callable, Sequence
 from pathlib import Path
 
 from stackd.agent.executor.base import Controller, Exit, Found, Handle, TaskContext, TaskEnded
-from stackd.agent.executor.pushed import PushedImages
-from stackd.agent.executor.running import Command, Running
-from stackd.api.dispatch import LogLine
-from stackd.api.swarm import SwarmRequest, SwarmView
-from stackd.api.taskrequest import TaskRequest
+from stackd.agent.executor.exec import Command, Running
+from stackd.agent.executor.pushed_images import PushedImages
+from stackd.api.agent.messages import LogLine
+from stackd.api.agent.task_request import TaskRequest
+from stackd.api.control.swarm_migration import SwarmRequest, SwarmView
 from stackd.base.errors import Retry, TaskFault, Unavailable
 from stackd.base.ids import TaskId
 from stackd.base.time import Clock, Instant
@@ -24,7 +24,7 @@ from stackd.engine.slots.volumes import kept_volumes
 from stackd.engine.state.status import TaskStatus
 from stackd.engine.state.values import Attachment, NodeDescription, NodeTrouble, PushedImage
 from stackd.images.logins import Logins
-from stackd.net.intent import NetworkSight, NodeNetworks
+from stackd.net.desired_state import NetworkSight, NodeNetworks
 from stackd.simulation.host import Container, FakeHost, FencedSlot, behaviour_of
 
 _GONE = Exit(code=137, error="the container is gone")

@@ -12,7 +12,7 @@ from dataclasses import dataclass, field
 from typing import Any
 
 from stackd.engine.slots import advance, reap, rollout, update
-from stackd.manager.clustertime import SLOWEST
+from stackd.manager.core.cluster_time import SLOWEST
 from stackd.raft.ensemble import Pace
 from stackd.simulation.branches import Branches
 from stackd.simulation.cluster import SimulatedCluster

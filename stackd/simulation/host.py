@@ -22,9 +22,9 @@ from collections.abc import Callable
 from dataclasses import dataclass, field
 from typing import NamedTuple
 
-from stackd.agent.lease import LeaseNote
-from stackd.agent.taskfiles import StoredTask
-from stackd.api.dispatch import REMOVES_VOLUMES
+from stackd.agent.tasks.lease import LeaseNote
+from stackd.agent.tasks.state_store import StoredTask
+from stackd.api.agent.messages import REMOVES_VOLUMES
 from stackd.base.ids import ServiceId, TaskId
 from stackd.base.records import decoder, encode
 from stackd.base.time import Instant

@@ -6,8 +6,8 @@ import asyncio
 import random
 from collections.abc import Callable, Sequence
 
-from stackd.api.dispatch import FromAgent, FromManager
-from stackd.api.stream import Stream
+from stackd.api.agent.messages import FromAgent, FromManager
+from stackd.api.rpc.stream import Stream
 from stackd.base.errors import Unavailable
 from stackd.base.ids import Entropy
 from stackd.base.time import Instant
@@ -15,8 +15,8 @@ from stackd.engine.admit.inputs import Input
 from stackd.engine.state.model import Node
 from stackd.engine.state.store import Changes, Store, Tables
 from stackd.engine.step import Decision, step
+from stackd.manager.core.writer import Writer
 from stackd.manager.leader import LeaderRole
-from stackd.manager.writer import Writer
 from stackd.raft.ensemble import Ensemble, EnsembleMember
 from stackd.security.keys import RootKey
 from stackd.simulation.loop import VirtualClock

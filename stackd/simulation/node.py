@@ -7,9 +7,9 @@ import random
 from collections.abc import Sequence
 from dataclasses import dataclass, field
 
-from stackd.agent.session import Agent
-from stackd.api.dispatch import FromAgent, FromManager, Goodbye
-from stackd.api.stream import Stream
+from stackd.agent.agent import Agent
+from stackd.api.agent.messages import FromAgent, FromManager, Goodbye
+from stackd.api.rpc.stream import Stream
 from stackd.base.errors import Unavailable
 from stackd.base.ids import NodeId
 from stackd.base.records import Pairs

@@ -18,7 +18,7 @@ from stackd.engine.state.values import SYSTEM, PrincipalKind, SourceKind
 from stackd.engine.state.view import View
 from stackd.gitops.runner import SourceRunner
 from stackd.gitops.snapshot import SourceSnapshot
-from stackd.manager.proposals import Proposals
+from stackd.manager.sources.deployer import Proposals
 from stackd.simulation.cluster import ANSWER_SECONDS, ASK_AGAIN_SECONDS, SimulatedCluster
 from stackd.simulation.loop import VirtualClock
 from stackd.simulation.population import GOOD_IMAGES, LAST_IMAGE

@@ -11,7 +11,7 @@ from collections import deque
 from collections.abc import Callable
 from typing import Any
 
-from stackd.api.stream import QUEUE_LIMIT, StreamClosed
+from stackd.api.rpc.stream import QUEUE_LIMIT, StreamClosed
 
 Latency = Callable[[], float]
 """Seconds that the next message is under way."""

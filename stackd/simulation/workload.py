@@ -33,7 +33,7 @@ from stackd.engine.admit.inputs import (
     UpdateNode,
 )
 from stackd.engine.state.values import SYSTEM, Availability, Owner
-from stackd.manager.intake import Prepared, prepare
+from stackd.manager.deploy.staging import Prepared, prepare
 from stackd.simulation.cluster import SimulatedCluster, Violation
 from stackd.simulation.population import Population, in_its_last_version
 from stackd.spec.stack import ServiceSpec, StackSpec

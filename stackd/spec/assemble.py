@@ -19,14 +19,7 @@ from stackd.base.errors import StackdError
 from stackd.spec import dotenv, encrypted
 from stackd.spec import environment as variables
 from stackd.spec.decoding import decoded
-from stackd.spec.document import (
-    EnvFileDocument,
-    FileObjectDocument,
-    Located,
-    ReferenceDocument,
-    ServiceDocument,
-    StackDocument,
-)
+from stackd.spec.document import EnvFileDocument, FileObjectDocument, Located, ReferenceDocument, ServiceDocument, StackDocument
 from stackd.spec.interpolate import SET_AGAIN, interpolate, is_text
 from stackd.spec.merge import merge_services, merge_stacks, with_defaults
 from stackd.spec.nodes import Mapping as MappingNode

@@ -244,7 +244,10 @@ def _syntax_error(error: MarkedYAMLError, source: SourceText) -> StackdError:
 def _copied(source: SourceText, line: int) -> StackdError | None:
     """The fault of a text that was copied from a place where it isn't plain: a line that doesn't belong to it, or a character
     that only looks right, in the line or the one before it."""
-    from stackd.spec import lookalikes, pasted  # only a text that is no YAML needs them
+    from stackd.spec import (
+        lookalikes,  # only a text that is no YAML needs them
+        pasted,  # only a text that is no YAML needs them
+    )
 
     found = pasted.pasted(source, line)
     if found is not None:

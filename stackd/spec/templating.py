@@ -59,7 +59,12 @@ def check_setting(text: str, *, files: bool = False) -> None:
     the task's configs and secrets, as the environment may."""
     if "{{" not in text:
         return
-    from stackd.spec.template import FUNCTIONS, TemplateError, parse, render  # few files have templates
+    from stackd.spec.template import (
+        FUNCTIONS,  # few files have templates
+        TemplateError,  # few files have templates
+        parse,  # few files have templates
+        render,  # few files have templates
+    )
 
     functions = {**FUNCTIONS, **dict.fromkeys(FILE_FUNCTIONS, lambda *_: "content")} if files else FUNCTIONS
     try:

@@ -12,18 +12,7 @@ from stackd.spec.docker.body import IMAGE_LABEL
 from stackd.spec.render import duration_text
 from stackd.spec.resolve.links import DEFAULT_NETWORK
 from stackd.spec.stack import ServiceMode
-from stackd.takeover.answers import (
-    Amounts,
-    Attachment,
-    Container,
-    Healthcheck,
-    Mode,
-    Mount,
-    Port,
-    Restart,
-    ServiceSpec,
-    Update,
-)
+from stackd.takeover.answers import Amounts, Attachment, Container, Healthcheck, Mode, Mount, Port, Restart, ServiceSpec, Update
 from stackd.takeover.found import Body, Note, given
 from stackd.takeover.objects import Objects
 

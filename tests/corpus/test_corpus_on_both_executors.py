@@ -14,8 +14,8 @@ from pathlib import Path
 
 import msgspec
 import pytest
-from stackd.agent.executor.process.support import check_supported
-from stackd.api.control import APPLY, REMOVE_STACK, ApplyRequest, NameRequest
+from stackd.agent.executor.process.plan.unsupported import check_supported
+from stackd.api.control.service import APPLY, REMOVE_STACK, ApplyRequest, NameRequest
 from stackd.base.errors import StackdError, TaskFault
 from stackd.base.time import MILLISECOND, Duration
 from stackd.engine.state.values import NodeDescription

@@ -21,7 +21,7 @@ from multiprocessing import get_context
 from typing import Any
 
 import msgspec
-from stackd.agent.lease import LeaseNote
+from stackd.agent.tasks.lease import LeaseNote
 from stackd.base.time import seconds
 
 SEEDS = 60
@@ -154,22 +154,22 @@ BUGS = (
     Bug("a successor doesn't wait for its predecessor", "stackd.engine.slots.tasks:still_stopping", _nobody),
     Bug("a slot is given out twice", "stackd.engine.slots.replicated:free_numbers", _all_numbers),
     Bug("what happens to a node is not looked at", "stackd.engine.state.dirty:Dirty.mark_node", _nothing),
-    Bug("a session goes on when it should end", "stackd.manager.agent_session:AgentSession.end", _nothing),
+    Bug("a session goes on when it should end", "stackd.manager.dispatcher.session:AgentSession.end", _nothing),
     Bug("nobody waits for what a service depends on", "stackd.engine.step:is_held_back", _never),
     Bug("nobody waits for a fenced task", "stackd.engine.slots.fence:_out_of_reach_at", _at_once),
-    Bug("a clock that is set ahead ends a fence", "stackd.manager.writer:is_fencing", _never),
-    Bug("a restart of the agent begins its lease anew", "stackd.agent.lease:Lease.__init__", _begun_anew),
+    Bug("a clock that is set ahead ends a fence", "stackd.manager.core.writer:is_fencing", _never),
+    Bug("a restart of the agent begins its lease anew", "stackd.agent.tasks.lease:Lease.__init__", _begun_anew),
     Bug("late reports take a task back", "stackd.engine.admit.nodes:may_move", _always),
     Bug("a revision has converged when it begins", "stackd.engine.admit.revisions:service_health", _as_if_healthy),
     Bug(
         "reports are lost with an entry that failed",
-        "stackd.manager.inbox:Inbox.put_back",
+        "stackd.manager.core.inbox:Inbox.put_back",
         _without_observations,
-        found_by=("tests/unit/manager/test_writer.py",),
+        found_by=("tests/unit/manager/core/test_writer.py",),
     ),
-    Bug("nothing is looked at again later", "stackd.manager.timers:Timers.add", _no_wakeups),
-    Bug("agents keep what nobody assigns any more", "stackd.agent.workforce:Workforce._departed", _nothing),
-    Bug("a restarted agent doesn't look at its host", "stackd.agent.worker:Worker.__init__", _knows_the_host),
+    Bug("nothing is looked at again later", "stackd.manager.core.timers:Timers.add", _no_wakeups),
+    Bug("agents keep what nobody assigns any more", "stackd.agent.tasks.task_set:Workforce._departed", _nothing),
+    Bug("a restarted agent doesn't look at its host", "stackd.agent.tasks.runner:Worker.__init__", _knows_the_host),
     Bug(
         "the end of a job's last attempt is not looked at",
         "stackd.engine.slots.runs:_doubtful",

@@ -8,7 +8,7 @@ from __future__ import annotations
 import sys
 from pathlib import Path
 
-from stackd.daemon.home import Home
+from stackd.daemon.state.data_dir import Home
 from stackd.raft.backup import Content, content_of
 from stackd.raft.frame import Kind
 from stackd.raft.membership import Membership, decode_membership

@@ -7,7 +7,7 @@ from typing import Any
 
 import click
 from facts import REQUIRES, Fact
-from stackd.cli.errors import CHANGES, INTERRUPTED, USAGE, RolledBack, RolloutFailed, RolloutTimedOut, exit_code
+from stackd.cli.core.errors import CHANGES, INTERRUPTED, USAGE, RolledBack, RolloutFailed, RolloutTimedOut, exit_code
 from stackd.cli.main import cli
 
 _TEXTS = ("path", "file", "directory", "filename")

@@ -22,35 +22,35 @@ FILES = {
     "raft/log-*, MEMBERS": "stackd.raft.membership:Membership",
     "raft/identity.json": "stackd.raft.directory:_IdentityFile",
     "key": "stackd.security.keyfile:Contents",
-    "node.json": "stackd.daemon.identity:Identity",
+    "node.json": "stackd.daemon.state.identity:Identity",
     "tls/authority": "stackd.engine.state.model:Authority",
-    "sealed_secrets of the authority": "stackd.manager.authority:_Secrets",
-    "agent/*.task": "stackd.agent.taskfiles:StoredTask",
-    "process/tasks/*/record": "stackd.agent.executor.process.directory:TaskRecord",
-    "adopted containers": "stackd.agent.executor.docker.ledger:_Pages",
-    "a move from Swarm": "stackd.agent.executor.docker.moves:Move",
-    "a context": "stackd.cli.contexts:Context",
+    "sealed_secrets of the authority": "stackd.manager.auth.issuer:_Secrets",
+    "agent/*.task": "stackd.agent.tasks.state_store:StoredTask",
+    "process/tasks/*/record": "stackd.agent.executor.task_dir:TaskRecord",
+    "adopted containers": "stackd.agent.executor.docker.adoption.records:_Pages",
+    "a move from Swarm": "stackd.agent.executor.docker.adoption.swarm_migration:Move",
+    "a context": "stackd.cli.core.contexts:Context",
 }
 """What is stored, and by which record."""
 
 WIRES = {
-    "agent to manager": "stackd.api.dispatch:FromAgent",
-    "manager to agent": "stackd.api.dispatch:FromManager",
-    "joiner to manager": "stackd.api.join:Question",
-    "manager to joiner": "stackd.api.join:Answer",
+    "agent to manager": "stackd.api.agent.messages:FromAgent",
+    "manager to agent": "stackd.api.agent.messages:FromManager",
+    "joiner to manager": "stackd.api.transport.join_protocol:Question",
+    "manager to joiner": "stackd.api.transport.join_protocol:Answer",
     "the first frame between managers": "stackd.raft.peers:Hello",
     "a message between managers": "stackd.raft.message:AnyMessage",
-    "an error of a call": "stackd.api.codec:Failure",
-    "whom a manager calls for": "stackd.api.method:Caller",
+    "an error of a call": "stackd.api.rpc.codec:Failure",
+    "whom a manager calls for": "stackd.api.rpc.method:Caller",
 }
 """What is said, apart from the calls."""
 
 METHODS = (
-    "stackd.api.control:METHODS",
+    "stackd.api.control.service:METHODS",
     "stackd.api.cluster:CLUSTER_METHODS",
-    "stackd.api.local:NODE_METHODS",
+    "stackd.api.node:NODE_METHODS",
     "stackd.api.content:CONTENT_METHODS",
-    "stackd.api.images:IMAGE_METHODS",
+    "stackd.api.local_images:IMAGE_METHODS",
 )
 
 CALLED: dict[str, str] = {}

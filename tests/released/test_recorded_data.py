@@ -13,8 +13,8 @@ import pytest
 from life import pages, run
 from releases import RECORDED, RELEASES
 from samples import read_sample
-from stackd.api.control import NODES
-from stackd.api.method import Empty
+from stackd.api.control.service import NODES
+from stackd.api.rpc.method import Empty
 from stackd.base.errors import StackdError
 
 from cluster import ClusterNode, cluster_of

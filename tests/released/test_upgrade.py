@@ -18,7 +18,7 @@ from applied import last_entry, state_at
 from life import run
 from releases import RECORDED, RELEASES, NotToBeHad, Release
 from stackd.api.cluster import SET_AUTOLOCK, AutolockRequest
-from stackd.api.local import UNLOCK, UnlockRequest
+from stackd.api.node import UNLOCK, UnlockRequest
 from stackd.base.errors import StackdError
 from stackd.base.levels import FEATURE_LEVEL
 from stackd.base.records import encode

@@ -15,18 +15,18 @@ from typing import Protocol
 
 import msgspec
 
-from stackd.agent.executor.pushed import PushedImages
-from stackd.agent.executor.running import Command, Running
-from stackd.api.dispatch import Assignment, LogLine
-from stackd.api.swarm import SwarmRequest, SwarmView
-from stackd.api.taskrequest import TaskRequest
+from stackd.agent.executor.exec import Command, Running
+from stackd.agent.executor.pushed_images import PushedImages
+from stackd.api.agent.messages import Assignment, LogLine
+from stackd.api.agent.task_request import TaskRequest
+from stackd.api.control.swarm_migration import SwarmRequest, SwarmView
 from stackd.base.errors import TaskFault
 from stackd.base.ids import BlobDigest, TaskId
 from stackd.base.time import Instant
 from stackd.engine.state.status import TaskStatus
 from stackd.engine.state.values import Attachment, NodeDescription, NodeTrouble, PushedImage
 from stackd.images.logins import Logins
-from stackd.net.intent import NetworkSight, NodeNetworks
+from stackd.net.desired_state import NetworkSight, NodeNetworks
 from stackd.spec.stack import CONTAINER, ContainerSpec, NetworkSpec, TaskSpec
 
 
@@ -234,7 +234,7 @@ class Executor(Protocol):
         ...
 
     async def take_step(self, asked: SwarmRequest) -> SwarmView:
-        """Do what `api.swarm` says. Only for executors whose node has the feature `MOVES_STACKS`. Raises StackdError."""
+        """Do what `api.control.swarm_migration` says. Only for executors whose node has the feature `MOVES_STACKS`. Raises StackdError."""
         ...
 
     def stands_in_for(self, service: str) -> bool:

@@ -24,12 +24,7 @@ from stackd.engine.admit.removal import drop_stack
 from stackd.engine.admit.revisions import keep_manifests, latest_of
 from stackd.engine.admit.services import change_service, drop_service, existing_spec
 from stackd.engine.admit.sources import approver_of, check_followed, hold_source, reverts
-from stackd.engine.admit.stack_objects import (
-    StackObjects,
-    check_externals,
-    check_networks,
-    with_contents,
-)
+from stackd.engine.admit.stack_objects import StackObjects, check_externals, check_networks, with_contents
 from stackd.engine.admit.turns import may_wait
 from stackd.engine.admit.volumes import note_homes
 from stackd.engine.slots.reap import STAGED_FOR

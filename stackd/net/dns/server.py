@@ -12,7 +12,7 @@ from dataclasses import dataclass
 from typing import Any
 
 from stackd.base.ids import TaskId
-from stackd.net.dns.answers import answer, failure
+from stackd.net.dns.resolver import answer, failure
 from stackd.net.dns.sockets import PORT, Sockets, open_sockets
 from stackd.net.dns.table import TaskView
 from stackd.net.dns.upstream import HostResolvers, Server, Upstream

@@ -12,8 +12,8 @@ import os
 import socket
 from dataclasses import dataclass
 
-from stackd.net.namespaces import inside
-from stackd.net.nftables import NftFailed, open_nft
+from stackd.net.kernel.namespaces import inside
+from stackd.net.kernel.nftables import NftFailed, open_nft
 
 ADDRESS = "127.0.0.11"
 PORT = 53

@@ -18,8 +18,8 @@ from socket import AF_INET, AF_INET6, inet_pton
 from typing import NamedTuple
 
 from stackd.base.ids import NetworkId, ServiceId
+from stackd.net.desired_state import NetworkIntent, NetworkService, NodeNetworks
 from stackd.net.dns.message import address_record, wire_name
-from stackd.net.intent import NetworkIntent, NetworkService, NodeNetworks
 
 SERVICE_SECONDS = 30
 """How long a virtual address may be kept: it stays as long as its service."""

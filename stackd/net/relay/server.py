@@ -13,8 +13,8 @@ import signal
 import socket
 import time
 
-from stackd.net.relay.door import Door
 from stackd.net.relay.loop import Loop
+from stackd.net.relay.shared_port import Door
 from stackd.net.relay.sockets import allowed_files
 
 TYPE_CHECKING = False

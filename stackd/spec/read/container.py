@@ -6,12 +6,7 @@ import ipaddress
 
 from stackd.base.errors import StackdError
 from stackd.spec import shorthand
-from stackd.spec.document import (
-    CredentialDocument,
-    HealthcheckDocument,
-    LoggingDocument,
-    UlimitDocument,
-)
+from stackd.spec.document import CredentialDocument, HealthcheckDocument, LoggingDocument, UlimitDocument
 from stackd.spec.read import keys
 from stackd.spec.read.amounts import duration
 from stackd.spec.read.value import Value

@@ -17,14 +17,7 @@ from stackd.spec.document import (
 from stackd.spec.read import keys
 from stackd.spec.read.amounts import duration, number_or_text, written
 from stackd.spec.read.value import Value
-from stackd.spec.stack import (
-    REPLICAS_MAX,
-    EndpointMode,
-    FailureAction,
-    RestartCondition,
-    ServiceMode,
-    UpdateOrder,
-)
+from stackd.spec.stack import REPLICAS_MAX, EndpointMode, FailureAction, RestartCondition, ServiceMode, UpdateOrder
 
 _MIN_NANO_CPUS = 1_000_000
 _MIN_MEMORY_BYTES = 4 * 1024 * 1024

@@ -5,14 +5,7 @@ from __future__ import annotations
 import re
 
 from stackd.spec import mounts, shorthand
-from stackd.spec.document import (
-    BindDocument,
-    Located,
-    MountDocument,
-    ReferenceDocument,
-    TmpfsDocument,
-    VolumeOptionsDocument,
-)
+from stackd.spec.document import BindDocument, Located, MountDocument, ReferenceDocument, TmpfsDocument, VolumeOptionsDocument
 from stackd.spec.nodes import Scalar, shortened
 from stackd.spec.read import keys
 from stackd.spec.read.amounts import number_or_text

@@ -10,18 +10,15 @@ import time
 import grpc
 import grpc.aio
 import pytest
-from stackd.api import codec, join, secure
-from stackd.api.cluster import (
-    BecomeManagerRequest,
-    JoinTokenRequest,
-    RenewRequest,
-    UpdateNodeRequest,
-)
-from stackd.api.dispatch import Goodbye, Hello
-from stackd.api.grpc_stream import open_session
-from stackd.api.join import JoinRequest
-from stackd.api.method import Caller, Empty
-from stackd.api.secure import TlsMaterial, secure_channel
+from stackd.api.agent.messages import Goodbye, Hello
+from stackd.api.cluster import BecomeManagerRequest, JoinTokenRequest, RenewRequest, UpdateNodeRequest
+from stackd.api.rpc import codec
+from stackd.api.rpc.method import Caller, Empty
+from stackd.api.transport import join_protocol as join
+from stackd.api.transport import mtls as secure
+from stackd.api.transport.agent_stream import open_session
+from stackd.api.transport.join_protocol import JoinRequest
+from stackd.api.transport.mtls import TlsMaterial, secure_channel
 from stackd.base.errors import StackdError
 from stackd.base.ids import NodeId
 from stackd.base.time import HOUR, Duration, Instant

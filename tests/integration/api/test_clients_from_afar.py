@@ -10,13 +10,13 @@ from collections.abc import Iterator
 from typing import Any
 
 import pytest
-from stackd.api import remote
-from stackd.api.calls import Calls, answers, handlers_of
-from stackd.api.client import Client
-from stackd.api.control import METHODS, NODES, Nodes
-from stackd.api.method import Caller, Empty
-from stackd.api.secure import TlsMaterial, peer_of, serve_tls
-from stackd.api.server import grpc_handlers
+from stackd.api.control.service import METHODS, NODES, Nodes
+from stackd.api.rpc.method import Caller, Empty
+from stackd.api.rpc.router import Calls, answers, handlers_of
+from stackd.api.transport import remote_channel as remote
+from stackd.api.transport.client import Client
+from stackd.api.transport.mtls import TlsMaterial, peer_of, serve_tls
+from stackd.api.transport.server import grpc_handlers
 from stackd.base.errors import Unavailable
 from stackd.base.time import HOUR, Duration, Instant
 from stackd.engine.state.values import Principal, PrincipalKind, Role, UserRole

@@ -7,8 +7,6 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from stackd.api.calls import Calls, answers, handlers_of
-from stackd.api.client import Client
 from stackd.api.cluster import (
     CLUSTER_METHODS,
     JOIN_TOKEN,
@@ -21,9 +19,11 @@ from stackd.api.cluster import (
     UserRequest,
     Users,
 )
-from stackd.api.local import INIT_CLUSTER, LOCAL_NODE, NODE_METHODS, InitRequest, JoinClusterRequest, LocalNodeView
-from stackd.api.method import Caller, Empty
-from stackd.api.server import serve_unix
+from stackd.api.node import INIT_CLUSTER, LOCAL_NODE, NODE_METHODS, InitRequest, JoinClusterRequest, LocalNodeView
+from stackd.api.rpc.method import Caller, Empty
+from stackd.api.rpc.router import Calls, answers, handlers_of
+from stackd.api.transport.client import Client
+from stackd.api.transport.server import serve_unix
 from stackd.base.errors import Refused
 from stackd.engine.state.values import Role
 

@@ -13,10 +13,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from stackd.api import server
-from stackd.api.calls import answers
-from stackd.api.client import Client
-from stackd.api.control import (
+from stackd.api.control.service import (
     DOWN,
     EVENTS,
     INSPECT,
@@ -40,7 +37,10 @@ from stackd.api.control import (
     Tasks,
     VersionResponse,
 )
-from stackd.api.method import Caller, Empty
+from stackd.api.rpc.method import Caller, Empty
+from stackd.api.rpc.router import answers
+from stackd.api.transport import server
+from stackd.api.transport.client import Client
 from stackd.api.views import EventView, LogLineView
 from stackd.base.errors import NotFound, Refused, StackdError, Unavailable
 

@@ -12,10 +12,7 @@ import grpc
 import grpc.aio
 import msgspec
 import pytest
-from stackd.api import codec
-from stackd.api.calls import Calls, answers, handlers_of
-from stackd.api.codec import Failure
-from stackd.api.control import (
+from stackd.api.control.service import (
     EVENTS,
     METHODS,
     REMOVE_SERVICE,
@@ -27,10 +24,13 @@ from stackd.api.control import (
     Services,
     VersionResponse,
 )
-from stackd.api.forward import CALLER_KEY, Forwarding, by_certificate
-from stackd.api.method import Caller, Empty
-from stackd.api.secure import Peer, TlsMaterial, secure_channel, serve_tls
-from stackd.api.server import grpc_handlers
+from stackd.api.rpc import codec
+from stackd.api.rpc.codec import Failure
+from stackd.api.rpc.method import Caller, Empty
+from stackd.api.rpc.router import Calls, answers, handlers_of
+from stackd.api.transport.forwarding import CALLER_KEY, Forwarding, by_certificate
+from stackd.api.transport.mtls import Peer, TlsMaterial, secure_channel, serve_tls
+from stackd.api.transport.server import grpc_handlers
 from stackd.api.views import EventView
 from stackd.base.errors import NotFound, Unavailable
 from stackd.base.ids import NodeId

@@ -10,9 +10,17 @@ from contextlib import asynccontextmanager, suppress
 from dataclasses import dataclass, field
 
 import pytest
-from stackd.api import join as joining
-from stackd.api.join import JoinAnswer, JoinRequest, Redirect, RenewalRequest, join, renew_expired, serve_joiners
-from stackd.api.secure import TlsMaterial
+from stackd.api.transport import join_protocol as joining
+from stackd.api.transport.join_protocol import (
+    JoinAnswer,
+    JoinRequest,
+    Redirect,
+    RenewalRequest,
+    join,
+    renew_expired,
+    serve_joiners,
+)
+from stackd.api.transport.mtls import TlsMaterial
 from stackd.base.errors import Refused, StackdError, Unavailable
 from stackd.base.ids import NodeId
 from stackd.base.time import Instant

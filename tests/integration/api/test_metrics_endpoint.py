@@ -8,8 +8,8 @@ from collections.abc import Awaitable, Callable
 import pytest
 from prometheus_client.parser import text_string_to_metric_families
 from stackd.base.errors import Refused
+from stackd.daemon.listeners.prometheus import Gauges, gather_state, serve_metrics
 from stackd.daemon.metrics import Metrics
-from stackd.daemon.scraping import Gauges, gather_state, serve_metrics
 
 from engine_builders import ToyCluster, a_spec, settings
 

@@ -9,12 +9,12 @@ from contextlib import asynccontextmanager
 from typing import Any
 
 import grpc
-from stackd.api import codec
-from stackd.api.addresses import ManagerAddress
-from stackd.api.control import SERVICES, ListRequest, Services
-from stackd.api.method import Caller
-from stackd.api.route import LeaderRoute
-from stackd.api.secure import TlsMaterial, serve_tls
+from stackd.api.control.service import SERVICES, ListRequest, Services
+from stackd.api.rpc import codec
+from stackd.api.rpc.method import Caller
+from stackd.api.transport.addresses import ManagerAddress
+from stackd.api.transport.leader_route import LeaderRoute
+from stackd.api.transport.mtls import TlsMaterial, serve_tls
 from stackd.base.errors import Unavailable
 from stackd.base.ids import NodeId
 from stackd.base.time import Instant

@@ -11,7 +11,7 @@ from typing import Any
 import grpc
 import grpc.aio
 import pytest
-from stackd.api.secure import Peer, TlsMaterial, peer_of, secure_channel, serve_tls
+from stackd.api.transport.mtls import Peer, TlsMaterial, peer_of, secure_channel, serve_tls
 from stackd.base.errors import Refused
 from stackd.base.ids import NodeId
 from stackd.base.time import HOUR, Duration, Instant

@@ -16,9 +16,9 @@ from types import SimpleNamespace
 from typing import Any
 
 import pytest
-from stackd.agent.holding import Holding
-from stackd.agent.volumekeeper import VolumeKeeper
-from stackd.api.volumework import BackUp, Restore
+from stackd.agent.volumes.backups import VolumeKeeper
+from stackd.agent.volumes.paused_tasks import Holding
+from stackd.api.agent.volumes import BackUp, Restore
 from stackd.backup.repository import Repository
 from stackd.backup.restic import Made, Restic
 from stackd.backup.snapshots import whole_ones

@@ -11,8 +11,7 @@ from collections.abc import AsyncIterator, Iterator
 from pathlib import Path
 
 import pytest
-from stackd.api.calls import answers
-from stackd.api.control import (
+from stackd.api.control.service import (
     APPLY,
     EVENTS,
     PLAN,
@@ -26,7 +25,8 @@ from stackd.api.control import (
     PlanRequest,
     Services,
 )
-from stackd.api.method import Caller, Empty
+from stackd.api.rpc.method import Caller, Empty
+from stackd.api.rpc.router import answers
 from stackd.api.views import EventView, PlanView, ServiceView, StatusView
 
 from cli_control import a_plan, a_rollout, a_service, a_service_plan, a_status
@@ -172,7 +172,7 @@ def test_what_was_printed_is_out_when_a_command_ends(arguments: tuple[str, ...],
 
 
 def test_an_error_nobody_expected_is_shown_in_full_and_ends_with_1() -> None:
-    program = "from stackd.cli.ending import end_after\nend_after(lambda: 1 // 0)"
+    program = "from stackd.cli.core.exit import end_after\nend_after(lambda: 1 // 0)"
     ended = subprocess.run([sys.executable, "-c", program], capture_output=True, text=True, timeout=WAIT_SECONDS, check=False)
     assert ended.returncode == 1
     assert "ZeroDivisionError" in ended.stderr
@@ -182,7 +182,7 @@ def test_a_thread_that_never_returns_holds_no_finished_command() -> None:
     program = """
 import threading
 from concurrent.futures import ThreadPoolExecutor
-from stackd.cli.ending import end_after
+from stackd.cli.core.exit import end_after
 def work():
     ThreadPoolExecutor(1).submit(threading.Event().wait)
     print("done")

@@ -11,8 +11,8 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from stackd.api.control import METHODS
-from stackd.api.server import serve_unix
+from stackd.api.control.service import METHODS
+from stackd.api.transport.server import serve_unix
 from stackd.spec.stack import ContainerSpec, ServiceSpec, StackSpec, TaskSpec
 
 from control_builders import ANN, LiveManager

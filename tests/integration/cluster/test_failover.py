@@ -7,7 +7,7 @@ from collections.abc import Iterator
 
 import pytest
 from stackd.api.cluster import UPDATE_NODE, UpdateNodeRequest
-from stackd.api.control import (
+from stackd.api.control.service import (
     NODES,
     REMOVE_STACK,
     SCALE,
@@ -19,7 +19,7 @@ from stackd.api.control import (
     ScaleRequest,
     UpdateRequest,
 )
-from stackd.api.method import Empty
+from stackd.api.rpc.method import Empty
 from stackd.api.views import ServiceView, TaskView
 from stackd.engine.state.values import Availability
 

@@ -11,9 +11,9 @@ from typing import Any
 
 import pytest
 from benchmarks import name_clients
-from stackd.agent.executor.process.proxynetwork import PLACE
-from stackd.entry.runtime import Runtime
-from stackd.entry.zone import resolvers
+from stackd.agent.executor.network.proxy_namespace import PLACE
+from stackd.ingress.dns_check import resolvers
+from stackd.ingress.haproxy_runtime import Runtime
 
 from browser import Browser
 from cluster import Cluster, ClusterNode, cluster_of

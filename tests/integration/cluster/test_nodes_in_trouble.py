@@ -12,7 +12,7 @@ from contextlib import contextmanager
 from pathlib import Path
 
 import pytest
-from stackd.agent.fitness import REST_FIRST_SECONDS
+from stackd.agent.node_health import REST_FIRST_SECONDS
 from stackd.api.cluster import UPDATE_NODE, UpdateNodeRequest
 from stackd.engine.state.values import Availability
 

@@ -8,15 +8,15 @@ from contextlib import closing
 from pathlib import Path
 
 import pytest
-from stackd.api.client import Client
-from stackd.api.local import INIT_CLUSTER, InitRequest
-from stackd.api.locations import socket_path
+from stackd.api.node import INIT_CLUSTER, InitRequest
+from stackd.api.transport.client import Client
+from stackd.api.transport.paths import socket_path
 from stackd.base.errors import StackdError, Unavailable
-from stackd.daemon import local
-from stackd.daemon.addresses import check_free
-from stackd.daemon.managing import outlive
-from stackd.daemon.node import Node
+from stackd.daemon.local_api import node as local
+from stackd.daemon.main import Node
 from stackd.daemon.options import UpOptions
+from stackd.daemon.roles.listen_addresses import check_free
+from stackd.daemon.roles.manager import outlive
 
 from node import WAIT_SECONDS, free_port
 

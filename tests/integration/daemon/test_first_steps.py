@@ -10,8 +10,8 @@ import pytest
 from prometheus_client import Metric
 from prometheus_client.parser import text_string_to_metric_families
 from stackd.api.cluster import CLUSTER_INFO, JOIN_TOKEN, JoinTokenRequest
-from stackd.api.control import NODES
-from stackd.api.local import (
+from stackd.api.control.service import NODES
+from stackd.api.node import (
     INIT_CLUSTER,
     JOIN_CLUSTER,
     LEAVE_CLUSTER,
@@ -21,7 +21,7 @@ from stackd.api.local import (
     LeaveClusterRequest,
     LocalNodeView,
 )
-from stackd.api.method import AnyMethod, Empty
+from stackd.api.rpc.method import AnyMethod, Empty
 from stackd.base.errors import StackdError
 from stackd.engine.state.values import Role
 

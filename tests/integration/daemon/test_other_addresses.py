@@ -7,8 +7,8 @@ from functools import partial
 
 import pytest
 from stackd.api.cluster import CLUSTER_INFO
-from stackd.api.local import LOCAL_NODE
-from stackd.api.method import Empty
+from stackd.api.node import LOCAL_NODE
+from stackd.api.rpc.method import Empty
 
 from cluster import PORT, Cluster, ClusterNode, cluster_of
 from sleepers import deploy, running

@@ -14,9 +14,9 @@ from stackd.api.cluster import (
     RotateRootRequest,
     UpdateNodeRequest,
 )
-from stackd.api.control import NODES
-from stackd.api.local import LEAVE_CLUSTER, UNLOCK, LeaveClusterRequest, UnlockRequest
-from stackd.api.method import Empty
+from stackd.api.control.service import NODES
+from stackd.api.node import LEAVE_CLUSTER, UNLOCK, LeaveClusterRequest, UnlockRequest
+from stackd.api.rpc.method import Empty
 from stackd.base.errors import StackdError
 from stackd.engine.state.values import Role
 

@@ -18,7 +18,7 @@ sys.path.insert(0, str(Path(__file__).parents[2]))
 
 from other_machine import other_machine, run
 from stackd.agent.executor.docker import DockerExecutor
-from stackd.net.relays import Relays
+from stackd.net.ports.relay_client import Relays
 from stackd.spec.stack import Port
 
 from docker_builders import IMAGE, a_context, shell

@@ -11,9 +11,9 @@ from pathlib import Path
 import pytest
 from stackd.agent.executor.base import Controller, TaskContext
 from stackd.agent.executor.docker import DockerExecutor
-from stackd.agent.executor.docker.files import memory_directory
-from stackd.agent.executor.docker.tasknetworks import TaskNetworks
-from stackd.net.relays import Relays
+from stackd.agent.executor.docker.network.overlay import TaskNetworks
+from stackd.agent.executor.docker.secret_files import memory_directory
+from stackd.net.ports.relay_client import Relays
 
 from docker_builders import IMAGE
 from dockerd import PrivateDockerd, private_dockerd

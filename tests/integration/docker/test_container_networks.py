@@ -14,14 +14,14 @@ import msgspec
 import pytest
 from stackd.agent.executor.base import Controller, TaskContext
 from stackd.agent.executor.docker import DockerExecutor
-from stackd.agent.executor.process.clusternetworks import look_at_networks
-from stackd.agent.executor.process.listeners import open_ports
-from stackd.api.dispatch import KNOWS_NETWORKS
+from stackd.agent.executor.network.listeners import open_ports
+from stackd.agent.executor.network.overlay import look_at_networks
+from stackd.api.agent.messages import KNOWS_NETWORKS
 from stackd.base.errors import TaskFault
 from stackd.base.ids import NetworkId, NodeId, ServiceId
 from stackd.base.time import Instant
 from stackd.engine.state.values import Attachment
-from stackd.net.intent import Member, NetworkIntent, NetworkService, NodeNetworks
+from stackd.net.desired_state import Member, NetworkIntent, NetworkService, NodeNetworks
 from stackd.spec.stack import NetworkAttachment, NetworkSpec
 
 import network_churn

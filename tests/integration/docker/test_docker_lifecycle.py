@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING
 
 import pytest
 from stackd.agent.executor.base import TaskEnded
-from stackd.agent.executor.docker.engine import LANE_THREADS, Lane
+from stackd.agent.executor.docker.engine.engine import LANE_THREADS, Lane
 from stackd.base.errors import Retry, TaskFault
 from stackd.base.ids import BlobDigest
 from stackd.base.time import SECOND, Duration

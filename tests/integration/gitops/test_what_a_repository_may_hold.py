@@ -13,7 +13,7 @@ import pytest
 from stackd.base.errors import SpecErrors, StackdError
 from stackd.content.store import ContentStore
 from stackd.daemon.clock import SystemClock
-from stackd.daemon.sources import ContentShelf
+from stackd.daemon.roles.sources import ContentShelf
 from stackd.gitops.git import LARGEST_FILE_BYTES, BlobReader, Git
 from stackd.gitops.remote import checked_remote
 from stackd.gitops.runner import SourceRunner

@@ -8,9 +8,9 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
-from stackd.agent.executor.expand import expanded
-from stackd.agent.executor.process.layout import Place
-from stackd.agent.executor.process.spec import make_plan
+from stackd.agent.executor.process.plan.build import make_plan
+from stackd.agent.executor.process.prepare import Place
+from stackd.agent.executor.templates import expanded
 
 from key_runner import a_task_of, at, fault_of, fields, groups, outputs, refused, shared_directory
 from key_table import Key, Limit, Planned, Probe, keys

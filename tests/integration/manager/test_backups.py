@@ -6,7 +6,7 @@ import asyncio
 from pathlib import Path
 
 from stackd.api.cluster import UpdateNodeRequest
-from stackd.api.method import Empty
+from stackd.api.rpc.method import Empty
 from stackd.engine.state.store import Store
 from stackd.engine.state.values import Role
 from stackd.engine.state.view import View

@@ -11,8 +11,6 @@ import grpc
 import grpc.aio
 import msgspec
 import pytest
-from stackd.api import codec
-from stackd.api.calls import Calls, answers, handlers_of
 from stackd.api.cluster import (
     CLUSTER_METHODS,
     IssuedUser,
@@ -22,12 +20,14 @@ from stackd.api.cluster import (
     UserRequest,
     Users,
 )
-from stackd.api.codec import Failure
-from stackd.api.control import EventsRequest
-from stackd.api.forward import by_certificate
-from stackd.api.method import Caller, Empty, Streaming
-from stackd.api.secure import TlsMaterial, secure_channel, serve_tls
-from stackd.api.server import grpc_handlers
+from stackd.api.control.service import EventsRequest
+from stackd.api.rpc import codec
+from stackd.api.rpc.codec import Failure
+from stackd.api.rpc.method import Caller, Empty, Streaming
+from stackd.api.rpc.router import Calls, answers, handlers_of
+from stackd.api.transport.forwarding import by_certificate
+from stackd.api.transport.mtls import TlsMaterial, secure_channel, serve_tls
+from stackd.api.transport.server import grpc_handlers
 from stackd.api.views import EventView
 from stackd.base.errors import StackdError
 from stackd.engine.admit.inputs import RemoveNode

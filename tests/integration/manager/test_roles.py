@@ -6,7 +6,7 @@ import pytest
 from stackd.api.cluster import LeaveRequest, MoveManagerRequest, UpdateNodeRequest
 from stackd.base.errors import Refused
 from stackd.engine.state.values import Role
-from stackd.manager.authority import role_now
+from stackd.manager.auth.issuer import role_now
 
 from manager_cluster import ANN, Host, Hosts, as_node, play
 

@@ -5,8 +5,8 @@ from __future__ import annotations
 from stackd.api.cluster import RotateRootRequest
 from stackd.engine.state.model import Authority
 from stackd.engine.state.values import Role
+from stackd.manager.dispatcher.node_config import managers_of, standing_of
 from stackd.manager.manager import Manager
-from stackd.manager.standing import managers_of, standing_of
 from stackd.security.identity import verify_certificate
 
 from manager_cluster import ANN, Host, Hosts, SystemClock, play

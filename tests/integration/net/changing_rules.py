@@ -18,12 +18,12 @@ import time
 from collections.abc import Callable, Iterator
 from ipaddress import IPv4Network
 
-from stackd.net import ports
-from stackd.net.entrances import Entrance, Share
-from stackd.net.mesh import rules as mesh
-from stackd.net.nftables import Nft, Vigil, open_nft
-from stackd.net.wiring import balance
-from stackd.net.wiring.messages import moves
+from stackd.net.kernel.nftables import Nft, Vigil, open_nft
+from stackd.net.overlay import load_balancer as balance
+from stackd.net.overlay.load_balancer_netlink import moves
+from stackd.net.ports import rules as ports
+from stackd.net.routing_mesh import rules as mesh
+from stackd.net.routing_mesh.desired_state import Entrance, Share
 
 HERE, VIRTUAL, PORT = "192.0.2.1", "10.9.0.100", 8080
 TWO, THREE = ("192.0.2.2", "192.0.2.3"), ("192.0.2.2", "192.0.2.3", "192.0.2.4")

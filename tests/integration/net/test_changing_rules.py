@@ -8,8 +8,8 @@ import sys
 from pathlib import Path
 
 import pytest
-from stackd.net.entrances import Entrance, Share
-from stackd.net.mesh import rules
+from stackd.net.routing_mesh import rules
+from stackd.net.routing_mesh.desired_state import Entrance, Share
 
 pytestmark = pytest.mark.needs("root", "net")
 

@@ -7,14 +7,14 @@ import subprocess
 import sys
 
 import pytest
-from stackd.net.lowdescriptors import KEPT
+from stackd.net.kernel.low_fds import KEPT
 
 pytestmark = pytest.mark.needs("root", "net")
 
 SCRIPT = """
 import os, resource, time
-from stackd.net.nftables import open_nft
-from stackd.net import nftables
+from stackd.net.kernel.nftables import open_nft
+from stackd.net.kernel import nftables
 resource.setrlimit(resource.RLIMIT_NOFILE, (4096, 4096))
 first = open_nft()
 others = [os.open("/dev/null", os.O_RDONLY) for _ in range(1500)]

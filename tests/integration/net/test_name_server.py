@@ -18,12 +18,12 @@ import dns.rcode
 import dns.rrset
 import pytest
 from stackd.base.ids import TaskId
+from stackd.net.bridge.host_network import open_loopback
 from stackd.net.dns import upstream as upstream_module
 from stackd.net.dns.server import Elsewhere, NameServer
 from stackd.net.dns.table import TaskView
 from stackd.net.dns.upstream import Server
-from stackd.net.namespaces import inside
-from stackd.net.sandbox import open_loopback
+from stackd.net.kernel.namespaces import inside
 
 from dns_builders import a_service, a_table
 

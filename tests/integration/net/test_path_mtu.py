@@ -10,7 +10,7 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
-from stackd.net.wiring.paths import _Echo, _listen, tried
+from stackd.net.overlay.path_mtu import _Echo, _listen, tried
 
 import wired_host
 from hosts import Network, network_of_hosts

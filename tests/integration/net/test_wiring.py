@@ -11,15 +11,16 @@ from pathlib import Path
 import pytest
 from stackd.base.ids import NetworkId, NodeId, ServiceId, TaskId
 from stackd.engine.state.values import Attachment
-from stackd.net import intent, namespaces
-from stackd.net.intent import NetworkIntent, NetworkService, NodeNetworks
-from stackd.net.nftables import Vigil
-from stackd.net.wiring import kernel
-from stackd.net.wiring.balance import Balance
-from stackd.net.wiring.endpoint import Endpoint
-from stackd.net.wiring.messages import moves
-from stackd.net.wiring.plan import plugs_of
-from stackd.net.wiring.wiring import Member, Wiring
+from stackd.net import desired_state as intent
+from stackd.net.desired_state import NetworkIntent, NetworkService, NodeNetworks
+from stackd.net.kernel import namespaces
+from stackd.net.kernel.nftables import Vigil
+from stackd.net.overlay import apply as kernel
+from stackd.net.overlay.endpoint import Endpoint
+from stackd.net.overlay.load_balancer import Balance
+from stackd.net.overlay.load_balancer_netlink import moves
+from stackd.net.overlay.plan import plugs_of
+from stackd.net.overlay.reconciler import Member, Wiring
 
 pytestmark = pytest.mark.needs("root", "net")
 

@@ -13,8 +13,8 @@ from typing import Any
 import msgspec
 import pytest
 from stackd.agent.executor.base import TaskContext
-from stackd.agent.executor.process.directory import TaskDirectory
-from stackd.agent.executor.process.rootless import trouble_with_images
+from stackd.agent.executor.process.plan.rootless import trouble_with_images
+from stackd.agent.executor.task_dir import TaskDirectory
 from stackd.base.errors import TaskFault
 from stackd.base.ids import BlobDigest
 from stackd.base.time import SECOND, Duration

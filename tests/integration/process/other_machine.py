@@ -16,7 +16,7 @@ from pathlib import Path
 
 sys.path.insert(0, str(Path(__file__).parents[2]))
 
-from stackd.net import publishing
+from stackd.net.ports import backend as publishing
 from stackd.spec.stack import Port
 
 from process_host import Bench, a_task, drive

@@ -8,7 +8,7 @@ from pathlib import Path
 
 from stackd.agent.executor.base import TaskContext
 from stackd.agent.executor.process import ProcessExecutor
-from stackd.api.dispatch import Assignment
+from stackd.api.agent.messages import Assignment
 from stackd.base.records import decoder
 from stackd.spec.stack import TaskSpec
 

@@ -10,8 +10,8 @@ import sys
 from pathlib import Path
 
 import pytest
-from stackd.agent.executor.process.channel import Monitor
-from stackd.agent.executor.process.directory import TaskDirectory
+from stackd.agent.executor.process.monitor_client import Monitor
+from stackd.agent.executor.task_dir import TaskDirectory
 from stackd.base.records import encode
 from test_process_ports import a_server, answers
 

@@ -18,11 +18,11 @@ import dns.rcode
 import dns.rrset
 import pytest
 from stackd.agent.executor.base import TaskContext
-from stackd.agent.executor.process.task import ProcessController
+from stackd.agent.executor.process.controller import ProcessController
 from stackd.base.ids import NodeId
 from stackd.base.time import SECOND
-from stackd.net.intent import Member, NodeNetworks
-from stackd.net.namespaces import inside
+from stackd.net.desired_state import Member, NodeNetworks
+from stackd.net.kernel.namespaces import inside
 from stackd.spec.stack import ContainerSpec, NetworkAttachment, NetworkSpec, TaskSpec
 
 from dns_builders import a_network, a_service

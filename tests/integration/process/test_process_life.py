@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 from stackd.agent.executor.base import TaskEnded
-from stackd.agent.executor.process.task import ProcessController
+from stackd.agent.executor.process.controller import ProcessController
 from stackd.base.errors import TaskFault
 from stackd.base.time import SECOND, Duration
 from stackd.spec.stack import Healthcheck

@@ -9,8 +9,8 @@ from typing import Any
 
 import pytest
 from stackd.agent.executor.base import TaskContext
-from stackd.agent.executor.process.task import ProcessController
-from stackd.net import publishing
+from stackd.agent.executor.process.controller import ProcessController
+from stackd.net.ports import backend as publishing
 from stackd.spec.stack import ContainerSpec, NetworkAttachment, NetworkSpec, Port, TaskSpec
 
 from node import free_port

@@ -10,11 +10,11 @@ from pathlib import Path
 import msgspec
 import pytest
 from stackd.agent.executor.base import TaskContext
-from stackd.agent.executor.process.directory import TaskDirectory
-from stackd.api.dispatch import KNOWS_NETWORKS
+from stackd.agent.executor.task_dir import TaskDirectory
+from stackd.api.agent.messages import KNOWS_NETWORKS
 from stackd.base.errors import TaskFault
 from stackd.base.ids import NetworkId, NodeId, ServiceId
-from stackd.net.intent import Member, NetworkIntent, NetworkService, NodeNetworks
+from stackd.net.desired_state import Member, NetworkIntent, NetworkService, NodeNetworks
 
 import network_churn
 from process_host import Bench, a_task, drive, joined, no_traces, output_of, until_logged

@@ -5,8 +5,8 @@ from __future__ import annotations
 from pathlib import Path
 
 import pytest
-from stackd.agent.executor.running import Command
-from stackd.api.taskrequest import read_request
+from stackd.agent.executor.exec import Command
+from stackd.api.agent.task_request import read_request
 
 from opened_tasks import is_open, said
 from process_host import Bench, drive, sh

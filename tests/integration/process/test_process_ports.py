@@ -14,8 +14,8 @@ from pathlib import Path
 import pytest
 from stackd.agent.executor.base import TaskContext
 from stackd.base.errors import TaskFault
-from stackd.net import publishing
-from stackd.net.sandbox import HostNetwork
+from stackd.net.bridge.host_network import HostNetwork
+from stackd.net.ports import backend as publishing
 from stackd.spec.stack import Port, PublishMode
 
 from node import free_port

@@ -16,7 +16,7 @@ from pathlib import Path
 import msgspec
 import pytest
 from stackd.agent.executor.base import TaskContext
-from stackd.net.namespaces import inside
+from stackd.net.kernel.namespaces import inside
 from stackd.spec.stack import NetworkSpec
 
 from process_host import SECONDS, Bench, a_task, drive, joined, no_traces, traces, until, until_logged

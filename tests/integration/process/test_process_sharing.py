@@ -12,10 +12,10 @@ from pathlib import Path
 
 import pytest
 from stackd.agent.executor.base import TaskContext
-from stackd.agent.executor.process.task import ProcessController
+from stackd.agent.executor.process.controller import ProcessController
 from stackd.base.errors import TaskFault
 from stackd.base.time import SECOND, Duration
-from stackd.net import publishing
+from stackd.net.ports import backend as publishing
 from stackd.spec.stack import Healthcheck, Mount, MountType, Port, PublishMode
 
 from node import free_port

@@ -10,13 +10,13 @@ from collections.abc import Awaitable, Callable
 from typing import Any
 
 import pytest
-from stackd.api.local import Invitation, InviteRequest
+from stackd.api.node import Invitation, InviteRequest
 from stackd.base.errors import NotFound, Refused
 from stackd.daemon.clock import SystemClock
-from stackd.daemon.pageport import Node, PagePort
+from stackd.daemon.listeners.dashboard import Node, PagePort
 from stackd.engine.admit.inputs import FoundAuthority, PutUser, RemoveUser
 from stackd.engine.state.values import SYSTEM, UserRole
-from stackd.manager.authority import Issuer, new_authority
+from stackd.manager.auth.issuer import Issuer, new_authority
 from stackd.security.keys import Purpose
 from stackd.simulation.stacks import a_service, a_stack
 

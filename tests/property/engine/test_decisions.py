@@ -13,14 +13,7 @@ from hypothesis import HealthCheck, given
 from hypothesis import settings as options
 from hypothesis import strategies as st
 from stackd.base.time import SECOND, Duration
-from stackd.engine.admit.inputs import (
-    ForceUpdate,
-    Input,
-    RemoveService,
-    RemoveStack,
-    RollbackService,
-    ScaleService,
-)
+from stackd.engine.admit.inputs import ForceUpdate, Input, RemoveService, RemoveStack, RollbackService, ScaleService
 from stackd.engine.state.taskstate import TaskState
 from stackd.engine.state.values import Availability
 from stackd.spec.stack import (

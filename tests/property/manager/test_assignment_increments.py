@@ -8,12 +8,12 @@ from collections.abc import Iterable
 import msgspec
 from hypothesis import given, settings
 from hypothesis import strategies as st
-from stackd.api.dispatch import Assignment, Assignments
+from stackd.api.agent.messages import Assignment, Assignments
 from stackd.base.ids import BlobDigest, NetworkId, SpecDigest, TaskId
 from stackd.base.time import Instant
 from stackd.engine.state.model import Network
 from stackd.engine.state.taskstate import DESIRED, TaskState
-from stackd.manager.assignments import NodeAssignments
+from stackd.manager.dispatcher.assignments import NodeAssignments
 from stackd.spec.stack import NetworkAttachment, NetworkSpec, TaskSpec
 
 from manager_builders import NODE, Desk, a_secret, a_service, a_spec, a_spec_row, a_task, a_task_status, opened

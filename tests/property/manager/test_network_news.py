@@ -6,7 +6,7 @@ import random
 
 from hypothesis import given, settings
 from hypothesis import strategies as st
-from stackd.api.dispatch import KNOWS_NETWORKS, SPANS_NETWORKS
+from stackd.api.agent.messages import KNOWS_NETWORKS, SPANS_NETWORKS
 from stackd.base.ids import NetworkId, NodeId, ServiceId, TaskId
 from stackd.base.records import encode
 from stackd.base.time import Instant
@@ -16,8 +16,8 @@ from stackd.engine.state.store import Changes, Store, Transaction
 from stackd.engine.state.taskstate import DESIRED, TaskState
 from stackd.engine.state.values import Attachment, NodeDescription, NodeState
 from stackd.engine.state.view import TABLE_OF
-from stackd.manager.networks import Directory, NodeNews
-from stackd.net.intent import known_after
+from stackd.manager.networks.node_updates import Directory, NodeNews
+from stackd.net.desired_state import known_after
 from stackd.spec.digest import spec_digest
 from stackd.spec.stack import NetworkAttachment, NetworkSpec, Pool, ServiceSettings, TaskSpec
 

@@ -7,7 +7,7 @@ from collections.abc import Callable, Iterator
 from dataclasses import dataclass, field
 
 from stackd.base.ids import NetworkId
-from stackd.net.wiring.plan import (
+from stackd.net.overlay.plan import (
     AddNetwork,
     Bridge,
     Configure,

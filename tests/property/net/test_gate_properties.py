@@ -6,7 +6,7 @@ from ipaddress import IPv4Network
 
 from hypothesis import given
 from hypothesis import strategies as st
-from stackd.net.wiring.gate import Gate, let_in
+from stackd.net.overlay.isolation import Gate, let_in
 
 OWN = IPv4Network("10.213.0.0/20")
 NETWORKS = st.frozensets(st.sampled_from(("back", "front", "third")))

@@ -10,7 +10,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 from kernel_model import KernelModel
 from stackd.base.ids import NetworkId
-from stackd.net.wiring.plan import Configure, Plug, plan
+from stackd.net.overlay.plan import Configure, Plug, plan
 
 ENDPOINTS, NETWORKS = ("one", "two", "three"), tuple(map(NetworkId, ("back", "front", "third")))
 

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from stackd.agent.fitness import LASTING_SECONDS, RELAPSE_SECONDS, REST_FIRST_SECONDS, REST_MAX_SECONDS, Fitness
+from stackd.agent.node_health import LASTING_SECONDS, RELAPSE_SECONDS, REST_FIRST_SECONDS, REST_MAX_SECONDS, Fitness
 from stackd.engine.state.values import NodeTrouble
 
 AWAY = NodeTrouble(reason="no answer from its engine", unattended=True)

@@ -8,9 +8,9 @@ from collections.abc import Awaitable, Callable
 
 import msgspec
 import pytest
-from stackd.agent.taskfiles import StoredTask
-from stackd.api.dispatch import LOG_WINDOW, Goodbye, Heartbeat, LogChunk, LogRequest
-from stackd.api.stream import StreamClosed
+from stackd.agent.tasks.state_store import StoredTask
+from stackd.api.agent.messages import LOG_WINDOW, Goodbye, Heartbeat, LogChunk, LogRequest
+from stackd.api.rpc.stream import StreamClosed
 from stackd.base.ids import TaskId
 from stackd.base.time import Duration, Instant, seconds
 from stackd.engine.state.taskstate import TaskState

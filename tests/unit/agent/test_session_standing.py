@@ -6,9 +6,9 @@ import asyncio
 import random
 from typing import Any
 
-from stackd.agent.session import Agent
-from stackd.api.dispatch import FromAgent, FromManager, Heartbeat, Hello, Renewal, Standing, Welcome
-from stackd.api.stream import Stream, memory_pair
+from stackd.agent.agent import Agent
+from stackd.api.agent.messages import FromAgent, FromManager, Heartbeat, Hello, Renewal, Standing, Welcome
+from stackd.api.rpc.stream import Stream, memory_pair
 from stackd.base.time import SECOND, Duration, Instant
 from stackd.engine.state.values import NodeCertificate, Role
 from stackd.simulation.executor import FakeExecutor

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from stackd.daemon.engineway import rewritten
+from stackd.daemon.engine_proxy import rewritten
 
 
 def test_a_version_that_the_engine_no_longer_speaks_becomes_its_oldest() -> None:

@@ -15,8 +15,8 @@ from stackd.base.errors import Refused
 from stackd.base.ids import NodeId
 from stackd.daemon import executors
 from stackd.daemon.executors import build_executor, choose_executor, docker_host, engine_of
-from stackd.daemon.identity import Identity
 from stackd.daemon.options import UpOptions
+from stackd.daemon.state.identity import Identity
 
 from fake_engine import fake_engine
 

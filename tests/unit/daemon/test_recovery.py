@@ -7,10 +7,10 @@ from pathlib import Path
 
 import pytest
 from stackd.base.errors import Refused, StackdError
-from stackd.daemon.home import Home, NodeMode
-from stackd.daemon.identity import new_identity
 from stackd.daemon.options import UpOptions
 from stackd.daemon.recovery import back_up, force_new, restore_node
+from stackd.daemon.state.data_dir import Home, NodeMode
+from stackd.daemon.state.identity import new_identity
 from stackd.raft.backup import open_backup
 from stackd.raft.directory import DirectoryLock
 from stackd.raft.membership import Membership

@@ -26,7 +26,7 @@ from stackd.engine.state.manifest import ServiceManifest, StackManifest
 from stackd.engine.state.model import Blob, Revision, SpecRow
 from stackd.engine.state.taskstate import TaskState
 from stackd.engine.state.values import Owner, Principal, PrincipalKind, RevisionState
-from stackd.manager.present import shown_stacks
+from stackd.manager.views import shown_stacks
 from stackd.spec.digest import blob_digest, spec_digest
 from stackd.spec.stack import (
     REPLICAS_MAX,

@@ -5,15 +5,7 @@ from __future__ import annotations
 import msgspec
 import pytest
 from stackd.base.time import SECOND, Duration
-from stackd.engine.admit.inputs import (
-    ForceUpdate,
-    FullPass,
-    Rejected,
-    RemoveService,
-    ReportTasks,
-    ScaleService,
-    UpdateNode,
-)
+from stackd.engine.admit.inputs import ForceUpdate, FullPass, Rejected, RemoveService, ReportTasks, ScaleService, UpdateNode
 from stackd.engine.state.status import TaskStatus
 from stackd.engine.state.taskstate import TaskState
 from stackd.engine.state.values import Availability

@@ -24,16 +24,7 @@ from stackd.engine.state.model import Blob, SpecRow
 from stackd.engine.state.taskstate import TaskState
 from stackd.engine.step import step
 from stackd.spec.digest import blob_digest, spec_digest
-from stackd.spec.stack import (
-    ExternalKind,
-    FailureAction,
-    FileRef,
-    Mount,
-    MountType,
-    Port,
-    ServiceMode,
-    UpdateConfig,
-)
+from stackd.spec.stack import ExternalKind, FailureAction, FileRef, Mount, MountType, Port, ServiceMode, UpdateConfig
 
 from engine_builders import BAD, ENDING, SOMEBODY, ToyCluster, a_spec, settings
 from engine_releases import COMPLETED, JOB, STARTED, after, migrated, run_of

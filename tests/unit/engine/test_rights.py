@@ -23,7 +23,7 @@ from stackd.engine.admit.inputs import (
 from stackd.engine.state.model import Blob, Secret, Source, SpecRow, Stack
 from stackd.engine.state.policy import EVERYTHING
 from stackd.engine.state.values import Owner, Principal, PrincipalKind, SourceKind, UserRole
-from stackd.manager.apart import warnings_of
+from stackd.manager.views.warnings import warnings_of
 from stackd.spec.digest import spec_digest
 from stackd.spec.stack import ContainerSpec, FileRef, Mount, MountType, TaskSpec
 

@@ -8,15 +8,15 @@ from collections.abc import Awaitable, Callable
 from dataclasses import dataclass
 from typing import Any
 
-from stackd.api.dispatch import Assignments, Goodbye, Welcome
-from stackd.api.stream import memory_pair
+from stackd.api.agent.messages import Assignments, Goodbye, Welcome
+from stackd.api.rpc.stream import memory_pair
 from stackd.base.errors import Unavailable
 from stackd.engine.state.model import Node
 from stackd.engine.state.store import Store
 from stackd.engine.state.values import NodeState
-from stackd.manager.duty import RETRY_SECONDS, Duty
+from stackd.manager.core.controller import RETRY_SECONDS, Duty
+from stackd.manager.core.writer import Writer
 from stackd.manager.leader import NOT_LEADING, LeaderDuty, LeaderRole
-from stackd.manager.writer import Writer
 from stackd.raft.ensemble import Ensemble, Pace
 from stackd.simulation.loop import EPOCH, VirtualClock, run
 

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from stackd.base.ids import NetworkId, ServiceId
-from stackd.net.intent import NetworkIntent, NetworkService, NodeNetworks, known_after
+from stackd.net.desired_state import NetworkIntent, NetworkService, NodeNetworks, known_after
 
 FRONT, BACK = NetworkId("front"), NetworkId("back")
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from concurrent.futures import Future
 
-from stackd.net.settling import tell
+from stackd.net.waiters import tell
 
 
 def test_who_has_stopped_waiting_keeps_no_other_from_being_told() -> None:

@@ -12,14 +12,7 @@ from stackd.base.ids import NodeId
 from stackd.base.time import DAY, HOUR, MINUTE, SECOND, Duration, Instant
 from stackd.engine.state.values import Role
 from stackd.security.authority import NODE_LIFE_NS, ROOT_LIFE_NS, Authority, Root
-from stackd.security.identity import (
-    NodeIdentity,
-    NodeKey,
-    read_certificate,
-    renew_at,
-    retry_after,
-    verify_certificate,
-)
+from stackd.security.identity import NodeIdentity, NodeKey, read_certificate, renew_at, retry_after, verify_certificate
 
 NOW = Instant(1_800_000_000 * SECOND)
 WORKER = NodeIdentity(NodeId("w" * 25), Role.WORKER, "cluster1")

@@ -6,8 +6,8 @@ import asyncio
 from contextlib import AbstractAsyncContextManager
 
 import pytest
-from stackd.api.dispatch import Heartbeat
-from stackd.api.stream import StreamClosed
+from stackd.api.agent.messages import Heartbeat
+from stackd.api.rpc.stream import StreamClosed
 from stackd.simulation.loop import run
 from stackd.simulation.wire import Wire
 

@@ -18,7 +18,7 @@ from pathlib import Path
 import pytest
 from stackd import __version__
 from stackd.base.time import Instant
-from stackd.cli.invocation import Invocation
+from stackd.cli.core.invocation import Invocation
 from stackd.cli.main import run
 
 MISTAKES = Path(__file__).parents[2] / "fixtures" / "mistakes"

@@ -9,13 +9,13 @@ import urllib.request
 from collections.abc import AsyncIterator
 from pathlib import Path
 
-from stackd.api.calls import answers
-from stackd.api.client import Client
-from stackd.api.control import SYNC, WHO, SyncRequest
-from stackd.api.method import Caller, Empty
-from stackd.api.picture import PICTURE, PictureNews
+from stackd.api.control.dashboard import PICTURE, PictureNews
+from stackd.api.control.service import SYNC, WHO, SyncRequest
+from stackd.api.rpc.method import Caller, Empty
+from stackd.api.rpc.router import answers
+from stackd.api.transport.client import Client
 from stackd.api.views import CallerView, StatusView
-from stackd.web.site import serve_page
+from stackd.web.server import serve_page
 
 from cli_control import a_status
 from control_server import Daemon

@@ -8,7 +8,7 @@ import zlib
 from collections.abc import AsyncGenerator
 
 from stackd.http.messages import Head, Response
-from stackd.web.packing import packed
+from stackd.web.compression import packed
 
 
 def asked(encoding: str) -> Head:

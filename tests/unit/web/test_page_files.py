@@ -7,7 +7,7 @@ import re
 from pathlib import Path
 
 import stackd.web
-from stackd.web.deeds import DEEDS
+from stackd.web.actions import DEEDS
 
 PAGE = Path(stackd.web.__file__).parent / "page"
 SCRIPTS = {path.name: path.read_text() for path in (PAGE / "js").glob("*.js")}

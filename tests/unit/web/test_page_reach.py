@@ -10,15 +10,15 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from stackd.api.calls import answers
-from stackd.api.client import Client
-from stackd.api.control import EVENTS, WHO, EventsRequest
-from stackd.api.method import Caller, Empty
-from stackd.api.picture import PICTURE, PictureNews
+from stackd.api.control.dashboard import PICTURE, PictureNews
+from stackd.api.control.service import EVENTS, WHO, EventsRequest
+from stackd.api.rpc.method import Caller, Empty
+from stackd.api.rpc.router import answers
+from stackd.api.transport.client import Client
 from stackd.api.views import CallerView, EventView
 from stackd.base.errors import Refused, StackdError
-from stackd.web.reach import FromHere
-from stackd.web.watching import follow_picture
+from stackd.web.cluster_client import FromHere
+from stackd.web.updates import follow_picture
 
 from cli_control import MemoryDaemon, a_service, an_event
 from control_server import Daemon

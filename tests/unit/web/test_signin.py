@@ -6,8 +6,8 @@ from typing import Any
 
 import pytest
 from stackd.http.messages import Head, HttpError
-from stackd.web.reach import Cluster
-from stackd.web.signin import CODE_SECONDS, Place, SignIn
+from stackd.web.cluster_client import Cluster
+from stackd.web.sessions import CODE_SECONDS, Place, SignIn
 
 HERE = "http://127.0.0.1:8400"
 THERE = "https://stackd.example.com"

@@ -11,7 +11,7 @@ engine      lanes of threads for calls, the event thread
 client      the one door to docker-py
 """
 
-from stackd.agent.executor.docker.client import engine_version, ping, way_of_networks
+from stackd.agent.executor.docker.engine.client import engine_version, ping, way_of_networks
 from stackd.agent.executor.docker.executor import DockerExecutor
 
 __all__ = ["DockerExecutor", "engine_version", "ping", "way_of_networks"]

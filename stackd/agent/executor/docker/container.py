@@ -7,12 +7,12 @@ from collections.abc import Callable
 from concurrent.futures import Future
 from typing import Any, TypeVar
 
-from stackd.agent.executor.docker.body import DATA_LABEL, TASK_LABEL
-from stackd.agent.executor.docker.client import EngineRefused
-from stackd.agent.executor.docker.faults import faults
+from stackd.agent.executor.docker.engine.client import EngineRefused
+from stackd.agent.executor.docker.engine.container_config import DATA_LABEL, TASK_LABEL
+from stackd.agent.executor.docker.engine.errors import faults
+from stackd.agent.executor.docker.engine.events import Watched
+from stackd.agent.executor.docker.engine.records import Container
 from stackd.agent.executor.docker.host import DockerHost
-from stackd.agent.executor.docker.spec import Container
-from stackd.agent.executor.docker.watch import Watched
 from stackd.base.errors import Retry, TaskFault
 from stackd.base.ids import TaskId
 

@@ -17,31 +17,31 @@ from pathlib import Path
 import msgspec
 
 from stackd.agent.executor.base import Controller, TaskContext
-from stackd.agent.executor.docker.adoption import Adoption
-from stackd.agent.executor.docker.body import DATA_LABEL, FRONTED
-from stackd.agent.executor.docker.client import PING_SECONDS, EngineRefused
-from stackd.agent.executor.docker.engine import DockerEngine
-from stackd.agent.executor.docker.faults import faults
-from stackd.agent.executor.docker.files import TaskFiles, memory_directory
-from stackd.agent.executor.docker.foreign import ForeignContainers
-from stackd.agent.executor.docker.front import Front, Listening
-from stackd.agent.executor.docker.guests import Guests
-from stackd.agent.executor.docker.home import why_not_ours
+from stackd.agent.executor.docker.adoption.adoption import Adoption
+from stackd.agent.executor.docker.adoption.foreign_containers import ForeignContainers
+from stackd.agent.executor.docker.adoption.records import Ledger
+from stackd.agent.executor.docker.adoption.swarm_migration import Moves
+from stackd.agent.executor.docker.attached_containers import Guests
+from stackd.agent.executor.docker.controller import DockerController
+from stackd.agent.executor.docker.engine.client import PING_SECONDS, EngineRefused
+from stackd.agent.executor.docker.engine.container_config import DATA_LABEL, FRONTED
+from stackd.agent.executor.docker.engine.engine import DockerEngine
+from stackd.agent.executor.docker.engine.errors import faults
+from stackd.agent.executor.docker.engine.events import ContainerWatch
+from stackd.agent.executor.docker.engine.host_network import why_not_ours
+from stackd.agent.executor.docker.engine.records import ContainerEvent
 from stackd.agent.executor.docker.host import DockerHost
 from stackd.agent.executor.docker.images import Images
-from stackd.agent.executor.docker.ledger import Ledger
-from stackd.agent.executor.docker.logins import EngineLogins
-from stackd.agent.executor.docker.moves import Moves
-from stackd.agent.executor.docker.networks import DockerNetworks
-from stackd.agent.executor.docker.spec import ContainerEvent
-from stackd.agent.executor.docker.strangers import in_words
-from stackd.agent.executor.docker.task import DockerController
-from stackd.agent.executor.docker.tasknetworks import TaskNetworks
-from stackd.agent.executor.docker.watch import ContainerWatch
-from stackd.agent.executor.processes import trouble_of_host
-from stackd.agent.executor.pushed import PushedImages
-from stackd.api.dispatch import KNOWS_NETWORKS, REMOVES_VOLUMES
-from stackd.api.swarm import MOVES_STACKS, SwarmRequest, SwarmView
+from stackd.agent.executor.docker.network.bridges import DockerNetworks
+from stackd.agent.executor.docker.network.overlay import TaskNetworks
+from stackd.agent.executor.docker.network.shared_ports import Front, Listening
+from stackd.agent.executor.docker.orphans import in_words
+from stackd.agent.executor.docker.registry_logins import EngineLogins
+from stackd.agent.executor.docker.secret_files import TaskFiles, memory_directory
+from stackd.agent.executor.pid_limit import trouble_of_host
+from stackd.agent.executor.pushed_images import PushedImages
+from stackd.api.agent.messages import KNOWS_NETWORKS, REMOVES_VOLUMES
+from stackd.api.control.swarm_migration import MOVES_STACKS, SwarmRequest, SwarmView
 from stackd.base.errors import TaskFault
 from stackd.base.ids import TaskId
 from stackd.base.time import SECOND
@@ -49,7 +49,7 @@ from stackd.engine.schedule.filters import ON_ONE_ADDRESS, SHARES_PORTS
 from stackd.engine.state.status import TaskStatus
 from stackd.engine.state.values import Attachment, NodeDescription, NodeTrouble, PushedImage
 from stackd.images.logins import Logins
-from stackd.net.intent import NetworkSight, NodeNetworks
+from stackd.net.desired_state import NetworkSight, NodeNetworks
 from stackd.spec.stack import CONTAINER, Resources
 
 THOROUGH_SECONDS = 30.0

@@ -6,15 +6,15 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from pathlib import Path
 
-from stackd.agent.executor.docker.adoption import Adoption
-from stackd.agent.executor.docker.engine import DockerEngine
-from stackd.agent.executor.docker.files import TaskFiles
-from stackd.agent.executor.docker.front import Front
+from stackd.agent.executor.docker.adoption.adoption import Adoption
+from stackd.agent.executor.docker.adoption.swarm_migration import Moves
+from stackd.agent.executor.docker.engine.engine import DockerEngine
+from stackd.agent.executor.docker.engine.events import ContainerWatch
 from stackd.agent.executor.docker.images import Images
-from stackd.agent.executor.docker.moves import Moves
-from stackd.agent.executor.docker.networks import DockerNetworks
-from stackd.agent.executor.docker.tasknetworks import TaskNetworks
-from stackd.agent.executor.docker.watch import ContainerWatch
+from stackd.agent.executor.docker.network.bridges import DockerNetworks
+from stackd.agent.executor.docker.network.overlay import TaskNetworks
+from stackd.agent.executor.docker.network.shared_ports import Front
+from stackd.agent.executor.docker.secret_files import TaskFiles
 from stackd.engine.state.values import NodeDescription
 
 

@@ -5,11 +5,11 @@ from __future__ import annotations
 import asyncio
 import logging
 
-from stackd.agent.executor.docker.client import EngineRefused
-from stackd.agent.executor.docker.engine import DockerEngine
-from stackd.agent.executor.docker.logins import EngineLogins
-from stackd.agent.executor.pulls import Pulls, by_tag
-from stackd.agent.executor.pushed import PushedImages
+from stackd.agent.executor.docker.engine.client import EngineRefused
+from stackd.agent.executor.docker.engine.engine import DockerEngine
+from stackd.agent.executor.docker.registry_logins import EngineLogins
+from stackd.agent.executor.pull_policy import Pulls, by_tag
+from stackd.agent.executor.pushed_images import PushedImages
 from stackd.base.errors import StackdError, TaskFault
 from stackd.engine.state.values import PushedImage
 from stackd.spec.stack import ContainerSpec

@@ -15,7 +15,7 @@ import signal
 import socket
 from functools import partial
 
-from stackd.agent.executor.monitor.names import Names, receive_with
+from stackd.agent.executor.monitor.dns_sockets import Names, receive_with
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:

@@ -25,7 +25,8 @@ if __name__ == "__main__":
 
 import tarfile
 
-from stackd.agent.executor.monitor import kernel, users
+from stackd.agent.executor.monitor import kernel
+from stackd.agent.executor.monitor.rootfs import users
 from stackd.content.copies import Unfit, base_of, pack, unpack
 from stackd.images import userns
 

@@ -17,9 +17,11 @@ import select
 import signal
 import time
 
-from stackd.agent.executor.monitor import kernel, root, users
+from stackd.agent.executor.monitor import kernel
 from stackd.agent.executor.monitor.disk import is_full
 from stackd.agent.executor.monitor.launch import ExecFailed, Launcher
+from stackd.agent.executor.monitor.rootfs import build as root
+from stackd.agent.executor.monitor.rootfs import users
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:

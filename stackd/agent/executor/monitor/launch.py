@@ -11,7 +11,7 @@ from stackd.agent.executor.monitor import kernel
 TYPE_CHECKING = False
 if TYPE_CHECKING:
     from stackd.agent.executor.monitor.plan import Plan
-    from stackd.agent.executor.monitor.users import TaskUser
+    from stackd.agent.executor.monitor.rootfs.users import TaskUser
 
     Streams = tuple[int, int, int]
     """Input, output, errors."""

@@ -24,11 +24,11 @@ from functools import partial
 from types import SimpleNamespace
 
 from stackd.agent.executor.monitor import kernel
+from stackd.agent.executor.monitor.dns_sockets import Names, receive_with
 from stackd.agent.executor.monitor.files import read, write
 from stackd.agent.executor.monitor.identity import identity
 from stackd.agent.executor.monitor.init import Init, refusal
-from stackd.agent.executor.monitor.logfile import LogFile, NoLog
-from stackd.agent.executor.monitor.names import Names, receive_with
+from stackd.agent.executor.monitor.log_file import LogFile, NoLog
 from stackd.agent.executor.monitor.ports import Ports
 
 TYPE_CHECKING = False

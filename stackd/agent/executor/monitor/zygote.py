@@ -27,7 +27,7 @@ def main(room: str) -> None:
     requests = socket.socket(fileno=0)
     signal.signal(signal.SIGCHLD, signal.SIG_IGN)  # the kernel forgets them by itself
     title = _last_word(os.fsencode(room))
-    import stackd.net.dns.standin  # noqa: F401 - each monitor of a task with names would load it for itself
+    import stackd.net.dns.fallback  # noqa: F401 - each monitor of a task with names would load it for itself
 
     gc.freeze()
     gc.disable()  # a collection would copy the pages that all share

@@ -13,21 +13,21 @@ import os
 from collections.abc import Callable, Sequence
 from pathlib import Path
 
-from stackd.agent.cgroup import CGROUP_ROOT, Groups, detect
 from stackd.agent.executor.base import Controller, TaskContext
-from stackd.agent.executor.process.ghosts import end_ghosts
+from stackd.agent.executor.pid_limit import trouble_of_host
+from stackd.agent.executor.process.cgroups import CGROUP_ROOT, Groups, detect
+from stackd.agent.executor.process.controller import ProcessController
 from stackd.agent.executor.process.host import ProcessHost
-from stackd.agent.executor.process.rootless import may_isolate, trouble_with_images
-from stackd.agent.executor.process.task import ProcessController
-from stackd.agent.executor.processes import trouble_of_host
-from stackd.agent.executor.pushed import PushedImages
-from stackd.api.swarm import SwarmRequest, SwarmView
+from stackd.agent.executor.process.orphans import end_ghosts
+from stackd.agent.executor.process.plan.rootless import may_isolate, trouble_with_images
+from stackd.agent.executor.pushed_images import PushedImages
+from stackd.api.control.swarm_migration import SwarmRequest, SwarmView
 from stackd.base.ids import TaskId
 from stackd.engine.state.status import TaskStatus
 from stackd.engine.state.values import Attachment, NodeDescription, NodeTrouble, PushedImage
 from stackd.images.logins import Logins
-from stackd.net.intent import NetworkSight, NodeNetworks
-from stackd.net.publishing import find_publishing
+from stackd.net.desired_state import NetworkSight, NodeNetworks
+from stackd.net.ports.backend import find_publishing
 
 log = logging.getLogger(__name__)
 

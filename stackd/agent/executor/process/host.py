@@ -19,26 +19,26 @@ from pathlib import Path
 
 import msgspec
 
-from stackd.agent.cgroup import Group, Groups
-from stackd.agent.executor.process.clusternetworks import ClusterNetworks, endpoint_name
-from stackd.agent.executor.process.directory import PortRecord, TaskDirectory, TaskRecord
+from stackd.agent.executor.network.dns import Resolving
+from stackd.agent.executor.network.dynamic_ports import listens_nobody
+from stackd.agent.executor.network.listeners import in_use
+from stackd.agent.executor.network.overlay import ClusterNetworks, endpoint_name
+from stackd.agent.executor.process.cgroups import Group, Groups
 from stackd.agent.executor.process.images import Images
-from stackd.agent.executor.process.listeners import in_use
-from stackd.agent.executor.process.resolving import Resolving
-from stackd.agent.executor.process.rootless import trouble_with_images
-from stackd.agent.executor.process.spec import HOST, volume_data
+from stackd.agent.executor.process.plan.build import HOST, volume_data
+from stackd.agent.executor.process.plan.rootless import trouble_with_images
 from stackd.agent.executor.process.zygote import Zygote
-from stackd.agent.ports import listens_nobody
-from stackd.api.dispatch import REMOVES_VOLUMES
+from stackd.agent.executor.task_dir import PortRecord, TaskDirectory, TaskRecord
+from stackd.api.agent.messages import REMOVES_VOLUMES
 from stackd.base.errors import Retry, StackdError, TaskFault
 from stackd.base.ids import TaskId
 from stackd.base.time import SECOND
 from stackd.engine.schedule.filters import SHARES_PORTS, SHARES_TOLD_PORTS
 from stackd.engine.state.policy import lies_in
 from stackd.engine.state.values import NodeDescription
-from stackd.net.ports import PublishedPort
-from stackd.net.relays import PortUnusable, Relays
-from stackd.net.sandbox import HostNetwork
+from stackd.net.bridge.host_network import HostNetwork
+from stackd.net.ports.relay_client import PortUnusable, Relays
+from stackd.net.ports.rules import PublishedPort
 from stackd.spec.stack import CONTAINER, Mount, MountType, Port, Resources
 
 log = logging.getLogger(__name__)

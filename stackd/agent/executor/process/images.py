@@ -9,9 +9,9 @@ import threading
 from concurrent.futures import Future
 from pathlib import Path
 
-from stackd.agent.executor.process.rootless import may_isolate, trouble_with_images
-from stackd.agent.executor.pulls import Pulls, by_tag
-from stackd.agent.executor.pushed import PushedImages
+from stackd.agent.executor.process.plan.rootless import may_isolate, trouble_with_images
+from stackd.agent.executor.pull_policy import Pulls, by_tag
+from stackd.agent.executor.pushed_images import PushedImages
 from stackd.base.errors import Retry, StackdError, TaskFault
 from stackd.engine.state.values import PushedImage
 from stackd.images.logins import Logins

@@ -1,4 +1,4 @@
-"""Reading a task's log while its monitor may be writing and rotating it (format: stackd.agent.executor.monitor.logfile).
+"""Reading a task's log while its monitor may be writing and rotating it (format: stackd.agent.executor.monitor.log_file).
 
 No more than a block of lines, or the last ones asked for, is in memory at a time. Whoever follows is woken by inotify
 on the task's directory, not by polling.
@@ -15,8 +15,8 @@ from collections.abc import AsyncIterator, Iterator, Sequence
 from itertools import chain
 from pathlib import Path
 
-from stackd.agent.executor.process.channel import Monitor
-from stackd.api.dispatch import LogLine
+from stackd.agent.executor.process.monitor_client import Monitor
+from stackd.api.agent.messages import LogLine
 from stackd.base.time import Instant
 
 _READ_BYTES = 1 << 15

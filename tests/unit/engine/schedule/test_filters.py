@@ -11,16 +11,7 @@ from stackd.engine.schedule.filters import FETCHES_FILES
 from stackd.engine.schedule.placement import Discount, NodeInfo
 from stackd.engine.state.ledger import is_open
 from stackd.engine.state.values import Availability, NodeState
-from stackd.spec.stack import (
-    ContainerSpec,
-    GenericResource,
-    LogDriver,
-    Mount,
-    MountType,
-    Placement,
-    Resources,
-    TaskSpec,
-)
+from stackd.spec.stack import ContainerSpec, GenericResource, LogDriver, Mount, MountType, Placement, Resources, TaskSpec
 
 from schedule_builders import a_group, a_node, a_spec, a_task, listeners, place
 

@@ -1,0 +1,513 @@
+"""The agent: keeps this node's tasks as the manager last said, and stays in touch with a manager.
+
+Two lives that depend on each other as little as possible. The workers run from the first moment to the last, with or
+without a manager: a lost connection touches no task. Sessions come and go: each opens with `Hello`, gets a complete set of
+assignments, then increments; when anything is wrong the session ends and the next one starts over.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import zlib
+from collections.abc import Awaitable, Callable
+from pathlib import Path
+from typing import assert_never
+
+import msgspec
+
+from stackd import __version__
+from stackd.agent.exec import Commands
+from stackd.agent.executor.base import Executor
+from stackd.agent.ingress import EntryNode
+from stackd.agent.logs import LogStreams
+from stackd.agent.node_health import Fitness
+from stackd.agent.routing_mesh import PortMesh, report_networks, say_settled
+from stackd.agent.swarm_migration import take_step
+from stackd.agent.tasks.lease import Lease, LeaseNote
+from stackd.agent.tasks.mounted_files import SideFiles
+from stackd.agent.tasks.state_store import TaskStateStore
+from stackd.agent.tasks.status_reporter import Reporter
+from stackd.agent.tasks.task_set import OutOfStep, Workforce
+from stackd.agent.volumes.backups import VolumeKeeper
+from stackd.agent.volumes.paused_tasks import Holding
+from stackd.agent.volumes.removal import remove_volumes
+from stackd.agent.volumes.requests import VolumeWorks
+from stackd.api.agent.messages import (
+    OPENS_TASKS,
+    RUNS_COMMANDS,
+    Assignments,
+    CommandInput,
+    CommandRequest,
+    FromAgent,
+    FromManager,
+    Goodbye,
+    Heartbeat,
+    Hello,
+    LogRequest,
+    NetworkQuestion,
+    RemoveVolumes,
+    Renewal,
+    Settle,
+    Standing,
+    SwarmQuestion,
+    Welcome,
+)
+from stackd.api.agent.volumes import MAKES_BACKUPS, VolumeRequest
+from stackd.api.rpc.stream import Stream, StreamClosed
+from stackd.backup.restic import is_installed
+from stackd.base.errors import StackdError, Unavailable
+from stackd.base.ids import Entropy, NodeId
+from stackd.base.time import SECOND, Duration, SteadyClock
+from stackd.engine.schedule.filters import FETCHES_FILES
+from stackd.engine.state.values import NodeCertificate, NodeDescription, NodeTrouble
+from stackd.ingress.desired_state import NodeEntry
+from stackd.net.desired_state import NodeNetworks
+from stackd.net.routing_mesh.desired_state import NodeEntrances
+
+log = logging.getLogger(__name__)
+
+BACKOFF_FIRST_SECONDS = 0.1
+BACKOFF_MAX_SECONDS = 8.0
+"""Pauses between attempts to connect double within these bounds (semantics 17); each is shortened at random by up to half,
+so that the nodes of a cluster don't come back in step."""
+
+WELCOME_SECONDS = 10.0
+"""A manager that doesn't answer a `Hello` within this is taken for gone."""
+
+SILENT_HEARTBEATS = 3
+"""A manager that has answered nothing for so many heartbeats has gone, or has forgotten the session while the connection
+stands."""
+
+DESCRIBE_SECONDS = 20.0
+"""The host is looked at again this often (semantics 17)."""
+
+HEARTBEAT_SPREAD = 0.1
+"""Heartbeats come earlier by up to this share of their period, on each node by another (semantics 16): nodes that lost their
+leader in the same moment don't stay in step."""
+
+WELL_LOOK_SECONDS = 3.0
+SICK_LOOK_SECONDS = 1.0
+"""How often the node is asked whether it can do its work, while it can and while it can't."""
+
+LEASE_LOOK_SECONDS = 1.0
+"""How often the lease is looked at where tasks depend on it: whoever waits for its end doesn't count what a machine sleeps."""
+
+Connect = Callable[[], Awaitable[Stream[FromManager, FromAgent]]]
+
+
+class Agent:
+    """One node's agent. `connect` opens a stream to whichever manager leads and raises StackdError if there is none."""
+
+    def __init__(
+        self,
+        node_id: NodeId,
+        executor: Executor,
+        connect: Connect,
+        state: TaskStateStore,
+        clock: SteadyClock,
+        entropy: Entropy,
+        *,
+        certificate: Callable[[], NodeCertificate | None] = lambda: None,
+        heed: Callable[[Standing], None] = lambda _standing: None,
+        dismissed: Callable[[Goodbye], None] = lambda _goodbye: None,
+        files: SideFiles | None = None,
+        mesh: PortMesh | None = None,
+        cache: Path | None = None,
+    ) -> None:
+        """`certificate` says which one the node uses, `heed` is told how the node stands in the cluster, `dismissed` what a
+        manager says that serves it no longer; a node that is a cluster of its own has none of them. `files` are those of stacks
+        from git. `cache` is a folder for what can be had again; without it the node makes no backups."""
+        self._node_id = node_id
+        self._executor = executor
+        self._connect = connect
+        self._state = state
+        self._clock = clock
+        self._entropy = entropy
+        self._certificate = certificate
+        self._heed = heed
+        self._dismissed = dismissed
+        self._files = files
+        self._mesh = mesh or PortMesh()
+        self._cache = cache
+        self._entry = EntryNode(executor)
+        self._redirected = False
+        self._shown: NodeCertificate | None = None
+        self._reporter = Reporter()
+        self._fitness = Fitness()
+        self._remark = ""
+        self._description = NodeDescription(hostname=node_id)
+        self._described = False
+        self._welcomed = False
+        self._workforce: Workforce | None = None
+        self._keeper: VolumeKeeper | None = None
+        self._lease = Lease(clock.boot)
+        self._noted: LeaseNote | None = None
+        self._renewed = asyncio.Event()
+        self._news = asyncio.Event()
+        self._contact: asyncio.Task[None] | None = None
+        self._trouble = "none has been asked yet"
+        """Why there is no session; "" in one."""
+
+    @property
+    def message(self) -> str:
+        """What the node has to do without, in one sentence: the manager, and what tasks need that only managers have (contents
+        of secrets are in no file, so a restart has lost them). "" if it lacks nothing."""
+        if not self._trouble:
+            return ""
+        waiting = self._workforce.waiting() if self._workforce is not None else []
+        told = f"no manager serves this node: {self._trouble}"
+        return f"{told}; tasks that wait: {len(waiting)}, the first for {waiting[0]}" if waiting else told
+
+    @property
+    def mended(self) -> int:
+        """How often a part of the networks had to be put back on this host, as somebody else had changed it."""
+        return self._executor.mended + self._mesh.mended
+
+    def names_seconds(self, share: float) -> float:
+        """Within which time this share of the last changes of host names was served here."""
+        return self._entry.seconds(share)
+
+    def tell(self) -> None:
+        """The node has another certificate: say so at once, not with the next heartbeat."""
+        self._news.set()
+
+    async def clear(self) -> None:
+        """Talk to no manager any more, and remove every task from this host, as a node does that has left its cluster. Returns
+        when nothing is left."""
+        if self._contact is not None:
+            self._contact.cancel()
+            await asyncio.wait([self._contact])
+        if self._workforce is not None:
+            self._workforce.apply(Assignments(sequence=0, complete=True))
+            await self._workforce.wait_idle()
+        self._executor.heed_networks(NodeNetworks(generation=0, complete=True, peers=(), guests=()))
+        await self._entry.remove()
+        await self._mesh.remove()
+
+    async def wait_idle(self) -> None:
+        """Returns once no task is left on this host. Records may be gone before the last container is."""
+        if self._workforce is not None:
+            await self._workforce.wait_idle()
+
+    async def run(self) -> None:
+        """Take up what was running, then serve managers until cancelled. The tasks go on without the agent."""
+        self._executor.tell_of_guests(self._reporter.put)
+        await self._executor.start()
+        await self._mesh.open(self._executor.stands_in_for)
+        self._lease = Lease(self._clock.boot, self._state.load_lease())
+        try:
+            async with asyncio.TaskGroup() as group:
+                workforce = Workforce(
+                    self._node_id, self._executor, self._state, self._reporter.put, self._clock, group, files=self._files
+                )
+                self._workforce = workforce
+                if not self._lease_left():
+                    workforce.fence()
+                group.create_task(self._keep_lease(workforce), name="lease")
+                await workforce.restore()
+                holding = Holding(self._state, workforce.worker)
+                self._keeper = VolumeKeeper(self._executor, workforce, holding, lambda: self._description.hostname)
+                group.create_task(holding.run(), name="paused tasks")
+                await self._look_for_trouble()
+                group.create_task(self._keep_fit(), name="fitness")
+                self._contact = group.create_task(self._keep_in_touch(workforce), name="contact")
+        finally:
+            await self._entry.close()
+            await self._mesh.close()
+            await self._executor.close()
+
+    async def _keep_fit(self) -> None:
+        """Tell managers as soon as the node can't do its work, or can again."""
+        while True:
+            before = self._fitness.trouble
+            await asyncio.sleep(WELL_LOOK_SECONDS if before is None else SICK_LOOK_SECONDS)
+            await self._look_for_trouble()
+            if self._fitness.trouble != before:
+                log.info("fitness: node=%s trouble=%s", self._node_id, self._fitness.trouble)
+                self._news.set()
+
+    async def _look_for_trouble(self) -> None:
+        trouble = await self._executor.trouble()
+        if trouble is None:
+            try:
+                self._state.check()
+            except OSError as exc:
+                trouble = NodeTrouble(reason=f"nothing can be written to its data directory ({exc.strerror})")
+        self._fitness.look(trouble, _now())
+
+    async def _keep_in_touch(self, workforce: Workforce) -> None:
+        pause = BACKOFF_FIRST_SECONDS
+        while True:
+            self._welcomed = self._redirected = False
+            why = self._trouble = await self._session(workforce)
+            if self._welcomed or self._redirected:
+                pause = BACKOFF_FIRST_SECONDS
+            log.info("no manager: node=%s reason=%s", self._node_id, why)
+            await asyncio.sleep(pause * (0.5 + self._entropy.getrandbits(16) / 2**17))
+            pause = min(2 * pause, BACKOFF_MAX_SECONDS)
+
+    async def _session(self, workforce: Workforce) -> str:
+        """One session from connecting to its end; returns why it ended. Whatever goes wrong in it, the next one is tried."""
+        try:
+            return await self._hold(await self._connect(), workforce)
+        except StackdError as error:
+            return error.message
+        except Exception as exc:
+            log.exception("session broke: node=%s", self._node_id)
+            return f"internal error: {type(exc).__name__}"
+
+    async def _hold(self, stream: Stream[FromManager, FromAgent], workforce: Workforce) -> str:
+        try:
+            welcome = await self._open(stream, workforce)
+            self._welcomed = True
+            self._trouble = ""
+            return await self._serve(stream, welcome, workforce)
+        finally:
+            await stream.close()
+
+    async def _open(self, stream: Stream[FromManager, FromAgent], workforce: Workforce) -> Welcome:
+        await self._look_at_host()
+        number = self._lease.ask(self._clock.elapsed())
+        self._shown = self._certificate()
+        hello = Hello(
+            node_id=self._node_id,
+            description=self._description,
+            version=__version__,
+            certificate=self._shown,
+            trouble=self._fitness.trouble,
+            remark=self._remark,
+            at=self._clock.now(),
+        )
+        await stream.send(hello)
+        try:
+            async with asyncio.timeout(WELCOME_SECONDS):
+                answer = await stream.receive()
+        except TimeoutError:
+            raise Unavailable("agent.manager.silent", "the manager does not answer") from None
+        match answer:
+            case Welcome():
+                self._grant(number, workforce, answer.lease_ns)
+                self._heed(answer.standing)
+                return answer
+            case Goodbye():
+                raise self._dismissal(answer)
+            case (
+                Assignments()
+                | LogRequest()
+                | Renewal()
+                | Standing()
+                | RemoveVolumes()
+                | NodeNetworks()
+                | NodeEntrances()
+                | NodeEntry()
+                | Settle()
+                | NetworkQuestion()
+                | CommandRequest()
+                | CommandInput()
+                | VolumeRequest()
+                | SwarmQuestion()
+            ):
+                raise OutOfStep("the manager's first message was no welcome")
+            case unknown:
+                assert_never(unknown)
+
+    async def _serve(self, stream: Stream[FromManager, FromAgent], welcome: Welcome, workforce: Workforce) -> str:
+        """Everything between welcome and end; the first part that fails ends all of them."""
+        why = "the session has ended"
+        try:
+            async with asyncio.TaskGroup() as group:
+                group.create_task(self._reporter.run(stream))
+                group.create_task(self._beat(stream, welcome.heartbeat_ns))
+                silence_seconds = SILENT_HEARTBEATS * welcome.heartbeat_ns / SECOND
+                logs, commands = LogStreams(workforce.worker, stream, group), Commands(workforce.worker, stream, group)
+                volumes = self._volume_works(stream, group)
+                await self._listen(stream, workforce, logs, commands, volumes, silence_seconds, group)
+        except* StackdError as errors:
+            why = _first(errors)
+        _pass_on_cancellation()
+        return why
+
+    def _volume_works(self, stream: Stream[FromManager, FromAgent], group: asyncio.TaskGroup) -> VolumeWorks | None:
+        if self._keeper is None or self._cache is None:
+            return None
+        return VolumeWorks(self._keeper, self._cache, stream, group)
+
+    async def _listen(
+        self,
+        stream: Stream[FromManager, FromAgent],
+        workforce: Workforce,
+        logs: LogStreams,
+        commands: Commands,
+        volumes: VolumeWorks | None,
+        silence_seconds: float,
+        group: asyncio.TaskGroup,
+    ) -> None:
+        while True:
+            match message := await _next(stream, silence_seconds):
+                case Assignments():
+                    workforce.apply(message)
+                    self._note_lease(workforce)
+                    if message.complete:
+                        self._reporter.compare((task.status for task in message.tasks), workforce.statuses())
+                case LogRequest():
+                    logs.handle(message)
+                case CommandRequest():
+                    commands.begin(message)
+                case CommandInput():
+                    commands.handle(message)
+                case VolumeRequest():
+                    if volumes is not None:
+                        volumes.handle(message)
+                case RemoveVolumes():
+                    group.create_task(remove_volumes(self._executor, message, stream))
+                case NodeNetworks(peers=peers):
+                    self._executor.heed_networks(message)
+                    if peers:
+                        group.create_task(self._tell_of_keys())
+                case Settle(number=number):
+                    group.create_task(say_settled(self._executor, self._mesh, self._entry, number, stream))
+                case NetworkQuestion(request=request):
+                    group.create_task(report_networks(self._executor, request, stream))
+                case SwarmQuestion():
+                    group.create_task(take_step(self._executor, self._mesh, message, stream))
+                case NodeEntrances():
+                    self._mesh.heed(message)
+                case NodeEntry():
+                    self._entry.heed(message)
+                case Renewal(number=number):
+                    self._grant(number, workforce)
+                case Standing():
+                    self._heed(message)
+                case Goodbye():
+                    raise self._dismissal(message)
+                case Welcome():
+                    raise OutOfStep("the manager welcomed the agent twice")
+                case unknown:
+                    assert_never(unknown)
+
+    async def _tell_of_keys(self) -> None:
+        """Others wait to hear what the node makes of their keys, and which one is its own now."""
+        await self._executor.settle_networks()
+        self._described = False
+        self._news.set()
+
+    def _dismissal(self, goodbye: Goodbye) -> StreamClosed:
+        """The end of a session that the manager has ended. Where the leader is, it is known to lead: no pause is due."""
+        self._redirected = bool(goodbye.leader)
+        self._dismissed(goodbye)
+        return StreamClosed(goodbye.reason)
+
+    async def _beat(self, stream: Stream[FromManager, FromAgent], period: Duration) -> None:
+        """Say that the node is alive, and how it has changed."""
+        looked_at = _now()
+        seconds = period / SECOND * (1 - HEARTBEAT_SPREAD * zlib.crc32(self._node_id.encode()) / 2**32)
+        while True:
+            await self._pause(seconds)
+            changed = None
+            if _now() - looked_at >= DESCRIBE_SECONDS or not self._described:
+                looked_at = _now()
+                changed = await self._look_at_host()
+            number = self._lease.ask(self._clock.elapsed())
+            beat = Heartbeat(
+                description=changed,
+                number=number,
+                certificate=self._renewed_certificate(),
+                trouble=self._fitness.trouble,
+                remark=self._remark,
+                at=self._clock.now(),
+            )
+            await stream.send(beat)
+
+    async def _pause(self, seconds: float) -> None:
+        """Until the next heartbeat is due, or there is something to tell."""
+        try:
+            async with asyncio.timeout(seconds):
+                await self._news.wait()
+        except TimeoutError:
+            pass  # all is as it was
+        self._news.clear()
+
+    def _renewed_certificate(self) -> NodeCertificate | None:
+        """The node's certificate if it is another one than the manager was told of."""
+        present = self._certificate()
+        if present == self._shown:
+            return None
+        self._shown = present
+        return present
+
+    def _grant(self, number: int, workforce: Workforce, lasts: Duration | None = None) -> None:
+        self._lease.grant(number, lasts)
+        self._note_lease(workforce)
+        if self._lease_left():
+            workforce.unfence()
+        self._renewed.set()
+
+    def _note_lease(self, workforce: Workforce) -> None:
+        """For the next life of the agent. What can't be noted ends sooner there: it goes by what was noted before."""
+        if self._lease.note == self._noted or not workforce.has_tasks_to_fence:
+            return
+        try:
+            self._state.save_lease(self._lease.note)
+            self._noted = self._lease.note
+        except OSError as exc:
+            log.warning("lease not on file: node=%s error=%s", self._node_id, exc)
+
+    async def _keep_lease(self, workforce: Workforce) -> None:
+        """Stop the tasks that are to be fenced whenever the lease has run out."""
+        while True:
+            while left := self._lease_left():
+                await asyncio.sleep(min(left / SECOND, LEASE_LOOK_SECONDS) if workforce.has_tasks_to_fence else left / SECOND)
+            workforce.fence()
+            self._renewed.clear()
+            await self._renewed.wait()
+
+    def _lease_left(self) -> Duration:
+        return self._lease.left(self._clock.elapsed())
+
+    async def _look_at_host(self) -> NodeDescription | None:
+        """The host's description if it has changed. An engine that doesn't answer leaves the last one standing."""
+        self._remark = "; ".join(filter(None, (await self._executor.strangers(), self._mesh.remark, self._entry.remark)))
+        try:
+            description = await self._executor.describe()
+            description = msgspec.structs.replace(description, features=(*description.features, RUNS_COMMANDS, OPENS_TASKS))
+            if self._files is not None:
+                description = msgspec.structs.replace(description, features=(*description.features, FETCHES_FILES))
+            if self._cache is not None and is_installed():
+                description = msgspec.structs.replace(description, features=(*description.features, MAKES_BACKUPS))
+            description = self._entry.described(self._mesh.described(description))
+            self._described = True
+        except StackdError as error:
+            self._described = False
+            log.info("the host can't be described now: node=%s error=%s", self._node_id, error)
+            return None
+        if description == self._description:
+            return None
+        self._description = description
+        return description
+
+
+async def _next(stream: Stream[FromManager, FromAgent], silence_seconds: float) -> FromManager:
+    try:
+        async with asyncio.timeout(silence_seconds):
+            return await stream.receive()
+    except TimeoutError:
+        raise Unavailable("agent.manager.silent", "the manager does not answer") from None
+
+
+def _now() -> float:
+    """The loop's own time: seconds that no change of the clock shortens."""
+    return asyncio.get_running_loop().time()
+
+
+def _pass_on_cancellation() -> None:
+    """A TaskGroup whose part fails in the moment in which it is cancelled itself reports the failure and forgets the
+    cancellation, as happens when the manager says goodbye and the daemon ends."""
+    task = asyncio.current_task()
+    if task is not None and task.cancelling():
+        raise asyncio.CancelledError
+
+
+def _first(errors: BaseExceptionGroup[StackdError]) -> str:
+    first = errors.exceptions[0]
+    return _first(first) if isinstance(first, BaseExceptionGroup) else first.message

@@ -1,0 +1,169 @@
+"""Whether a container that somebody else has made is what a task's own would be. Pure: the engine's JSON in, keys out.
+
+Compared is what a container does, not how it was asked for: what its image says by itself counts as said, and what can be
+changed without a restart (name, restart policy, networks) doesn't count.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Iterator, Mapping
+from typing import Any
+
+from stackd.agent.executor.docker.engine.container_config import Body
+
+_NOBODYS_LABELS = ("com.docker.", "stackd.")
+"""Labels that Compose, Swarm and we put on containers."""
+
+_USUAL_SHM_BYTES = 64 << 20
+_USUAL_LOG = "json-file"
+
+
+def differences(body: Body, container: Body, image: Body) -> tuple[str, ...]:
+    """The keys of a stack file in which `container` (an answer of `GET /containers/{id}/json`) isn't what `body` would create.
+    `image` is that of the body (`GET /images/{name}/json`), {} if the engine lacks it."""
+    if image.get("Id") != container["Image"]:
+        return ("image",)
+    found = [*_of_process(body, container["Config"], image.get("Config") or {}), *_of_host(body, container)]
+    return tuple(dict.fromkeys(found))
+
+
+def _of_process(body: Body, config: Body, base: Body) -> Iterator[str]:
+    entrypoint = body["Entrypoint"] if "Entrypoint" in body else base.get("Entrypoint")
+    command = body["Cmd"] if "Cmd" in body else None if "Entrypoint" in body else base.get("Cmd")
+    if _words(entrypoint) != _words(config.get("Entrypoint")):
+        yield "entrypoint"
+    if _words(command) != _words(config.get("Cmd")):
+        yield "command"
+    wanted = _variables(base.get("Env")) | _variables(body["Env"])
+    present = _variables(config.get("Env"))
+    yield from (f"environment.{name}" for name in sorted(wanted.keys() | present) if wanted.get(name) != present.get(name))
+    labels = {**(base.get("Labels") or {}), **body["Labels"]}
+    if _own(labels) != _own(config.get("Labels") or {}):
+        yield "labels"
+    for key, name in (("User", "user"), ("WorkingDir", "working_dir"), ("StopSignal", "stop_signal")):
+        if (body.get(key) or base.get(key) or "") != (config.get(key) or ""):
+            yield name
+    if "Hostname" in body and body["Hostname"] != config.get("Hostname"):
+        yield "hostname"
+    for key, name in (("Tty", "tty"), ("OpenStdin", "stdin_open")):
+        if bool(body.get(key)) != bool(config.get(key)):
+            yield name
+    if _health(body.get("Healthcheck"), base) != _health(config.get("Healthcheck"), base):
+        yield "healthcheck"
+
+
+def _of_host(body: Body, container: Body) -> Iterator[str]:
+    wanted, present = body["HostConfig"], container["HostConfig"]
+    for key, (name, plain) in _SETTINGS.items():
+        if plain(wanted.get(key)) != plain(present.get(key)):
+            yield name
+    log, own_log = wanted.get("LogConfig"), present.get("LogConfig") or {}
+    if log and (log["Type"], log["Config"]) != (own_log.get("Type"), own_log.get("Config") or {}):
+        yield "logging"
+    if not log and own_log.get("Config"):
+        yield "logging"
+    modes = {network["NetworkMode"] if network["NetworkMode"] in ("host", "none") else "" for network in (wanted, present)}
+    if len(modes) > 1:
+        yield "network_mode"
+    if _wanted_mounts(wanted) != _present_mounts(container, wanted):
+        yield "volumes"
+
+
+def _wanted_mounts(wanted: Body) -> set[tuple[str, str, str, bool]]:
+    found = {
+        (mount["Type"], mount.get("Source", ""), mount["Target"], not mount["ReadOnly"]) for mount in wanted.get("Mounts") or ()
+    }
+    for bind in wanted.get("Binds") or ():
+        source, target, *options = bind.split(":")
+        found.add(("bind", source, target, "ro" not in ",".join(options).split(",")))
+    return found
+
+
+def _present_mounts(container: Body, wanted: Body) -> set[tuple[str, str, str, bool]]:
+    """Without the volumes that an image has by itself: those have no name that anybody chose."""
+    targets = {target for _, _, target, _ in _wanted_mounts(wanted)}
+    found = set()
+    for mount in container.get("Mounts") or ():
+        source = mount.get("Name") if mount["Type"] == "volume" else mount.get("Source")
+        if mount["Type"] == "volume" and len(source or "") == 64 and mount["Destination"] not in targets:
+            continue
+        found.add((mount["Type"], source or "", mount["Destination"], bool(mount["RW"])))
+    for target in container["HostConfig"].get("Tmpfs") or ():
+        found.add(("tmpfs", "", target, True))
+    return found
+
+
+def _words(value: object) -> list[str]:
+    """The engine says null, and stackd [""], for an entrypoint that there isn't."""
+    words = [value] if isinstance(value, str) else list(value) if isinstance(value, Iterable) else []
+    return [] if words == [""] else words
+
+
+def _variables(env: Iterable[str] | None) -> dict[str, str]:
+    return {name: value for name, _, value in (one.partition("=") for one in env or ())}
+
+
+def _own(labels: Mapping[str, str]) -> dict[str, str]:
+    return {name: value for name, value in labels.items() if not name.startswith(_NOBODYS_LABELS)}
+
+
+def _health(check: Body | None, base: Body) -> Body:
+    """Zero and nothing said mean what the image says."""
+    said = {key: value for key, value in (check or {}).items() if value}
+    return {**(base.get("Healthcheck") or {}), **said}
+
+
+def _ports(bindings: Mapping[str, Any] | None) -> set[tuple[str, str, str]]:
+    """Each address means all where none is said."""
+    return {
+        (port, "" if one.get("HostIp") in ("0.0.0.0", "::", None) else one["HostIp"], one.get("HostPort") or "")
+        for port, ones in (bindings or {}).items()
+        for one in ones or ()
+    }
+
+
+def _set(value: Iterable[Any] | None) -> set[str]:
+    return {str(sorted(one.items()) if isinstance(one, dict) else one) for one in value or ()}
+
+
+def _capabilities(value: Iterable[str] | None) -> set[str]:
+    return {one.removeprefix("CAP_") for one in value or ()}
+
+
+def _shm(value: int | None) -> int:
+    return value or _USUAL_SHM_BYTES
+
+
+def _limit(value: int | None) -> int:
+    """The engine says -1 or null for none."""
+    return max(value or 0, 0)
+
+
+def _mapping(value: Mapping[str, str] | None) -> dict[str, str]:
+    return dict(value or {})
+
+
+_SETTINGS: Mapping[str, tuple[str, Callable[[Any], Any]]] = {
+    "PortBindings": ("ports", _ports),
+    "Privileged": ("privileged", bool),
+    "ReadonlyRootfs": ("read_only", bool),
+    "Init": ("init", bool),
+    "CapAdd": ("cap_add", _capabilities),
+    "CapDrop": ("cap_drop", _capabilities),
+    "GroupAdd": ("group_add", _set),
+    "Devices": ("devices", _set),
+    "SecurityOpt": ("security_opt", _set),
+    "Sysctls": ("sysctls", _mapping),
+    "Ulimits": ("ulimits", _set),
+    "ExtraHosts": ("extra_hosts", _set),
+    "Dns": ("dns", _set),
+    "DnsSearch": ("dns_search", _set),
+    "DnsOptions": ("dns_opt", _set),
+    "ShmSize": ("shm_size", _shm),
+    "OomScoreAdj": ("oom_score_adj", _limit),
+    "NanoCpus": ("deploy.resources.limits.cpus", _limit),
+    "Memory": ("deploy.resources.limits.memory", _limit),
+    "PidsLimit": ("deploy.resources.limits.pids", _limit),
+    "MemoryReservation": ("deploy.resources.reservations.memory", _limit),
+}
+"""Settings of the host's side, with the key that a stack file has for each and the form in which two are compared."""

@@ -1,0 +1,155 @@
+"""What this node's engine has of a swarm: the containers that run for it, and, on a manager, its services.
+
+A swarm restarts a container that somebody stops, so a service that moves is told to have none. It stays, for the way back, and
+says itself what it was like before: so whoever manages the swarm can bring it back.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping
+from dataclasses import dataclass
+from typing import Any
+
+from stackd.agent.executor.docker.adoption.foreign_containers import ForeignContainers
+from stackd.agent.executor.docker.engine.client import EngineRefused
+from stackd.agent.executor.docker.engine.container_config import TASK_LABEL, Body
+from stackd.api.control.swarm_migration import SwarmServiceView
+
+STACK = "com.docker.stack.namespace"
+SERVICE_ID = "com.docker.swarm.service.id"
+SERVICE_NAME = "com.docker.swarm.service.name"
+TASK_NAME = "com.docker.swarm.task.name"
+
+SILENT = "stackd.replicas"
+"""Label of a service that was silenced: how many tasks it had."""
+
+_NOWHERE = "node.id == taken-over-by-stackd"
+"""A global service can't be scaled; with this constraint no node has its task."""
+
+_ATTEMPTS = 5
+"""The swarm writes to its services as well, and refuses a change of what was read before that."""
+
+
+@dataclass(frozen=True, slots=True)
+class Standing:
+    """The engine's id and name in its swarm, "" if it is in none, and whether it manages that."""
+
+    node: str = ""
+    host: str = ""
+    manages: bool = False
+
+
+class SwarmServices:
+    """What the engine's swarm is asked and told."""
+
+    def __init__(self, containers: ForeignContainers) -> None:
+        self._containers = containers
+
+    async def containers(self, labels: Mapping[str, str]) -> list[Body]:
+        """Those that run for a swarm with these labels, also for one that the engine has left."""
+        found = await self._containers.running(labels)
+        return [one for one in found if SERVICE_ID in labels_of(one) and TASK_LABEL not in labels_of(one)]
+
+    async def standing(self) -> Standing:
+        info = await self._containers.ask(lambda client: client.info())
+        told = info.get("Swarm") or {}
+        if told.get("LocalNodeState", "inactive") == "inactive":
+            return Standing()
+        return Standing(str(told.get("NodeID", "")), str(info.get("Name", "")), manages=bool(told.get("ControlAvailable")))
+
+    async def services(self, stack: str) -> list[SwarmServiceView]:
+        """Those of a stack. Only for a manager."""
+        filters = {"label": f"{STACK}={stack}"}
+        found = await self._containers.ask(lambda client: client.services(filters=filters))
+        tasks = await self._containers.ask(lambda client: client.tasks(filters={**filters, "desired-state": "running"}))
+        return [_service(one["Spec"], [task for task in tasks if task["ServiceID"] == one["ID"]]) for one in found]
+
+    async def silence(self, service: str) -> None:
+        """Have the service run no task; fine if it has none, or is gone."""
+
+        def quiet(spec: Body, tasks: int) -> Body:
+            labels, mode = spec.get("Labels") or {}, spec["Mode"]
+            if SILENT in labels:
+                return {}
+            if "Global" in mode:
+                return {
+                    "labels": {**labels, SILENT: str(tasks)},
+                    "task_template": _placed(spec, [*_constraints(spec), _NOWHERE]),
+                }
+            replicas = (mode.get("Replicated") or {}).get("Replicas", 0)
+            if not replicas:
+                return {}
+            return {"labels": {**labels, SILENT: str(replicas)}, "mode": {"Replicated": {"Replicas": 0}}}
+
+        await self._change(service, quiet)
+
+    async def pin(self, service: str, host: str) -> None:
+        """Have a service that was silenced come back on this host alone. A swarm knows nothing of where data is."""
+        constraint = f"node.hostname == {host}"
+
+        def pinned(spec: Body, _tasks: int) -> Body:
+            constraints = _constraints(spec)
+            is_due = SILENT in (spec.get("Labels") or {}) and "Global" not in spec["Mode"] and constraint not in constraints
+            return {"task_template": _placed(spec, [*constraints, constraint])} if is_due else {}
+
+        await self._change(service, pinned)
+
+    async def wake(self, service: str) -> None:
+        """The service as it was; fine if it wasn't silenced, or is gone."""
+
+        def awake(spec: Body, _tasks: int) -> Body:
+            labels = dict(spec.get("Labels") or {})
+            if SILENT not in labels:
+                return {}
+            replicas = labels.pop(SILENT)
+            if "Global" in spec["Mode"]:
+                left = [one for one in _constraints(spec) if one != _NOWHERE]
+                return {"labels": labels, "task_template": _placed(spec, left)}
+            return {"labels": labels, "mode": {"Replicated": {"Replicas": int(replicas or 1)}}}
+
+        await self._change(service, awake)
+
+    async def _change(self, service: str, change: Callable[[Body, int], Body]) -> None:
+        """`change` is told what the service is, and how many tasks it has."""
+
+        def update(client: Any) -> None:
+            found = client.inspect_service(service)
+            tasks = client.tasks(filters={"service": service, "desired-state": "running"})
+            if changes := change(found["Spec"], len(tasks)):
+                client.update_service(service, found["Version"]["Index"], fetch_current_spec=True, **changes)
+
+        for left in reversed(range(_ATTEMPTS)):
+            try:
+                await self._containers.found(update)
+                return
+            except EngineRefused as refused:
+                if not left or "out of sequence" not in refused.words:
+                    raise
+
+
+def labels_of(container: Body) -> Mapping[str, str]:
+    found: Mapping[str, str] = container["Config"].get("Labels") or {}
+    return found
+
+
+def _service(spec: Body, tasks: list[Body]) -> SwarmServiceView:
+    """`wanted` of one that was silenced is what it had."""
+    before, mode = (spec.get("Labels") or {}).get(SILENT), spec["Mode"]
+    running = [task for task in tasks if task["Status"]["State"] == "running"]
+    replicas = (mode.get("Replicated") or {}).get("Replicas", 0)
+    ports = (spec.get("EndpointSpec") or {}).get("Ports") or ()
+    return SwarmServiceView(
+        name=spec["Name"],
+        wanted=int(before) if before is not None else len(tasks) if "Global" in mode else replicas,
+        nodes=tuple(str(task.get("NodeID", "")) for task in running),
+        ports=tuple(sorted({port["TargetPort"] for port in ports if port.get("Protocol", "tcp") == "tcp"})),
+        silent=before is not None,
+    )
+
+
+def _constraints(spec: Body) -> list[str]:
+    return list((spec["TaskTemplate"].get("Placement") or {}).get("Constraints") or ())
+
+
+def _placed(spec: Body, constraints: list[str]) -> Body:
+    return {"Placement": {**(spec["TaskTemplate"].get("Placement") or {}), "Constraints": constraints}}

@@ -1,0 +1,1 @@
+"""TODO: say in one sentence what this package does."""

@@ -1,0 +1,115 @@
+"""Which of a task's networks are stackd's and which the engine's, and what is on file of the former. Pure, but for a look at
+the container's process."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+from ipaddress import IPv4Interface
+
+import msgspec
+
+from stackd.agent.executor.base import TaskContext
+from stackd.agent.executor.docker.engine.records import Container
+from stackd.agent.executor.docker.network.bridges import bridge_options
+from stackd.agent.executor.monitor.identity import identity
+from stackd.agent.executor.network.aliases import service_names
+from stackd.agent.executor.network.overlay import addresses_on
+from stackd.agent.executor.task_dir import EngineRecord, NetworkRecord, ResolverRecord, TaskRecord
+from stackd.base.errors import TaskFault
+from stackd.engine.allocate.networks import PREDEFINED, is_addressed
+from stackd.engine.state.model import Guest
+from stackd.engine.state.values import Attachment
+from stackd.net.desired_state import NodeNetworks
+from stackd.spec.stack import NetworkAttachment, TaskSpec
+
+
+def own_attachments(context: TaskContext) -> tuple[NetworkAttachment, ...]:
+    """The task's networks that stackd makes itself; the engine has the others."""
+    specs = ((one, context.networks.get(one.network)) for one in context.spec.networks)
+    return tuple(one for one, spec in specs if spec is not None and is_addressed(spec) and one.network not in PREDEFINED)
+
+
+def with_addresses(context: TaskContext, message: NodeNetworks) -> TaskContext | None:
+    """The task with the addresses that a manager says it has; None if it doesn't say all."""
+    networks = {network.name: network for network in message.networks}
+    attachments = []
+    for one in own_attachments(context):
+        network = networks.get(one.network)
+        members = [member for service in network.services for member in service.members] if network is not None else []
+        member = next((member for member in members if member.task_id == context.id), None)
+        if network is None or member is None:
+            return None
+        lengths = {":" in subnet.subnet: subnet.subnet.partition("/")[2] for subnet in network.subnets}
+        v4, v6 = (f"{text}/{lengths[':' in text]}" if text else "" for text in (member.v4, member.v6))
+        attachments.append(Attachment(network=network.id, v4=v4, v6=v6))
+    return replace(context, assignment=msgspec.structs.replace(context.assignment, attachments=tuple(attachments)))
+
+
+def reaches_out(context: TaskContext) -> bool:
+    """Whether the task may reach more than its neighbours: not if all its networks are internal, unless it publishes ports."""
+    networks = [context.networks.get(one.network) for one in context.spec.networks]
+    return bool(context.spec.ports) or not networks or any(network is None or not network.internal for network in networks)
+
+
+def engine_side(context: TaskContext) -> TaskSpec:
+    """The task as the engine is to know it: without the networks that are ours, unless there are options for the engine."""
+    own = own_attachments(context)
+    rest = tuple(one for one in context.spec.networks if one not in own or _is_for_engine(context, one))
+    if not rest and not reaches_out(context):
+        rest = (NetworkAttachment(network="none"),)
+    return msgspec.structs.replace(context.spec, networks=rest)
+
+
+def _is_for_engine(context: TaskContext, attachment: NetworkAttachment) -> bool:
+    return bool(attachment.driver_options or bridge_options(context.networks[attachment.network]))
+
+
+def check_subnets(guest: Guest, container: Container) -> None:
+    """Raise TaskFault if a network of ours has addresses that mean another network of the container to it."""
+    for held in guest.attachments:
+        ours = IPv4Interface(held.v4).network if held.v4 else None
+        for address, _ in container.addresses:
+            if ours is not None and ours.overlaps(IPv4Interface(address).network):
+                text = f"{guest.name} is on a network of Docker with the addresses of this one, {ours}"
+                raise TaskFault("net.subnet.overlap", text, hint="give one of them another subnet")
+
+
+def guest_record(guest: Guest, container: Container, servers: tuple[str, ...]) -> TaskRecord:
+    """A container that is no task. Its other networks are no matter of ours, and may change."""
+    return TaskRecord(
+        name=guest.name,
+        stack="",
+        service=guest.name,
+        attachments=guest.attachments,
+        init=identity(container.pid),
+        hostname=container.hostname,
+        resolver=ResolverRecord(servers=servers),
+        engine=EngineRecord(interfaces=0),
+    )
+
+
+def record_of(context: TaskContext, container: Container, servers: tuple[str, ...]) -> TaskRecord:
+    """`eth0` is closed to others only in the engine's default network, and unless the task wants to be found there."""
+    task, addresses = context.assignment, addresses_on(context)
+    is_closed = container.networks == ("bridge",) and not any(one.network == "bridge" for one in context.spec.networks)
+    interface, gateway = container.addresses[0] if container.addresses else ("", "")
+    return TaskRecord(
+        name=task.name,
+        stack=task.stack,
+        service=task.service,
+        revision=task.revision,
+        address=interface.partition("/")[0],
+        networks=tuple(
+            NetworkRecord(network=one.network, names=service_names(task, one), address=addresses.get(one.network, ""))
+            for one in own_attachments(context)
+        ),
+        attachments=task.attachments,
+        init=identity(container.pid),
+        hostname=container.hostname,
+        resolver=ResolverRecord(reaches_out=reaches_out(context), servers=servers),
+        engine=EngineRecord(
+            interfaces=max(1, len(container.networks)),
+            subnet=str(IPv4Interface(interface).network) if interface and is_closed else "",
+            gateway=gateway if interface and is_closed else "",
+        ),
+    )

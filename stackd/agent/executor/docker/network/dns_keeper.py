@@ -1,0 +1,79 @@
+"""The daemon's end of the keeper (`stackd.agent.executor.keeper`): it is started with the first container that asks us for
+names, outlives the daemon, and ends with the last one."""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import socket
+import subprocess
+import sys
+import threading
+from collections.abc import Iterator
+from pathlib import Path
+
+from stackd.agent.executor import keeper
+from stackd.agent.executor.monitor.dns_sockets import send_with
+from stackd.net.control_socket import CONTROL, control_address
+
+_SCRIPT = str(Path(keeper.__file__).with_name("__main__.py"))
+_ANSWER_SECONDS = 5.0
+_ANSWER = b"ok\n"
+_WAITING = 16
+
+
+class Keeping:
+    """The keeper with its socket in `directory`, which is made when it is needed. Safe to call from any thread."""
+
+    def __init__(self, directory: Path) -> None:
+        self._directory = directory
+        self._lock = threading.Lock()
+
+    def keep(self, task: Path, pid: int) -> None:
+        """Until the process ends, the task's directory has the socket at which sockets are lent and borrowed. Raises
+        OSError."""
+        with self._lock, _listening(task) as listener:
+            request = f"keep {pid} {task}".encode()
+            try:
+                self._ask(request, [listener])
+            except (FileNotFoundError, ConnectionError):
+                self._start()
+                self._ask(request, [listener])
+
+    def drop(self, task: Path) -> None:
+        """The task has ended; fine if it isn't kept."""
+        with self._lock, contextlib.suppress(OSError):
+            self._ask(f"drop {task}".encode(), [])
+
+    def _ask(self, request: bytes, sockets: list[socket.socket]) -> None:
+        with control_address(self._directory) as address, socket.socket(socket.AF_UNIX, socket.SOCK_STREAM) as client:
+            client.settimeout(_ANSWER_SECONDS)
+            client.connect(address)
+            send_with(client, request, sockets)
+            if client.recv(len(_ANSWER)) != _ANSWER:
+                raise ConnectionError("the keeper of names has ended")
+
+    def _start(self) -> None:
+        """It can be asked at once: the socket is there before it is."""
+        self._directory.mkdir(mode=0o700, parents=True, exist_ok=True)
+        with _listening(self._directory) as control, open(self._directory / "faults", "wb") as faults:
+            process = subprocess.Popen(
+                [sys.executable, "-I", "-S", "-X", "utf8", _SCRIPT, str(self._directory)],
+                stdin=control.fileno(),
+                stdout=faults,
+                stderr=faults,
+                cwd=self._directory,
+                env={name: os.environ[name] for name in ("LD_LIBRARY_PATH",) if name in os.environ},
+                start_new_session=True,
+            )
+        threading.Thread(target=process.wait, name="keeper of names", daemon=True).start()  # it is our child: reap it
+
+
+@contextlib.contextmanager
+def _listening(directory: Path) -> Iterator[socket.socket]:
+    """A socket that listens as `control` in a directory, in place of an older one."""
+    with control_address(directory) as address, socket.socket(socket.AF_UNIX, socket.SOCK_STREAM) as listener:
+        (directory / CONTROL).unlink(missing_ok=True)
+        listener.bind(address)
+        listener.listen(_WAITING)
+        yield listener

@@ -1,0 +1,41 @@
+"""The daemon's end of a monitor that holds a task's sockets for names; what is said is in monitor/names.py."""
+
+from __future__ import annotations
+
+import socket
+from collections.abc import Sequence
+
+from stackd.agent.executor.monitor.dns_sockets import receive_with, send_with
+from stackd.agent.executor.task_dir import TaskDirectory
+from stackd.net.control_socket import control_address
+
+_SECONDS = 5.0
+_ANSWER_BYTES = 1024
+
+
+def lend(directory: TaskDirectory, sockets: Sequence[socket.socket], resolvers: Sequence[str]) -> socket.socket:
+    """Let the monitor hold copies of `sockets`. It doesn't use them before the connection that this returns is closed. Blocks
+    for a moment; raises OSError."""
+    connection, _ = _ask(directory, " ".join(("lend", *resolvers)), sockets)
+    return connection
+
+
+def borrow(directory: TaskDirectory) -> tuple[socket.socket, list[socket.socket]]:
+    """The connection and the sockets that an earlier daemon has lent. Raises OSError if there are none."""
+    return _ask(directory, "borrow", ())
+
+
+def _ask(directory: TaskDirectory, request: str, sockets: Sequence[socket.socket]) -> tuple[socket.socket, list[socket.socket]]:
+    connection = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM)
+    try:
+        connection.settimeout(_SECONDS)
+        with control_address(directory.path) as address:
+            connection.connect(address)
+        send_with(connection, request.encode() + b"\n", sockets)
+        answer, held = receive_with(connection, _ANSWER_BYTES)
+        if answer != b"held\n":
+            raise ConnectionError(f"the monitor holds no sockets for names: {answer!r}")
+    except BaseException:
+        connection.close()
+        raise
+    return connection, held

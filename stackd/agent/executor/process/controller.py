@@ -1,0 +1,432 @@
+"""One task as one monitored process: the controller of the process executor.
+
+The monitor does the work and outlives us; here its words become the port's words. What exists is always looked up, in
+the task's directory and from the monitor, so each operation may be repeated, also by another daemon.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import errno
+import time
+from collections.abc import AsyncIterator, Sequence
+from typing import NoReturn
+
+from stackd.agent.executor.base import Exit, Found, Handle, TaskContext, TaskEnded, check_executor, with_container
+from stackd.agent.executor.exec import Command, Running
+from stackd.agent.executor.host_policy import check_host
+from stackd.agent.executor.monitor.plan import Plan
+from stackd.agent.executor.network.listeners import UNDER_WAY_SECONDS, awaited_ports, has_clients, open_ports, until_listening
+from stackd.agent.executor.process.container_api import Subject, answer_of
+from stackd.agent.executor.process.exec import Visit, environment_of, groups_of
+from stackd.agent.executor.process.freezer import freeze, thaw
+from stackd.agent.executor.process.health import Check, Health, Tally, check_of
+from stackd.agent.executor.process.host import ProcessHost, check_port_free, port_fault
+from stackd.agent.executor.process.logs import read_log
+from stackd.agent.executor.process.monitor_client import Monitor, MonitorGone
+from stackd.agent.executor.process.plan.build import rights_in, stop_signal
+from stackd.agent.executor.process.plan.image_defaults import dressed
+from stackd.agent.executor.process.plan.rootless import check_rootless, on_hosts_network, trouble_with_images
+from stackd.agent.executor.process.plan.unsupported import check_command, check_supported, host_network, runs_image
+from stackd.agent.executor.process.prepare import in_thread, lay_out
+from stackd.agent.executor.task_dir import exit_of
+from stackd.agent.executor.templates import expanded
+from stackd.api.agent.messages import LogLine
+from stackd.api.agent.task_request import TaskRequest
+from stackd.base.errors import Retry, TaskFault
+from stackd.base.time import SECOND, Instant
+from stackd.spec.stack import ContainerSpec
+from stackd.spec.templating import listens_where_told
+
+KILL_SECONDS = 15.0
+"""How long a killed task may take to end; one that takes longer hangs in the kernel, and the stop is tried again."""
+
+FAREWELL_PAUSE_SECONDS = 0.02
+
+_GROUP_PATIENCE_SECONDS = 3.0
+"""How long a control group may stay busy after its last process was killed."""
+
+
+class ProcessController:
+    """One task; see the `Controller` port for what each operation promises."""
+
+    def __init__(self, host: ProcessHost, context: TaskContext) -> None:
+        self._host = host
+        self._context = context
+        self._directory = host.directory(context.id)
+        self._known: Monitor | None = None
+        self._cause = ""
+        self._is_paused = False
+        self._container = context.spec.container
+        image = host.images.claimed(self._directory.path)
+        self._take_up(dressed(self._container, image.settings) if image else self._container)
+
+    def _take_up(self, container: ContainerSpec) -> None:
+        """Go by these settings: those of the service, over those of its image if it has one."""
+        self._container = container
+        self._check = check_of(container.healthcheck)
+
+    async def adopt(self) -> Found | None:
+        ended = self._directory.exit()
+        if ended is not None:
+            await self._withdraw_ports()
+            return Found(Handle(), running=False, exit=ended)
+        monitor = self._monitor()
+        if monitor is None and self._directory.started():
+            return Found(Handle(), running=False, exit=await self._lost())
+        if monitor is None or self._directory.record() is None:
+            await self.remove()  # it never got as far as to be worth anything
+            return None
+        state, pid = await self._look(monitor)
+        if state == "gone":
+            return await self.adopt()
+        return Found(Handle(pid=pid), running=state == "running")
+
+    async def prepare(self) -> Handle:
+        if self._monitor() is not None and self._directory.record() is not None:
+            return Handle()
+        node = self._host.describe()
+        check_executor(self._context, "process")
+        told = 0 if self._host.isolated or not listens_where_told(self._context.spec) else self._host.free_port()
+        context = expanded(self._context, node, port=told)
+        await check_host(context, self._host.hidden)
+        rootless = runs_image(context.spec) and not self._host.isolated
+        if rootless:
+            context = on_hosts_network(context, trouble_with_images(self._host.place))
+        check_supported(context, node, isolated=self._host.isolated or rootless, is_told=bool(told))
+        image = await self._host.images.get(context.spec.container) if runs_image(context.spec) else None
+        if image is not None:
+            context = with_container(context, dressed(context.spec.container, image.settings))
+            self._take_up(context.spec.container)
+        check_command(context.spec)
+        if rootless:
+            check_rootless(context.spec)
+        await self.remove()
+        try:
+            self._known = await lay_out(self._host, context, node, image, told)
+        except OSError as error:
+            await self.remove()
+            text = f"the task can't be prepared: {error.strerror or error}"
+            raise TaskFault("agent.process.prepare", text, retry=Retry.LATER) from error
+        except TaskFault:
+            await self.remove()
+            raise
+        return Handle()
+
+    async def stand_by(self) -> None:
+        """All is done: its monitor holds it at the gate."""
+
+    async def start(self) -> Handle:
+        monitor = self._monitor()
+        if monitor is None:
+            ended = self._directory.exit()
+            if ended is not None:
+                raise TaskEnded(ended)
+            raise TaskFault("agent.process.missing", "what was prepared for the task is gone")
+        state, pid = await self._look(monitor)
+        if state != "running":
+            pid = await self._open_gate(monitor)
+        if self._check is not None:
+            await self._until_healthy(monitor, self._check)
+        if self._check is None:
+            await self._until_ready(pid)
+        if self._is_published:
+            await in_thread(lambda: self._host.open_ports(self._context.id))
+        await in_thread(lambda: self._host.announce(self._context.id))
+        return Handle(pid=pid)
+
+    async def wait(self) -> Exit:
+        monitor = self._monitor()
+        if monitor is not None:
+            async with asyncio.TaskGroup() as group:
+                watching = group.create_task(self._watch_health(monitor), name=f"health {self._context.id}")
+                await monitor.ended()
+                watching.cancel()
+        return await self._exit()
+
+    async def stop(self) -> Exit | None:
+        monitor = self._monitor()
+        if monitor is not None:
+            if self._is_paused:
+                await self.resume()  # else it would hear of it only when it is killed
+            await in_thread(lambda: self._host.neighbours.hide(self._context.id))
+            await self._see_clients_off(monitor)
+            grace = self._container.stop_grace_ns / SECOND
+            await self._end(monitor, f"stop {stop_signal(self._container.stop_signal)} {grace}", grace + KILL_SECONDS)
+        if self._directory.started():
+            return await self._exit()
+        await self._withdraw_ports()
+        return None
+
+    async def remove(self) -> None:
+        monitor = self._monitor()
+        if monitor is not None:
+            await self._end(monitor, "kill", KILL_SECONDS)
+        await in_thread(lambda: self._host.release_endpoint(self._context.id))
+        deadline = time.monotonic() + _GROUP_PATIENCE_SECONDS
+        while not self._host.remove_group(self._context.id):
+            if time.monotonic() > deadline:
+                raise TaskFault("agent.process.remove", "processes of the task survive SIGKILL", retry=Retry.LATER)
+            await asyncio.sleep(0.01)
+        if self._directory.exists():
+            await in_thread(self._directory.remove)
+        self._known = None
+
+    async def logs(self, *, follow: bool, tail: int, since: Instant) -> AsyncIterator[Sequence[LogLine]]:
+        monitor = self._monitor() if follow else None
+        async for block in read_log(self._directory.path, monitor, tail=tail, since=since):
+            yield block
+
+    async def run(self, command: Command) -> Running:
+        pid, image = await self.pid(), self._host.images.claimed(self._directory.path)
+        if not pid:
+            raise TaskFault("agent.command.not_running", "the task doesn't run")
+        isolated = self._host.isolated or image is not None
+        home = "/" if isolated else str(self._directory.path / "home")
+        container = self._container
+        own = [
+            entry for entry in environment_of(pid) if not (command.user and entry.startswith("HOME="))
+        ]  # another has another
+        plan = Plan(
+            argv=command.argv,
+            env=(*own, *(("TERM=xterm",) if command.terminal else ()), *command.env),
+            working_dir=command.working_dir or container.working_dir or home,
+            isolated=isolated,
+            user=command.user or container.user,
+            limit_groups=groups_of(pid) if self._host.isolated else (),
+            rights=rights_in(container, isolated=isolated, has_image=image is not None),
+            terminal=command.terminal,
+            rootless=not self._host.isolated,
+            detached=command.detached,
+        )
+        return await Visit.begin(pid, plan, command.rows, command.columns)
+
+    async def pause(self) -> None:
+        pid = await self.pid()
+        if not pid:
+            raise TaskFault("agent.task.not_running", "the task doesn't run")
+        self._is_paused = True
+        await in_thread(lambda: freeze(pid))
+
+    async def resume(self) -> None:
+        if pid := await self.pid():
+            await in_thread(lambda: thaw(pid))
+        self._is_paused = False
+
+    async def answer(self, request: TaskRequest) -> Running:
+        monitor, image = self._monitor(), self._host.images.claimed(self._directory.path)
+        pid = (await self._look(monitor))[1] if monitor is not None else 0
+        if monitor is None or not pid:
+            raise TaskFault("agent.command.not_running", "the task doesn't run")
+
+        async def ended() -> int:
+            await monitor.ended()
+            return (self._directory.exit() or await self._lost()).code
+
+        return answer_of(
+            request,
+            Subject(
+                pid=pid,
+                id=self._context.id,
+                name=self._context.assignment.name,
+                root="" if self._host.isolated or image is not None else str(self._directory.path / "home"),
+                user=self._container.user,
+                terminal=self._container.tty,
+                memory_bytes=self._context.spec.limits.memory_bytes,
+                logs=self.logs,
+                ended=ended,
+            ),
+        )
+
+    async def pid(self) -> int:
+        monitor = self._monitor()
+        return (await self._look(monitor))[1] if monitor is not None else 0
+
+    # Starting
+
+    async def _open_gate(self, monitor: Monitor) -> int:
+        """Ports first, as it must be known before the task runs whether they are to be had; then the task. Its process id."""
+        try:
+            await self._take_ports(monitor)
+            said, _, rest = (await monitor.ask("start")).partition(" ")
+        except MonitorGone:
+            await self._end_of_start(monitor)
+        if said == "running":
+            return int(rest)
+        if said == "failed":
+            await monitor.ended()
+            await self._withdraw_ports()
+            raise TaskFault("agent.process.exec", rest)
+        return (await self._look(monitor))[1]  # somebody else's start came first
+
+    @property
+    def _has_own_network(self) -> bool:
+        return self._host.isolated and not host_network(self._context.spec)
+
+    @property
+    def _is_published(self) -> bool:
+        """Whether we lead clients to it. Else it listens on the host's ports itself, if it has any."""
+        return bool(self._context.spec.ports) and (
+            self._has_own_network or (not self._host.isolated and listens_where_told(self._context.spec))
+        )
+
+    def _targets(self) -> set[int]:
+        """The TCP ports at which clients of its published ones are led to it."""
+        record = self._directory.record()
+        ports = (*record.ports, *(record.relayed or ())) if record is not None else ()
+        return {port.target for port in ports if port.protocol == "tcp"}
+
+    async def _take_ports(self, monitor: Monitor) -> None:
+        if not self._is_published:
+            for port in () if self._has_own_network else self._context.spec.ports:
+                check_port_free(port)
+            return
+        async with self._host.port_turn:
+            await self._reserve_ports(monitor)
+        await in_thread(lambda: self._host.close_ports(self._context.id))
+
+    async def _reserve_ports(self, monitor: Monitor) -> None:
+        """Raises TaskFault if one can't be had."""
+        shared = await in_thread(lambda: self._host.reserve_ports(self._context.id))
+        said, *rest = (await monitor.ask("reserve")).split(" ")
+        if said != "unusable":
+            return
+        name, number = rest
+        if name in shared and int(number) == errno.EADDRINUSE:
+            return  # a monitor of an earlier version has it, for a task that shares it: those let nobody in beside them
+        await self._withdraw_ports()
+        raise port_fault(
+            next(port for port in self._context.spec.ports if f"{port.published}/{port.protocol}" == name), int(number)
+        )
+
+    async def _end_of_start(self, monitor: Monitor) -> NoReturn:
+        """The monitor went away while the task was being started: say how the task ended."""
+        await monitor.ended()
+        raise TaskEnded(await self._exit())
+
+    async def _until_ready(self, pid: int) -> None:
+        """Without a health check, a task that others can stand in for gets no clients before it listens where they do."""
+        has_company = await in_thread(lambda: self._host.has_company(self._context.id))
+        others, before = [], frozenset[int]()
+        if self._has_own_network:
+            others = await in_thread(lambda: [open_ports(other) for other in self._host.stand_ins(self._context.id)])
+            before = self._host.networks.listened(self._context.assignment.service)
+        wanted = awaited_ports(self._targets(), others, before, has_company=has_company)
+        if wanted:
+            await until_listening(pid, further=wanted)
+
+    # Health
+
+    async def _until_healthy(self, monitor: Monitor, check: Check) -> None:
+        """Return at the first success; raises TaskEnded if the task ends, or has to be ended, before."""
+        tally = Tally(check, time.monotonic())
+        while monitor.running:
+            state = await self._probe(monitor, check, tally)
+            if state is Health.HEALTHY:
+                return
+            if state is Health.UNHEALTHY:
+                break
+            await _ended_within(monitor, tally.pause)
+        if monitor.running:
+            await self.stop()
+        raise TaskEnded(await self._exit())
+
+    async def _watch_health(self, monitor: Monitor) -> None:
+        """End a running task that becomes unhealthy."""
+        if self._check is None:
+            return
+        tally = Tally(self._check, time.monotonic(), healthy=True)
+        while not await _ended_within(monitor, tally.pause):
+            if await self._probe(monitor, self._check, tally) is Health.UNHEALTHY:
+                await self.stop()
+
+    async def _probe(self, monitor: Monitor, check: Check, tally: Tally) -> Health:
+        try:
+            answer = await monitor.ask(f"probe {int(check.timeout * 1000)}")
+        except MonitorGone:
+            return tally.state
+        _, code, *text = answer.split(" ", 2)
+        state = tally.add(code == "0" or self._is_paused, time.monotonic())
+        if state is Health.UNHEALTHY:
+            said = f"no answer within {check.timeout:g} s" if code == "-1" else "".join(text)
+            self._cause = f"unhealthy container: {said}" if said else "unhealthy container"
+        return state
+
+    # Ending
+
+    async def _see_clients_off(self, monitor: Monitor) -> None:
+        """Before the task is told to stop: no new clients, and a moment for those that it has."""
+        if not (self._is_published or (self._has_own_network and self._context.assignment.attachments)):
+            return
+        await in_thread(lambda: self._host.close_ports(self._context.id))
+        _, pid = await self._look(monitor)
+        listening = open_ports(pid) if self._has_own_network and pid else set()
+        self._host.networks.note_listening(self._context.assignment.service, listening)
+        targets = self._targets() | listening
+        patience = self._context.spec.drain_time_ns / SECOND
+        deadline = time.monotonic() + patience
+        if targets and await _ended_within(monitor, min(patience, UNDER_WAY_SECONDS)):
+            return
+        while pid and has_clients(pid, targets) and time.monotonic() < deadline:
+            if await _ended_within(monitor, FAREWELL_PAUSE_SECONDS):
+                return
+
+    async def _end(self, monitor: Monitor, request: str, patience: float) -> None:
+        """Ask the monitor to end its task; when that has no effect, end the monitor."""
+        try:
+            async with asyncio.timeout(patience):
+                await monitor.ask(request)
+                await monitor.ended()
+        except MonitorGone:
+            await self._end_stubborn(monitor)
+        except TimeoutError:
+            await self._end_stubborn(monitor)
+
+    async def _end_stubborn(self, monitor: Monitor) -> None:
+        monitor.kill()
+        if not await _ended_within(monitor, KILL_SECONDS):
+            raise TaskFault("agent.process.stop", f"the task survives SIGKILL for {KILL_SECONDS:.0f} s", retry=Retry.LATER)
+
+    async def _exit(self) -> Exit:
+        """How the ended task ended, after giving back its ports."""
+        ended = self._directory.exit() or await self._lost()
+        await self._withdraw_ports()
+        if self._cause:
+            return exit_of(ended.code, at=ended.at, cause=self._cause)
+        return ended
+
+    async def _lost(self) -> Exit:
+        """The monitor is gone: read again whether it left a word after all, else record that it didn't."""
+        ended = self._directory.exit() or self._directory.write_lost(Instant(time.time_ns()))
+        await self._withdraw_ports()
+        return ended
+
+    async def _withdraw_ports(self) -> None:
+        """Publish the task's ports no longer; the next task may want them. The rest goes with `remove`."""
+        await in_thread(lambda: self._host.withdraw_ports(self._context.id))
+
+    # Looking
+
+    def _monitor(self) -> Monitor | None:
+        """The task's living monitor."""
+        if self._known is None or not self._known.running:
+            self._known = Monitor.find(self._directory)
+        return self._known
+
+    async def _look(self, monitor: Monitor) -> tuple[str, int]:
+        """The monitor's state, and the task's process id (0 if it doesn't run); "gone" if it has just ended."""
+        try:
+            state, _, pid = (await monitor.ask("status")).split(" ")
+        except MonitorGone:
+            await monitor.ended()
+            return "gone", 0
+        return state, int(pid) if state == "running" else 0
+
+
+async def _ended_within(monitor: Monitor, seconds: float) -> bool:
+    try:
+        async with asyncio.timeout(seconds):
+            await monitor.ended()
+    except TimeoutError:
+        return False
+    return True

@@ -1,0 +1,210 @@
+"""Commands in tasks that are processes: the daemon's side of `monitor.visit`."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import fcntl
+import marshal
+import os
+import socket
+import struct
+import sys
+import termios
+from collections.abc import AsyncGenerator
+from dataclasses import asdict
+from pathlib import Path
+
+from stackd.agent.executor import monitor
+from stackd.agent.executor.exec import STDERR, STDOUT, CommandFailed
+from stackd.agent.executor.monitor.plan import Plan
+
+_SCRIPT = str(Path(monitor.__file__).with_name("exec.py"))
+_GROUPS = Path("/sys/fs/cgroup")
+_WORD_BYTES = 4096
+_CHUNK = 64 * 1024
+_END_SECONDS = 5.0
+
+
+class Visit:
+    """A command that runs; implements `Running`."""
+
+    def __init__(self, process: asyncio.subprocess.Process, control: socket.socket) -> None:
+        self._process = process
+        self._control = control
+        self._outputs: list[tuple[str, asyncio.StreamReader, asyncio.BaseTransport]] = []
+        self._input: asyncio.StreamWriter | None = None
+        self._terminal = -1
+
+    @classmethod
+    async def begin(cls, pid: int, plan: Plan, rows: int, columns: int) -> Visit:
+        """Run the plan's command beside the process `pid`. Raises CommandFailed."""
+        ours, theirs = socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET)
+        ours.setblocking(False)
+        pipes = [] if plan.terminal or plan.detached else [os.pipe(), os.pipe(), os.pipe()]
+        ends = [pipes[0][0], pipes[1][1], pipes[2][1]] if pipes else []
+        if plan.detached and not plan.terminal:
+            ends = [os.open(os.devnull, os.O_RDWR) for _ in range(3)]
+        mine = [pipes[1][0], pipes[2][0], pipes[0][1]] if pipes else []
+        visit: Visit | None = None
+        try:  # whoever asked may go at any moment, and then nothing may be left
+            visit = cls(await _program(pid, (theirs.fileno(), *ends)), ours)
+            for end in (theirs.detach(), *ends):
+                os.close(end)
+            ends = []
+            if mine:
+                visit._outputs.append((STDOUT, *await _reader(mine.pop(0))))
+                visit._outputs.append((STDERR, *await _reader(mine.pop(0))))
+                visit._input = await _writer(mine.pop(0))
+            await visit._tell(marshal.dumps(asdict(plan)))
+            await visit._start(rows, columns)
+        except BaseException:
+            for end in (*ends, *mine):
+                os.close(end)
+            theirs.close()
+            ours.close()
+            if visit is not None:
+                await visit.close()
+            raise
+        return visit
+
+    async def _tell(self, plan: bytes) -> None:
+        assert self._process.stdin is not None
+        self._process.stdin.write(plan)
+        with contextlib.suppress(ConnectionError):  # then it says why
+            await self._process.stdin.drain()
+        self._process.stdin.close()
+
+    async def _start(self, rows: int, columns: int) -> None:
+        said, descriptors = await self._word()
+        word, _, rest = said.partition(" ")
+        if word != "running":
+            code, _, text = rest.partition(" ")
+            raise CommandFailed(text or "the command could not be started", int(code or 126))
+        if descriptors:
+            self._terminal = descriptors[0]
+            if rows and columns:
+                await self.resize(rows, columns)
+            self._outputs = [(STDOUT, *await _reader(os.dup(self._terminal)))]
+            self._input = await _writer(os.dup(self._terminal))
+
+    async def _word(self) -> tuple[str, list[int]]:
+        """What the other side says next; "" if it has gone."""
+        loop, arrived = asyncio.get_running_loop(), asyncio.Event()
+        loop.add_reader(self._control, arrived.set)
+        try:
+            await arrived.wait()
+        finally:
+            loop.remove_reader(self._control)
+        data, descriptors, _, _ = socket.recv_fds(self._control, _WORD_BYTES, 1, socket.MSG_CMSG_CLOEXEC)
+        return data.decode(errors="replace"), list(descriptors)
+
+    async def output(self) -> AsyncGenerator[tuple[str, bytes], None]:
+        queue: asyncio.Queue[tuple[str, bytes]] = asyncio.Queue(1)
+
+        async def read(stream: str, source: asyncio.StreamReader) -> None:
+            data = b"-"
+            while data:
+                data = await source.read(_CHUNK)
+                await queue.put((stream, data))
+
+        reading = [asyncio.create_task(read(stream, source), name="output") for stream, source, _ in self._outputs]
+        try:
+            left = len(reading)
+            while left:
+                stream, data = await queue.get()
+                if data:
+                    yield stream, data
+                else:
+                    left -= 1
+        finally:
+            for task in reading:
+                task.cancel()
+
+    async def write(self, data: bytes) -> None:
+        if self._input is None:
+            return
+        if not data:
+            if self._terminal < 0:  # a terminal has no end: what is typed says so
+                self._input.close()
+                self._input = None
+            return
+        with contextlib.suppress(OSError):
+            self._input.write(data)
+            await self._input.drain()
+
+    async def resize(self, rows: int, columns: int) -> None:
+        if self._terminal >= 0:
+            fcntl.ioctl(self._terminal, termios.TIOCSWINSZ, struct.pack("HHHH", rows, columns, 0, 0))
+
+    async def ended(self) -> int:
+        word, _, code = (await self._word())[0].partition(" ")
+        return int(code) if word == "exited" else 137
+
+    async def close(self) -> None:
+        """The end of the control socket ends the command, and that of its input whoever hasn't been told of one."""
+        self._control.close()
+        if self._process.stdin is not None:
+            self._process.stdin.close()
+        if self._input is not None and not self._input.transport.is_closing():
+            self._input.transport.abort()
+        for _, _, transport in self._outputs:
+            transport.close()
+        if self._terminal >= 0:
+            os.close(self._terminal)
+            self._terminal = -1
+        try:
+            async with asyncio.timeout(_END_SECONDS):
+                await self._process.wait()
+        except TimeoutError:
+            self._process.kill()
+
+
+async def _program(pid: int, given: tuple[int, ...]) -> asyncio.subprocess.Process:
+    return await asyncio.create_subprocess_exec(
+        *(sys.executable, "-I", "-S", "-X", "utf8", _SCRIPT, str(pid), *map(str, given)),
+        stdin=asyncio.subprocess.PIPE,
+        stdout=asyncio.subprocess.DEVNULL,
+        pass_fds=given,
+        start_new_session=True,
+    )
+
+
+class _ToTheEnd(asyncio.StreamReaderProtocol):
+    """A terminal that nobody has open any more ends with an error, which would hide what came before it."""
+
+    def connection_lost(self, exc: Exception | None) -> None:
+        super().connection_lost(None)
+
+
+async def _reader(descriptor: int) -> tuple[asyncio.StreamReader, asyncio.BaseTransport]:
+    reader = asyncio.StreamReader(limit=_CHUNK)
+    loop = asyncio.get_running_loop()
+    transport, _ = await loop.connect_read_pipe(lambda: _ToTheEnd(reader), os.fdopen(descriptor, "rb", buffering=0))
+    return reader, transport
+
+
+async def _writer(descriptor: int) -> asyncio.StreamWriter:
+    loop = asyncio.get_running_loop()
+    transport, protocol = await loop.connect_write_pipe(
+        asyncio.streams.FlowControlMixin, os.fdopen(descriptor, "wb", buffering=0)
+    )
+    return asyncio.StreamWriter(transport, protocol, None, loop)
+
+
+def environment_of(pid: int) -> tuple[str, ...]:
+    """The environment that a process was started with. Raises OSError if it has ended."""
+    entries = Path(f"/proc/{pid}/environ").read_bytes().split(b"\0")
+    return tuple(os.fsdecode(entry) for entry in entries if entry)
+
+
+def groups_of(pid: int) -> tuple[str, ...]:
+    """The files by which another process gets into the control groups of this one, as far as we may. Raises OSError if it has
+    ended."""
+    found = []
+    for line in Path(f"/proc/{pid}/cgroup").read_text().splitlines():
+        _, controllers, path = line.split(":", 2)
+        file = _GROUPS / controllers / path.strip("/") / "cgroup.procs"
+        if os.access(file, os.W_OK):
+            found.append(str(file))
+    return tuple(found)

@@ -1,0 +1,112 @@
+"""What managers have this node do with the contents of its volumes, over the agent's stream. When the session ends, so does the
+work: whoever asked for it has gone, and what was held for it goes on."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import time
+from pathlib import Path
+from typing import assert_never
+from zoneinfo import ZoneInfo
+
+from stackd.agent.volumes.backups import VolumeKeeper
+from stackd.api.agent.messages import FromAgent, FromManager
+from stackd.api.agent.volumes import BackUp, ListSnapshots, OpenRepository, Restore, Tidy, VolumeReport, VolumeRequest
+from stackd.api.rpc.stream import Stream
+from stackd.backup.restic import Restic
+from stackd.backup.snapshots import to_forget
+from stackd.base.errors import StackdError
+from stackd.base.time import Instant
+
+log = logging.getLogger(__name__)
+
+
+class VolumeWorks:
+    """The work of one session; it is done in `group`. `cache` is a folder for restic."""
+
+    def __init__(
+        self, keeper: VolumeKeeper, cache: Path, stream: Stream[FromManager, FromAgent], group: asyncio.TaskGroup
+    ) -> None:
+        self._keeper = keeper
+        self._cache = cache
+        self._stream = stream
+        self._group = group
+        self._open: dict[int, asyncio.Task[None]] = {}
+        self._gone: dict[int, asyncio.Event] = {}
+        """Of volumes that have left: set once a manager has seen to what uses them."""
+
+    def handle(self, request: VolumeRequest) -> None:
+        """Begin the work, or end it."""
+        number = request.number
+        if request.work is None:
+            if gone := self._gone.get(number):
+                gone.set()
+            elif task := self._open.get(number):
+                task.cancel()
+            return
+        task = self._open[number] = self._group.create_task(self._serve(request), name="work on a volume")
+        task.add_done_callback(lambda _: self._open.pop(number, None))
+
+    async def _serve(self, request: VolumeRequest) -> None:
+        try:
+            report = await self._work(request)
+        except StackdError as error:
+            report = VolumeReport(
+                number=request.number, is_over=True, code=error.code, error=error.message, hint=error.hint or ""
+            )
+        except Exception as error:
+            if not isinstance(error, OSError):
+                log.exception("work on a volume broke: work=%s", request.work)
+            text = f"{type(error).__name__}: {error}"
+            report = VolumeReport(number=request.number, is_over=True, code="backup.failed", error=text)
+        await self._stream.send(report)
+
+    async def _work(self, request: VolumeRequest) -> VolumeReport:
+        """What there is to say at the end."""
+
+        def tell(step: str, *, stops: bool = False) -> None:
+            news = VolumeReport(number=number, step=step, stops=stops)
+            self._group.create_task(self._stream.send(news), name="news of a volume")
+
+        number, work = request.number, request.work
+        assert request.repository is not None
+        with Restic(request.repository, self._cache) as restic:
+            match work:
+                case BackUp(leaves=True):
+                    async with self._keeper.leaving(restic, work, tell) as made:
+                        gone = self._gone[number] = asyncio.Event()
+                        try:
+                            await self._stream.send(VolumeReport(number=number, made=made))
+                            await gone.wait()
+                        finally:
+                            del self._gone[number]
+                    return VolumeReport(number=number, is_over=True, made=made)
+                case BackUp():
+                    return VolumeReport(number=number, is_over=True, made=await self._keeper.back_up(restic, work, tell))
+                case Restore():
+                    return VolumeReport(number=number, is_over=True, kept=await self._keeper.restore(restic, work, tell))
+                case ListSnapshots(label=label):
+                    return VolumeReport(number=number, is_over=True, snapshots=await restic.snapshots(label))
+                case Tidy():
+                    await _tidy(restic, work)
+                    return VolumeReport(number=number, is_over=True)
+                case OpenRepository():
+                    await restic.open()
+                    return VolumeReport(number=number, is_over=True)
+                case None:
+                    raise AssertionError
+                case unknown:
+                    assert_never(unknown)
+
+
+async def _tidy(restic: Restic, work: Tidy) -> None:
+    try:
+        zone = ZoneInfo(work.time_zone)
+    except (ValueError, OSError, KeyError):
+        zone = ZoneInfo("UTC")  # this host knows no other
+    ids = to_forget(await restic.snapshots(work.label), work.keep, Instant(time.time_ns()), zone)
+    if ids:
+        await restic.forget(*ids)
+    if work.prune:
+        await restic.prune()

@@ -1,0 +1,182 @@
+"""`stackd cluster`: the cluster as a whole."""
+
+from __future__ import annotations
+
+from typing import IO
+
+import click
+
+from stackd.api.cluster import CHANGE_CERTIFICATES, CLUSTER_INFO, SET_AUTOLOCK, AutolockRequest, ChangeCertificatesRequest
+from stackd.api.control.service import UPDATE_CLUSTER, ClusterRequest
+from stackd.api.node import LOCAL_NODE
+from stackd.api.rpc.method import Empty
+from stackd.api.views import ClusterInfoView
+from stackd.base.errors import Refused, StackdError, Unavailable
+from stackd.base.time import SECOND, Duration
+from stackd.cli.core.groups import LazyGroup
+from stackd.cli.core.invocation import Daemon, Invocation, pass_invocation
+from stackd.cli.core.options import DURATION, example, host_option, output_option
+from stackd.cli.render.cluster import info_page, settings_page, unlock_key_page
+from stackd.cli.render.formats import document
+
+_NO_LEADER = "manager.no_leader"
+_LOST_QUORUM = (
+    "if it stays so, bring back the managers that this one doesn't reach; only if they are gone for good: `stackd cluster "
+    "force-new --help`"
+)
+_REMOVED = "daemon.removed"
+_NO_CLUSTER_HERE = ("daemon.no_cluster", "daemon.not_a_manager", "daemon.locked", _REMOVED)
+
+
+@click.group(
+    cls=LazyGroup,
+    commands_at={
+        "init": "stackd.cli.commands.cluster.join:init",
+        "join": "stackd.cli.commands.cluster.join:join",
+        "join-token": "stackd.cli.commands.cluster.join:join_token",
+        "leave": "stackd.cli.commands.cluster.join:leave",
+        "info": "stackd.cli.commands.cluster.cluster:info",
+        "update": "stackd.cli.commands.cluster.cluster:update",
+        "ca": "stackd.cli.commands.cluster.ca:ca",
+        "unlock": "stackd.cli.commands.cluster.unlock:unlock",
+        "unlock-key": "stackd.cli.commands.cluster.unlock:unlock_key",
+        "backup": "stackd.cli.commands.cluster.recovery:backup",
+        "restore": "stackd.cli.commands.cluster.recovery:restore",
+        "force-new": "stackd.cli.commands.cluster.recovery:force_new",
+    },
+    epilog=example("stackd cluster init --advertise-addr 10.0.0.1", "stackd cluster join --token STKN-1-... 10.0.0.1"),
+)
+def cluster() -> None:
+    """Form a cluster, and show and change it as a whole."""
+
+
+@click.command(epilog=example("stackd cluster info", "stackd cluster info -o json"))
+@output_option("table", "json")
+@host_option
+@pass_invocation
+def info(invocation: Invocation) -> None:
+    """Show the cluster, and this node's place in it.
+
+    On a worker, or on a node in no cluster, only the latter; and while nobody leads, followed by the error that says so.
+    """
+    with invocation.daemon() as daemon:
+        here = daemon.call(LOCAL_NODE, Empty()) if invocation.is_local else None
+        found: ClusterInfoView | None = None
+        trouble: StackdError | None = None
+        try:
+            found = daemon.call(CLUSTER_INFO, Empty())
+        except (Refused, Unavailable) as error:
+            if here is None or error.code not in (*_NO_CLUSTER_HERE, _NO_LEADER):
+                raise
+            trouble = error
+    if invocation.as_json:
+        click.echo(document("ClusterInfo", {"node": here, "cluster": found}))
+    else:
+        click.echo(info_page(here, found, invocation.now()))
+    if trouble is not None and trouble.code == _REMOVED:
+        raise trouble
+    if trouble is not None and trouble.code == _NO_LEADER:
+        raise Unavailable(_NO_LEADER, trouble.message, hint=_LOST_QUORUM)
+
+
+@click.command(
+    epilog=example(
+        "stackd cluster update --rebalance 2",
+        "stackd cluster update --autolock",
+        "stackd cluster update --backup-to nas",
+        "stackd cluster update --default-addr-pool 10.64.0.0/12 --default-addr-pool-mask-length 22",
+        "stackd cluster update --allow-rm host --allow-add /srv --allow-add /dev/dri",
+        "stackd cluster update --acme-email ops@example.com",
+    )
+)
+@click.option("--rebalance", type=int, metavar="N", help="Move N tasks at a time to a node that joins or comes back; 0: none.")
+@click.option("--history", type=int, metavar="N", help="Records of tasks that are kept per slot.")
+@click.option(
+    "--default-addr-pool",
+    "pools",
+    multiple=True,
+    metavar="CIDR",
+    help="Where the subnets of new networks are taken from (repeatable; takes the place of those before).",
+)
+@click.option("--default-addr-pool-mask-length", "mask_length", type=int, metavar="BITS", help="Size of those subnets.")
+@click.option("--cert-expiry", type=DURATION, help="How long certificates of nodes live that are issued from now on.")
+@click.option("--autolock/--no-autolock", default=None, help="Whether a manager needs the unlock key to start.")
+@click.option(
+    "--allow-add",
+    "allow",
+    multiple=True,
+    metavar="PATH",
+    help="A path of hosts that stack files of deployers and git sources may use; `host` is everything (repeatable).",
+)
+@click.option("--backup-to", metavar="TARGET", help="Back up the cluster's own state there on a schedule. `off`: no more.")
+@click.option("--backup-schedule", metavar="CRON", help='When, in UTC (default: "0 4 * * *").')
+@click.option("--allow-rm", "disallow", multiple=True, metavar="PATH", help="One that they may not any more (repeatable).")
+@click.option(
+    "--acme-email",
+    metavar="ADDRESS",
+    help="Get certificates for public host names, and agree to the authority's terms; it writes to ADDRESS. `off`: no more.",
+)
+@click.option("--acme-directory", default="", metavar="URL", help="Of another authority than Let's Encrypt.")
+@click.option("--acme-roots", type=click.File("rb"), help="Root certificates to trust for it, beside the system's.")
+@click.option(
+    "--acme-challenge",
+    type=click.Choice(("http-01", "tls-alpn-01", "dns-01")),
+    help="How it sees that names are yours: it asks at port 80, at port 443, or in DNS (default: http-01).",
+)
+@click.option(
+    "--acme-hook",
+    metavar="PROGRAM",
+    help="A program on all managers that changes DNS, for dns-01 and names with a *. `off`: none any more.",
+)
+@output_option("table", "json")
+@host_option
+@pass_invocation
+def update(
+    invocation: Invocation,
+    rebalance: int | None,
+    history: int | None,
+    pools: tuple[str, ...],
+    mask_length: int | None,
+    cert_expiry: Duration | None,
+    autolock: bool | None,
+    allow: tuple[str, ...],
+    disallow: tuple[str, ...],
+    acme_email: str | None,
+    acme_directory: str,
+    acme_roots: IO[bytes] | None,
+    acme_challenge: str | None,
+    acme_hook: str | None,
+    backup_to: str | None,
+    backup_schedule: str | None,
+) -> None:
+    """Change settings of the cluster, and show them."""
+    if acme_email is None and (acme_directory or acme_roots):
+        raise click.UsageError("an authority needs --acme-email, too")
+    request = ClusterRequest(
+        history=history,
+        rebalance=rebalance,
+        address_pools=pools or None,
+        subnet_bits=mask_length,
+        allow=allow,
+        disallow=disallow,
+        acme_email="" if acme_email == "off" else acme_email,
+        acme_directory=acme_directory,
+        acme_roots=acme_roots.read() if acme_roots is not None else b"",
+        acme_challenge=acme_challenge,
+        acme_hook="" if acme_hook == "off" else acme_hook,
+        backup_to="" if backup_to == "off" else backup_to,
+        backup_schedule=backup_schedule,
+    )
+    with invocation.daemon() as daemon:
+        settings = daemon.call(UPDATE_CLUSTER, request)
+        if cert_expiry is not None:
+            daemon.call(CHANGE_CERTIFICATES, ChangeCertificatesRequest(life_seconds=cert_expiry // SECOND))
+        key = _set_autolock(daemon, autolock)
+        click.echo(document("Cluster", settings) if invocation.as_json else settings_page(daemon.call(CLUSTER_INFO, Empty())))
+    if key:
+        click.echo(unlock_key_page(key), err=True)
+
+
+def _set_autolock(daemon: Daemon, on: bool | None) -> str:
+    """The unlock key if managers are locked from now on."""
+    return daemon.call(SET_AUTOLOCK, AutolockRequest(on=on)).key if on is not None else ""

@@ -1,0 +1,41 @@
+"""`stackd explain`: what an error code means, and what to do."""
+
+from __future__ import annotations
+
+import difflib
+import re
+
+import click
+
+from stackd.base.errors import NotFound
+from stackd.cli.core.invocation import Invocation, pass_invocation
+from stackd.cli.core.options import example, output_option
+from stackd.cli.error_codes import ErrorCode, all_codes
+from stackd.cli.render.formats import list_document
+
+_IN_BRACKETS = re.compile(r"\[([^]]*)\]")
+
+
+@click.command(epilog=example("stackd explain spec.port.bad", "stackd explain schedule", "stackd explain -o json"))
+@click.argument("code", default="")
+@output_option("table", "json")
+@pass_invocation
+def explain(invocation: Invocation, code: str) -> None:
+    """Say what an error code means, and what to do.
+
+    CODE stands in brackets after the word `error`. The beginning of a code shows all that begin so, no code shows all.
+    """
+    known = list(all_codes())
+    quoted = _IN_BRACKETS.search(code)
+    wanted = (quoted[1] if quoted else code).strip(" .:")
+    found = [one for one in known if not wanted or one.code == wanted or one.code.startswith(f"{wanted}.")]
+    if not found:
+        similar = difflib.get_close_matches(wanted, [one.code for one in known], n=1)
+        hint = f'did you mean "{similar[0]}"?' if similar else "`stackd explain` lists all codes"
+        raise NotFound("cli.explain.unknown", f'there is no error code "{wanted}"', hint=hint)
+    click.echo(list_document("ErrorCodeList", found) if invocation.as_json else "\n".join(map(_paragraph, found)))
+
+
+def _paragraph(one: ErrorCode) -> str:
+    lines = [one.code, f"  when: {one.when}"]
+    return "\n".join([*lines, *([f"  what to do: {one.action}"] if one.action else [])])

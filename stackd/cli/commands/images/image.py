@@ -1,0 +1,218 @@
+"""`stackd image`: the images on this node, where no engine keeps them."""
+
+from __future__ import annotations
+
+import os
+import shutil
+import sys
+import tempfile
+from collections.abc import Iterator, Sequence
+from typing import TYPE_CHECKING, BinaryIO
+
+import click
+
+from stackd.api.control.images import (
+    PUSH_IMAGES,
+    PUSHED_IMAGES,
+    UNPUSH_IMAGE,
+    PushedImageView,
+    PushImagesRequest,
+    UnpushImageRequest,
+)
+from stackd.api.local_images import (
+    LIST_IMAGES,
+    LOAD_IMAGE,
+    PRUNE_IMAGES,
+    PULL_IMAGE,
+    REMOVE_IMAGE,
+    ImageProgress,
+    ImageView,
+    LoadImageRequest,
+    PruneImagesRequest,
+    PullImageRequest,
+    RemoveImageRequest,
+)
+from stackd.api.rpc.method import Empty
+from stackd.base.sizes import binary_size
+from stackd.cli.core.groups import Group
+from stackd.cli.core.invocation import Invocation, pass_invocation
+from stackd.cli.core.options import example, host_option, output_option, own_host_option
+from stackd.cli.render.formats import document, table
+from stackd.cli.render.humanize import SHORT_ID, ago, count
+from stackd.cli.render.lists import print_list
+
+if TYPE_CHECKING:
+    from stackd.base.time import Instant
+
+
+_PUSHED = click.option("--pushed", is_flag=True, help="Those that the cluster has itself (`stackd image push`).")
+
+
+@click.group(cls=Group, epilog=example("stackd image ls", "docker save shop/web:1.4 | stackd image load", "stackd image prune"))
+def image() -> None:
+    """Show, pull, load and remove the images on this node, and push them to all nodes.
+
+    Those on this node are for services with `x-stackd: {executor: container}` on nodes without Docker Engine."""
+
+
+@image.command(epilog=example("stackd image ls", "stackd image ls -o json"))
+@output_option("table", "json", "name")
+@_PUSHED
+@host_option
+@pass_invocation
+def ls(invocation: Invocation, pushed: bool) -> None:
+    """List the images on this node, with the tasks that use them, or those that were pushed to the cluster."""
+    if pushed:
+        with invocation.daemon() as daemon:
+            shared = daemon.call(PUSHED_IMAGES, Empty()).items
+        print_list(invocation, "PushedImageList", shared, lambda wide: _pushed_table(shared, invocation.now()))
+        return
+    with invocation.own_daemon() as daemon:
+        found = daemon.call(LIST_IMAGES, Empty()).items
+    print_list(invocation, "ImageList", found, lambda wide: _table(found, invocation.now()))
+
+
+@image.command(epilog=example("docker save shop/web:1.4 | stackd image load", "stackd image load web.tar --name shop/web:1.4"))
+@click.argument("file", type=click.File("rb"), default="-")
+@click.option("--name", default="", metavar="NAME:TAG", help="How to call an image that has no name in the archive.")
+@output_option("table", "json")
+@own_host_option
+@pass_invocation
+def load(invocation: Invocation, file: BinaryIO, name: str) -> None:
+    """Take images from an archive of `docker save`, or from an OCI archive.
+
+    Without FILE the archive is read from stdin."""
+    if file.isatty():
+        raise click.UsageError("name the archive, or pipe it in: `docker save NAME | stackd image load`")
+    with invocation.own_daemon() as daemon:
+        # The daemon opens what is open here: it may see other folders, and has no part in a pipe.
+        path = f"/proc/{os.getpid()}/fd/{file.fileno()}"
+        _print_brought(invocation, daemon.stream(LOAD_IMAGE, LoadImageRequest(file=path, name=name)))
+
+
+@image.command(epilog=example("stackd image pull shop/web:1.4", "stackd image pull registry.example.com/shop/web:1.4 -o json"))
+@click.argument("name", metavar="IMAGE")
+@output_option("table", "json")
+@own_host_option
+@pass_invocation
+def pull(invocation: Invocation, name: str) -> None:
+    """Get an image from its registry, with the cluster's login if the node has it, else with the node's own (`docker login`).
+
+    Tasks do this by themselves; it is for doing it beforehand."""
+    with invocation.own_daemon() as daemon:
+        _print_brought(invocation, daemon.stream(PULL_IMAGE, PullImageRequest(image=name)))
+
+
+@image.command(
+    epilog=example(
+        "stackd image push shop/web:1.4",
+        "docker save shop/web:1.4 | stackd image push --file -",
+        "stackd image push shop/web:1.4 --context shop",
+    )
+)
+@click.argument("name", metavar="[IMAGE]", default="")
+@click.option("--file", type=click.File("rb"), help="Archive with it; - is stdin. IMAGE is for one without a name.")
+@output_option("table", "json")
+@host_option
+@pass_invocation
+def push(invocation: Invocation, name: str, file: BinaryIO | None) -> None:
+    """Let all nodes have an image, without a registry.
+
+    It is taken from this node, from the Docker Engine that `docker` reaches, or from --file. The managers keep it, and nodes
+    fetch it now. One that is away or joins later does so when a task needs it. Services whose image has this name get the new
+    one with their next tasks."""
+    from stackd.cli.commands.images.push import saved, send, spooled
+
+    if not name and file is None:
+        raise click.UsageError("name the image, or its archive with --file")
+    with saved(invocation, name) if file is None else spooled(file) as archive, invocation.daemon() as daemon:
+        request = PushImagesRequest(content=send(invocation, daemon, archive), name=name if file is not None else "")
+        found = daemon.call(PUSH_IMAGES, request).items
+    print_list(invocation, "PushedImageList", found, lambda wide: _pushed_table(found, invocation.now()))
+
+
+@image.command(epilog=example("stackd image save shop/web:1.4 > web.tar"))
+@click.argument("name", metavar="IMAGE")
+@own_host_option
+@pass_invocation
+def save(invocation: Invocation, name: str) -> None:
+    """Write an image of this node to stdout, as an archive for `stackd image load` and `docker load`."""
+    from stackd.cli.commands.images.push import saved_by_daemon
+
+    if sys.stdout.isatty():
+        raise click.UsageError("send it to a file: `stackd image save IMAGE > FILE`")
+    with tempfile.TemporaryFile() as file:
+        saved_by_daemon(invocation, name, file)
+        file.seek(0)
+        shutil.copyfileobj(file, sys.stdout.buffer)
+
+
+@image.command(epilog=example("stackd image rm shop/web:1.3", "stackd image rm --pushed shop/web:1.3"))
+@click.argument("images", nargs=-1, required=True, metavar="IMAGE...")
+@_PUSHED
+@host_option
+@pass_invocation
+def rm(invocation: Invocation, images: tuple[str, ...], pushed: bool) -> None:
+    """Remove images, given by name or by the beginning of their id.
+
+    With --pushed the cluster keeps them no longer; nodes that have one can still run it."""
+    if pushed:
+        with invocation.daemon() as daemon:
+            for name in images:
+                daemon.call(UNPUSH_IMAGE, UnpushImageRequest(name=name))
+                click.echo(name)
+        return
+    with invocation.own_daemon() as daemon:
+        for name in images:
+            click.echo(daemon.call(REMOVE_IMAGE, RemoveImageRequest(image=name)).name)
+
+
+@image.command(epilog=example("stackd image prune", "stackd image prune --all"))
+@click.option("--all", "loaded", is_flag=True, help="Also images that were loaded from archives: they can't be pulled again.")
+@output_option("table", "json")
+@own_host_option
+@pass_invocation
+def prune(invocation: Invocation, loaded: bool) -> None:
+    """Remove the images that no task uses or has used lately.
+
+    Those that were pulled go by themselves, once no task has used them for a week."""
+    with invocation.own_daemon() as daemon:
+        pruned = daemon.call(PRUNE_IMAGES, PruneImagesRequest(loaded=loaded))
+        left = () if loaded else daemon.call(LIST_IMAGES, Empty()).items
+    if invocation.as_json:
+        click.echo(document("PrunedImages", pruned))
+        return
+    for name in pruned.images:
+        click.echo(name)
+    click.echo(f"{count(len(pruned.images), 'image')} removed, {binary_size(pruned.freed_bytes) or '0B'} freed", err=True)
+    if kept := [one.name for one in left if one.loaded and not (one.used_by or one.ended)]:
+        click.echo(f"Kept, since they were loaded from archives: {', '.join(kept)}; --all removes them, too.", err=True)
+
+
+def _print_brought(invocation: Invocation, progress: Iterator[ImageProgress]) -> None:
+    """Say how far it is, then what there is now."""
+    brought = []
+    for one in progress:
+        if one.image is not None:
+            brought.append(one.image)
+        elif invocation.live:
+            click.echo(one.message, err=True)
+    print_list(invocation, "ImageList", brought, lambda wide: _table(brought, invocation.now()))
+
+
+def _pushed_table(images: Sequence[PushedImageView], now: Instant) -> str:
+    rows = [(one.name, binary_size(one.size_bytes), ago(one.pushed_at, now)) for one in images]
+    return table(("NAME", "SIZE", "PUSHED"), rows)
+
+
+def _users(image: ImageView) -> str:
+    """The tasks; of those that have ended how many there are, since an earlier one is often called like its successor."""
+    return ", ".join((*image.used_by, *([count(len(image.ended), "ended task")] if image.ended else ())))
+
+
+def _table(images: Sequence[ImageView], now: Instant) -> str:
+    rows = [
+        (one.name, one.id[:SHORT_ID], one.platform, binary_size(one.size_bytes), ago(one.used_at, now), _users(one))
+        for one in images
+    ]
+    return table(("NAME", "ID", "PLATFORM", "SIZE", "LAST USED", "USED BY"), rows)

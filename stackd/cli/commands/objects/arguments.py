@@ -1,0 +1,111 @@
+"""What `stackd network`, `stackd config` and `stackd secret` share: reading what people give, and removing by name."""
+
+from __future__ import annotations
+
+import sys
+from collections.abc import Callable, Iterable
+from pathlib import Path
+from typing import Any, TypeVar
+
+import click
+
+from stackd.api.control.service import CONFIGS, REMOVE_OBJECT, SECRETS, UPDATE_CONTENT, ContentRequest, RemoveRequest
+from stackd.api.rpc.method import Empty
+from stackd.api.views import ConfigView, SecretView
+from stackd.base.errors import NotFound
+from stackd.base.time import Duration
+from stackd.cli.core.invocation import Daemon, Invocation, pass_invocation
+from stackd.cli.core.options import example, host_option, override_option, wait_options
+from stackd.cli.wait.service_change import change_services
+from stackd.spec.stack import ExternalKind
+
+Decorated = TypeVar("Decorated", bound=Callable[..., Any])
+
+
+def label_option(command: Decorated) -> Decorated:
+    """`--label`, for whatever can have labels."""
+    return click.option(
+        "-l", "--label", "labels", multiple=True, metavar="KEY=VALUE", help="Label of the object (repeatable)."
+    )(command)
+
+
+def key_values(texts: Iterable[str]) -> dict[str, str]:
+    """`KEY=VALUE` texts as a mapping; a key alone has the empty value."""
+    return {key: value for key, _, value in (text.partition("=") for text in texts)}
+
+
+def content_of(path: str) -> bytes:
+    """The content of a file, of stdin for "-". An unreadable file is an error of usage."""
+    if path == "-":
+        return sys.stdin.buffer.read()
+    try:
+        return Path(path).read_bytes()
+    except OSError as error:
+        raise click.BadParameter(f"{path}: {error.strerror}", param_hint="FILE") from None
+
+
+def one_named(items: Iterable[Any], kind: ExternalKind, name: str) -> Any:
+    """The item with this name, or whose id begins with it. Raises NotFound."""
+    found = list(items)
+    for one in found:
+        if one.name == name:
+            return one
+    matches = [one for one in found if len(name) >= 4 and one.id.startswith(name)]
+    if len(matches) != 1:
+        raise NotFound("object.unknown", f'no {kind} named "{name}"', hint=f"`stackd {kind} ls` lists them")
+    return matches[0]
+
+
+def update_command(kind: ExternalKind) -> click.Command:
+    """`stackd KIND update NAME FILE`."""
+    file = "./nginx.conf" if kind is ExternalKind.CONFIG else "./password.txt"
+
+    @click.command(
+        "update",
+        epilog=example(f"stackd {kind} update common {file}", f"stackd {kind} update common - < {file}"),
+        help=f"""Give a {kind} another content, from a file or from stdin with `-`.
+
+        The services that use it are updated, and this waits until their tasks are replaced. It is for {kind}s that were made by
+        hand: those of a stack change with its files.""",
+    )
+    @click.argument("name")
+    @click.argument("path", metavar="FILE")
+    @wait_options
+    @host_option
+    @pass_invocation
+    def update(invocation: Invocation, name: str, path: str, detach: bool, timeout: Duration) -> None:
+        request = ContentRequest(kind=kind, name=name, data=content_of(path))
+        with invocation.daemon() as daemon:
+            users = next((one.services for one in _listed(daemon, kind) if one.name == name), ())
+            if not users:
+                daemon.call(UPDATE_CONTENT, request)
+                click.echo(f"{name}: no service uses it")
+                return
+        change_services(
+            invocation, users, lambda daemon: daemon.call(UPDATE_CONTENT, request).items, detach=detach, timeout=timeout
+        )
+
+    return update
+
+
+def _listed(daemon: Daemon, kind: ExternalKind) -> Iterable[ConfigView | SecretView]:
+    if kind is ExternalKind.CONFIG:
+        return daemon.call(CONFIGS, Empty()).items
+    return daemon.call(SECRETS, Empty()).items
+
+
+def remove_command(kind: ExternalKind) -> click.Command:
+    """`stackd KIND rm NAME...`."""
+
+    @click.command("rm", epilog=example(f"stackd {kind} rm old"), help=f"Remove {kind}s that no service uses.")
+    @click.argument("names", nargs=-1, required=True)
+    @override_option
+    @host_option
+    @pass_invocation
+    def rm(invocation: Invocation, names: tuple[str, ...], override: bool) -> None:
+        with invocation.daemon() as daemon:
+            for name in names:
+                daemon.call(REMOVE_OBJECT, RemoveRequest(kind=kind, name=name, override=override))
+                click.echo(name)
+
+    return rm

@@ -1,0 +1,187 @@
+"""`stackd network`: the networks that services join."""
+
+from __future__ import annotations
+
+import click
+import msgspec
+
+from stackd.api.control.service import (
+    CREATE_NETWORK,
+    NETWORK_KEYS,
+    NETWORK_NODES,
+    NETWORKS,
+    RENEW_NETWORK_KEYS,
+    NameRequest,
+    NetworkRequest,
+)
+from stackd.api.node import ATTACH, DETACH, AttachRequest
+from stackd.api.rpc.method import Empty
+from stackd.api.views import NetworkKeysView
+from stackd.base.records import pairs
+from stackd.base.time import Duration
+from stackd.cli.commands.objects.arguments import key_values, label_option, one_named, remove_command
+from stackd.cli.core.groups import Group
+from stackd.cli.core.invocation import Invocation, pass_invocation
+from stackd.cli.core.options import example, host_option, output_option, wait_options
+from stackd.cli.render.formats import document
+from stackd.cli.render.lists import print_list
+from stackd.cli.render.objects import network_node_table, network_page, network_table
+from stackd.cli.wait.poll import Sight, settle
+from stackd.spec.stack import ExternalKind, NetworkSpec, Pool
+
+
+@click.group(cls=Group, epilog=example("stackd network ls", "stackd network create --subnet 10.9.0.0/16 common"))
+def network() -> None:
+    """Show, make and remove networks."""
+
+
+network.add_command(remove_command(ExternalKind.NETWORK))
+
+
+@network.command(epilog=example("stackd network ls", "stackd network ls -o wide"))
+@output_option("table", "wide", "json", "name")
+@host_option
+@pass_invocation
+def ls(invocation: Invocation) -> None:
+    """List networks."""
+    with invocation.daemon() as daemon:
+        found = daemon.call(NETWORKS, Empty()).items
+    print_list(invocation, "NetworkList", found, lambda wide: network_table(found, wide=wide))
+
+
+@network.command(
+    epilog=example(
+        "stackd network inspect common",
+        "stackd network inspect shop_default --verbose",
+        "stackd network inspect common -o json",
+    )
+)
+@click.argument("name")
+@click.option("-v", "--verbose", is_flag=True, help="Also ask each node how it has the network.")
+@output_option("table", "json")
+@host_option
+@pass_invocation
+def inspect(invocation: Invocation, name: str, verbose: bool) -> None:
+    """Show one network: its subnets, who is attached, how many addresses are left."""
+    with invocation.daemon() as daemon:
+        one = one_named(daemon.call(NETWORKS, Empty()).items, ExternalKind.NETWORK, name)
+        nodes = daemon.call(NETWORK_NODES, NameRequest(name=one.name)).items if verbose else ()
+    if invocation.as_json:
+        click.echo(document("Network", msgspec.to_builtins(one) | {"nodes": nodes} if verbose else one))
+        return
+    click.echo(network_page(one, invocation.now()))
+    if verbose:
+        click.echo(f"\n{network_node_table(nodes)}")
+
+
+@network.command(epilog=example("stackd network attach common my-shell", "stackd network attach -o json common 3f2a9c"))
+@click.argument("name", metavar="NETWORK")
+@click.argument("container")
+@output_option("table", "json")
+@host_option
+@pass_invocation
+def attach(invocation: Invocation, name: str, container: str) -> None:
+    """Let a container that is no task join a network.
+
+    It is one of this node's Docker engine, by name or id, made with `docker run` for example. The network has to be attachable.
+    Tasks and other containers there find it by its name, and it finds them. Prints its address.
+    """
+    with invocation.own_daemon() as daemon:
+        found = daemon.call(ATTACH, AttachRequest(network=name, container=container))
+    if invocation.as_json:
+        click.echo(document("Attachment", found))
+        return
+    click.echo(f"{found.container} is on {found.network} as {', '.join(one.partition('/')[0] for one in found.addresses)}")
+
+
+@network.command(epilog=example("stackd network detach common my-shell"))
+@click.argument("name", metavar="NETWORK")
+@click.argument("container")
+@host_option
+@pass_invocation
+def detach(invocation: Invocation, name: str, container: str) -> None:
+    """Take a container off a network that it was attached to. It runs on."""
+    with invocation.own_daemon() as daemon:
+        daemon.call(DETACH, AttachRequest(network=name, container=container))
+    click.echo(f"{container} is not on {name} any more")
+
+
+@network.command(
+    epilog=example("stackd network create common", "stackd network create --subnet 10.9.0.0/16 --gateway 10.9.0.1 common")
+)
+@click.argument("name")
+@click.option("-d", "--driver", default="overlay", show_default=True, help="Driver of the network.")
+@click.option("--subnet", "subnets", multiple=True, metavar="CIDR", help="Subnet (repeatable); one is chosen if none is given.")
+@click.option("--gateway", "gateways", multiple=True, metavar="ADDRESS", help="Gateway of the subnet of the same position.")
+@click.option("--ip-range", "ranges", multiple=True, metavar="CIDR", help="Part of the subnet that addresses are taken from.")
+@click.option("--opt", "options", multiple=True, metavar="KEY=VALUE", help="Option for the driver (repeatable).")
+@click.option("--ipv6", is_flag=True, help="Give out IPv6 addresses as well.")
+@click.option("--internal", is_flag=True, help="No way out of the network.")
+@click.option("--attachable", is_flag=True, help="Containers of other tools may join.")
+@label_option
+@host_option
+@pass_invocation
+def create(
+    invocation: Invocation,
+    name: str,
+    driver: str,
+    subnets: tuple[str, ...],
+    gateways: tuple[str, ...],
+    ranges: tuple[str, ...],
+    options: tuple[str, ...],
+    ipv6: bool,
+    internal: bool,
+    attachable: bool,
+    labels: tuple[str, ...],
+) -> None:
+    """Make a network that stacks can use as `external: true`."""
+    spec = NetworkSpec(
+        name=name,
+        driver=driver,
+        driver_options=pairs(key_values(options)),
+        internal=internal,
+        attachable=attachable,
+        ipv6=ipv6,
+        pools=_pools(subnets, gateways, ranges),
+        labels=pairs(key_values(labels)),
+    )
+    with invocation.daemon() as daemon:
+        click.echo(daemon.call(CREATE_NETWORK, NetworkRequest(spec=spec)).name)
+
+
+@network.command("renew-keys", epilog=example("stackd network renew-keys", "stackd network renew-keys --detach"))
+@wait_options
+@host_option
+@pass_invocation
+def renew_keys(invocation: Invocation, detach: bool, timeout: Duration) -> None:
+    """Have the nodes of encrypted networks change their keys now.
+
+    They do so by themselves every week. Connections go on.
+    """
+    with invocation.daemon() as daemon:
+        found = daemon.call(RENEW_NETWORK_KEYS, Empty())
+        if not found.nodes:
+            click.echo("no node is on an encrypted network: each gets a new key before it needs one")
+            return
+        if not detach:
+            goes_on = "nodes go on changing their keys; `stackd node ls` shows those that are out of touch"
+            settle(invocation, lambda: _key_sight(daemon.call(NETWORK_KEYS, Empty())), timeout, goes_on)
+            click.echo(f"{found.nodes} node{'s have' if found.nodes > 1 else ' has'} new keys")
+
+
+def _key_sight(found: NetworkKeysView) -> Sight:
+    return Sight({name: f"{name} is to get a new key" for name in found.waiting}, done=not found.waiting)
+
+
+def _pools(subnets: tuple[str, ...], gateways: tuple[str, ...], ranges: tuple[str, ...]) -> tuple[Pool, ...]:
+    """The pools that the options describe, each from the options of one position."""
+    if max(len(gateways), len(ranges)) > len(subnets):
+        raise click.UsageError("--gateway and --ip-range belong to a --subnet: give as many subnets")
+    return tuple(
+        Pool(subnet=subnet, gateway=_at(gateways, number), ip_range=_at(ranges, number))
+        for number, subnet in enumerate(subnets)
+    )
+
+
+def _at(values: tuple[str, ...], number: int) -> str:
+    return values[number] if number < len(values) else ""

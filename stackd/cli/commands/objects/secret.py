@@ -1,0 +1,74 @@
+"""`stackd secret`: the secrets of the cluster. What they hold is never shown."""
+
+from __future__ import annotations
+
+import click
+
+from stackd.api.control.service import CREATE_SECRET, SECRETS, FileRequest
+from stackd.api.rpc.method import Empty
+from stackd.cli.commands.objects.arguments import (
+    content_of,
+    key_values,
+    label_option,
+    one_named,
+    remove_command,
+    update_command,
+)
+from stackd.cli.commands.objects.sops import edit, encrypt, keygen
+from stackd.cli.core.groups import Group
+from stackd.cli.core.invocation import Invocation, pass_invocation
+from stackd.cli.core.options import example, host_option, output_option
+from stackd.cli.render.formats import document
+from stackd.cli.render.lists import print_list
+from stackd.cli.render.objects import secret_page, secret_table
+from stackd.spec.stack import ExternalKind
+
+
+@click.group(
+    cls=Group, epilog=example("stackd secret ls", "stackd secret create db_password -", "stackd secret encrypt db.yaml")
+)
+def secret() -> None:
+    """Show, make and remove secrets, and encrypt files for git."""
+
+
+for _command in (remove_command(ExternalKind.SECRET), update_command(ExternalKind.SECRET), keygen, encrypt, edit):
+    secret.add_command(_command)
+
+
+@secret.command(epilog=example("stackd secret ls", "stackd secret ls -o name"))
+@output_option("table", "wide", "json", "name")
+@host_option
+@pass_invocation
+def ls(invocation: Invocation) -> None:
+    """List secrets."""
+    with invocation.daemon() as daemon:
+        found = daemon.call(SECRETS, Empty()).items
+    print_list(invocation, "SecretList", found, lambda wide: secret_table(found, invocation.now(), wide=wide))
+
+
+@secret.command(epilog=example("stackd secret inspect db_password"))
+@click.argument("name")
+@output_option("table", "json")
+@host_option
+@pass_invocation
+def inspect(invocation: Invocation, name: str) -> None:
+    """Show one secret: who uses it, never what it is."""
+    with invocation.daemon() as daemon:
+        one = one_named(daemon.call(SECRETS, Empty()).items, ExternalKind.SECRET, name)
+    click.echo(document("Secret", one) if invocation.as_json else secret_page(one, invocation.now()))
+
+
+@secret.command(
+    epilog=example("stackd secret create db_password ./password.txt", "stackd secret create db_password - < password.txt")
+)
+@click.argument("name")
+@click.argument("path", metavar="FILE")
+@click.option("--template-driver", default="", metavar="NAME", help="Engine that fills in the content, such as golang.")
+@label_option
+@host_option
+@pass_invocation
+def create(invocation: Invocation, name: str, path: str, template_driver: str, labels: tuple[str, ...]) -> None:
+    """Make a secret from a file, or from stdin with `-`; stacks use it as `external: true`."""
+    request = FileRequest(name=name, data=content_of(path), labels=key_values(labels), template=template_driver)
+    with invocation.daemon() as daemon:
+        click.echo(daemon.call(CREATE_SECRET, request).name)

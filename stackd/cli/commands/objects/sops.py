@@ -1,0 +1,135 @@
+"""`stackd secret keygen|encrypt|edit`: secrets that lie encrypted in git."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import click
+
+from stackd.api.control.service import ADD_FILE_KEY, FILE_KEYS, AddFileKeyRequest
+from stackd.api.rpc.method import Empty
+from stackd.base.errors import Refused, StackdError
+from stackd.cli.commands.objects.arguments import content_of
+from stackd.cli.core.invocation import Invocation, pass_invocation
+from stackd.cli.core.options import example, host_option, output_option
+from stackd.cli.render.formats import list_document
+
+
+@click.command(
+    epilog=example(
+        "stackd secret keygen",
+        "sops encrypt --in-place --age $(stackd secret keygen --show) db.yaml",
+        "stackd secret keygen --import ~/.config/sops/age/keys.txt",
+    )
+)
+@click.option("--show", is_flag=True, help="Only print it, and make none.")
+@click.option("--new", is_flag=True, help="Make another one. Files that are encrypted for earlier ones can still be opened.")
+@click.option("--import", "path", metavar="FILE", help="Take the private keys that `age-keygen` wrote to FILE (- is stdin).")
+@output_option("table", "json")
+@host_option
+@pass_invocation
+def keygen(invocation: Invocation, show: bool, new: bool, path: str | None) -> None:
+    """Print the key that files in git are encrypted for.
+
+    The first call makes it. It prints the public half, a key of age. The private half stays in the cluster, sealed, where every
+    manager can use it.
+    """
+    if show + new + (path is not None) > 1:
+        raise click.UsageError("--show, --new and --import exclude each other")
+    with invocation.daemon() as daemon:
+        if show:
+            found = daemon.call(FILE_KEYS, Empty())
+        elif path is None:
+            found = daemon.call(ADD_FILE_KEY, AddFileKeyRequest(only_first=not new))
+        else:
+            from stackd.security.age import identities_in
+
+            for identity in identities_in(content_of(path).decode(errors="replace")):
+                found = daemon.call(ADD_FILE_KEY, AddFileKeyRequest(identity=identity))
+    if invocation.as_json:
+        click.echo(list_document("FileKeyList", found.items))
+    elif found.items:
+        click.echo(found.items[0].recipient)
+    else:
+        raise Refused("secret.file.no_key", "the cluster has no key for files yet", hint="`stackd secret keygen` makes one")
+
+
+@click.command(
+    epilog=example(
+        "stackd secret encrypt db.yaml",
+        "openssl rand -hex 32 | stackd secret encrypt - --to session_key.enc",
+        "stackd secret encrypt db.yaml --for age1ql3z7hjy54pw3hyww5ayyfg7zqgvc7w3j2elw8zmrj2kg5sfn9aqmcac8p",
+    )
+)
+@click.argument("path", metavar="FILE")
+@click.option("--to", metavar="FILE", help="Write another file and leave this one as it is.")
+@click.option("--for", "others", multiple=True, metavar="KEY", help="Public key of age that can open it as well (repeatable).")
+@host_option
+@pass_invocation
+def encrypt(invocation: Invocation, path: str, to: str | None, others: tuple[str, ...]) -> None:
+    """Encrypt a file in place, so that it can lie in git.
+
+    The cluster can open it. The file has the format of SOPS: in .yaml, .json, .env and .ini files names stay legible, and each
+    value is encrypted on its own; any other file is encrypted as a whole. If the repository has a .sops.yaml, that says who can
+    open the file, and what in it is encrypted.
+
+    An encrypted file is encrypted anew if others are to open it than before.
+
+    A stack uses it as any file: `secrets: {db: {file: ./db.yaml}}`, or `./db.yaml#password` for one value.
+    """
+    from stackd.cli.commands.objects.sops_files import encrypted, replace_file
+
+    if path == "-" and to is None:
+        raise click.UsageError("where to? Name a file with --to")
+    target = Path(to or path)
+    content = content_of(path)
+    data, recipients = encrypted(invocation, content, target, others)
+    if data != content or to is not None:
+        replace_file(target, data)
+    click.echo(f"{target}: encrypted for {', '.join(recipients)}", err=True)
+
+
+@click.command(epilog=example("EDITOR='code --wait' stackd secret edit db.yaml", "stackd secret edit db.yaml"))
+@click.argument("path", metavar="FILE", type=click.Path(dir_okay=False, path_type=Path))
+@host_option
+@pass_invocation
+def edit(invocation: Invocation, path: Path) -> None:
+    """Edit an encrypted file in your editor, or begin a new one.
+
+    The text lies in memory while you edit it. Values that you don't change stay as they are in the file, byte for byte.
+
+    The file is opened with a key of yours, where SOPS looks for it ($SOPS_AGE_KEY, $SOPS_AGE_KEY_FILE or
+    ~/.config/sops/age/keys.txt), or else by the cluster, if you are an admin of it.
+    """
+    from stackd.cli.commands.objects.sops_files import asked_for, data_key, edited, now, replace_file
+    from stackd.security.sops import file as sops
+
+    if path.exists():
+        file = sops.EncryptedFile(content_of(str(path)), str(path))
+        key = data_key(invocation, file)
+        before = file.open(key).content
+
+        def sealed(text: bytes) -> bytes:
+            return file.changed(key, text, now(invocation))
+    else:
+        asked, before = asked_for(invocation, path), b""
+
+        def sealed(text: bytes) -> bytes:
+            return sops.encrypt(text, str(path), asked.recipients, now(invocation), asked.rules)
+
+    text = before
+    while True:
+        text = edited(text, path.name, invocation.environment)
+        if text == before:
+            click.echo(f"{path}: nothing was changed", err=True)
+            return
+        try:
+            replace_file(path, sealed(text))
+            break
+        except StackdError as error:
+            if not invocation.interactive:
+                raise
+            click.echo(str(error), err=True)
+            if not click.confirm("Edit it again? Else what you wrote is lost", default=True, err=True):
+                raise
+    click.echo(f"{path}: saved", err=True)

@@ -1,0 +1,277 @@
+"""`stackd service create` and `update`, with the options of Docker's commands."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from pathlib import Path
+from typing import Any
+
+import click
+import msgspec
+
+from stackd.api.control.docker_api import READ_DOCKER, WRITE_DOCKER, DockerRequest
+from stackd.api.control.service import APPLY, SERVICES, UPDATE, ApplyRequest, ListRequest, UpdateRequest
+from stackd.api.views import ServiceView
+from stackd.base.errors import Refused
+from stackd.base.time import Duration
+from stackd.cli.commands.services.option_table import DockerStyle, applied, create_options, is_said, update_options
+from stackd.cli.core.invocation import Daemon, Invocation, pass_invocation
+from stackd.cli.core.options import example, host_option, not_here, override_option, wait_options
+from stackd.cli.wait.service_change import change_services
+
+_CREDENTIALS = "the cluster logs in for all nodes: `stackd registry login HOST`"
+_AT_ONCE = "all runs of a job start at once"
+_MODES = ("replicated", "global", "replicated-job", "global-job")
+
+_LOGIN = click.option("--with-registry-auth", is_flag=True, hidden=True, expose_value=False, callback=not_here(_CREDENTIALS))
+_QUIET = click.option("-q", "--quiet", is_flag=True, help="Don't show how far it is.")
+_AS_WRITTEN = click.option("--no-resolve-image", is_flag=True, help="Don't ask a registry what the image's tag stands for.")
+
+
+@click.command(
+    cls=DockerStyle,
+    context_settings={"allow_interspersed_args": False},
+    epilog=example(
+        "stackd service create --name web --replicas 2 --publish 8080:80 nginx:1.27",
+        "stackd service create --name hello alpine ping example.org",
+        "stackd service create --name web --print-stack nginx:1.27 > web.yaml",
+    ),
+)
+@click.argument("image")
+@click.argument("command", nargs=-1, type=click.UNPROCESSED, metavar="[COMMAND] [ARG]...")
+@click.option("--name", metavar="NAME", help="Name of the service, and of its stack (default: that of its image).")
+@click.option("--replicas", type=click.IntRange(min=0), help="Number of tasks; of a job, how often it has to complete.")
+@click.option("--mode", type=click.Choice(_MODES), default="replicated", show_default=True, help="How its tasks are spread.")
+@create_options
+@click.option("--env-file", "env_files", multiple=True, metavar="FILE", help="File with environment variables (repeatable).")
+@click.option("--print-stack", is_flag=True, help="Print the stack file that it amounts to, and make nothing.")
+@_LOGIN
+@click.option("--max-concurrent", hidden=True, expose_value=False, callback=not_here(_AT_ONCE))
+@_AS_WRITTEN
+@_QUIET
+@wait_options
+@host_option
+@pass_invocation
+def create(
+    invocation: Invocation,
+    /,
+    image: str,
+    command: tuple[str, ...],
+    name: str | None,
+    replicas: int | None,
+    mode: str,
+    env_files: tuple[str, ...],
+    print_stack: bool,
+    no_resolve_image: bool,
+    quiet: bool,
+    detach: bool,
+    timeout: Duration,
+    **said: Any,
+) -> None:
+    """Make a service from a command line, as `docker service create` does.
+
+    It gets a stack of its own, of the same name. --print-stack shows the file of that stack: keep it in git, and go on from
+    there. Deploying it changes nothing of what runs.
+    """
+    from stackd.cli.commands.services.implicit_stack import (
+        name_for,  # loading stack files takes a while
+        stack_of,  # loading stack files takes a while
+        stack_text,  # loading stack files takes a while
+    )
+
+    if replicas is not None and mode.startswith("global"):
+        raise click.UsageError(f"--replicas: a {mode} service runs once on every node")
+    name = name or name_for(image)
+    said["env"] = (*_from_files(env_files), *_with_values(said["env"], invocation))
+    spec = {
+        "Name": name,
+        "TaskTemplate": {"ContainerSpec": {"Image": image, "Args": list(command)}},
+        "Mode": _mode(mode, replicas),
+        **{key: {"Parallelism": 1} for key in ("UpdateConfig", "RollbackConfig")},
+    }
+    text, file = stack_text(applied(spec, said)), f"{name}.yaml"
+    if print_stack:
+        click.echo(text, nl=False)
+        return
+    stack = stack_of(text, file)
+
+    def change(daemon: Daemon) -> Sequence[ServiceView]:
+        response = daemon.call(APPLY, ApplyRequest(stacks=(stack,), files=(file,), alone=True, as_written=no_resolve_image))
+        return daemon.call(SERVICES, ListRequest(names=response.services)).items
+
+    change_services(invocation, (name,), change, detach=detach, timeout=timeout, quiet=quiet)
+
+
+def _mode(mode: str, replicas: int | None) -> dict[str, Any]:
+    match mode:
+        case "global":
+            return {"Global": {}}
+        case "global-job":
+            return {"GlobalJob": {}}
+        case "replicated-job":
+            return {"ReplicatedJob": {"TotalCompletions": 1 if replicas is None else replicas}}
+        case _:
+            return {"Replicated": {"Replicas": 1 if replicas is None else replicas}}
+
+
+def _from_files(paths: Sequence[str]) -> list[str]:
+    """The variables of env files, read as Docker does."""
+    from stackd.cli.commands.services.env_file import variables_of
+
+    return [f"{name}={value}" for path in paths for name, value in variables_of(Path(path)).items()]
+
+
+def _with_values(entries: Sequence[str], invocation: Invocation) -> list[str]:
+    """A variable without a value has the one that it has here, if it has one."""
+    environment = invocation.environment
+    return [
+        entry if "=" in entry else f"{entry}={environment[entry]}" for entry in entries if "=" in entry or entry in environment
+    ]
+
+
+@click.command(
+    cls=DockerStyle,
+    epilog=example(
+        "stackd service update hello_web --image python:3.12-alpine",
+        "stackd service update hello_web --publish-add 8081:80 --limit-memory 256M",
+        "stackd service update hello_web --force",
+    ),
+)
+@click.argument("name")
+@click.option("--image", metavar="IMAGE", help="Run this image.")
+@click.option("--args", metavar="COMMAND", help="Run this command.")
+@click.option("--replicas", type=click.IntRange(min=0), help="Number of tasks.")
+@click.option("--max-concurrent", type=click.IntRange(min=0), help="Of a job: how many runs there are at once; 0 means all.")
+@click.option("--env-add", multiple=True, metavar="KEY=VALUE", help="Set an environment variable (repeatable).")
+@click.option("--env-rm", multiple=True, metavar="KEY", help="Remove an environment variable (repeatable).")
+@click.option("--update-parallelism", type=click.IntRange(min=0), help="Tasks replaced at once; 0 means all.")
+@click.option(
+    "--update-order",
+    type=click.Choice(("stop-first", "start-first")),
+    help="Whether the old task stops before the new one starts.",
+)
+@click.option("--force", is_flag=True, help="Replace all tasks even if nothing has changed.")
+@update_options("env-add", "env-rm", "update-parallelism", "update-order")
+@_LOGIN
+@_AS_WRITTEN
+@_QUIET
+@click.option(
+    "--rollback", is_flag=True, hidden=True, expose_value=False, callback=not_here("`stackd service rollback NAME` does that")
+)
+@override_option
+@wait_options
+@host_option
+@pass_invocation
+def update(
+    invocation: Invocation,
+    /,
+    name: str,
+    image: str | None,
+    args: str | None,
+    replicas: int | None,
+    max_concurrent: int | None,
+    env_add: tuple[str, ...],
+    env_rm: tuple[str, ...],
+    update_parallelism: int | None,
+    update_order: str | None,
+    force: bool,
+    no_resolve_image: bool,
+    quiet: bool,
+    override: bool,
+    detach: bool,
+    timeout: Duration,
+    **said: Any,
+) -> None:
+    """Change one service by hand, and wait until its tasks are replaced.
+
+    The options are those of `docker service update`. What they don't name stays.
+    """
+    request = UpdateRequest(
+        name=name,
+        image=image,
+        env_add=_assignments(env_add),
+        env_remove=env_rm,
+        parallelism=update_parallelism,
+        order=update_order,
+        force=force,
+        override=override,
+        as_written=no_resolve_image,
+    )
+    if is_said(said) or any(value is not None for value in (args, replicas, max_concurrent)):
+        said |= {"env_add": env_add, "env_rm": env_rm, "update_order": update_order}
+        said["update_parallelism"] = None if update_parallelism is None else str(update_parallelism)
+
+        def edit(spec: dict[str, Any]) -> dict[str, Any]:
+            changed = _edited(applied(spec, said), image=image, args=args, replicas=replicas, force=force)
+            if max_concurrent is not None:
+                changed["Mode"] = _at_once(changed["Mode"], max_concurrent)
+            return changed
+
+        def change(daemon: Daemon) -> list[ServiceView]:
+            return [_change(daemon, name, edit, override=override, as_written=no_resolve_image)]
+
+        change_services(invocation, (name,), change, detach=detach, timeout=timeout, quiet=quiet)
+        return
+    if request == UpdateRequest(name=name, override=override, as_written=no_resolve_image):
+        raise click.UsageError("nothing to change: give --image, --env-add, --env-rm, --update-... or --force")
+    change_services(
+        invocation, (name,), lambda daemon: [daemon.call(UPDATE, request)], detach=detach, timeout=timeout, quiet=quiet
+    )
+
+
+def _at_once(mode: dict[str, Any], runs: int) -> dict[str, Any]:
+    """The mode of a job with so many runs at a time."""
+    if (job := mode.get("ReplicatedJob")) is None:
+        raise click.UsageError("--max-concurrent: it is no job that completes several times")
+    return {"ReplicatedJob": {**job, "MaxConcurrent": runs or job["TotalCompletions"]}}
+
+
+def _assignments(entries: tuple[str, ...]) -> tuple[str, ...]:
+    for entry in entries:
+        if not entry.partition("=")[0] or "=" not in entry:
+            raise click.UsageError(f"--env-add: {entry!r} is not of the form KEY=VALUE")
+    return entries
+
+
+def _edited(spec: dict[str, Any], *, image: str | None, args: str | None, replicas: int | None, force: bool) -> dict[str, Any]:
+    """`spec` with what has no place in the table of options."""
+    from stackd.spec.shorthand import command
+
+    task, mode = spec["TaskTemplate"], spec["Mode"]
+    if image is not None:
+        task["ContainerSpec"]["Image"] = image
+    if args is not None:
+        task["ContainerSpec"]["Args"] = list(command(args))
+    if force:
+        task["ForceUpdate"] = task.get("ForceUpdate", 0) + 1
+    if replicas is not None:
+        if "Replicated" not in mode and "ReplicatedJob" not in mode:
+            raise click.UsageError("--replicas: it is a global service, and runs once on every node")
+        kind, key = ("Replicated", "Replicas") if "Replicated" in mode else ("ReplicatedJob", "TotalCompletions")
+        mode[kind] = {**mode[kind], key: replicas}
+    return spec
+
+
+def _change(
+    daemon: Daemon, name: str, edit: Callable[[dict[str, Any]], dict[str, Any]], *, override: bool, as_written: bool
+) -> ServiceView:
+    """Change a service as Docker's clients do: read the whole spec, change it, and send it back. What it can't say stays."""
+    shown = _asked(daemon, DockerRequest(method="GET", path=("services", name), query={"insertDefaults": "true"}))
+    networks = {one["Id"]: one["Name"] for one in _asked(daemon, DockerRequest(method="GET", path=("networks",)))}
+    for one in shown["Spec"]["TaskTemplate"].get("Networks", ()):
+        one["Target"] = networks.get(one["Target"], one["Target"])
+    body = msgspec.json.encode(edit(shown["Spec"]))
+    version = {"version": str(shown["Version"]["Index"])}
+    path = ("services", shown["ID"], "update")
+    request = DockerRequest(method="POST", path=path, query=version, body=body, override=override, as_written=as_written)
+    _asked(daemon, request)
+    return daemon.call(SERVICES, ListRequest(service=shown["ID"])).items[0]
+
+
+def _asked(daemon: Daemon, request: DockerRequest) -> Any:
+    """The answer as JSON. Raises Refused("service.refused")."""
+    answer = daemon.call(READ_DOCKER if request.method == "GET" else WRITE_DOCKER, request)
+    told = msgspec.json.decode(answer.body) if answer.body else None
+    if answer.status >= 400:
+        raise Refused("service.refused", told["message"] if isinstance(told, dict) else f"refused with {answer.status}")
+    return told

@@ -1,0 +1,76 @@
+"""`stackd events`: what the cluster decided and why, in order."""
+
+from __future__ import annotations
+
+from datetime import datetime
+
+import click
+from click.core import ParameterSource
+
+from stackd.api.control.service import EVENTS, EventsRequest
+from stackd.api.views import EventView
+from stackd.base.time import SECOND, Duration
+from stackd.cli.core.invocation import Invocation, pass_invocation
+from stackd.cli.core.options import example, host_option, output_option
+from stackd.cli.core.time_options import SINCE, since_ns
+from stackd.cli.render.formats import json_line, list_document
+
+DEFAULT_LIMIT = 100
+EVENTS_MAX = 1_000
+"""As many as clusters keep."""
+
+
+@click.command(
+    epilog=example(
+        "stackd events --limit 20", "stackd events --since 10m", "stackd events --follow --stack shop", "stackd events --audit"
+    )
+)
+@click.option("--follow", is_flag=True, help="Go on with events as they happen.")
+@click.option("--stack", default="", metavar="NAME", help="Only events of this stack.")
+@click.option("--since", type=SINCE, help="Only events since then: 10m, or 2026-05-01T12:00:00Z.")
+@click.option(
+    "--limit",
+    type=click.IntRange(min=1),
+    default=DEFAULT_LIMIT,
+    show_default=True,
+    help="At most this many past events. With --since all of them, unless you say how many.",
+)
+@click.option("--after", type=click.IntRange(min=0), default=0, metavar="SEQ", help="Only events after this number.")
+@click.option("--audit", is_flag=True, help="Only what somebody did, a person or a source, with the name.")
+@output_option("table", "json")
+@host_option
+@pass_invocation
+def events(
+    invocation: Invocation,
+    follow: bool,
+    stack: str,
+    since: Duration | datetime | None,
+    limit: int,
+    after: int,
+    audit: bool,
+) -> None:
+    """Show what was decided, and why.
+
+    With --follow, JSON comes one event per line.
+    """
+    is_said = click.get_current_context().get_parameter_source("limit") is not ParameterSource.DEFAULT
+    limit = limit if is_said or since is None else EVENTS_MAX
+    begin = since_ns(since, invocation.now())
+    request = EventsRequest(after=after, limit=limit, follow=follow, stack=stack, audit=audit)
+    with invocation.daemon() as daemon:
+        stream = (event for event in daemon.stream(EVENTS, request) if not begin or _is_since(event, begin))
+        if invocation.as_json and not follow:
+            click.echo(list_document("EventList", stream))
+            return
+        for event in stream:
+            click.echo(json_line(event) if invocation.as_json else event_line(event))
+
+
+def _is_since(event: EventView, begin: int) -> bool:
+    return event.at is not None and datetime.fromisoformat(event.at).timestamp() * SECOND >= begin
+
+
+def event_line(event: EventView) -> str:
+    """`2026-05-01T12:00:00.000Z  service.changed  shop_web  image: v1 -> v2  (source:main, shop/stack.yaml:6)`."""
+    place = f", {event.file}:{event.line}" if event.file else ""
+    return f"{event.at}  {event.kind:<26}  {event.subject}  {event.message}  ({event.principal}{place})"

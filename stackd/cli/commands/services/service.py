@@ -1,0 +1,187 @@
+"""`stackd service`: one service at a time, looked at or changed by hand."""
+
+from __future__ import annotations
+
+import click
+
+from stackd.api.control.service import (
+    INSPECT,
+    PAUSE,
+    REMOVE_SERVICE,
+    ROLLBACK,
+    SCALE,
+    SERVICES,
+    TASKS,
+    ListRequest,
+    NameRequest,
+    PauseRequest,
+    ScaleRequest,
+    ServiceDetail,
+)
+from stackd.api.views import ServiceView
+from stackd.base.time import Duration
+from stackd.cli.commands.services.create_update import create, update
+from stackd.cli.commands.services.logs import logs
+from stackd.cli.core.groups import Group
+from stackd.cli.core.invocation import Daemon, Invocation, pass_invocation
+from stackd.cli.core.options import example, host_option, output_option, override_option, wait_options
+from stackd.cli.render.formats import document
+from stackd.cli.render.lists import print_services, print_tasks, services_of
+from stackd.cli.render.services import service_page
+from stackd.cli.wait.service_change import change_services
+
+
+@click.group(cls=Group, epilog=example("stackd service ls", "stackd service ps hello_web"))
+def service() -> None:
+    """Show and change services."""
+
+
+service.add_command(create)
+service.add_command(update)
+service.add_command(logs)
+
+
+@service.command(epilog=example("stackd service ls", "stackd service ls -o json"))
+@click.option("--stack", default="", metavar="NAME", help="Only services of this stack.")
+@output_option("table", "wide", "json", "name")
+@host_option
+@pass_invocation
+def ls(invocation: Invocation, stack: str) -> None:
+    """List services."""
+    with invocation.daemon() as daemon:
+        found = daemon.call(SERVICES, ListRequest(stack=stack)).items
+    print_services(invocation, found)
+
+
+@service.command(epilog=example("stackd service ps hello_web", "stackd service ps hello_web --no-trunc"))
+@click.argument("names", nargs=-1, required=True)
+@click.option("--no-history", is_flag=True, help="Leave out tasks that are over.")
+@click.option("--no-trunc", is_flag=True, help="Show whole ids and errors.")
+@output_option("table", "wide", "json", "name")
+@host_option
+@pass_invocation
+def ps(invocation: Invocation, names: tuple[str, ...], no_history: bool, no_trunc: bool) -> None:
+    r"""List the tasks of services.
+
+    NAMES are STACK_SERVICE, as in `stackd service ls`. By slot, the newest task first; those before it are marked with \_.
+    """
+    with invocation.daemon() as daemon:
+        tasks = [task for name in names for task in daemon.call(TASKS, ListRequest(service=name, history=not no_history)).items]
+        found = services_of(daemon, tasks)
+    print_tasks(invocation, tasks, found, whole=no_trunc)
+
+
+@click.command("ps", epilog=example("stackd ps", "stackd ps --all shop_web"))
+@click.argument("names", nargs=-1)
+@click.option("-a", "--all", "history", is_flag=True, help="Also show tasks that are over.")
+@click.option("--no-trunc", is_flag=True, help="Show whole ids and errors.")
+@output_option("table", "wide", "json", "name")
+@host_option
+@pass_invocation
+def running(invocation: Invocation, names: tuple[str, ...], history: bool, no_trunc: bool) -> None:
+    """List the tasks that run, in the whole cluster.
+
+    With NAMES only those of these services. `stackd service ps` also shows the tasks before them.
+    """
+    with invocation.daemon() as daemon:
+        tasks = [
+            task for name in names or ("",) for task in daemon.call(TASKS, ListRequest(service=name, history=history)).items
+        ]
+        found = services_of(daemon, tasks)
+    print_tasks(invocation, tasks, found, whole=no_trunc)
+
+
+@service.command(epilog=example("stackd service inspect hello_web", "stackd service inspect hello_web -o json"))
+@click.argument("name")
+@output_option("table", "json")
+@host_option
+@pass_invocation
+def inspect(invocation: Invocation, name: str) -> None:
+    """Show one service in full."""
+    with invocation.daemon() as daemon:
+        detail: ServiceDetail = daemon.call(INSPECT, NameRequest(name=name))
+    click.echo(document("Service", detail) if invocation.as_json else service_page(detail, invocation.now()))
+
+
+@service.command(epilog=example("stackd service scale work_worker=5"))
+@click.argument("targets", nargs=-1, required=True, metavar="NAME=REPLICAS...")
+@override_option
+@wait_options
+@host_option
+@pass_invocation
+def scale(invocation: Invocation, targets: tuple[str, ...], override: bool, detach: bool, timeout: Duration) -> None:
+    """Change the number of replicas."""
+    wanted = dict(map(_scale_target, targets))
+
+    def change(daemon: Daemon) -> list[ServiceView]:
+        return [
+            daemon.call(SCALE, ScaleRequest(name=name, replicas=replicas, override=override))
+            for name, replicas in wanted.items()
+        ]
+
+    change_services(invocation, tuple(wanted), change, detach=detach, timeout=timeout)
+
+
+def _scale_target(text: str) -> tuple[str, int]:
+    name, separator, number = text.partition("=")
+    if not (name and separator and number.isdecimal()):
+        raise click.UsageError(f"{text!r} is not of the form NAME=REPLICAS, such as hello_web=3")
+    return name, int(number)
+
+
+@service.command(epilog=example("stackd service rollback hello_web"))
+@click.argument("name")
+@override_option
+@wait_options
+@host_option
+@pass_invocation
+def rollback(invocation: Invocation, name: str, override: bool, detach: bool, timeout: Duration) -> None:
+    """Go back to what a service was before its last change."""
+    request = NameRequest(name=name, override=override)
+    change_services(
+        invocation, (name,), lambda daemon: [daemon.call(ROLLBACK, request)], detach=detach, timeout=timeout, is_rollback=True
+    )
+
+
+@service.command(epilog=example("stackd service pause hello_web", "stackd service resume hello_web"))
+@click.argument("name")
+@host_option
+@pass_invocation
+def pause(invocation: Invocation, name: str) -> None:
+    """Stop the rollout of one service where it is.
+
+    Its tasks run on, old and new ones, and those that fail are replaced. `stackd service resume` goes on, and so does the next
+    deployment. New commits are still deployed: `stackd source suspend` stops that, for all stacks of a source.
+    """
+    _pause(invocation, name, resume=False)
+
+
+@service.command(epilog=example("stackd service resume hello_web"))
+@click.argument("name")
+@host_option
+@pass_invocation
+def resume(invocation: Invocation, name: str) -> None:
+    """Go on with a rollout that is paused, by hand or because tasks failed."""
+    _pause(invocation, name, resume=True)
+
+
+def _pause(invocation: Invocation, name: str, *, resume: bool) -> None:
+    with invocation.daemon() as daemon:
+        one = daemon.call(PAUSE, PauseRequest(name=name, resume=resume))
+    click.echo(f"{one.name}: {one.rollout.message if one.rollout else one.message}")
+
+
+@service.command(epilog=example("stackd service rm hello_web --override"))
+@click.argument("names", nargs=-1, required=True)
+@override_option
+@host_option
+@pass_invocation
+def rm(invocation: Invocation, names: tuple[str, ...], override: bool) -> None:
+    """Remove services; volumes stay.
+
+    With --override, what a source owns comes back at its next sync.
+    """
+    with invocation.daemon() as daemon:
+        for name in names:
+            daemon.call(REMOVE_SERVICE, NameRequest(name=name, override=override))
+            click.echo(name)

@@ -1,0 +1,70 @@
+"""`stackd why`: what keeps a task from running, and what has become of it."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+import click
+
+from stackd.api.control.why import WHY, StepView, WaitingView, WhyRequest, WhyView
+from stackd.base.time import Instant
+from stackd.cli.core.invocation import Invocation, pass_invocation
+from stackd.cli.core.options import example, host_option, output_option
+from stackd.cli.render.formats import document, table
+from stackd.cli.render.humanize import SHORT_ID, ago, count
+from stackd.cli.render.problems import problem_lines
+
+NODES_SHOWN = 20
+"""Those that are nearest to taking the task; `-o json` has all."""
+
+
+@click.command(epilog=example("stackd why shop_web", "stackd why shop_web.3", "stackd why shop_web -o json"))
+@click.argument("name", metavar="SERVICE|TASK")
+@output_option("table", "json")
+@host_option
+@pass_invocation
+def why(invocation: Invocation, name: str) -> None:
+    """Say why a service or a task is as it is.
+
+    Of a task that runs nowhere: what each node has against it, and the change that would help with the least effort. Of
+    all others: why they were started, restarted, moved or replaced.
+    """
+    with invocation.daemon() as daemon:
+        found = daemon.call(WHY, WhyRequest(name=name))
+    click.echo(document("Why", found) if invocation.as_json else why_page(found, invocation.now()))
+
+
+def why_page(found: WhyView, now: Instant) -> str:
+    """What is wrong, then the nodes, then what has happened."""
+    blocks = [problem_lines(found.problem, now) if found.problem is not None else found.sentence]
+    told = found.problem.why if found.problem is not None else ""
+    blocks += ["\n".join(_waiting(one, now, is_told=one.why == told)) for one in found.waiting]
+    if found.steps:
+        rows = [(one.task, f"{one.step}{_place(one)}", ago(one.at, now), _reason(one)) for one in found.steps]
+        blocks.append(table(("TASK", "WHAT", "WHEN", "WHY"), rows))
+    return "\n\n".join(blocks)
+
+
+def _waiting(one: WaitingView, now: Instant, *, is_told: bool) -> Iterator[str]:
+    """The nodes, the one that is nearest to taking the task first. `is_told`: why it waits has been said."""
+    more = f" and {one.more} more" if one.more else ""
+    since = f" ({ago(one.since, now)})" if one.since else ""
+    if more or not is_told:
+        yield f"{one.task}{more}" if is_told else f"{one.task}{more}: {one.why}{since}"
+    if one.nodes:
+        rows = [(node.node, "; ".join(node.reasons) or "would take it now", node.change) for node in one.nodes[:NODES_SHOWN]]
+        yield table(("NODE", "WHY NOT", "WHAT WOULD HELP"), rows)
+    if len(one.nodes) > NODES_SHOWN:
+        yield f"and {count(len(one.nodes) - NODES_SHOWN, 'node')} more; `-o json` has all"
+
+
+def _place(one: StepView) -> str:
+    times = f", {one.times} times" if one.times > 1 else ""
+    if one.step == "moved":
+        return f" from {one.before} to {one.node}{times}"
+    return f" on {one.node}{times}" if one.node else times
+
+
+def _reason(one: StepView) -> str:
+    change = " ".join(filter(None, (one.revision[:SHORT_ID], f"{one.file}:{one.line}" if one.file else "")))
+    return f"{one.why} ({change})" if change else one.why

@@ -1,0 +1,62 @@
+"""`stackd approve`: let a commit go ahead that waits for somebody."""
+
+from __future__ import annotations
+
+import click
+
+from stackd.api.control.service import SERVICES, STATUS, SYNC, ListRequest, SyncRequest
+from stackd.api.control.sources import APPROVE_SOURCE, SOURCES, ApproveSourceRequest
+from stackd.api.rpc.method import Empty
+from stackd.api.views import SourceView
+from stackd.base.errors import NotFound, Refused
+from stackd.base.time import Duration
+from stackd.cli.commands.sources.status import status_page, wait_for_sources
+from stackd.cli.core.invocation import Daemon, Invocation, pass_invocation
+from stackd.cli.core.options import example, host_option, output_option, wait_options
+from stackd.cli.render.formats import document
+
+_REVISION = 12
+
+
+@click.command(epilog=example("stackd approve", "stackd approve ops 3f2a91c0", "stackd approve ops --now"))
+@click.argument("source", default="")
+@click.argument("commit", default="")
+@click.option("--now", is_flag=True, help="Deploy it at once, also outside of the windows that its settings name.")
+@wait_options
+@output_option("table", "json")
+@host_option
+@pass_invocation
+def approve(invocation: Invocation, source: str, commit: str, now: bool, detach: bool, timeout: Duration) -> None:
+    """Deploy the commit that waits for an approval.
+
+    SOURCE is needed if commits of several sources wait. With COMMIT, or its beginning, no other one is approved. `stackd source
+    update NAME --approval manual` has a source wait for this, and so can the settings in its repository.
+    """
+    with invocation.daemon() as daemon:
+        one = _waiting(daemon, source, now)
+        waiting = one.awaits or one.seen
+        if not waiting.startswith(commit):
+            hint = f"`stackd approve {one.name}` approves that one"
+            raise Refused("source.stale", f"{waiting[:_REVISION]} of {one.name} waits, and not {commit}", hint=hint)
+        earlier = daemon.call(SERVICES, ListRequest()).items
+        daemon.call(APPROVE_SOURCE, ApproveSourceRequest(name=one.name, commit=waiting, at_once=now))
+        click.echo(f"Approved: {waiting[:_REVISION]} of {one.name}.", err=True)
+        daemon.call(SYNC, SyncRequest(source=one.name, only_news=True))
+        if not detach:
+            wait_for_sources(daemon, invocation, one.name, earlier, timeout)
+        found = daemon.call(STATUS, Empty())
+    click.echo(document("Status", found) if invocation.as_json else status_page(found, invocation.now()))
+
+
+def _waiting(daemon: Daemon, name: str, now: bool) -> SourceView:
+    """The source of which a commit waits for an approval, or with `now` for a window. Raises NotFound, or Refused if there are
+    several."""
+    named = [one for one in daemon.call(SOURCES, Empty()).items if name in ("", one.name)]
+    waiting = [one for one in named if one.awaits or (now and one.waits)]
+    if not waiting:
+        hint = "--now deploys at once what waits for its window" if any(one.waits for one in named) else None
+        raise NotFound("source.nothing_waits", f"no commit{f' of {name}' if name else ''} waits for an approval", hint=hint)
+    if len(waiting) > 1:
+        names = ", ".join(one.name for one in waiting)
+        raise Refused("source.several_wait", f"commits of several sources wait: {names}", hint="name one")
+    return waiting[0]

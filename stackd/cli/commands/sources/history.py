@@ -1,0 +1,137 @@
+"""`stackd history`: what was deployed when, by whom, and what came of it."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Iterator, Sequence
+
+import click
+
+from stackd.api.control.revisions import EvidenceView, RevisionChangeView, RevisionView
+from stackd.api.control.service import HISTORY, HistoryRequest
+from stackd.base.errors import NotFound
+from stackd.base.sizes import clock_time
+from stackd.base.time import Instant
+from stackd.cli.core.invocation import Invocation, pass_invocation
+from stackd.cli.core.options import example, host_option, output_option
+from stackd.cli.render.formats import document, page, shortened, table
+from stackd.cli.render.humanize import ago, count
+from stackd.cli.render.lists import print_list
+
+DEFAULT_LIMIT = 20
+_REVISION = 12
+_SUBJECT = 60
+
+
+@click.command(epilog=example("stackd history", "stackd history 8c0d2e1f", "stackd history --source main -o json"))
+@click.argument("revision", default="")
+@click.option("--source", default="", metavar="NAME", help="Only revisions of this source.")
+@click.option("--limit", type=click.IntRange(min=1), default=DEFAULT_LIMIT, show_default=True, help="At most this many.")
+@output_option("table", "wide", "json")
+@host_option
+@pass_invocation
+def history(invocation: Invocation, revision: str, source: str, limit: int) -> None:
+    """Show the latest revisions and their results, or what one of them changed.
+
+    REVISION is a commit, or the beginning of one. Commits that were refused, or that a newer one has overtaken, are there, too.
+    """
+    with invocation.daemon() as daemon:
+        found = daemon.call(HISTORY, HistoryRequest(source=source, limit=0 if revision else limit, passed=True)).items
+    if revision:
+        one = _named(found, revision)
+        if invocation.as_json:
+            click.echo(document("Revision", one))
+            return
+        earlier = [other for other in found if (other.source, other.commit) == (one.source, one.commit) and other is not one]
+        click.echo(revision_page(one, invocation.now(), earlier))
+    else:
+        print_list(invocation, "RevisionList", found, lambda wide: _revision_table(found, invocation.now(), wide=wide))
+
+
+def _named(revisions: Sequence[RevisionView], name: str) -> RevisionView:
+    """The latest that is called so: a commit may have been deployed more than once."""
+    found = next((one for one in revisions if one.commit.startswith(name)), None)
+    found = found or next((one for one in revisions if one.id.startswith(name)), None)
+    if found is None:
+        raise NotFound("revision.unknown", f'no revision "{name}" is on record', hint="`stackd history` lists the latest")
+    return found
+
+
+def _revision_table(revisions: Sequence[RevisionView], now: Instant, *, wide: bool) -> str:
+    others = Counter(one.newer for one in revisions)
+    rows = [
+        (
+            one.commit[:_REVISION],
+            one.source,
+            ago(one.deployed_at, now),
+            one.result.replace("_", " "),
+            _duration(one),
+            one.author,
+            shortened(_subject(one), _SUBJECT) + _together(others[one.commit]),
+            *((one.approved_by, ", ".join(one.stacks)) if wide else ()),
+        )
+        for one in revisions
+        if not one.newer
+    ]
+    headers = ("REVISION", "SOURCE", "DEPLOYED", "RESULT", "TOOK", "AUTHOR", "SUBJECT")
+    return table((*headers, "APPROVED BY", "STACKS") if wide else headers, rows)
+
+
+def _subject(revision: RevisionView) -> str:
+    return f"(back from {revision.back_from[:_REVISION]}) {revision.subject}" if revision.back_from else revision.subject
+
+
+def _together(others: int) -> str:
+    """How many commits came with the one that was looked at."""
+    return f" (with {count(others, 'earlier commit')})" if others else ""
+
+
+def _duration(revision: RevisionView) -> str:
+    return "" if revision.duration_seconds is None else clock_time(revision.duration_seconds)
+
+
+def revision_page(revision: RevisionView, now: Instant, earlier: Sequence[RevisionView] = ()) -> str:
+    """One revision with its changes, each with the line that says it. `earlier` are those of the same commit."""
+    is_deployed = bool(revision.id)
+    lines = {
+        "Revision": revision.commit,
+        "Source": revision.source,
+        "Author": revision.author,
+        "Subject": revision.subject,
+        "Deployed" if is_deployed else "Seen": " by ".join(filter(None, (ago(revision.deployed_at, now), revision.principal))),
+        "Back from": revision.back_from,
+        "Approved by": revision.approved_by,
+        "Left to wait": ", ".join(revision.left),
+        "Result": revision.result.replace("_", " "),
+        "Took": _duration(revision),
+        "Message": revision.message,
+        "Before that": "; ".join(f"{one.result.replace('_', ' ')} {ago(one.deployed_at, now)}" for one in earlier),
+        "Stacks": ", ".join(revision.stacks),
+    }
+    changes = [f" {change_line(change)}" for change in revision.changes]
+    if revision.more_changes:
+        changes.append(f" and {revision.more_changes} more")
+    evidence = [line for one in revision.evidence for line in _evidence(one)]
+    return "\n".join(
+        (
+            page(lines),
+            *(("Changes:" if changes else "Changes:       none that are on record",) if is_deployed else ()),
+            *changes,
+            *(("Evidence:", *evidence) if evidence else ()),
+        )
+    )
+
+
+def _evidence(one: EvidenceView) -> Iterator[str]:
+    """How a task failed, and what it said last."""
+    yield f" {one.task}{f' on {one.node}' if one.node else ''}: {one.message}"
+    for line in one.last_lines:
+        yield f"   | {line}"
+
+
+def change_line(change: RevisionChangeView) -> str:
+    """`~ shop_web  image: v1 -> v2  (shop/stack.yaml:6)`."""
+    sign = {"create": "+", "remove": "-"}.get(change.action, "~")
+    values = f": {change.before} -> {change.after}" if change.before or change.after else ""
+    place = f"  ({change.file}:{change.line})" if change.file else ""
+    return f"{sign} {change.service}{f'  {change.field}{values}' if change.field else ''}{place}"

@@ -1,0 +1,87 @@
+"""`stackd diff` and `stackd rollback`: what lies between two revisions, and the way back to one."""
+
+from __future__ import annotations
+
+import time
+
+import click
+
+from stackd.api.control.revisions import DIFF, GO_BACK, DiffRequest, GoBackRequest, GoneBack
+from stackd.api.control.service import SERVICES, ListRequest
+from stackd.base.sizes import clock_time
+from stackd.base.time import Duration
+from stackd.cli.commands.sources.history import change_line
+from stackd.cli.core.invocation import Invocation, pass_invocation
+from stackd.cli.core.options import example, host_option, output_option, wait_options
+from stackd.cli.render.formats import document
+from stackd.cli.render.humanize import count
+from stackd.cli.wait.progress import display_of, wait_for
+from stackd.cli.wait.verdict import Expectation, refusals_of, rollouts_of
+
+_REVISION = 12
+
+
+@click.command(epilog=example("stackd diff", "stackd diff 8c0d2e1f", "stackd diff 8c0d2e1f 3f2a91c0"))
+@click.argument("before", metavar="[A]", required=False, default="")
+@click.argument("after", metavar="[B]", required=False, default="")
+@output_option("table", "json")
+@host_option
+@pass_invocation
+def diff(invocation: Invocation, before: str, after: str) -> None:
+    """Show what changed from revision A to B, over all stacks.
+
+    Both are commits of `stackd history`, or the beginning of one. Without B it is what was deployed last, without A the last
+    one before the present that had converged.
+    """
+    with invocation.daemon() as daemon:
+        found = daemon.call(DIFF, DiffRequest(before=before, after=after))
+    if invocation.as_json:
+        click.echo(document("Diff", found))
+        return
+    old, new = found.before.commit[:_REVISION], found.after.commit[:_REVISION]
+    click.echo(f"{old} -> {new}: {count(len(found.changes), 'change')}")
+    for change in found.changes:
+        click.echo(f" {change_line(change)}")
+
+
+@click.command(epilog=example("stackd rollback", "stackd rollback 8c0d2e1f", "stackd rollback --source shop --detach"))
+@click.argument("revision", default="")
+@click.option("--source", default="", metavar="NAME", help="Whose revision, if the cluster follows several sources.")
+@click.option("--approve-prune", is_flag=True, help="Go ahead although most stacks of today aren't in it.")
+@wait_options
+@output_option("table", "json")
+@host_option
+@pass_invocation
+def rollback(invocation: Invocation, revision: str, source: str, approve_prune: bool, detach: bool, timeout: Duration) -> None:
+    """Go back to an earlier revision with all its stacks.
+
+    REVISION is a commit of `stackd history`, or the beginning of one; without it, the last one that had converged before the
+    present. The source stays there until it has a newer commit, or until `stackd source resume`. Volumes stay as they are.
+    """
+    started = time.monotonic()
+    request = GoBackRequest(revision=revision, source=source, approve_prune=approve_prune)
+    with invocation.daemon() as daemon:
+        earlier = daemon.call(SERVICES, ListRequest()).items
+        done = daemon.call(GO_BACK, request)
+        click.echo(_stored(done), err=True)
+        if not detach:
+            expectation = Expectation(
+                services=done.services,
+                gone=done.gone,
+                earlier_rollouts=rollouts_of(earlier),
+                earlier_refusals=refusals_of(earlier),
+                submissions=dict(zip(done.services, done.submissions, strict=True)),
+            )
+            wait_for(daemon, display_of(invocation), expectation, timeout)
+    if invocation.as_json:
+        click.echo(document("RollbackResult", {"changed": done.changed, "left": done.left, "revision": done.revision}))
+    elif not detach:
+        click.echo(f"Converged: {count(len(done.services), 'service')} in {clock_time(time.monotonic() - started)}.")
+
+
+def _stored(done: GoneBack) -> str:
+    """What was done, and how long it holds."""
+    to, source = done.revision.commit[:_REVISION], done.revision.source
+    if not source or done.left == done.revision.commit:
+        return f"Back at {to}."
+    return f"Back at {to}. Source {source} stays there until it has a newer commit than {done.left[:_REVISION]}."

@@ -1,0 +1,176 @@
+"""`stackd status` and `stackd sync`: is the cluster what its sources say?"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from functools import partial
+
+import click
+
+from stackd.api.control.revisions import RevisionView
+from stackd.api.control.service import SERVICES, STATUS, SYNC, ListRequest, SyncRequest
+from stackd.api.rpc.method import Empty
+from stackd.api.views import BackupView, NameView, NewerImageView, ServiceView, SourceView, StatusView
+from stackd.base.errors import Refused, StackdError
+from stackd.base.time import Duration, Instant
+from stackd.cli.core.errors import RolledBack, RolloutFailed, Superseded
+from stackd.cli.core.invocation import Daemon, Invocation, pass_invocation
+from stackd.cli.core.options import example, host_option, output_option, timeout_option
+from stackd.cli.render.formats import both_ends, document, table
+from stackd.cli.render.humanize import ago, count, instant, until, yes_no
+from stackd.cli.render.problems import problem_blocks
+from stackd.cli.render.sources import source_row
+from stackd.cli.wait.progress import display_of, wait_for
+from stackd.cli.wait.revert import raise_if_reverted
+from stackd.cli.wait.verdict import Expectation, refusals_of, rollouts_of
+
+_REVISION = 12
+_MESSAGE = 80
+
+
+@click.command(epilog=example("stackd status", "stackd status -o json"))
+@output_option("table", "json")
+@host_option
+@pass_invocation
+def status(invocation: Invocation) -> None:
+    """Show sources, revisions, stacks and whether all of it is true."""
+    with invocation.daemon() as daemon:
+        found = daemon.call(STATUS, Empty())
+    click.echo(document("Status", found) if invocation.as_json else status_page(found, invocation.now()))
+
+
+@click.command(epilog=example("stackd sync", "stackd sync main --wait", "stackd sync --approve-prune"))
+@click.argument("source", default="")
+@click.option("--approve-prune", is_flag=True, help="Let removals that were held back go ahead.")
+@click.option("--adopt", is_flag=True, help="Let the source take over stacks that belong to another one, or to nobody.")
+@click.option("--wait", is_flag=True, help="Return when everything runs as the sources say, or fail with the reason.")
+@timeout_option
+@output_option("table", "json")
+@host_option
+@pass_invocation
+def sync(invocation: Invocation, source: str, approve_prune: bool, adopt: bool, wait: bool, timeout: Duration) -> None:
+    """Look at the sources now instead of at the next interval.
+
+    SOURCE is a name from `stackd status`; without it all sources are looked at.
+    """
+    if adopt and not source:
+        raise click.UsageError("--adopt needs the name of the source that takes them over")
+    with invocation.daemon() as daemon:
+        earlier = daemon.call(SERVICES, ListRequest()).items if wait else ()
+        found = daemon.call(SYNC, SyncRequest(source=source, approve_prune=approve_prune, adopt=adopt))
+        if wait:
+            wait_for_sources(daemon, invocation, source, earlier, timeout)
+            found = daemon.call(STATUS, Empty())
+    click.echo(document("Status", found) if invocation.as_json else status_page(found, invocation.now()))
+    for one in found.sources:
+        if one.error and source in ("", one.name):
+            raise StackdError(one.error_code or "source.error", f"source {one.name}: {one.error}")
+        if wait and (one.awaits or one.waits) and source in ("", one.name):
+            what = ", ".join(waiting.stack for waiting in one.waits if waiting.stack) or one.awaits[:_REVISION]
+            hint = f"`stackd source inspect {one.name}` says for what; `stackd approve {one.name}` lets it go ahead"
+            raise Refused("source.waits", f"source {one.name}: {what} waits", hint=hint)
+
+
+def wait_for_sources(
+    daemon: Daemon, invocation: Invocation, source: str, earlier: Sequence[ServiceView], timeout: Duration
+) -> None:
+    """Return once the services of the source ("": of all) run as it says. Raises as `wait_for` does, and RolledBack where the
+    present commit gives way to an earlier one, or was rolled back before: that isn't tried again."""
+    owned = {stack.name for stack in daemon.call(STATUS, Empty()).stacks if stack.source and source in ("", stack.source)}
+    services = [service for service in daemon.call(SERVICES, ListRequest()).items if service.stack in owned]
+    expectation = Expectation(
+        services=tuple(service.name for service in services),
+        earlier_rollouts=rollouts_of(earlier),
+        earlier_refusals=refusals_of(earlier),
+        submissions={service.name: service.spec_version for service in services},
+    )
+    try:
+        wait_for(daemon, display_of(invocation), expectation, timeout)
+    except (RolloutFailed, RolledBack, Superseded):
+        for one in daemon.call(STATUS, Empty()).sources:
+            if one.reverts and source in ("", one.name):
+                raise_if_reverted(daemon, partial(_is_of, one.name, one.seen))
+        raise
+    for one in daemon.call(STATUS, Empty()).sources:
+        has_given_way = one.hold is not None and one.hold.commit == one.seen and one.hold.principal.startswith("system:")
+        if source in ("", one.name) and (one.state == "rolled_back" or has_given_way):
+            commit = (one.seen if has_given_way else one.label)[:_REVISION]
+            back = f", and the source went back to {one.label[:_REVISION]}" if has_given_way else ""
+            why = f"source {one.name}: {commit} was rolled back{back}"
+            raise RolledBack("rollout.rolled_back", why, hint=f"`stackd history {commit}` says why")
+
+
+def _is_of(source: str, commit: str, revision: RevisionView) -> bool:
+    return (revision.source, revision.commit) == (source, commit)
+
+
+def status_page(status: StatusView, now: Instant) -> str:
+    """The whole status as one page of text."""
+    blocks = [_head(status, now), *problem_blocks(status, now)]
+    if status.sources:
+        blocks.append(_source_table(status.sources, now))
+    blocks.append(_stack_table(status) if status.stacks else "No stacks are deployed.")
+    if status.newer_images:
+        blocks.append("\n".join(map(_newer, status.newer_images)))
+    if status.names:
+        blocks.append(table(("NAME", "SERVICE", "HTTPS", "MESSAGE"), [_name_row(one, now) for one in status.names]))
+    return "\n\n".join(blocks)
+
+
+def _newer(image: NewerImageView) -> str:
+    """The image, who runs the older one, and how the first of them gets the newer."""
+    command = f"`stackd service update --image {image.image} {image.services[0]}`"
+    return f"Newer image: {image.image} ({', '.join(image.services)}); {command} takes it"
+
+
+def _head(status: StatusView, now: Instant) -> str:
+    nodes = f"{count(status.nodes, 'node')}, {status.nodes_ready} ready"
+    leader = f", leader {status.leader}" if status.leader else ""
+    held = f" (held back: the removal of {', '.join(status.held_back)})" if status.held_back else ""
+    return "\n".join(
+        (
+            f"Cluster    {status.cluster_id} ({nodes}{leader})",
+            f"Sync       {status.sync}{held}",
+            f"Health     {status.health}",
+            f"Converged  {yes_no(status.converged)}",
+            *([f"Backups    {_backups(status.backups, now)}"] if status.backups else []),
+        )
+    )
+
+
+def _backups(backups: tuple[BackupView, ...], now: Instant) -> str:
+    """How old the last good ones are."""
+    never = sum(one.at is None for one in backups)
+    made = [one.at for one in backups if one.at is not None]
+    words = [count(len(backups), "volume")]
+    words += [f"the oldest made {ago(min(made), now)}"] if made else []
+    return ", ".join([*words, f"{never} never made"] if never else words)
+
+
+def _source_table(sources: tuple[SourceView, ...], now: Instant) -> str:
+    return table(("SOURCE", "KIND", "LOCATION", "REVISION", "STATE", "LAST LOOK"), [source_row(one, now) for one in sources])
+
+
+def _name_row(one: NameView, now: Instant) -> tuple[str, ...]:
+    """The day on which the certificate ends is that of its authority, in UTC."""
+    is_good = one.https_until is not None and instant(one.https_until) > now
+    https = f"until {one.https_until[:10]}" if is_good and one.https_until else until(one.https_until, now) or yes_no(one.https)
+    renews = f"renews about {one.https_renews_at[:10]}" if is_good and one.https_renews_at else ""
+    return one.name, f"{one.service}:{one.port}", https, one.message or renews
+
+
+def _stack_table(status: StatusView) -> str:
+    rows = [
+        (
+            stack.name,
+            str(stack.services),
+            stack.sync,
+            stack.health,
+            yes_no(stack.converged),
+            stack.revision[:_REVISION],
+            stack.file,
+            both_ends(stack.message, _MESSAGE),
+        )
+        for stack in status.stacks
+    ]
+    return table(("STACK", "SERVICES", "SYNC", "HEALTH", "CONVERGED", "REVISION", "FILE", "MESSAGE"), rows)

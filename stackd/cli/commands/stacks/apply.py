@@ -1,0 +1,215 @@
+"""`stackd apply`: deploy stack files by hand and wait until they are true."""
+
+from __future__ import annotations
+
+import contextlib
+import time
+from collections.abc import Sequence
+from contextlib import nullcontext
+
+import click
+
+from stackd.api.control.service import (
+    APPLY,
+    PLAN,
+    SERVICES,
+    STACKS,
+    STATUS,
+    ApplyRequest,
+    ApplyResponse,
+    ListRequest,
+    PlanRequest,
+)
+from stackd.api.rpc.method import Empty
+from stackd.api.views import PlanView
+from stackd.base.errors import Refused, StackdError
+from stackd.base.sizes import clock_time
+from stackd.base.time import Duration
+from stackd.cli.commands.takeover.from_compose import containers_in_place, in_place_lines, offered, replaced
+from stackd.cli.commands.takeover.from_swarm import SwarmMove
+from stackd.cli.core.errors import RolledBack, RolloutFailed, Superseded
+from stackd.cli.core.invocation import Daemon, Invocation, pass_invocation
+from stackd.cli.core.options import (
+    StackSelection,
+    example,
+    file_options,
+    host_option,
+    in_place_option,
+    output_option,
+    resolve_option,
+    wait_options,
+)
+from stackd.cli.render.formats import document, warning_lines
+from stackd.cli.render.humanize import count
+from stackd.cli.render.plan import refusal, summary
+from stackd.cli.stack_files import StackFile, read_stacks
+from stackd.cli.wait.progress import display_of, wait_for
+from stackd.cli.wait.revert import raise_if_reverted
+from stackd.cli.wait.verdict import Expectation, refusals_of, rollouts_of
+from stackd.spec.places import places_of
+
+
+@click.command(epilog=example("stackd apply -f stacks/shop/stack.yaml", "stackd apply -f stacks/ --timeout 5m --yes"))
+@file_options
+@click.option("--adopt", is_flag=True, help="Take over stacks that belong to a source.")
+@in_place_option
+@click.option(
+    "--on-failure",
+    type=click.Choice(("keep", "revert")),
+    default="keep",
+    help="What becomes of it if it fails: it stays (default), or each stack goes back to what had last converged.",
+)
+@resolve_option
+@click.option("--yes", is_flag=True, help="Don't ask before removals and take-overs, as a script has to.")
+@wait_options
+@output_option("table", "json")
+@host_option
+@pass_invocation
+def apply(
+    invocation: Invocation,
+    selection: StackSelection,
+    adopt: bool,
+    in_place: bool,
+    on_failure: str,
+    resolve_image: str,
+    yes: bool,
+    detach: bool,
+    timeout: Duration,
+) -> None:
+    """Deploy stack files by hand and wait until all tasks run.
+
+    Asks only before services are removed or stacks taken over. Exit code 4: not converged in time; 5: the rollout is
+    paused or has failed, or a task can't run as things are; 6: it was rolled back; 7: somebody else has changed the same again
+    before it had converged.
+    """
+    files = read_stacks(selection, invocation.environment)
+    started = time.monotonic()
+    with invocation.daemon() as daemon:
+        plan = _plan(daemon, files, adopt=adopt)
+        containers = containers_in_place(daemon, files, plan) if in_place else ()
+        move = SwarmMove(daemon, files) if in_place else None
+        if move and detach:
+            raise click.UsageError("--detach: what a swarm runs comes here while this command waits")
+        present = (*containers, *(move.containers if move else ()))
+        for line in in_place_lines(present, invocation.now()):
+            click.echo(line, err=True)
+        asked = _confirm(daemon, invocation, files, plan, replaced(present), adopt=adopt, yes=yes)
+        names = tuple(f"{file.spec.name}_{service.name}" for file in files for service in file.spec.services)
+        earlier = daemon.call(SERVICES, ListRequest(names=names)).items
+        request = ApplyRequest(
+            stacks=tuple(file.spec for file in files),
+            files=tuple(file.path for file in files),
+            adopt=adopt,
+            base_version=plan.base_version if asked else 0,
+            reverts=on_failure == "revert",
+            as_written=bool(present) or resolve_image == "never",
+            places=tuple(place for file in files for place in places_of(file.spec, file.position)),
+            homes=move.homes if move else (),
+        )
+        with offered(daemon, files if containers else ()), move.agreed() if move else nullcontext():
+            response = daemon.call(APPLY, request)
+        _say_stored(response, plan)
+        for line in warning_lines(plan.warnings):
+            click.echo(line, err=True)
+        if not detach:
+            expectation = Expectation(
+                services=response.services,
+                gone=_removals(plan),
+                earlier_rollouts=rollouts_of(earlier),
+                earlier_refusals=refusals_of(earlier),
+                submissions=dict(zip(response.services, response.submissions, strict=False)),
+            )
+            try:
+                with move.handing_over(invocation) if move else nullcontext():
+                    wait_for(daemon, display_of(invocation), expectation, timeout)
+            except (RolloutFailed, RolledBack, Superseded):
+                if request.reverts:
+                    raise_if_reverted(daemon, lambda one: one.id == response.revision)
+                raise
+            if move is not None:
+                move.finish()
+            _say_held_back(daemon)
+    _print_result(invocation, response, waited=None if detach else time.monotonic() - started)
+
+
+def _plan(daemon: Daemon, files: tuple[StackFile, ...], *, adopt: bool) -> PlanView:
+    """The plan, so that removals are known before anything happens. Raises Refused where the cluster would refuse."""
+    stacks, paths = tuple(file.spec for file in files), tuple(file.path for file in files)
+    request = PlanRequest(stacks=stacks, files=paths, adopt=adopt, brief=True)
+    plan = daemon.call(PLAN, request)
+    if (refused := refusal(plan, files, "apply.refused")) is not None:
+        raise refused
+    return plan
+
+
+def _removals(plan: PlanView) -> tuple[str, ...]:
+    return tuple(service.name for service in plan.services if service.action == "remove")
+
+
+def _confirm(
+    daemon: Daemon,
+    invocation: Invocation,
+    files: tuple[StackFile, ...],
+    plan: PlanView,
+    stopped: Sequence[str],
+    *,
+    adopt: bool,
+    yes: bool,
+) -> bool:
+    """Ask before what can't be undone, or interrupts the containers `stopped`: whether a person was asked. Raises Refused where
+    the answer is no, or where nobody can be asked."""
+    removals = _removals(plan)
+    taken = _taken_over(daemon, files) if adopt else ()
+    doings = []
+    if removals:
+        doings.append(f"removes {count(len(removals), 'service')} ({', '.join(removals)})")
+    if taken:
+        doings.append(f"takes {', '.join(taken)}")
+    if stopped:
+        doings.append(f"stops {', '.join(stopped)}, to start what the files say")
+    if not doings or yes:
+        return False
+    what = f"This {' and '.join(doings)}."
+    if not invocation.interactive:
+        raise Refused("apply.confirm", what, hint="--yes goes ahead without asking")
+    if not click.confirm(f"{what} Go ahead?", err=True):
+        raise Refused("apply.declined", "nothing was changed")
+    return True
+
+
+def _taken_over(daemon: Daemon, files: tuple[StackFile, ...]) -> tuple[str, ...]:
+    """The stacks that belong to a source at present, with its name."""
+    ours = {file.spec.name for file in files}
+    return tuple(
+        f"stack {stack.name} from source {stack.source}"
+        for stack in daemon.call(STACKS, Empty()).items
+        if stack.name in ours and stack.source
+    )
+
+
+def _say_stored(response: ApplyResponse, plan: PlanView) -> None:
+    click.echo(summary(plan) if response.changed else "No changes: the cluster is asked for this already.", err=True)
+
+
+def _say_held_back(daemon: Daemon) -> None:
+    """Where this has converged but the cluster hasn't. That it can't be asked just now changes nothing about the result."""
+    with contextlib.suppress(StackdError):
+        if held_back := daemon.call(STATUS, Empty()).held_back:
+            click.echo(f"Held back: the removal of {', '.join(held_back)}; `stackd status` says why.", err=True)
+
+
+def _print_result(invocation: Invocation, response: ApplyResponse, *, waited: float | None) -> None:
+    if invocation.as_json:
+        result = {
+            "revision": response.revision,
+            "changed": response.changed,
+            "converged": waited is not None,
+            "services": list(response.services),
+        }
+        click.echo(document("ApplyResult", result))
+        return
+    services = count(len(response.services), "service")
+    if waited is None:
+        click.echo(f"Revision {response.revision[:12]}: {services} under way." if response.changed else "Unchanged.")
+    else:
+        click.echo(f"Converged: {services} in {clock_time(waited)}.")

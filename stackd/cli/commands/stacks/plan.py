@@ -1,0 +1,88 @@
+"""`stackd plan`: what an `apply` would do, from the real engine run forward."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+import click
+import msgspec
+
+from stackd.api.control.service import PLAN, PlanRequest
+from stackd.api.node import ContainerView
+from stackd.api.views import PlanView
+from stackd.base.errors import Refused
+from stackd.cli.commands.stacks.git_preview import as_committed
+from stackd.cli.commands.takeover.from_compose import containers_in_place, in_place_lines
+from stackd.cli.commands.takeover.from_swarm import SwarmMove
+from stackd.cli.core.errors import CHANGES
+from stackd.cli.core.invocation import Invocation, pass_invocation
+from stackd.cli.core.options import StackSelection, example, file_options, host_option, in_place_option, output_option
+from stackd.cli.render.formats import document
+from stackd.cli.render.plan import annotated, plan_markdown, plan_text, refusal
+from stackd.cli.stack_files import read_stacks
+
+
+@click.command(
+    epilog=example(
+        "stackd plan -f stacks/", "stackd plan -f stacks/ -o markdown --exit-code", "stackd plan -f stacks/ --in-place"
+    )
+)
+@file_options
+@click.option("--adopt", is_flag=True, help="Plan as if stacks of another owner could be taken over.")
+@in_place_option
+@click.option("--exit-code", "tell_changes", is_flag=True, help="Exit with 2 if there are changes.")
+@output_option("table", "wide", "json", "markdown")
+@host_option
+@pass_invocation
+@click.pass_context
+def plan(
+    ctx: click.Context,
+    invocation: Invocation,
+    selection: StackSelection,
+    adopt: bool,
+    in_place: bool,
+    tell_changes: bool,
+) -> None:
+    """Show what an apply would change, and how.
+
+    Shows which fields change and on which line they stand, where tasks would run, in which order they are replaced, how
+    many keep running meanwhile, and how long it takes. Nothing is changed. Exit code 3 if the change would be refused or
+    would not fit.
+    """
+    files = read_stacks(selection, invocation.environment)
+    with invocation.daemon() as daemon:
+        request = PlanRequest(
+            stacks=as_committed(files, daemon),
+            files=tuple(file.path for file in files),
+            adopt=adopt,
+        )
+        found = annotated(daemon.call(PLAN, request), files)
+        containers: tuple[ContainerView, ...] = ()
+        if in_place and not found.refused:
+            containers = (*containers_in_place(daemon, files, found), *SwarmMove(daemon, files).containers)
+    _print(invocation, found, containers if in_place else None)
+    if (refused := refusal(found, files, "plan.refused")) is not None:
+        raise refused
+    _raise_if_blocked(found)
+    if tell_changes and found.changes:
+        ctx.exit(CHANGES)
+
+
+def _print(invocation: Invocation, found: PlanView, containers: Sequence[ContainerView] | None) -> None:
+    """`containers` are those that run in place, None if nobody asked for them."""
+    lines = in_place_lines(containers or (), invocation.now())
+    match invocation.output:
+        case "json":
+            more = {} if containers is None else {"in_place": containers}
+            click.echo(document("Plan", msgspec.to_builtins(found) | msgspec.to_builtins(more)))
+        case "markdown":
+            click.echo("\n".join((plan_markdown(found), *(f"- `{line}`" for line in lines))))
+        case form:
+            click.echo("\n".join((plan_text(found, every_step=form == "wide"), *lines)))
+
+
+def _raise_if_blocked(found: PlanView) -> None:
+    blocked = [service for service in found.services if service.blocked and service.action != "unchanged"]
+    if blocked:
+        sentences = "; ".join(f"{service.name}: {service.blocked}" for service in blocked)
+        raise Refused("plan.blocked", sentences)

@@ -1,0 +1,176 @@
+"""`stackd cp`: files out of a task and into one, wherever it runs."""
+
+from __future__ import annotations
+
+import base64
+import os
+import sys
+import tarfile
+from collections.abc import Iterator
+from contextlib import suppress
+from io import BufferedReader, RawIOBase
+from typing import Any
+
+import click
+import msgspec
+
+from stackd.api.agent.task_request import TaskRequest
+from stackd.base.errors import NotFound, Refused, StackdError
+from stackd.cli.commands.tasks.requests import Answer, asked
+from stackd.cli.core.invocation import Daemon, Invocation, pass_invocation
+from stackd.cli.core.options import example, host_option
+from stackd.content.copies import Unfit, base_of, pack, unpack
+
+_STAT = "X-Docker-Container-Path-Stat"
+_IS_FOLDER = 1 << 31
+"""In the mode of a file as Go has it."""
+
+_STREAM = "-"
+_CHUNK = 128 * 1024
+
+
+@click.command(
+    name="cp",
+    epilog=example(
+        "stackd cp shop_web:/etc/nginx/nginx.conf .",
+        "stackd cp dump.sql shop_db.1:/tmp",
+        "stackd cp shop_web:/var/log - | tar t",
+    ),
+)
+@click.option("-L", "--follow-link", is_flag=True, help="If the source is a link, copy what it leads to.")
+@host_option
+@click.argument("source", metavar="SERVICE|TASK:PATH|PATH")
+@click.argument("target", metavar="SERVICE|TASK:PATH|PATH")
+@pass_invocation
+def copy(invocation: Invocation, follow_link: bool, source: str, target: str) -> None:
+    """Copy files and folders out of a task, or into one, on whichever node it is.
+
+    Of a service the first running task is taken. An existing folder as target gets the source under its own name; `FOLDER/.`
+    is what is in a folder. `-` is a tar archive on the standard input or output. In the task, all belongs to the task's user.
+    """
+    (name, inside), (other, outside) = _place(source), _place(target)
+    if bool(name) == bool(other):
+        raise click.UsageError("one of the two has to be in a task: SERVICE:PATH")
+    with invocation.daemon() as daemon:
+        try:
+            said = (
+                _out(daemon, name, inside, target, follow_link) if name else _into(daemon, source, other, outside, follow_link)
+            )
+        except Unfit as error:
+            raise Refused("copy.unfit", str(error)) from error
+        except (tarfile.TarError, EOFError) as error:
+            raise StackdError("copy.broken", f"the copy isn't whole: {error}") from error
+        except BrokenPipeError:
+            raise  # whoever reads our output has enough
+        except OSError as error:
+            raise Refused("copy.file", f"{error.filename or 'the copy'}: {error.strerror}") from error
+    click.echo(said, err=True)
+
+
+def _place(text: str) -> tuple[str, str]:
+    """The name of a task and a path in it; "" and the path for one that is here."""
+    name, colon, path = text.partition(":")
+    if not colon or not name or text[0] in "./" or "/" in name:
+        return "", text
+    return name, f"/{path.lstrip('/')}"
+
+
+def _look(daemon: Daemon, name: str, path: str) -> dict[str, Any]:
+    """What there is at a path. Raises NotFound."""
+    with asked(daemon, name, TaskRequest("HEAD", "archive", {"path": path})) as answer:
+        return _told(answer)
+
+
+def _told(answer: Answer) -> dict[str, Any]:
+    found: dict[str, Any] = msgspec.json.decode(base64.b64decode(answer.head().headers.get(_STAT, "")) or b"{}")
+    return found
+
+
+def _out(daemon: Daemon, name: str, path: str, target: str, follow_link: bool) -> str:
+    called = base_of(path)
+    if follow_link and (link := _look(daemon, name, path).get("linkTarget")):
+        path = str(link)
+    with asked(daemon, name, TaskRequest("GET", "archive", {"path": path})) as answer:
+        found = _told(answer)
+        if target == _STREAM:
+            for piece in answer.body():
+                sys.stdout.buffer.write(piece)
+            sys.stdout.buffer.flush()
+            return f"copied from {answer.task}"
+        folder, new = _landing(target, called, is_folder=bool(found["mode"] & _IS_FOLDER))
+        count = unpack(BufferedReader(_Pieces(answer.body()), _CHUNK), folder, renamed=(base_of(path), new) if new else None)
+        return f"copied {_entries(count)} from {answer.task}"
+
+
+def _landing(target: str, called: str, *, is_folder: bool) -> tuple[str, str]:
+    """In which folder the copy goes, and under which name; "" for what goes into it without one of its own."""
+    if os.path.isdir(target):
+        return target, "" if called in (".", "/") else called
+    above, name = os.path.split(target)
+    if not name or not os.path.isdir(above or "."):
+        raise Refused("copy.file", f"there is no folder {above or target}")
+    if is_folder and os.path.lexists(target):
+        raise Refused("copy.file", f"{target} is a file, and what is copied is a folder")
+    return above or ".", name
+
+
+def _into(daemon: Daemon, source: str, name: str, path: str, follow_link: bool) -> str:
+    place = os.path.realpath(source) if follow_link and not source.endswith("/.") else source
+    called = base_of(os.path.abspath(source) if source.endswith("..") else source)
+    if source != _STREAM:
+        os.lstat(place)
+        path, called = _landing_inside(daemon, name, path, called, is_folder=os.path.isdir(place))
+    # all of it belongs to the user that the task runs as
+    query = {"path": path, "noOverwriteDirNonDir": "true", "copyUIDGID": "true"}
+    with asked(daemon, name, TaskRequest("PUT", "archive", query)) as answer:
+        with suppress(NotFound):  # it has refused already, and says why
+            if source == _STREAM:
+                while data := sys.stdin.buffer.read(_CHUNK):
+                    answer.write(data)
+            else:
+                pack(place, called, answer, owner=(0, 0))  # type: ignore[arg-type]  # all that is asked of it is to write
+            answer.end()
+        answer.head()
+        return f"copied to {answer.task}:{path}"
+
+
+def _landing_inside(daemon: Daemon, name: str, path: str, called: str, *, is_folder: bool) -> tuple[str, str]:
+    """The folder in the task, and the name of the copy there."""
+    above, last = os.path.split(path.rstrip("/"))
+    try:
+        found = _look(daemon, name, path)
+        if link := found.get("linkTarget"):
+            path, found = str(link), _look(daemon, name, str(link))
+    except NotFound as error:
+        if error.code != "exec.refused" or path.endswith("/"):
+            raise
+        return above or "/", last
+    if found["mode"] & _IS_FOLDER:
+        return path, called
+    if is_folder:
+        raise Refused("copy.file", f"{path} is a file, and what is copied is a folder")
+    above, last = os.path.split(path)
+    return above, last
+
+
+def _entries(count: int) -> str:
+    return "1 file" if count == 1 else f"{count} files and folders"
+
+
+class _Pieces(RawIOBase):
+    """An answer as a file to read."""
+
+    def __init__(self, pieces: Iterator[bytes]) -> None:
+        self._pieces = pieces
+        self._rest = memoryview(b"")
+
+    def readable(self) -> bool:
+        return True
+
+    def readinto(self, buffer: Any) -> int:
+        if not self._rest:
+            self._rest = memoryview(next(self._pieces, b""))
+        size = min(len(buffer), len(self._rest))
+        buffer[:size] = self._rest[:size]
+        self._rest = self._rest[size:]
+        return size

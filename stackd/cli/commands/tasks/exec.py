@@ -1,0 +1,138 @@
+"""`stackd exec`: a command, or a shell, in a task wherever it runs."""
+
+from __future__ import annotations
+
+import os
+import shutil
+import signal
+import sys
+import threading
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
+
+import click
+
+from stackd.api.agent.task_request import HEAD
+from stackd.api.control.exec import EXEC, EXEC_INPUT, ExecInputRequest, ExecRequest
+from stackd.base.errors import Refused, StackdError
+from stackd.cli.core.invocation import Daemon, Invocation, pass_invocation
+from stackd.cli.core.options import example, host_option
+
+_CHUNK = 32 * 1024
+
+NOT_RUN = 125
+"""Exit code for a command that never ran, as Docker has it."""
+
+
+@click.command(
+    name="exec",
+    context_settings={"allow_interspersed_args": False},
+    epilog=example("stackd exec -it hello_web sh", "stackd exec hello_web.2 ps aux", "stackd exec -i shop_db psql < dump.sql"),
+)
+@click.option("-i", "--interactive", is_flag=True, help="Pass on the standard input.")
+@click.option("-t", "--tty", is_flag=True, help="Give the command a terminal.")
+@click.option("-d", "--detach", is_flag=True, help="Return when it runs, and let it go on without its output.")
+@click.option("-e", "--env", multiple=True, metavar="NAME=VALUE", help="One more variable for the command.")
+@click.option("-u", "--user", default="", help="Run it as this user of the task (USER[:GROUP]), not as the task's own.")
+@click.option("-w", "--workdir", default="", metavar="DIR", help="Start in this directory of the task.")
+@host_option
+@click.argument("name", metavar="SERVICE|TASK")
+@click.argument("command", nargs=-1, required=True)
+@pass_invocation
+def exec_(
+    invocation: Invocation,
+    interactive: bool,
+    tty: bool,
+    detach: bool,
+    env: tuple[str, ...],
+    user: str,
+    workdir: str,
+    name: str,
+    command: tuple[str, ...],
+) -> None:
+    """Run a command in a task, on whichever node it is.
+
+    Of a service the first running task is taken. The exit code is that of the command. It ends when this ends, unless it is
+    detached.
+    """
+    if detach and interactive:
+        raise click.UsageError("a command that goes on by itself has no input: leave out -i")
+    if tty and interactive and not sys.stdin.isatty():
+        raise Refused("exec.no_terminal", "the input is no terminal", hint="leave out -t")
+    size = shutil.get_terminal_size() if tty else None
+    request = ExecRequest(
+        name=name,
+        command=command,
+        env=env,
+        user=user,
+        working_dir=workdir,
+        terminal=tty,
+        rows=size.lines if size else 0,
+        columns=size.columns if size else 0,
+        detached=detach,
+    )
+    with invocation.daemon() as daemon:
+        code = _run(daemon, request, interactive=interactive)
+    click.get_current_context().exit(code)
+
+
+def _run(daemon: Daemon, request: ExecRequest, *, interactive: bool) -> int:
+    """The command's exit code, once all that it has written is out."""
+    with _terminal(raw=request.terminal and interactive):
+        for piece in daemon.stream(EXEC, request):
+            if request.detached and piece.stream == HEAD:
+                return 0
+            if piece.session and not request.detached:
+                if request.terminal:
+                    _follow_size(daemon, piece.session)
+                _start_input(daemon, piece.session, interactive=interactive)
+            if piece.data:
+                target = sys.stderr if piece.stream == "stderr" else sys.stdout
+                target.buffer.write(piece.data)
+                target.buffer.flush()
+            if piece.is_over:
+                if piece.error:
+                    click.echo(f"{piece.error}\r" if request.terminal and interactive else piece.error, err=True)
+                return NOT_RUN if piece.exit_code is None else piece.exit_code
+    return NOT_RUN
+
+
+def _start_input(daemon: Daemon, session: str, *, interactive: bool) -> None:
+    """Pass on what is typed, in a thread that ends with the process."""
+
+    def pass_on() -> None:
+        with suppress(StackdError):  # the command is over
+            while interactive and (data := os.read(sys.stdin.fileno(), _CHUNK)):
+                daemon.call(EXEC_INPUT, ExecInputRequest(session=session, data=data))
+            daemon.call(EXEC_INPUT, ExecInputRequest(session=session, end=True))
+
+    threading.Thread(target=pass_on, name="input", daemon=True).start()
+
+
+def _follow_size(daemon: Daemon, session: str) -> None:
+    """Tell the command's terminal whenever ours has another size."""
+
+    def tell() -> None:
+        size = shutil.get_terminal_size()
+        with suppress(StackdError):
+            daemon.call(EXEC_INPUT, ExecInputRequest(session=session, rows=size.lines, columns=size.columns))
+
+    signal.signal(signal.SIGWINCH, lambda *_: threading.Thread(target=tell, daemon=True).start())
+
+
+@contextmanager
+def _terminal(*, raw: bool) -> Iterator[None]:
+    """Every key goes to the command inside the block, Ctrl-C too."""
+    if not raw:
+        yield
+        return
+    import termios  # not there on Windows, where no terminal is passed on
+    import tty
+
+    descriptor = sys.stdin.fileno()
+    before = termios.tcgetattr(descriptor)
+    tty.setraw(descriptor)
+    try:
+        yield
+    finally:
+        termios.tcsetattr(descriptor, termios.TCSADRAIN, before)

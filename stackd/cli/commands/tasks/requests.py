@@ -1,0 +1,73 @@
+"""Questions to a task: its files, and what it uses. They travel as a command in it does (`api.agent.task_request`)."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from contextlib import closing, contextmanager
+from dataclasses import dataclass
+from typing import TYPE_CHECKING
+
+import msgspec
+
+from stackd.api.agent.task_request import HEAD, AnswerHead, TaskRequest, read_head
+from stackd.api.control.exec import EXEC, EXEC_INPUT, ExecInputRequest, ExecPiece, ExecRequest
+from stackd.base.errors import NotFound, Refused, StackdError
+from stackd.cli.core.invocation import Daemon
+
+if TYPE_CHECKING:
+    from stackd.api.transport.client import Incoming
+
+_MISSING = 404
+
+
+@dataclass(slots=True)
+class Answer:
+    """`task` is the one that answers: of a service the first that runs."""
+
+    task: str
+    session: str
+    daemon: Daemon
+    pieces: Incoming[ExecPiece]
+
+    def write(self, data: bytes) -> int:
+        """Give it this; as a file would take it."""
+        self.daemon.call(EXEC_INPUT, ExecInputRequest(session=self.session, data=bytes(data)))
+        return len(data)
+
+    def end(self) -> None:
+        self.daemon.call(EXEC_INPUT, ExecInputRequest(session=self.session, end=True))
+
+    def head(self) -> AnswerHead:
+        """Raises Refused with what the task says, if it has nothing good to say; NotFound if there is no such file."""
+        head = next((read_head(piece.data) for piece in self._checked() if piece.stream == HEAD), None)
+        if head is None:
+            raise Refused("exec.failed", "the task doesn't answer")
+        if head.status < 400:
+            return head
+        said = b"".join(self.body())
+        try:
+            why = str(msgspec.json.decode(said)["message"])
+        except (msgspec.DecodeError, KeyError, TypeError):
+            why = said.decode(errors="replace").strip() or f"the task refuses: {head.status}"
+        if head.status == _MISSING:
+            raise NotFound("exec.refused", why)
+        raise Refused("exec.refused", why)
+
+    def body(self) -> Iterator[bytes]:
+        return (piece.data for piece in self._checked() if piece.data)
+
+    def _checked(self) -> Iterator[ExecPiece]:
+        for piece in self.pieces:
+            if piece.error:
+                raise Refused("exec.failed", piece.error)
+            yield piece
+
+
+@contextmanager
+def asked(daemon: Daemon, name: str, question: TaskRequest) -> Iterator[Answer]:
+    """Ask a task, or the first of a service. Raises StackdError."""
+    with closing(daemon.stream(EXEC, ExecRequest(name=name, command=(), request=question.text))) as pieces:
+        first = next(pieces, None)
+        if first is None:
+            raise StackdError("exec.failed", "the daemon doesn't answer")
+        yield Answer(first.task, first.session, daemon, pieces)

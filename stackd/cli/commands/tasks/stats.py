@@ -1,0 +1,133 @@
+"""`stackd stats`: what tasks use of their nodes."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from concurrent.futures import ThreadPoolExecutor
+from typing import Any
+
+import click
+import msgspec
+
+from stackd.api.agent.task_request import TaskRequest
+from stackd.api.control.service import TASKS, ListRequest
+from stackd.api.views import TaskView
+from stackd.base.errors import StackdError
+from stackd.cli.commands.tasks.requests import asked
+from stackd.cli.core.invocation import Daemon, Invocation, pass_invocation
+from stackd.cli.core.options import example, host_option, output_option
+from stackd.cli.render.formats import list_document, table
+
+_AT_ONCE = 16
+"""Tasks that are asked at the same time."""
+
+_HEADERS = ("TASK", "NODE", "CPU", "MEMORY", "LIMIT", "RECEIVED", "SENT", "READ", "WRITTEN", "THREADS")
+_UNITS = ("B", "KiB", "MiB", "GiB", "TiB")
+_STEP = 1024
+_TEN = 10
+_CACHES = ("inactive_file", "total_inactive_file")
+"""What the kernel gives back when memory gets short doesn't count (control groups v2, v1)."""
+
+
+class Figures(msgspec.Struct, frozen=True, kw_only=True):
+    """What one task uses. `cpu_percent` 100 is one processor; all others are numbers since its start, or as it is now."""
+
+    task: str
+    node: str
+    cpu_percent: float
+    memory_bytes: int
+    memory_limit_bytes: int
+    received_bytes: int
+    sent_bytes: int
+    read_bytes: int
+    written_bytes: int
+    threads: int
+
+
+@click.command("stats", epilog=example("stackd stats shop_web", "stackd stats shop_web shop_db -o json"))
+@click.argument("names", nargs=-1, required=True, metavar="SERVICE...")
+@output_option("table", "json")
+@host_option
+@pass_invocation
+def stats(invocation: Invocation, names: tuple[str, ...]) -> None:
+    """Show what the running tasks of services use: processors, memory, network and disks, on whichever nodes.
+
+    A task without a limit may use all the memory of its node. `watch stackd stats SERVICE` looks again and again.
+    """
+    with invocation.daemon() as daemon:
+        tasks = [
+            task
+            for name in dict.fromkeys(names)
+            for task in daemon.call(TASKS, ListRequest(service=name, history=False)).items
+            if task.state == "running"
+        ]
+        with ThreadPoolExecutor(_AT_ONCE) as pool:  # each takes a second
+            answers = list(pool.map(lambda task: _look(daemon, task), tasks))
+    found = [one for one in answers if isinstance(one, Figures)]
+    if invocation.as_json:
+        click.echo(list_document("TaskStats", found))
+    else:
+        click.echo(table(_HEADERS, map(_row, found)))
+    for task, answer in zip(tasks, answers, strict=True):
+        if isinstance(answer, StackdError):
+            click.echo(f"{task.name}: {answer.message}", err=True)
+    if tasks and not found:
+        raise next(answer for answer in answers if isinstance(answer, StackdError))
+
+
+def _look(daemon: Daemon, task: TaskView) -> Figures | StackdError:
+    try:
+        with asked(daemon, task.id, TaskRequest("GET", "stats", {"stream": "0"})) as answer:
+            answer.head()
+            told = msgspec.json.decode(b"".join(answer.body()))
+    except StackdError as error:
+        return error
+    return figures_of(task.name, task.node, told)
+
+
+def figures_of(task: str, node: str, told: Mapping[str, Any]) -> Figures:
+    """What Docker's API tells of a container. The part of the processors is that since the look before."""
+    now, before, memory = told["cpu_stats"], told["precpu_stats"], told["memory_stats"]
+    used = now["cpu_usage"]["total_usage"] - before["cpu_usage"]["total_usage"]
+    passed = now.get("system_cpu_usage", 0) - before.get("system_cpu_usage", 0)
+    processors = now.get("online_cpus") or len(now["cpu_usage"].get("percpu_usage") or ()) or 1
+    details = memory.get("stats") or {}
+    cache = next((details[name] for name in _CACHES if name in details), 0)
+    networks = (told.get("networks") or {}).values()
+    return Figures(
+        task=task,
+        node=node,
+        cpu_percent=round(100 * processors * used / passed, 1) if passed > 0 else 0.0,
+        memory_bytes=max(0, memory.get("usage", 0) - cache),
+        memory_limit_bytes=memory.get("limit", 0),
+        received_bytes=sum(one["rx_bytes"] for one in networks),
+        sent_bytes=sum(one["tx_bytes"] for one in networks),
+        read_bytes=_moved(told, "read"),
+        written_bytes=_moved(told, "write"),
+        threads=(told.get("pids_stats") or {}).get("current", 0),
+    )
+
+
+def _moved(told: Mapping[str, Any], way: str) -> int:
+    rows = (told.get("blkio_stats") or {}).get("io_service_bytes_recursive") or ()
+    return sum(row["value"] for row in rows if row["op"].lower() == way)
+
+
+def _row(one: Figures) -> Sequence[str]:
+    sizes = (
+        one.memory_bytes,
+        one.memory_limit_bytes,
+        one.received_bytes,
+        one.sent_bytes,
+        one.read_bytes,
+        one.written_bytes,
+    )
+    return (one.task, one.node, f"{one.cpu_percent:.1f}%", *map(size_text, sizes), str(one.threads))
+
+
+def size_text(size: float) -> str:
+    """`1.5 MiB`, `20 MiB`."""
+    step = 0
+    while size >= _STEP and step < len(_UNITS) - 1:
+        size, step = size / _STEP, step + 1
+    return f"{size:.0f} {_UNITS[step]}" if not step or size >= _TEN else f"{size:.1f} {_UNITS[step]}"

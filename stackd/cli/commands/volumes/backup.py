@@ -1,0 +1,139 @@
+"""`stackd backup target`: where backups of volumes are kept. What opens a target is never shown."""
+
+from __future__ import annotations
+
+import shlex
+import sys
+
+import click
+
+from stackd.api.control.backups import ADD_BACKUP_TARGET, BACKUP_TARGETS, REMOVE_BACKUP_TARGET, AddTargetRequest, TargetRequest
+from stackd.api.rpc.method import Empty
+from stackd.backup.repository import KEY, KEY_ID, PASSWORD, Repository
+from stackd.base.records import pairs
+from stackd.cli.commands.objects.arguments import content_of
+from stackd.cli.core.groups import Group
+from stackd.cli.core.invocation import Invocation, pass_invocation
+from stackd.cli.core.options import example, host_option, output_option
+from stackd.cli.render.formats import document, table
+from stackd.cli.render.humanize import ago
+from stackd.cli.render.lists import print_list
+
+
+@click.group(
+    cls=Group, epilog=example("stackd backup target add nas /mnt/nas/backups", "stackd volume backup shop_data --to nas")
+)
+def backup() -> None:
+    """Say where backups of volumes are kept.
+
+    `stackd volume backup` makes them, `stackd cluster backup` saves the cluster itself."""
+
+
+@backup.group(cls=Group, epilog=example("stackd backup target add nas /mnt/nas/backups", "stackd backup target ls"))
+def target() -> None:
+    """Directories, sftp servers and S3 buckets for backups.
+
+    Each is a repository of restic, encrypted with a password that the cluster keeps sealed."""
+
+
+@target.command(
+    epilog=example(
+        "stackd backup target add nas /mnt/nas/backups < password",
+        "stackd backup target add offsite s3:https://s3.example.com/backups --credentials offsite.env",
+        "stackd backup target add office sftp:ann@office.example.com:/backups --ssh-key key --known-hosts hosts < password",
+    )
+)
+@click.argument("name")
+@click.argument("location", metavar="DIR|sftp:...|s3:...")
+@click.option(
+    "--credentials",
+    metavar="FILE",
+    help=f"File with {PASSWORD}=..., for S3 also with {KEY_ID}=... and {KEY}=... (- is stdin).",
+)
+@click.option("--ssh-key", metavar="FILE", help="Private key for sftp, without a passphrase (default: root's on each node).")
+@click.option("--known-hosts", metavar="FILE", help="The server's host key, as `ssh-keyscan HOST` prints it.")
+@click.option("--ca", metavar="FILE", help="Root certificate (PEM) of the S3 server, if it is a private one.")
+@output_option("table", "json")
+@host_option
+@pass_invocation
+def add(
+    invocation: Invocation,
+    name: str,
+    location: str,
+    credentials: str | None,
+    ssh_key: str | None,
+    known_hosts: str | None,
+    ca: str | None,
+) -> None:
+    """Keep backups in a directory, on an sftp server or in S3.
+
+    The password encrypts them: keep a copy of it outside of the cluster, or nobody can read them once the cluster is lost. A
+    node tries the target first, and makes the repository if there is none. A directory has to be the same on all nodes (NFS),
+    or each has its own backups."""
+    given = _variables(invocation, location, credentials)
+    repository = Repository(
+        location=location,
+        password=given.pop(PASSWORD, ""),
+        variables=pairs(given),
+        ssh_key=_text(ssh_key),
+        known_hosts=_text(known_hosts),
+        authority=_text(ca),
+    )
+    with invocation.daemon() as daemon:
+        one = daemon.call(ADD_BACKUP_TARGET, AddTargetRequest(name=name, repository=repository))
+    if invocation.as_json:
+        click.echo(document("BackupTarget", one))
+    else:
+        click.echo(f"{one.name}: {one.location} ({', '.join(one.credentials)})")
+
+
+def _variables(invocation: Invocation, location: str, credentials: str | None) -> dict[str, str]:
+    """What opens the target, by the names that restic knows: from a file, typed unseen, or the password alone from stdin."""
+    if credentials is not None:
+        try:
+            words = shlex.split(_text(credentials), comments=True)
+        except ValueError as error:
+            raise click.BadParameter(f"{credentials}: {error}", param_hint="--credentials") from None
+        found = (word.partition("=") for word in words if word != "export")
+        return {name: value for name, _, value in found}
+    is_s3 = location.startswith("s3:")
+    if invocation.interactive:
+        given = {}
+        if is_s3:
+            given = {KEY_ID: click.prompt("Access key id", err=True)}
+            given[KEY] = click.prompt("Secret access key", hide_input=True, err=True)
+        click.echo("The password encrypts the backups. Keep a copy outside of the cluster.", err=True)
+        given[PASSWORD] = click.prompt("Password", hide_input=True, confirmation_prompt=True, err=True)
+        return given
+    if is_s3 or sys.stdin.isatty():
+        raise click.UsageError("give what opens it with --credentials FILE" + ("" if is_s3 else ", or pipe the password in"))
+    return {PASSWORD: _text("-").rstrip("\r\n")}
+
+
+def _text(path: str | None) -> str:
+    return content_of(path).decode(errors="replace") if path else ""
+
+
+@target.command(epilog=example("stackd backup target ls", "stackd backup target ls -o json"))
+@output_option("table", "json", "name")
+@host_option
+@pass_invocation
+def ls(invocation: Invocation) -> None:
+    """List the places for backups."""
+    with invocation.daemon() as daemon:
+        found = daemon.call(BACKUP_TARGETS, Empty()).items
+    rows = [(one.name, one.location, ", ".join(one.credentials), ago(one.changed_at, invocation.now())) for one in found]
+    headers = ("NAME", "LOCATION", "CREDENTIALS", "CHANGED")
+    print_list(invocation, "BackupTargetList", found, lambda wide: table(headers, rows))
+
+
+@target.command(epilog=example("stackd backup target rm nas"))
+@click.argument("names", nargs=-1, required=True, metavar="NAME...")
+@host_option
+@pass_invocation
+def rm(invocation: Invocation, names: tuple[str, ...]) -> None:
+    """Forget places for backups, and what opens them. The backups there stay."""
+    with invocation.daemon() as daemon:
+        for name in names:
+            daemon.call(REMOVE_BACKUP_TARGET, TargetRequest(name=name))
+            click.echo(name)

@@ -1,0 +1,87 @@
+"""Groups of commands that know what people mean who type a command that isn't there.
+
+A command may have further names, which are no part of the help. `familiar` says how Docker's commands are done here.
+"""
+
+from __future__ import annotations
+
+import importlib
+import shlex
+from collections.abc import Iterator, Mapping
+from typing import Any
+
+import click
+
+from stackd.cli.core.errors import NoSuchCommand
+
+_ALSO_CALLED = {"list": "ls", "remove": "rm"}
+"""Docker's second names, for whatever group has the first."""
+
+
+class Group(click.Group):
+    """A group that explains what it doesn't have. `aliases` are second names of its commands."""
+
+    def __init__(self, *args: Any, aliases: Mapping[str, str] | None = None, **attributes: Any) -> None:
+        super().__init__(*args, **attributes)
+        self._aliases = _ALSO_CALLED | dict(aliases or {})
+
+    def get_command(self, ctx: click.Context, cmd_name: str) -> click.Command | None:
+        return super().get_command(ctx, cmd_name) or super().get_command(ctx, self._aliases.get(cmd_name, ""))
+
+    def resolve_command(self, ctx: click.Context, args: list[str]) -> tuple[str | None, click.Command | None, list[str]]:
+        word = args[0]
+        if word.startswith("-") or self.get_command(ctx, word) is not None:
+            return super().resolve_command(ctx, args)
+        raise self._unknown(ctx, word, args[1:])
+
+    def _unknown(self, ctx: click.Context, word: str, rest: list[str]) -> click.UsageError:
+        """The error that says what to type instead, as far as that can be told."""
+        from stackd.cli.core.docker_hints import instead_of
+
+        path = ctx.command_path.split()[1:]
+        if (instead := instead_of((*path, word), rest)) is not None:
+            return NoSuchCommand(instead.why, instead.hint)
+        if elsewhere := list(_commands_called(word, ctx.find_root())):
+            commands = (f"`{shlex.join((*command, *rest))}`" for command in elsewhere)
+            return NoSuchCommand(f"No such command {word!r}.", f"there is {', '.join(commands)}")
+        close = _close_to(word, self.list_commands(ctx))
+        return click.UsageError(f"No such command {word!r}.{f' Did you mean {close!r}?' if close else ''}", ctx)
+
+
+class LazyGroup(Group):
+    """A group whose commands are named as `module:attribute` and imported when they are called, so `stackd version` never pays
+    for `stackd apply`. The order of `commands_at` is the order of the help; `aliases_at` are left out of it."""
+
+    def __init__(
+        self, *args: Any, commands_at: Mapping[str, str], aliases_at: Mapping[str, str] | None = None, **attributes: Any
+    ) -> None:
+        super().__init__(*args, **attributes)
+        self._commands_at = commands_at
+        self._aliases_at = aliases_at or {}
+
+    def list_commands(self, ctx: click.Context) -> list[str]:
+        return list(self._commands_at)
+
+    def get_command(self, ctx: click.Context, cmd_name: str) -> click.Command | None:
+        where = self._commands_at.get(cmd_name) or self._aliases_at.get(cmd_name)
+        if where is None:
+            return None
+        module, _, attribute = where.partition(":")
+        command = getattr(importlib.import_module(module), attribute)
+        assert isinstance(command, click.Command)
+        return command
+
+
+def _commands_called(word: str, root: click.Context) -> Iterator[tuple[str, str, str]]:
+    """The commands one level down that have this name, as words: `stackd scale` is `stackd service scale`."""
+    assert isinstance(root.command, click.Group)
+    for name in root.command.list_commands(root):
+        group = root.command.get_command(root, name)
+        if isinstance(group, click.Group) and word in group.list_commands(root):
+            yield root.command_path, name, word
+
+
+def _close_to(word: str, known: list[str]) -> str | None:
+    import difflib
+
+    return next(iter(difflib.get_close_matches(word, known, n=1)), None)

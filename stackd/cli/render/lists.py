@@ -1,0 +1,149 @@
+"""The lists of services and tasks that several commands print, with Docker's columns."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Sequence
+from typing import Any
+
+import click
+
+from stackd.api.control.service import SERVICES, ListRequest
+from stackd.api.views import ServiceView, TaskView
+from stackd.base.time import Instant
+from stackd.cli.core.invocation import Daemon, Invocation
+from stackd.cli.render.formats import both_ends, list_document, table
+from stackd.cli.render.humanize import SHORT_ID, ago, count, ports, replicas, yes_no
+
+_ERROR_WIDTH = 60
+_OVER_MARK = " \\_ "
+_OVER = ("shutdown", "remove")
+_SERVICE_COLUMNS = ("ID", "NAME", "MODE", "REPLICAS", "IMAGE", "PORTS")
+
+
+def print_list(
+    invocation: Invocation, kind: str, items: Sequence[Any], page: Callable[[bool], str], names: Iterable[str] | None = None
+) -> None:
+    """A list in the form that was asked for: `page` makes the table, wide or not; `names` are what `-o name` prints, if that
+    isn't the name of each."""
+    match invocation.output:
+        case "json":
+            click.echo(list_document(kind, items))
+        case "name":
+            for name in (item.name for item in items) if names is None else names:
+                click.echo(name)
+        case form:
+            click.echo(page(form == "wide"))
+
+
+def print_services(invocation: Invocation, services: Sequence[ServiceView]) -> None:
+    """Services in the form that was asked for."""
+    match invocation.output:
+        case "json":
+            click.echo(list_document("ServiceList", services))
+        case "name":
+            for service in services:
+                click.echo(service.name)
+        case "wide":
+            rows = ((*_service_row(service), *_service_details(service)) for service in services)
+            click.echo(table((*_SERVICE_COLUMNS, "HEALTH", "CONVERGED", "ROLLOUT", "MESSAGE"), rows))
+        case _:
+            click.echo(table(_SERVICE_COLUMNS, map(_service_row, services)))
+
+
+def _service_row(service: ServiceView) -> tuple[str, ...]:
+    return (
+        service.id[:SHORT_ID],
+        service.name,
+        service.mode,
+        replicas(service),
+        service.image,
+        ports(service.ports),
+    )
+
+
+def _service_details(service: ServiceView) -> tuple[str, ...]:
+    rollout = service.rollout.state.replace("_", " ") if service.rollout else ""
+    return (service.health, yes_no(service.converged), rollout, service.message)
+
+
+def services_of(daemon: Daemon, tasks: Iterable[TaskView]) -> Sequence[ServiceView]:
+    """The services of the tasks that run: `print_tasks` shows their ports."""
+    names = sorted({task.service for task in tasks if task.state == "running"})
+    return daemon.call(SERVICES, ListRequest(names=tuple(names))).items if names else ()
+
+
+def print_tasks(invocation: Invocation, tasks: Sequence[TaskView], services: Iterable[ServiceView], *, whole: bool) -> None:
+    """Tasks in the form that was asked for; `whole` keeps ids and errors uncut."""
+    match invocation.output:
+        case "json":
+            click.echo(list_document("TaskList", tasks))
+        case "name":
+            for task in tasks:
+                click.echo(task.id)
+        case form:
+            click.echo(task_table(tasks, services, invocation.now(), whole=whole or form == "wide", wide=form == "wide"))
+
+
+def task_table(
+    tasks: Sequence[TaskView],
+    services: Iterable[ServiceView],
+    now: Instant,
+    *,
+    whole: bool = False,
+    wide: bool = False,
+) -> str:
+    """Tasks as `docker service ps` shows them: by slot, the newest first, those before it marked with `\\_`."""
+    by_name = {service.name: service for service in services}
+    headers: tuple[str, ...] = ("ID", "NAME", "IMAGE", "NODE", "DESIRED STATE", "CURRENT STATE", "ERROR", "PORTS")
+    if wide:
+        headers = (*headers, "EXIT CODE", "CONTAINER", "PID", "MESSAGE", "REASON", "REVISION")
+    rows: list[tuple[str, ...]] = []
+    above = ""
+    for task in tasks:
+        name = f"{_OVER_MARK}{task.name}" if task.name == above else task.name
+        above = task.name
+        row = _task_row(task, name, by_name.get(task.service), now, whole)
+        rows.append((*row, *_task_details(task)) if wide else row)
+    return table(headers, rows)
+
+
+def _task_row(task: TaskView, name: str, service: ServiceView | None, now: Instant, whole: bool) -> tuple[str, ...]:
+    error = task.error or (task.message if task.state == "pending" else "")
+    failures = f" ({count(task.failures, 'failure')} before)" if task.failures and task.desired_state not in _OVER else ""
+    return (
+        task.id if whole else task.id[:SHORT_ID],
+        name,
+        task.image,
+        task.node,
+        task.desired_state.capitalize(),
+        f"{task.state.capitalize()} {ago(task.updated_at, now)}".rstrip() + failures,
+        _quoted(error, whole),
+        _host_ports(task, service),
+    )
+
+
+def _quoted(error: str, whole: bool) -> str:
+    if not error:
+        return ""
+    return f'"{" ".join(error.split()) if whole else both_ends(error, _ERROR_WIDTH)}"'
+
+
+def _host_ports(task: TaskView, service: ServiceView | None) -> str:
+    """Ports that belong to this very task while it runs: those in host mode, as Docker shows them, and those it was given."""
+    if service is None or task.state != "running":
+        return ""
+    given = {(port.protocol, port.target) for port in task.ports}
+    fixed = (port for port in service.ports if port.mode == "host" and (port.protocol, port.target) not in given)
+    return ports((*fixed, *task.ports))
+
+
+def _task_details(task: TaskView) -> tuple[str, ...]:
+    exit_code = "" if task.exit_code is None else str(task.exit_code)
+    place = f"{task.file}:{task.line}" if task.file else ""
+    revision = " ".join(filter(None, (task.revision[:SHORT_ID], place)))
+    return (exit_code, task.container_id[:SHORT_ID], str(task.pid or ""), task.message, _reason(task), revision)
+
+
+def _reason(task: TaskView) -> str:
+    """Why it is there, or why it was told to go."""
+    return f"stopped: {task.why_stopped}" if task.why_stopped else task.why_made

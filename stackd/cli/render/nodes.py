@@ -1,0 +1,94 @@
+"""Nodes for people: their list with Docker's columns, and one on a page. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from stackd.api.views import NodeView
+from stackd.base.sizes import binary_size
+from stackd.base.time import Instant
+from stackd.cli.render.formats import page, table
+from stackd.cli.render.humanize import SHORT_ID, until
+
+_COLUMNS = ("ID", "HOSTNAME", "STATUS", "AVAILABILITY", "MANAGER STATUS", "ENGINE VERSION")
+_MORE_COLUMNS = ("TASKS", "ADDRESS", "EXECUTORS", "CPUS", "MEMORY", "OS", "STACKD", "LABELS", "MESSAGE")
+
+
+def node_table(nodes: Sequence[NodeView], *, wide: bool) -> str:
+    """A star marks the node that was asked. What is wrong with nodes is a column of the wide table, and below the other."""
+    if not wide:
+        troubles = [f"{one.hostname}: {one.message}" for one in nodes if one.message]
+        return "\n".join((table(_COLUMNS, map(_row, nodes)), *([""] if troubles else []), *troubles))
+    return table((*_COLUMNS, *_MORE_COLUMNS), ((*_row(one), *_details(one)) for one in nodes))
+
+
+def _row(one: NodeView) -> tuple[str, ...]:
+    star = " *" if one.self_ else ""
+    return (
+        f"{one.id[:SHORT_ID]}{star}",
+        one.hostname,
+        one.state.capitalize(),
+        one.availability.capitalize(),
+        one.manager_status.capitalize(),
+        one.engine_version,
+    )
+
+
+def _details(one: NodeView) -> tuple[str, ...]:
+    return (
+        str(one.tasks),
+        one.address,
+        ",".join(one.executors),
+        _cpus(one),
+        _memory(one),
+        _platform(one),
+        one.version,
+        _labels(one),
+        one.message,
+    )
+
+
+def node_page(one: NodeView, now: Instant) -> str:
+    """One node, name and value on each line; what is unset is left out."""
+    changing = f"{one.certificate_role}, becoming {one.role}"
+    is_changing = one.certificate_role not in ("", one.role)
+    return page(
+        {
+            "ID": one.id,
+            "Hostname": one.hostname,
+            "Status": one.state.capitalize(),
+            "Message": one.message,
+            "Availability": one.availability.capitalize(),
+            "Role": changing if is_changing else one.role,
+            "Manager status": one.manager_status.capitalize(),
+            "Manager address": one.manager_address,
+            "Address": one.address,
+            "Tasks": str(one.tasks),
+            "Labels": _labels(one),
+            "Executors": ", ".join(one.executors),
+            "Engine version": one.engine_version,
+            "stackd version": one.version,
+            "Platform": _platform(one),
+            "CPUs": _cpus(one),
+            "Memory": _memory(one),
+            "Certificate": until(one.certificate_until, now),
+        }
+    )
+
+
+def _cpus(one: NodeView) -> str:
+    reserved = f" ({one.reserved_cpus:g} reserved)" if one.reserved_cpus else ""
+    return f"{one.cpus:g}{reserved}" if one.cpus else ""
+
+
+def _memory(one: NodeView) -> str:
+    reserved = f" ({binary_size(one.reserved_memory_bytes)} reserved)" if one.reserved_memory_bytes else ""
+    return f"{binary_size(one.memory_bytes)}{reserved}"
+
+
+def _platform(one: NodeView) -> str:
+    return "/".join(filter(None, (one.os, one.arch)))
+
+
+def _labels(one: NodeView) -> str:
+    return ",".join(f"{key}={value}" if value else key for key, value in sorted(one.labels.items()))

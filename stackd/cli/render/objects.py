@@ -1,0 +1,190 @@
+"""Networks, configs and secrets for people: their lists and their pages. Pure. What is secret isn't in the records at all."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+
+from stackd.api.control.service import ConfigDetail
+from stackd.api.views import AttachmentView, ConfigView, NetworkNodeView, NetworkView, SecretView, VolumeView
+from stackd.base.sizes import binary_size
+from stackd.base.time import Instant
+from stackd.cli.render.formats import page, table
+from stackd.cli.render.humanize import SHORT_ID, ago, yes_no
+
+_SERVICES_SHOWN = 3
+
+
+def network_table(networks: Sequence[NetworkView], *, wide: bool) -> str:
+    headers: tuple[str, ...] = ("ID", "NAME", "DRIVER", "SUBNET", "STATE", "SERVICES")
+    rows = [_network_row(one) for one in networks]
+    if wide:
+        headers = (*headers, "GATEWAY", "ADDRESSES", "VXLAN ID", "STACK", "MESSAGE")
+        rows = [(*row, *_network_details(one)) for row, one in zip(rows, networks, strict=True)]
+    return table(headers, rows)
+
+
+def _network_row(one: NetworkView) -> tuple[str, ...]:
+    subnets = ", ".join(part.subnet for part in one.subnets)
+    return one.id[:SHORT_ID], one.name, one.driver, subnets, one.state, _services(one.services)
+
+
+def _network_details(one: NetworkView) -> tuple[str, ...]:
+    gateways = ", ".join(part.gateway for part in one.subnets)
+    return gateways, _addresses(one), str(one.vxlan_id or ""), one.stack, one.message
+
+
+def _addresses(one: NetworkView) -> str:
+    return f"{one.addresses} of {one.capacity}" if one.capacity else ""
+
+
+def _services(names: Sequence[str]) -> str:
+    """A few names, and how many there are besides."""
+    more = len(names) - _SERVICES_SHOWN
+    return ", ".join(names[:_SERVICES_SHOWN]) + (f" and {more} more" if more > 0 else "")
+
+
+def volume_table(volumes: Sequence[VolumeView], now: Instant) -> str:
+    rows = [
+        (one.name, _node_of(one), one.state, _services(one.used_by), ago(one.since, now), _last_backup(one, now))
+        for one in volumes
+    ]
+    return table(("NAME", "NODE", "STATE", "USED BY", "WRITTEN SINCE", "LAST BACKUP"), rows)
+
+
+def _last_backup(one: VolumeView, now: Instant) -> str:
+    """When the last good one was made, and whether one has failed since."""
+    if one.backup is None:
+        return ""
+    return (ago(one.backup.at, now) or "never") + (" (failed since)" if one.backup.error else "")
+
+
+def volume_page(one: VolumeView, now: Instant) -> str:
+    """One copy of a volume."""
+    return page(
+        {
+            "Name": one.name,
+            "Node": _node_of(one),
+            "State": one.state,
+            "Used by": ", ".join(one.used_by),
+            "Written since": ago(one.since, now),
+            "Last backup": f"{_last_backup(one, now)}, {one.backup.snapshot} in {one.backup.target}" if one.backup else "",
+            "Backup failed": f"{ago(one.backup.failed_at, now)}: {one.backup.error}" if one.backup and one.backup.error else "",
+        }
+    )
+
+
+def _node_of(one: VolumeView) -> str:
+    return one.node if one.node_state == "ready" else f"{one.node} ({one.node_state})"
+
+
+def config_table(configs: Sequence[ConfigView], now: Instant, *, wide: bool) -> str:
+    headers: tuple[str, ...] = ("ID", "NAME", "SIZE", "SERVICES", "CREATED", "UPDATED")
+    rows: list[tuple[str, ...]] = [
+        (one.id[:SHORT_ID], one.name, binary_size(one.size_bytes), _services(one.services), *_times(one, now))
+        for one in configs
+    ]
+    if wide:
+        headers = (*headers, "STATE", "STACK", "DIGEST", "LABELS")
+        rows = [
+            (*row, one.state, one.stack, one.digest[:SHORT_ID], _pairs(one.labels))
+            for row, one in zip(rows, configs, strict=True)
+        ]
+    return table(headers, rows)
+
+
+def secret_table(secrets: Sequence[SecretView], now: Instant, *, wide: bool) -> str:
+    headers: tuple[str, ...] = ("ID", "NAME", "SERVICES", "CREATED", "UPDATED")
+    rows: list[tuple[str, ...]] = [(one.id[:SHORT_ID], one.name, _services(one.services), *_times(one, now)) for one in secrets]
+    if wide:
+        headers = (*headers, "STATE", "STACK", "LABELS")
+        rows = [(*row, one.state, one.stack, _pairs(one.labels)) for row, one in zip(rows, secrets, strict=True)]
+    return table(headers, rows)
+
+
+def _times(one: ConfigView | SecretView, now: Instant) -> tuple[str, str]:
+    return ago(one.created_at, now), ago(one.updated_at, now)
+
+
+def _pairs(labels: Mapping[str, str]) -> str:
+    return ",".join(f"{key}={value}" for key, value in sorted(labels.items()))
+
+
+def network_page(one: NetworkView, now: Instant) -> str:
+    return page(
+        {
+            "Name": one.name,
+            "ID": one.id,
+            "Stack": one.stack,
+            "Driver": one.driver,
+            "State": one.state,
+            "Message": one.message,
+            "Subnet": ", ".join(part.subnet for part in one.subnets),
+            "Gateway": ", ".join(part.gateway for part in one.subnets),
+            "Range": ", ".join(part.ip_range for part in one.subnets if part.ip_range),
+            "Addresses": f"{_addresses(one)} in use" if one.capacity else "",
+            "VXLAN id": str(one.vxlan_id or ""),
+            "Internal": yes_no(one.internal),
+            "Attachable": yes_no(one.attachable),
+            "IPv6": yes_no(one.ipv6),
+            "Options": _pairs(one.driver_options),
+            "Labels": _pairs(one.labels),
+            "Services": ", ".join(one.services),
+            "Containers": ", ".join(map(_attached, one.containers)),
+            "Created": ago(one.created_at, now),
+        }
+    )
+
+
+def _attached(one: AttachmentView) -> str:
+    words = [one.container, *(text.partition("/")[0] for text in one.addresses), f"on {one.node}"]
+    return " ".join([*words, *(["(stopped)"] if one.state == "stopped" else [])])
+
+
+def network_node_table(nodes: Sequence[NetworkNodeView]) -> str:
+    """How each node has a network; a line for each fault."""
+    rows: list[tuple[str, str, str]] = []
+    for one in nodes:
+        first, *others = one.faults or ("as it is to be",)
+        rows += [(one.node, str(one.tasks), first), *(("", "", text) for text in others)]
+    return table(("NODE", "TASKS", "STATE"), rows)
+
+
+def config_page(detail: ConfigDetail, now: Instant) -> str:
+    """The config and its content, as far as it is text."""
+    one = detail.config
+    head = page(
+        {
+            "Name": one.name,
+            "ID": one.id,
+            "Stack": one.stack,
+            "State": one.state,
+            "Digest": one.digest,
+            "Size": binary_size(one.size_bytes),
+            "Template": one.template,
+            "Labels": _pairs(one.labels),
+            "Services": ", ".join(one.services),
+            "Created": ago(one.created_at, now),
+            "Updated": ago(one.updated_at, now),
+        }
+    )
+    try:
+        text = detail.data.decode()
+    except UnicodeDecodeError:
+        text = f"({len(detail.data)} bytes that are no text)"
+    return f"{head}\nContent:\n{text}".rstrip("\n")
+
+
+def secret_page(one: SecretView, now: Instant) -> str:
+    return page(
+        {
+            "Name": one.name,
+            "ID": one.id,
+            "Stack": one.stack,
+            "State": one.state,
+            "Template": one.template,
+            "Labels": _pairs(one.labels),
+            "Services": ", ".join(one.services),
+            "Created": ago(one.created_at, now),
+            "Updated": ago(one.updated_at, now),
+        }
+    )

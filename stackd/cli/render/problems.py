@@ -1,0 +1,52 @@
+"""Problems as people read them: what and why, what the task said last, what to do. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from stackd.api.views import ProblemView, StatusView
+from stackd.base.time import Instant
+from stackd.cli.render.humanize import SHORT_ID, ago
+
+SHOWN = 10
+"""Of those that need somebody, and of the others: who has more of them begins with the first."""
+
+
+def problem_blocks(status: StatusView, now: Instant) -> list[str]:
+    """What needs somebody, then what one should know."""
+    problems = status.problems if status.problems is not None else _told_by_an_older_manager(status)
+    blocks = []
+    for mark in ("problem", "warning"):
+        found = [one for one in problems if _mark(one) == mark]
+        blocks += [problem_lines(one, now) for one in found[:SHOWN]]
+        if len(found) > SHOWN:
+            blocks.append(f"{mark}: {len(found) - SHOWN} more; `stackd status -o json` has all")
+    return blocks
+
+
+def _mark(problem: ProblemView) -> str:
+    return "problem" if problem.level == "act" else "warning"
+
+
+def problem_lines(problem: ProblemView, now: Instant) -> str:
+    since = f" ({ago(problem.since, now)})" if problem.since else ""
+    code = f"[{problem.code}]" if problem.code else ""
+    lines = [f"{_mark(problem)}{code}: {sentence(problem)}{since}", *(f"  | {line}" for line in problem.evidence)]
+    if problem.effect:
+        lines.append(f"  now: {problem.effect}")
+    if problem.file:
+        lines.append(f"  last changed by {problem.revision[:SHORT_ID]}: {problem.file}:{problem.line}")
+    return "\n".join([*lines, f"  hint: {problem.next}"] if problem.next else lines)
+
+
+def sentence(problem: ProblemView) -> str:
+    return f"{problem.what}: {problem.why}" if problem.why else problem.what
+
+
+def _told_by_an_older_manager(status: StatusView) -> Sequence[ProblemView]:
+    """The same of what it says in other places."""
+    from stackd.manager.views.problems import source_problems, stack_problems
+
+    nodes = [ProblemView(level="act", kind="node", subject="", what=trouble) for trouble in status.troubles]
+    sources = [problem for source in status.sources for problem in source_problems(source)]
+    return [*nodes, *sources, *(problem for stack in status.stacks for problem in stack_problems(stack))]

@@ -1,0 +1,92 @@
+"""Sources for people: their list and their page. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+
+from stackd.api.views import SourceView
+from stackd.base.time import Instant
+from stackd.cli.render.formats import page, table
+from stackd.cli.render.humanize import ago, instant
+
+_REVISION = 12
+
+
+def source_table(sources: Sequence[SourceView], now: Instant, *, wide: bool) -> str:
+    headers: tuple[str, ...] = ("NAME", "KIND", "LOCATION", "REVISION", "STATE", "LAST LOOK")
+    rows: list[tuple[str, ...]] = [source_row(one, now) for one in sources]
+    if wide:
+        headers = (*headers, "STACKS", "CREDENTIALS", "ERROR")
+        rows = [
+            (*row, ", ".join(one.stacks), ", ".join(one.credentials), one.error) for row, one in zip(rows, sources, strict=True)
+        ]
+    return table(headers, rows)
+
+
+def source_row(one: SourceView, now: Instant) -> tuple[str, ...]:
+    return one.name, one.kind, location(one), one.label[:_REVISION], _standing(one), ago(one.seen_at, now)
+
+
+def location(source: SourceView) -> str:
+    """Where it is, with ref and path behind it where they are set: `https://host/repo@main:stacks`."""
+    ref = f"@{source.ref}" if source.ref else ""
+    path = f":{source.path}" if source.path else ""
+    return f"{source.location}{ref}{path}"
+
+
+def _standing(source: SourceView) -> str:
+    return (source.standing or source.state).replace("_", " ").replace("-", " ")
+
+
+def source_page(one: SourceView, now: Instant) -> str:
+    return page(
+        {
+            "Name": one.name,
+            "Follows": f"{one.kind} {location(one)}",
+            "Node": one.node,
+            "Interval": f"{one.interval_seconds:g}s" if one.interval_seconds else "",
+            "Credentials": ", ".join(one.credentials),
+            "May use of hosts": "" if one.allowed is None else ", ".join(one.allowed) or "nothing",
+            "State": _standing(one),
+            "Approval": "for each commit" if one.needs_approval else "",
+            "Signatures": "needed" if one.needs_signature else "",
+            "Waits": "; ".join(_waits(one, now)),
+            "On failure": "goes back to the last commit that had converged" if one.reverts else "",
+            "Not told": one.untold,
+            "Suspended": _suspended(one, now),
+            "Held": _held(one, now),
+            "Revision": one.label,
+            "Last look": ago(one.seen_at, now),
+            "Error": one.error,
+            "Held back": ", ".join(one.held_prune),
+            "Stacks": ", ".join(one.stacks),
+        }
+    )
+
+
+def _waits(one: SourceView, now: Instant) -> Iterator[str]:
+    """What of the newest commit isn't deployed yet: for what it waits, and since when."""
+    if one.awaits and not any(wait.reason == "approval" for wait in one.waits):  # as an older manager says it
+        yield f"{one.awaits} for `stackd approve {one.name}`"
+    for wait in one.waits:
+        what, since = wait.stack or one.awaits, f" (since {ago(wait.since, now)})" if wait.since else ""
+        if wait.reason == "approval":
+            yield f"{what} for `stackd approve {one.name}`{since}"
+        else:
+            yield f"{what} for its window{f' at {wait.until}' if wait.until else ''}{since}"
+
+
+def _held(one: SourceView, now: Instant) -> str:
+    if one.hold is None:
+        return ""
+    commit, when = one.hold.commit[:_REVISION], ago(one.hold.at, now)
+    went = f"went back from {commit} {when}; a newer commit ends that"
+    return f"{went} (it had failed)" if one.hold.principal.startswith("system:") else f"{one.hold.principal} {went}"
+
+
+def _suspended(one: SourceView, now: Instant) -> str:
+    if (found := one.suspended) is None:
+        return ""
+    until = f", until {found.until}" if found.until and instant(found.until) > now else ""
+    reason = f": {found.reason}" if found.reason else ""
+    return f"{ago(found.at, now)} by {found.principal}{until}{reason}"

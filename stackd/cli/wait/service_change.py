@@ -1,0 +1,43 @@
+"""Changing services by hand, and waiting until the change is true."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable
+
+import click
+
+from stackd.api.control.service import SERVICES, ListRequest
+from stackd.api.views import ServiceView
+from stackd.base.time import Duration
+from stackd.cli.core.invocation import Daemon, Invocation
+from stackd.cli.wait.progress import NoLines, display_of, wait_for
+from stackd.cli.wait.verdict import Expectation, refusals_of, rollouts_of
+
+
+def change_services(
+    invocation: Invocation,
+    asked: tuple[str, ...],
+    change: Callable[[Daemon], Iterable[ServiceView]],
+    *,
+    detach: bool,
+    timeout: Duration,
+    is_rollback: bool = False,
+    quiet: bool = False,
+) -> None:
+    """Change the services that were `asked` for by hand, and wait until it is true, as `apply` does. `quiet` doesn't show
+    how far it is."""
+    with invocation.daemon() as daemon:
+        earlier = daemon.call(SERVICES, ListRequest(names=asked)).items
+        changed = tuple(change(daemon))
+        names = tuple(one.name for one in changed)
+        if not detach:
+            expectation = Expectation(
+                services=names,
+                earlier_rollouts=rollouts_of(earlier),
+                earlier_refusals=refusals_of(earlier),
+                rollback=is_rollback,
+                submissions={one.name: one.spec_version for one in changed},
+            )
+            wait_for(daemon, NoLines() if quiet else display_of(invocation), expectation, timeout)
+    for name in names:
+        click.echo(name if detach else f"{name} converged")

@@ -1,0 +1,398 @@
+"""Docker's API on this node: what is about the cluster is answered by it, everything else by the node's own engine.
+
+The socket is the engine's own for whoever can open it, so it is there for the owner of the data directory alone, and never
+where browsers come.
+"""
+
+from __future__ import annotations
+
+import os
+import re
+import time
+from collections.abc import AsyncGenerator, Callable
+from contextlib import aclosing
+from typing import Any
+from urllib.parse import quote, unquote
+
+import msgspec
+
+from stackd import __version__
+from stackd.api.agent.task_request import TaskRequest, is_askable
+from stackd.api.cluster import REMOVE_NODE, UPDATE_NODE, RemoveNodeRequest
+from stackd.api.control.docker_api import FOLLOW_DOCKER, READ_DOCKER, WRITE_DOCKER, DockerAnswer, DockerRequest
+from stackd.api.control.service import LOGS
+from stackd.api.rpc.method import Caller
+from stackd.api.rpc.router import Calls
+from stackd.base.errors import Refused, StackdError, Unavailable
+from stackd.base.time import SECOND
+from stackd.daemon.docker_api.containers import answered
+from stackd.daemon.docker_api.events import merged
+from stackd.daemon.docker_api.exec import Execs
+from stackd.daemon.docker_api.leader_retry import call_leader
+from stackd.daemon.docker_api.logs import FRAMES, RAW, log_form, log_frames, logs_request
+from stackd.daemon.docker_api.networks import NetworkDoor
+from stackd.daemon.docker_api.nodes import node_change
+from stackd.daemon.docker_api.responses import BODY_BYTES, json_response, refusal, response_of
+from stackd.daemon.docker_api.swarm import SwarmDoor
+from stackd.daemon.engine_proxy import OLDEST, EngineWay
+from stackd.daemon.roles.base import IDLE, LOCKED, WORKER, Role
+from stackd.docker_api.containers import TASK_LABEL
+from stackd.docker_api.errors import http_error
+from stackd.docker_api.events import FILTERS
+from stackd.docker_api.request import Asked, Filters
+from stackd.docker_api.swarm import without_effect
+from stackd.http.messages import HttpError, Request, Response, Takeover
+from stackd.http.server import Limits
+
+Answered = Response | Takeover
+
+NEWEST = "1.47"
+"""The API that we speak on a node without an engine; else it is the engine's."""
+
+_PATH = re.compile(r"^(?:/v(\d+)\.(\d+))?/(.*)$")
+_OURS = ("swarm", "nodes", "services", "tasks", "configs", "secrets")
+_STEPS = ("json", "exec", "logs")
+"""What can be asked of a container, beside that which only its task can answer (`api.agent.task_request`)."""
+
+MANAGER_STATE = "active/manager"
+_STATES = {IDLE: "inactive", LOCKED: "locked", WORKER: "active/worker"}
+
+_FROM_PAGES = frozenset({"origin", "sec-fetch-mode", "sec-fetch-site"})
+"""Headers that browsers add to what a page asks for."""
+
+_READS = ("GET", "HEAD")
+_NO_LOGINS = ("", "e30=", "e30")
+"""What Docker's command sends without credentials: an empty object, in base64."""
+
+OVERRIDE = "x-stackd-override"
+"""Header with which a client insists on changing what a source owns."""
+
+LIMITS = Limits(connections=1024, stalled_seconds=300.0)
+
+
+class DockerApi:
+    """Answers one listener. `role` is what the node is at present, and `node_id` its id; `engine_address` is where its engine
+    is, "" for none."""
+
+    def __init__(
+        self,
+        role: Callable[[], Role],
+        node_id: Callable[[], str],
+        engine_address: Callable[[], str],
+        caller: Callable[[Request], Caller],
+        check_admin: Callable[[Caller], None] = lambda _: None,
+        own: Calls | None = None,
+    ) -> None:
+        """`caller` says who asks, `check_admin` refuses whoever may not have the engine. Both raise Refused. `own` has the
+        calls about this very node, for clients who may make them."""
+        self._check_admin = check_admin
+        self._role = role
+        self._node_id = node_id
+        self._engine_address = engine_address
+        self._caller = caller
+        self._way: EngineWay | None = None
+        self._execs = Execs()
+        self._swarm_door = SwarmDoor(own, lambda: self._role().calls)
+        self._network_door = NetworkDoor(own, self._engine_if_any, self._ask, self._pass)
+
+    async def answer(self, request: Request) -> Answered:
+        """Every request. Refusals are in the form that Docker's clients show."""
+        try:
+            answered = await self._answer(request)
+        except StackdError as error:
+            answered = refusal(http_error(error))
+        except HttpError as error:
+            answered = refusal(error)
+        if isinstance(answered, Takeover):
+            return answered
+        return await self._headed(answered)
+
+    async def _headed(self, response: Response) -> Response:
+        common = {"Api-Version": await self._api_version(), "Docker-Experimental": "false", "Ostype": "linux"}
+        headers = {**common, "Server": f"stackd/{__version__} (linux)", **response.headers}
+        return Response(response.status, response.body, headers)
+
+    async def _answer(self, request: Request) -> Answered:
+        if not _FROM_PAGES.isdisjoint(request.head.headers):
+            raise HttpError(403, "this isn't for browsers")
+        found = _PATH.match(request.head.path)
+        if found is None:
+            raise HttpError(404, "page not found")
+        if found[1]:
+            await self._check_version(int(found[1]), int(found[2]))
+        path, method = tuple(unquote(part) for part in found[3].rstrip("/").split("/")), request.head.method
+        match path:
+            case ("_ping",):
+                return await self._ping()
+            case ("version",):
+                return json_response(await self._version())
+            case ("info",):
+                return json_response(await self._info(request))
+            case ("events",) if self._state() == MANAGER_STATE:
+                return self._events(request, path)
+            case ("services" | "tasks", _, "logs"):
+                return await self._logs(request, path)
+            case ("distribution", *_, "json") if self._state() == MANAGER_STATE and not _has_login(request):
+                return response_of(await self._ask(request, path))
+            case ("containers", "create") if self._state() == MANAGER_STATE and self._has_engine(self._caller(request)):
+                return await self._network_door.new_container(request)
+            case ("containers", word, step) if step in _STEPS or is_askable(method, step):
+                return await self._container(request, path, word)
+            case ("exec", number, step) if number in self._execs:
+                return await self._exec(request, number, step)
+            case ("networks", *_):
+                if self._state() != MANAGER_STATE:
+                    return await self._pass(request)
+                return await self._network_door.answer(request, path, self._caller(request))
+            case ("swarm", *_):
+                return await self._swarm_itself(request, path)
+            case (first, *_) if first in _OURS:
+                if request.head.method not in _READS:
+                    return await self._change(request, path)
+                return response_of(await self._ask(request, path))
+            case _:
+                return await self._pass(request)
+
+    # The node's engine
+
+    def _engine(self) -> EngineWay:
+        """Raises Unavailable on a node that has none."""
+        address = self._engine_address()
+        if not address:
+            raise Unavailable("docker.engine.none", "this node runs its tasks without a Docker engine")
+        if self._way is None or self._way.address != address:
+            self._way = EngineWay(address)
+        return self._way
+
+    async def _pass(self, request: Request, body: bytes | None = None) -> Takeover:
+        """Have the engine answer. Raises Refused for all but admins: it is root on this host."""
+        self._check_admin(self._caller(request))
+        return await self._engine().passage(request.head, body)
+
+    async def _engine_version(self) -> dict[str, Any]:
+        """{} while there is no engine: what is about the cluster is answered all the same."""
+        try:
+            return await self._engine().version()
+        except Unavailable:
+            return {}
+
+    def _engine_if_any(self) -> EngineWay | None:
+        return self._engine() if self._engine_address() else None
+
+    async def _check_version(self, *asked: int) -> None:
+        """Raises HttpError for what neither we nor the engine speak. One that is away may speak anything."""
+        word, oldest = ".".join(map(str, asked)), ".".join(map(str, OLDEST))
+        if asked < OLDEST:
+            text = f"client version {word} is too old. Minimum supported API version is {oldest}"
+            raise HttpError(400, f"{text}, please upgrade your client to a newer version")
+        newest = NEWEST if self._engine_if_any() is None else (await self._engine_version()).get("ApiVersion")
+        if newest and asked > tuple(map(int, newest.split("."))):
+            raise HttpError(400, f"client version {word} is too new. Maximum supported API version is {newest}")
+
+    async def _api_version(self) -> str:
+        return str((await self._engine_version()).get("ApiVersion") or NEWEST)
+
+    async def _ping(self) -> Response:
+        headers = {"Content-Type": "text/plain; charset=utf-8", "Builder-Version": "2", "Swarm": self._state()}
+        unkept = {"Cache-Control": "no-cache, no-store, must-revalidate", "Pragma": "no-cache"}
+        return Response(200, b"OK", {**headers, **unkept})
+
+    def _state(self) -> str:
+        try:
+            return _STATES.get(self._role().state, MANAGER_STATE)
+        except Unavailable:
+            return "pending"
+
+    async def _version(self) -> dict[str, Any]:
+        told = await self._engine_version()
+        machine = os.uname()
+        own = {"Name": "stackd", "Version": __version__, "Details": {}}
+        if not told:
+            told = {"Version": __version__, "ApiVersion": NEWEST, "Os": "linux", "Arch": machine.machine}
+            told |= {"KernelVersion": machine.release, "Platform": {"Name": "stackd"}}
+        return {**told, "MinAPIVersion": ".".join(map(str, OLDEST)), "Components": [*(told.get("Components") or ()), own]}
+
+    async def _info(self, request: Request) -> dict[str, Any]:
+        """The engine's own answer, with our cluster in the place of a swarm."""
+        told = await self._engine().get("/info") if self._engine_address() else _host_info()
+        swarm = await self._swarm(request)
+        idle = without_effect(swarm["Cluster"]["Spec"]) if "Cluster" in swarm else []
+        return {**told, "Swarm": swarm, "Warnings": [*(told.get("Warnings") or ()), *idle] or None}
+
+    async def _swarm(self, request: Request) -> Any:
+        state = self._state()
+        if state == MANAGER_STATE:
+            answer = await self._ask(request, ("info",))
+            return msgspec.json.decode(answer.body)
+        word = "active" if state == "active/worker" else state
+        fields = {"NodeID": self._node_id() if word == "active" else "", "LocalNodeState": word, "ControlAvailable": False}
+        return {**fields, **await self._swarm_door.known(self._caller(request)), "Error": ""}
+
+    async def _swarm_itself(self, request: Request, path: tuple[str, ...]) -> Response:
+        caller = self._caller(request)
+
+        async def read(word: str) -> Any:
+            return msgspec.json.decode((await self._ask(request, (word,), method="GET")).body)
+
+        if request.head.method in _READS:
+            if path == ("swarm", "unlockkey"):
+                return json_response(await self._swarm_door.unlock_key(caller))
+            answer = await self._ask(request, path)
+            return json_response(await self._swarm_door.shown(msgspec.json.decode(answer.body), caller))
+        asked = Asked(path=path, query=request.head.parameters)
+        answered = await self._swarm_door.change(asked, await request.body(BODY_BYTES), caller, read)
+        return Response(200) if answered is None else json_response(answered)
+
+    # The cluster
+
+    async def _ask(
+        self, request: Request, path: tuple[str, ...], body: bytes = b"", method: str = "", query: dict[str, str] | None = None
+    ) -> DockerAnswer:
+        """What the manager that leads answers. Raises StackdError, HttpError for another status than a good one."""
+        headers, method = request.head.headers, method or request.head.method
+        question = DockerRequest(
+            method=method,
+            path=path,
+            query=request.head.parameters if query is None else query,
+            node=self._node_id(),
+            body=body,
+            override=headers.get(OVERRIDE, "").strip() not in ("", "0"),
+            has_login=_has_login(request),
+        )
+        changes = method not in _READS
+        call = WRITE_DOCKER if changes else READ_DOCKER
+        answer = await call_leader(lambda: self._role().calls, call, question, self._caller(request), changes=changes)
+        if answer.status >= 400:
+            raise HttpError(answer.status, msgspec.json.decode(answer.body)["message"])
+        return answer
+
+    async def _logs(self, request: Request, path: tuple[str, ...]) -> Response:
+        """Those of all tasks of a service, or of one, wherever they run."""
+        asked = Asked(path=path, query=request.head.parameters)
+        shown = msgspec.json.decode((await self._ask(request, path[:2], method="GET")).body)
+        form, question = log_form(asked, shown), logs_request(shown["ID"], asked)
+        lines = self._role().calls.stream(LOGS, question, self._caller(request))
+        return Response(200, log_frames(lines, form), {"Content-Type": RAW if form.has_terminal else FRAMES})
+
+    def _events(self, request: Request, path: tuple[str, ...]) -> Response:
+        """Those of the cluster, and those of the engine on this node."""
+        asked = Asked(path=path, query=request.head.parameters)
+        Filters(asked, *FILTERS)
+        _, until = asked.moment("since"), asked.moment("until")
+        seconds = max(0.0, until / SECOND - time.time()) if until else None
+        question = DockerRequest(method="GET", path=path, query=request.head.parameters, seconds=seconds)
+        calls, caller = self._role().calls, self._caller(request)
+
+        async def ours() -> AsyncGenerator[bytes, None]:
+            async with aclosing(calls.stream(FOLLOW_DOCKER, question, caller)) as answers:
+                async for answer in answers:
+                    yield answer.body
+
+        engine = [self._engine().lines(f"/events?{request.head.query}")] if self._has_engine(caller) else []
+        body = merged(ours(), *engine, endless=seconds is None)
+        return Response(200, body, {"Content-Type": "application/json"})
+
+    async def _container(self, request: Request, path: tuple[str, ...], word: str) -> Answered:
+        """One of this node's engine, or a task elsewhere: then commands can be run in it all the same."""
+        told = await self._task_elsewhere(request, word)
+        if told is None:
+            return await self._pass(request)
+        match path[2]:
+            case "json":
+                return json_response(told)
+            case "logs":
+                return await self._logs(request, ("tasks", told["Config"]["Labels"][TASK_LABEL], "logs"))
+            case "exec":
+                made = self._execs.create(told, await request.body(BODY_BYTES))
+                return Response(201, msgspec.json.encode(made) + b"\n", {"Content-Type": "application/json"})
+            case step:
+                question = TaskRequest(request.head.method, step, request.head.parameters)
+                task = told["Config"]["Labels"][TASK_LABEL]
+                return await answered(self._role().calls, self._caller(request), task, question, request)
+
+    async def _task_elsewhere(self, request: Request, word: str) -> Any:
+        """The task that this names, as a container; None if it is for the engine here, which is asked first: it answers also
+        while no manager leads."""
+        if self._state() != MANAGER_STATE or await self._is_here(word):
+            return None
+        try:
+            return msgspec.json.decode((await self._ask(request, ("containers", word), method="GET")).body)
+        except (HttpError, StackdError):
+            return None
+
+    async def _is_here(self, word: str) -> bool:
+        try:
+            return bool(await self._engine().get(f"/containers/{quote(word, safe='')}/json"))
+        except Unavailable:
+            return False
+
+    async def _exec(self, request: Request, number: str, step: str) -> Answered:
+        calls, caller, asked = self._role().calls, self._caller(request), Asked(path=(), query=request.head.parameters)
+        match step:
+            case "start":
+                return await self._execs.start(calls, caller, number, request)
+            case "resize":
+                await self._execs.resize(calls, caller, number, asked.number("h"), asked.number("w"))
+                return Response(200)
+            case "json":
+                return json_response(self._execs.shown(number))
+            case _:
+                raise HttpError(404, "page not found")
+
+    def _has_engine(self, caller: Caller) -> bool:
+        """Whether there is an engine that this one may look into."""
+        try:
+            self._check_admin(caller)
+        except Refused:
+            return False
+        return bool(self._engine_address())
+
+    async def _change(self, request: Request, path: tuple[str, ...]) -> Answered:
+        """What isn't only looked at."""
+        body = await request.body(BODY_BYTES)
+        if path[0] == "nodes":
+            return await self._change_node(request, path, body)
+        try:
+            return response_of(await self._ask(request, path, body))
+        except HttpError as error:
+            raise await self._network_door.explained(error) from None
+
+    async def _change_node(self, request: Request, path: tuple[str, ...], body: bytes) -> Response:
+        caller, query = self._caller(request), request.head.parameters
+        match request.head.method, path:
+            case "POST", ("nodes", word, "update"):
+                present = msgspec.json.decode((await self._ask(request, ("nodes", word), method="GET")).body)
+                change = node_change(present, query.get("version", ""), body)
+                await call_leader(lambda: self._role().calls, UPDATE_NODE, change, caller)
+            case "DELETE", ("nodes", word):
+                present = msgspec.json.decode((await self._ask(request, ("nodes", word), method="GET")).body)
+                force = Asked(path=path, query=query).says("force")
+                removal = RemoveNodeRequest(name=present["ID"], force=force)
+                await call_leader(lambda: self._role().calls, REMOVE_NODE, removal, caller)
+            case _:
+                raise HttpError(404, "page not found")
+        return Response(200)
+
+
+def _has_login(request: Request) -> bool:
+    """Whether the client has credentials of its own for a registry."""
+    return request.head.headers.get("x-registry-auth", "") not in _NO_LOGINS
+
+
+def _host_info() -> dict[str, Any]:
+    """What a node without an engine says of itself."""
+    machine = os.uname()
+    return {
+        "ID": "",
+        "Name": machine.nodename,
+        "ServerVersion": __version__,
+        "OperatingSystem": machine.sysname,
+        "OSType": "linux",
+        "Architecture": machine.machine,
+        "KernelVersion": machine.release,
+        "NCPU": os.cpu_count() or 1,
+        "MemTotal": os.sysconf("SC_PAGE_SIZE") * os.sysconf("SC_PHYS_PAGES"),
+        "Driver": "stackd",
+        "Containers": 0,
+        "Images": 0,
+    }

@@ -1,0 +1,245 @@
+"""`docker swarm`: the calls that `stackd cluster` makes, on behalf of Docker's clients.
+
+Founding, joining and leaving are about this very node. So they are for who comes by its socket, as with `stackd` itself.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+from collections.abc import Awaitable, Callable
+from typing import Any, TypeVar
+
+import msgspec
+
+from stackd.api.cluster import (
+    CHANGE_CERTIFICATES,
+    JOIN_TOKEN,
+    ROTATE_ROOT,
+    ROTATE_TOKEN,
+    SET_AUTOLOCK,
+    UNLOCK_KEY,
+    UPDATE_NODE,
+    AutolockRequest,
+    ChangeCertificatesRequest,
+    JoinTokenRequest,
+    RotateRootRequest,
+    UpdateNodeRequest,
+)
+from stackd.api.control.service import NODES, UPDATE_CLUSTER, ClusterRequest
+from stackd.api.node import (
+    INIT_CLUSTER,
+    JOIN_CLUSTER,
+    LEAVE_CLUSTER,
+    LOCAL_NODE,
+    UNLOCK,
+    InitRequest,
+    JoinClusterRequest,
+    LeaveClusterRequest,
+    UnlockRequest,
+)
+from stackd.api.rpc.method import Caller, Empty
+from stackd.api.rpc.router import Calls
+from stackd.api.transport.addresses import ManagerAddress
+from stackd.base.errors import StackdError
+from stackd.base.time import SECOND
+from stackd.daemon.docker_api.leader_retry import call_leader
+from stackd.daemon.roles.base import LOCKED, MANAGER, WORKER
+from stackd.docker_api import swarm
+from stackd.docker_api.request import Asked
+from stackd.docker_api.spec_from_json import told_in
+from stackd.engine.state.values import Availability, Role
+from stackd.http.messages import HttpError
+
+T = TypeVar("T")
+
+_IN_A_CLUSTER = (WORKER, MANAGER, LOCKED)
+
+Read = Callable[[str], Awaitable[Any]]
+"""What the cluster answers Docker's clients at a path: `swarm`."""
+
+NO_TOKEN = "none-before-docker-swarm-init"
+"""What `docker swarm join-token` prints where no other node can join yet."""
+
+LEAVE_SECONDS = 20.0
+"""How long the others may take to let go of a node that leaves by force. Then it leaves without them."""
+
+
+class SwarmDoor:
+    """`own` has the calls about this node, None for clients from afar; `cluster` those about the cluster, and raises
+    StackdError where there are none."""
+
+    def __init__(self, own: Calls | None, cluster: Callable[[], Calls]) -> None:
+        self._own = own
+        self._cluster = cluster
+
+    async def shown(self, body: Any, caller: Caller) -> Any:
+        """The swarm with its join tokens, for who may have them. Raises StackdError."""
+        tokens = {}
+        for role in Role:
+            try:
+                token = (await call_leader(self._cluster, JOIN_TOKEN, JoinTokenRequest(role=role), caller)).token
+            except StackdError as error:
+                if error.code == "api.access.denied":
+                    return body
+                if error.code != "cluster.authority.missing":
+                    raise
+                token = NO_TOKEN
+            tokens[role.capitalize()] = token
+        return {**body, "JoinTokens": tokens}
+
+    async def known(self, caller: Caller) -> Any:
+        """What a node that is no manager knows of its place."""
+        if self._own is None:
+            return {"NodeAddr": "", "RemoteManagers": None}
+        here = await self._own.call(LOCAL_NODE, Empty(), caller)
+        managers = [{"NodeID": "", "Addr": address} for address in here.managers]
+        own = ManagerAddress.parse(here.advertise).host if here.advertise else ""
+        return {"NodeAddr": own, "RemoteManagers": managers or None}
+
+    async def unlock_key(self, caller: Caller) -> Any:
+        return {"UnlockKey": (await call_leader(self._cluster, UNLOCK_KEY, Empty(), caller)).key}
+
+    async def change(self, asked: Asked, body: bytes, caller: Caller, read: Read) -> Any:
+        """What there is to answer; None for nothing. Raises HttpError and StackdError."""
+        match asked.path[1:]:
+            case ("init",):
+                return await self._init(_read(body, swarm.InitRequest), caller, read)
+            case ("join",):
+                await self._join(_read(body, swarm.JoinRequest), caller)
+            case ("leave",):
+                await self._leave(caller, force=asked.says("force"))
+            case ("unlock",):
+                key = _read(body, swarm.UnlockRequest).unlock_key
+                await self._here("unlock").call(UNLOCK, UnlockRequest(key=key), caller)
+            case ("update",):
+                await self._update(asked, body, caller, read)
+            case _:
+                raise HttpError(404, "page not found")
+        return None
+
+    def _here(self, command: str) -> Calls:
+        if self._own is None:
+            raise HttpError(403, f"this is about the node alone: type `docker swarm {command}` there, on its own docker.sock")
+        return self._own
+
+    async def _init(self, given: swarm.InitRequest, caller: Caller, read: Read) -> str:
+        own, availability = self._here("init"), _availability(given.availability)
+        if given.force_new_cluster and (here := await own.call(LOCAL_NODE, Empty(), caller)).state in _IN_A_CLUSTER:
+            if here.state == MANAGER and not await self._others(caller, here.node_id):
+                return here.node_id
+            text = "a manager that has lost the others goes on alone with `stackd cluster force-new`"
+            raise HttpError(400, f"{text}, while its daemon is stopped")
+        swarm.check_data_path(given)
+        change = swarm.swarm_change(swarm.NEW, given.spec)
+        request = InitRequest(listen=_listen(given.listen_addr), advertise=given.advertise_addr)
+        node = (await own.call(INIT_CLUSTER, request, caller)).node_id
+        networks = ClusterRequest(
+            address_pools=given.default_addr_pool or None,
+            subnet_bits=given.subnet_size if given.subnet_size not in (0, swarm.USUAL_SUBNET) else None,
+        )
+        if given.default_addr_pool:
+            networks = msgspec.structs.replace(networks, subnet_bits=given.subnet_size or swarm.USUAL_SUBNET)
+        if networks != ClusterRequest():
+            await call_leader(self._cluster, UPDATE_CLUSTER, networks, caller)
+        await self._carry_out(change, caller)
+        if given.auto_lock_managers and not change.autolock:
+            await call_leader(self._cluster, SET_AUTOLOCK, AutolockRequest(on=True), caller)
+        if availability is not Availability.ACTIVE:
+            await call_leader(self._cluster, UPDATE_NODE, UpdateNodeRequest(name=node, availability=availability), caller)
+        return node
+
+    async def _others(self, caller: Caller, me: str) -> bool:
+        """Whether the cluster has other managers, or may have: nobody can say it without a leader."""
+        try:
+            nodes = (await self._cluster().call(NODES, Empty(), caller)).items
+        except StackdError:
+            return True
+        return any(node.role == Role.MANAGER and node.id != me for node in nodes)
+
+    async def _join(self, given: swarm.JoinRequest, caller: Caller) -> None:
+        own, availability = self._here("join"), _availability(given.availability)
+        swarm.check_data_path(given)
+        if not given.remote_addrs:
+            raise HttpError(400, "at least one address of a manager is needed to join")
+        for place, manager in enumerate(given.remote_addrs, 1):
+            request = JoinClusterRequest(
+                token=given.join_token,
+                manager=manager,
+                listen=_listen(given.listen_addr),
+                advertise=given.advertise_addr,
+                availability=availability,
+            )
+            try:
+                await own.call(JOIN_CLUSTER, request, caller)
+                return
+            except StackdError as error:
+                if error.code != "api.manager.unreachable" or place == len(given.remote_addrs):
+                    raise
+
+    async def _leave(self, caller: Caller, *, force: bool) -> None:
+        """Docker wants managers to be forced out. Here that means: also without the others, if they don't let it go."""
+        own = self._here("leave")
+        if force and (await own.call(LOCAL_NODE, Empty(), caller)).state not in ("alone", "idle"):
+            with contextlib.suppress(StackdError, TimeoutError):
+                async with asyncio.timeout(LEAVE_SECONDS):
+                    await own.call(LEAVE_CLUSTER, LeaveClusterRequest(), caller)
+                return
+        try:
+            await own.call(LEAVE_CLUSTER, LeaveClusterRequest(force=force), caller)
+        except StackdError as error:
+            if error.code == "daemon.no_cluster":
+                raise HttpError(503, "This node is not part of a swarm") from error
+            if error.code != "node.demote.last":
+                raise
+            text = f"{error.message}: removing the last manager erases all current state of the swarm"
+            raise HttpError(503, f"{text}. Use `--force` to do that") from error
+
+    async def _update(self, asked: Asked, body: bytes, caller: Caller, read: Read) -> None:
+        shown = await read("swarm")
+        swarm.check_version(shown, asked.query.get("version", ""))
+        change = swarm.swarm_change(shown["Spec"], told_in(body) if body.strip() not in (b"", b"null") else {})
+        names = {Role.WORKER: "rotateWorkerToken", Role.MANAGER: "rotateManagerToken"}
+        roles, new_key = [role for role, name in names.items() if asked.flag(name)], asked.flag("rotateManagerUnlockKey")
+        if new_key and not (change.autolock or shown["Spec"]["EncryptionConfig"]["AutoLockManagers"]):
+            raise HttpError(400, "managers start without an unlock key: `docker swarm update --autolock=true` gives them one")
+        await self._carry_out(change, caller)
+        for role in roles:
+            await call_leader(self._cluster, ROTATE_TOKEN, JoinTokenRequest(role=role), caller)
+        if new_key:
+            await call_leader(self._cluster, SET_AUTOLOCK, AutolockRequest(on=True, rotate=True), caller)
+
+    async def _carry_out(self, change: swarm.SwarmChange, caller: Caller) -> None:
+        if change.history is not None or change.kept is not None:
+            settings = ClusterRequest(history=change.history, docker_settings=change.kept)
+            await call_leader(self._cluster, UPDATE_CLUSTER, settings, caller)
+        if change.certificate_life_ns is not None:
+            life = ChangeCertificatesRequest(life_seconds=change.certificate_life_ns // SECOND)
+            await call_leader(self._cluster, CHANGE_CERTIFICATES, life, caller)
+        if change.autolock is not None:
+            await call_leader(self._cluster, SET_AUTOLOCK, AutolockRequest(on=change.autolock), caller)
+        if change.new_root is not None:
+            await call_leader(
+                self._cluster, ROTATE_ROOT, RotateRootRequest(root=change.root.encode(), key=change.key.encode()), caller
+            )
+
+
+def _read(body: bytes, form: type[T]) -> T:
+    """Raises HttpError(400)."""
+    told = {name: value for name, value in told_in(body).items() if value is not None}
+    try:
+        return msgspec.convert(told, form)
+    except msgspec.ValidationError as error:
+        raise HttpError(400, f"invalid request: {error}") from error
+
+
+def _listen(address: str) -> str:
+    """ "" for what clients say who were told nothing: then the daemon's own options count."""
+    return "" if address == swarm.LISTENS_EVERYWHERE else address
+
+
+def _availability(text: str) -> Availability:
+    try:
+        return Availability(text.lower() or Availability.ACTIVE)
+    except ValueError:
+        raise HttpError(400, f'invalid availability "{text}": it is one of {", ".join(Availability)}') from None

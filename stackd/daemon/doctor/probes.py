@@ -1,0 +1,211 @@
+"""Looks at this host: gathers the facts, changes nothing, and judges nothing.
+
+What has to be tried is tried where nobody sees it: in a network namespace that ends with the thread that made it.
+"""
+
+from __future__ import annotations
+
+import ctypes
+import os
+import platform
+import resource
+import shutil
+import socket
+import stat
+import subprocess
+import threading
+from collections.abc import Iterable
+from pathlib import Path
+
+from stackd import __version__
+from stackd.agent.executor.monitor.kernel import CLONE_NEWIPC, CLONE_NEWNET, CLONE_NEWUTS, unshare
+from stackd.agent.executor.network.listeners import listener
+from stackd.agent.executor.network.overlay import look_at_networks
+from stackd.agent.executor.process import way_of_ports
+from stackd.agent.executor.process.cgroups import CGROUP_ROOT, detect
+from stackd.agent.executor.process.plan.rootless import trouble_with_images
+from stackd.api.transport.addresses import DEFAULT_PORT
+from stackd.base.errors import StackdError, TaskFault
+from stackd.daemon.doctor.facts import Engine, HostFacts, PortWay, Room, TakenPort, WantedPort
+from stackd.daemon.executors import docker_host
+from stackd.daemon.options import UpOptions
+from stackd.daemon.state.identity import Identity, load_identity
+from stackd.ingress.reconciler import haproxy
+from stackd.net.kernel.netlink import Netlink
+from stackd.net.kernel.nftables import open_nft
+from stackd.spec.stack import Resources
+
+_ANY_LIMIT = Resources(nano_cpus=1, memory_bytes=1, pids=1)
+_SOCKETS = {"tcp": socket.SOCK_STREAM, "udp": socket.SOCK_DGRAM}
+_GIT_SECONDS = 5.0
+_TIMEX_BYTES = 512
+"""More than a `struct timex` has anywhere; all zero it asks and changes nothing (adjtimex(2))."""
+_TIME_ERROR = 5
+
+
+OWN_PORTS = (
+    WantedPort(DEFAULT_PORT, "tcp", "", "managers, for nodes and people"),
+    WantedPort(DEFAULT_PORT + 1, "tcp", "", "managers, among themselves"),
+    WantedPort(DEFAULT_PORT + 2, "tcp", "", "managers, for nodes that join"),
+)
+
+
+def look(
+    data_dir: Path, *, docker_address: str | None = "", wanted: Iterable[WantedPort] = (), daemon_version: str = ""
+) -> HostFacts:
+    """The facts of this host for a node on `data_dir`. `docker_address` "" is the usual one; with None no engine is wanted.
+    `daemon_version` is that of the daemon that runs there, "" for none: it has its own ports already."""
+    identity = _identity(data_dir)
+    address = docker_host(UpOptions(data_dir=data_dir, docker_host=docker_address or ""), identity)
+    engine, version, error = (Engine.UNASKED, "", "") if docker_address is None else _engine(address)
+    way, reason = way_of_ports()
+    root = os.geteuid() == 0
+    isolated = way != PortWay.DIRECT.value
+    groups = detect("stackd-doctor") if isolated else None
+    ports = [*wanted, *(() if daemon_version else OWN_PORTS)]
+    place = _existing(data_dir)
+    disk = os.statvfs(place)
+    system, is_debian = _system()
+    executor = identity.executor if identity else ""
+    uses_docker = executor == "docker" or (not executor and engine is Engine.ANSWERS)
+    interfaces, faults = look_at_networks(data_dir / ("docker" if uses_docker else "process")) if isolated else (0, [])
+    return HostFacts(
+        root=root,
+        system=system,
+        is_debian=is_debian,
+        kernel=platform.release(),
+        executor=executor,
+        engine=engine,
+        engine_address=address,
+        engine_version=version,
+        engine_error=error,
+        confined=root and not isolated,
+        isolation=_why_not_isolated() if isolated else "",
+        images_trouble=trouble_with_images(place),
+        port_way=PortWay(way),
+        port_reason=reason,
+        has_nftables=open_nft() is not None,
+        groups=0 if groups is None else 2 if (CGROUP_ROOT / "cgroup.controllers").is_file() else 1,
+        unlimited=tuple(filter(None, groups.lacking(_ANY_LIMIT).split(", "))) if groups else (),
+        clock_synchronized=_is_clock_synchronized(),
+        data_dir=str(data_dir),
+        writable=os.access(place, os.W_OK | os.X_OK),
+        disk_bytes=Room(disk.f_bavail * disk.f_frsize, disk.f_blocks * disk.f_frsize),
+        inodes=Room(disk.f_favail, disk.f_files),
+        open_files=resource.getrlimit(resource.RLIMIT_NOFILE)[1],
+        processes=resource.getrlimit(resource.RLIMIT_NPROC)[1],
+        git=_git(),
+        haproxy=haproxy() or "",
+        ports_seen=len(ports),
+        taken_ports=tuple(TakenPort(port, listener(port.protocol, port.number)) for port in ports if _is_taken(port)),
+        interfaces=interfaces,
+        network_faults=tuple(faults),
+        engine_networks=_engine_networks(address, place) if engine is Engine.ANSWERS else "",
+        version=__version__,
+        daemon_version=daemon_version,
+    )
+
+
+def _identity(data_dir: Path) -> Identity | None:
+    try:
+        return load_identity(data_dir)
+    except (OSError, StackdError):
+        return None  # not ours to read, or damaged, which the daemon says when it starts
+
+
+def _engine(address: str) -> tuple[Engine, str, str]:
+    """How the engine is, its version, and why it doesn't answer."""
+    if address.startswith("unix://"):
+        path = address.removeprefix("unix://")
+        try:
+            if not stat.S_ISSOCK(os.stat(path).st_mode):
+                return Engine.NONE, "", ""
+        except PermissionError:
+            return Engine.DENIED, "", ""
+        except OSError:
+            return Engine.NONE, "", ""
+        if not os.access(path, os.R_OK | os.W_OK):
+            return Engine.DENIED, "", ""
+    from stackd.agent.executor.docker import engine_version
+
+    try:
+        return Engine.ANSWERS, engine_version(address), ""
+    except TaskFault as fault:
+        return Engine.SILENT, "", fault.message
+
+
+def _engine_networks(address: str, place: Path) -> str:
+    from stackd.agent.executor.docker import way_of_networks
+
+    try:
+        return way_of_networks(address, place)
+    except TaskFault as fault:
+        return fault.message
+
+
+def _why_not_isolated() -> str:
+    """Why the kernel has no network for a task, "" if it has: one is made, in a namespace of its own."""
+    failed: list[str] = []
+
+    def attempt() -> None:
+        try:
+            unshare(CLONE_NEWNET | CLONE_NEWUTS | CLONE_NEWIPC)
+            namespace = os.open("/proc/thread-self/ns/net", os.O_RDONLY)
+            try:
+                with Netlink() as netlink:
+                    bridge = netlink.add_bridge("trial", b"\x02\x42\0\0\0\1")
+                    netlink.add_veth("outside", bridge, "inside", namespace, b"\x02\x42\0\0\0\2")
+            finally:
+                os.close(namespace)
+        except OSError as error:
+            failed.append(str(error.strerror or error).lower())
+
+    thread = threading.Thread(target=attempt, name="isolation")
+    thread.start()
+    thread.join()
+    return "".join(failed)
+
+
+def _system() -> tuple[str, bool]:
+    """What the system calls itself, and whether it takes Debian's packages."""
+    try:
+        release = platform.freedesktop_os_release()
+    except OSError:
+        return "this system", False
+    families = {release["ID"], *release.get("ID_LIKE", "").split()}
+    return release.get("PRETTY_NAME", release["NAME"]), "debian" in families
+
+
+def _is_clock_synchronized() -> bool | None:
+    answer = ctypes.CDLL(None).adjtimex(ctypes.create_string_buffer(_TIMEX_BYTES))
+    return None if answer < 0 else answer != _TIME_ERROR
+
+
+def _existing(path: Path) -> Path:
+    """The directory itself, or the nearest one above it that there is."""
+    return next(place for place in (path.absolute(), *path.absolute().parents) if place.is_dir())
+
+
+def _git() -> str:
+    if (git := shutil.which("git")) is None:
+        return ""
+    try:
+        done = subprocess.run([git, "--version"], capture_output=True, text=True, timeout=_GIT_SECONDS, check=True)
+    except (OSError, subprocess.SubprocessError):
+        return ""
+    return done.stdout.strip()
+
+
+def _is_taken(port: WantedPort) -> bool:
+    """Whether somebody listens there. A port that only root may have isn't taken for that."""
+    if port.protocol not in _SOCKETS:
+        return False
+    with socket.socket(socket.AF_INET, _SOCKETS[port.protocol]) as probe:
+        probe.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, int(port.protocol == "tcp"))
+        try:
+            probe.bind(("", port.number))
+        except PermissionError:
+            return False
+        except OSError:
+            return True
+    return False

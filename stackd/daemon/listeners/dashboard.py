@@ -1,0 +1,166 @@
+"""The page on a manager's own address, for phones: `--ui-addr`. Nobody sees anything without an invitation of this machine's
+admin (`stackd ui invite`).
+
+An invitation names a user of the cluster. Each call of the page is made as that user and looked at as any other, so roles hold,
+and whoever is removed sees nothing more. Invitations and who has used them are known to this daemon alone, until it ends.
+"""
+
+from __future__ import annotations
+
+import ipaddress
+import socket
+import time
+from collections.abc import AsyncGenerator, AsyncIterator, Callable
+from contextlib import aclosing, asynccontextmanager
+from dataclasses import dataclass
+
+from stackd.api.node import INVITE, Invitation, InviteRequest
+from stackd.api.rpc.method import A, Caller, Q, Streaming, Unary
+from stackd.api.rpc.router import Calls, answers
+from stackd.api.transport.addresses import ManagerAddress
+from stackd.base.errors import NotFound, Refused
+from stackd.base.ids import NodeId
+from stackd.base.time import Clock
+from stackd.daemon.listeners.server_certificate import OwnCertificate
+from stackd.daemon.roles.base import NOT_A_MANAGER
+from stackd.daemon.roles.manager import ManagerRole
+from stackd.daemon.roles.supervisor import Supervisor
+from stackd.engine.state.values import Principal, PrincipalKind, UserRole
+from stackd.engine.state.view import View
+from stackd.http.server import Limits, serve_tcp
+from stackd.manager.auth.issuer import Issuer
+from stackd.security.tls import server_context
+from stackd.web.server import Site
+from stackd.web.sessions import Place, SignIn
+
+HOME = "page"
+"""The path below which the page is. The cookie belongs to the whole host, so nothing has to be guessed."""
+
+CODE_SECONDS = 3600.0
+"""How long an invitation waits to be used: it may have to reach somebody first."""
+
+_LIMITS = Limits(connections=512, head_bytes=16 * 1024, silent_seconds=60.0)
+_ASK = "an admin makes one with `stackd ui invite NAME`"
+_EVERYWHERE = ("", "0.0.0.0", "::")  # names no place
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Node:
+    """What the page takes from the node that serves it. `calls`, `view` and `issuer` raise StackdError while it is no manager;
+    `places` are the addresses and names by which people reach it."""
+
+    calls: Callable[[], Calls]
+    view: Callable[[], View]
+    issuer: Callable[[], Issuer]
+    node_id: Callable[[], NodeId]
+    places: Callable[[], tuple[str, ...]]
+    clock: Clock
+
+
+class AsUser:
+    """The cluster as one of its users reaches it through this manager. Implements `web.cluster_client.Cluster`."""
+
+    def __init__(self, node: Node, name: str) -> None:
+        self._node = node
+        self._name = name
+
+    @property
+    def _caller(self) -> Caller:
+        """Who has been removed is refused by whoever answers."""
+        user = self._node.view().users.get(self._name)
+        principal = Principal(kind=PrincipalKind.CERTIFICATE, name=self._name)
+        return Caller(principal=principal, role=user.role if user is not None else UserRole.VIEWER, address="page")
+
+    async def call(self, method: Unary[Q, A], request: Q) -> A:
+        return await self._node.calls().call(method, request, self._caller)
+
+    async def stream(self, method: Streaming[Q, A], request: Q) -> AsyncGenerator[A]:
+        async with aclosing(self._node.calls().stream(method, request, self._caller)) as items:
+            async for item in items:
+                yield item
+
+
+class PagePort:
+    """`address` is HOST:PORT, "" for no page. `url` is what people call it, if that is something else."""
+
+    def __init__(self, node: Node, address: str, url: str = "") -> None:
+        self._node = node
+        self._address = address
+        self._url = url.rstrip("/")
+        self._port = 0
+        self._signin = SignIn(Place(origins=self.origins, ask=_ASK, home=HOME), time.monotonic)
+
+    @answers(INVITE)
+    async def invite(self, request: InviteRequest, caller: Caller) -> Invitation:
+        """Raises Refused("daemon.ui.none") and NotFound("cluster.user.unknown")."""
+        if not self._port:
+            hint = "start its daemon with `--ui-addr HOST:PORT`; `stackd ui` opens the page on your own machine"
+            raise Refused("daemon.ui.none", "this node serves no page to others", hint=hint)
+        user = self._node.view().users.get(request.user)
+        if user is None:
+            hint = f"`stackd cluster ca user {request.user}` lets one in"
+            raise NotFound("cluster.user.unknown", f'there is no user "{request.user}"', hint=hint)
+        link = self._signin.invite(AsUser(self._node, user.name), request.stay_seconds, CODE_SECONDS)
+        return Invitation(url=link, role=user.role.value)
+
+    def origins(self) -> tuple[str, ...]:
+        """The page's addresses, the one for links first."""
+        if self._url:
+            return (self._url,)
+        scheme, names = "http" if self._is_behind_proxy else "https", self._names()
+        return tuple(f"{scheme}://{f'[{name}]' if ':' in name else name}:{self._port}" for name in names)
+
+    @property
+    def _is_behind_proxy(self) -> bool:
+        return _is_loopback(ManagerAddress.parse(self._address).host)
+
+    def _names(self) -> tuple[str, ...]:
+        own = (ManagerAddress.parse(self._address).host, *self._node.places())
+        return tuple(dict.fromkeys(name for name in own if name not in _EVERYWHERE))
+
+    @asynccontextmanager
+    async def serving(self) -> AsyncIterator[int]:
+        """Serve inside the block, if somebody wants that; yields the port. On a loopback address it speaks plain HTTP, for a
+        proxy that has a certificate. Raises Refused("api.listen.failed")."""
+        if not self._address:
+            yield 0
+            return
+        place, node = ManagerAddress.parse(self._address), self._node
+        own = OwnCertificate(
+            node.issuer, node.node_id, self._names, node.clock, lambda material: server_context(lambda: material)
+        )
+        tls = None if self._is_behind_proxy else own.context
+        async with serve_tcp(place.host, place.port, Site(self._signin), tls=tls, limits=_LIMITS) as self._port:
+            yield self._port
+        self._port = 0
+
+
+def page_port(supervisor: Supervisor, address: str, url: str) -> PagePort:
+    """The page of a daemon, whatever its node is at present."""
+
+    def role() -> ManagerRole:
+        if not isinstance(supervisor.role, ManagerRole):
+            raise NOT_A_MANAGER
+        return supervisor.role
+
+    def places() -> tuple[str, ...]:
+        known = supervisor.home.known
+        advertised = ManagerAddress.parse(known.advertise).host if known is not None and known.advertise else ""
+        return advertised, socket.gethostname(), "127.0.0.1", "localhost"
+
+    node = Node(
+        calls=lambda: role().calls,
+        view=lambda: role().manager.writer.view,
+        issuer=lambda: role().manager.issuer,
+        node_id=lambda: supervisor.home.known.node_id if supervisor.home.known is not None else NodeId(""),
+        places=places,
+        clock=supervisor.clock,
+    )
+    return PagePort(node, address, url)
+
+
+def _is_loopback(host: str) -> bool:
+    try:
+        return ipaddress.ip_address(host).is_loopback
+    except ValueError:
+        return host == "localhost"

@@ -1,0 +1,61 @@
+"""Where Docker's clients are answered: on a socket for whoever runs the daemon, and on a port if somebody wants that."""
+
+from __future__ import annotations
+
+import socket
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
+
+from stackd.api.rpc.method import Caller
+from stackd.api.rpc.router import Calls
+from stackd.api.transport.addresses import ManagerAddress
+from stackd.api.transport.paths import docker_socket_path
+from stackd.base.ids import NodeId
+from stackd.daemon.docker_api.router import LIMITS, DockerApi
+from stackd.daemon.executors import engine_of
+from stackd.daemon.listeners.docker_tls import PORT, DockerPort
+from stackd.daemon.options import UpOptions
+from stackd.daemon.roles.base import NOT_A_MANAGER
+from stackd.daemon.roles.manager import ManagerRole
+from stackd.daemon.roles.supervisor import Supervisor
+from stackd.http.server import serve_tcp, serve_unix
+from stackd.manager.manager import Manager
+
+_EVERYWHERE = ("", "0.0.0.0", "::")  # names no place
+
+
+@asynccontextmanager
+async def serving_docker(supervisor: Supervisor, options: UpOptions, owner: Caller, own: Calls) -> AsyncIterator[None]:
+    """Serve inside the block. `owner` is who comes by the socket, `own` has the calls about this node. Raises
+    Refused("api.listen.failed")."""
+
+    def node_id() -> NodeId:
+        known = supervisor.home.known
+        return known.node_id if known is not None else NodeId("")
+
+    def engine_address() -> str:
+        return engine_of(options, supervisor.home.known)
+
+    def manager() -> Manager:
+        role = supervisor.role
+        if not isinstance(role, ManagerRole):
+            raise NOT_A_MANAGER
+        return role.manager
+
+    near = DockerApi(lambda: supervisor.role, node_id, engine_address, lambda _: owner, own=own)
+    async with serve_unix(docker_socket_path(options.data_dir), near.answer, limits=LIMITS):
+        if not (address := options.docker_address):
+            yield
+            return
+        place = ManagerAddress.parse(address if ":" in address else f"{address}:{PORT}")
+
+        def places() -> tuple[str, ...]:
+            known = supervisor.home.known
+            advertised = ManagerAddress.parse(known.advertise).host if known is not None and known.advertise else ""
+            names = ("127.0.0.1", "localhost", socket.gethostname(), place.host, advertised)
+            return tuple(dict.fromkeys(name for name in names if name not in _EVERYWHERE))
+
+        port = DockerPort(lambda: manager().issuer, lambda: manager().access, node_id, places, supervisor.clock)
+        far = DockerApi(lambda: supervisor.role, node_id, engine_address, port.caller, port.check_admin)
+        async with serve_tcp(place.host, place.port, far.answer, tls=port.context, limits=LIMITS):
+            yield

@@ -1,0 +1,69 @@
+"""Containers of this node's engine on networks of the cluster: the node finds them, and asks managers for a place."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, TypeVar
+
+from stackd.api.cluster import ATTACH_CONTAINER, DETACH_CONTAINER, AttachContainerRequest, DetachContainerRequest
+from stackd.api.node import AttachRequest
+from stackd.api.rpc.method import Caller, Empty, Unary
+from stackd.api.views import AttachmentView
+from stackd.base.errors import Refused
+from stackd.base.ids import NetworkId
+from stackd.daemon.roles.base import NO_CLUSTER, WORKER
+from stackd.daemon.roles.supervisor import Supervisor
+
+if TYPE_CHECKING:
+    from stackd.agent.executor.docker.executor import DockerExecutor
+
+Q = TypeVar("Q")
+A = TypeVar("A")
+
+
+async def attach(supervisor: Supervisor, request: AttachRequest, caller: Caller) -> AttachmentView:
+    """Give a container an address on a network, and wait until it has its interface there. One that can't have it loses the
+    address again. Raises Refused, NotFound and Unavailable."""
+    docker = _docker(supervisor)
+    if why := docker.why_no_guests:
+        raise Refused("network.attach.refused", f"containers of this node can't join networks of the cluster: {why}")
+    node = supervisor.home.identity.node_id
+    id, name = await docker.guests.find(request.container)
+    question = AttachContainerRequest(network=request.network, container=id, name=name, node=node)
+    view = await _ask(supervisor, ATTACH_CONTAINER, question, caller)
+    try:
+        await docker.guests.wait_until_on(id, NetworkId(view.network_id))
+    except Refused:
+        back = DetachContainerRequest(network=request.network, container=id, node=node)
+        await _ask(supervisor, DETACH_CONTAINER, back, caller)
+        raise
+    return view
+
+
+async def detach(supervisor: Supervisor, request: AttachRequest, caller: Caller) -> Empty:
+    """Take a container off a network, or off all. It need not be there any more."""
+    node = supervisor.home.known
+    question = DetachContainerRequest(
+        network=request.network, container=request.container, node=node.node_id if node is not None else ""
+    )
+    return await _ask(supervisor, DETACH_CONTAINER, question, caller)
+
+
+async def _ask(supervisor: Supervisor, method: Unary[Q, A], request: Q, caller: Caller) -> A:
+    """The managers' answer: a worker asks in its own name."""
+    role, membership = supervisor.role, supervisor.membership
+    if role.state == WORKER and membership is not None:
+        return await membership.reach.ask(method, request)
+    return await role.calls.call(method, request, caller)
+
+
+def _docker(supervisor: Supervisor) -> DockerExecutor:
+    executor = supervisor.executor
+    if executor is None:
+        raise NO_CLUSTER
+    if executor.name != "docker":
+        text = "this node runs its tasks without Docker, so it knows no other containers"
+        raise Refused("network.attach.refused", text, hint="type this on the node where the container runs")
+    from stackd.agent.executor.docker.executor import DockerExecutor
+
+    assert isinstance(executor, DockerExecutor)
+    return executor

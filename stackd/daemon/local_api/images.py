@@ -1,0 +1,179 @@
+"""What people ask about the images on this machine: the calls of `api.local_images`.
+
+Most daemons are never asked, so what reads images is imported only then."""
+
+from __future__ import annotations
+
+import asyncio
+import os
+from collections.abc import AsyncIterator, Callable, Iterable
+from typing import TYPE_CHECKING, BinaryIO, Literal
+
+from stackd.api.local_images import (
+    LIST_IMAGES,
+    LOAD_IMAGE,
+    PRUNE_IMAGES,
+    PULL_IMAGE,
+    REMOVE_IMAGE,
+    SAVE_IMAGE,
+    ImageProgress,
+    Images,
+    ImageView,
+    LoadImageRequest,
+    PrunedImages,
+    PruneImagesRequest,
+    PullImageRequest,
+    RemoveImageRequest,
+    SaveImageRequest,
+)
+from stackd.api.rpc.method import Caller, Empty
+from stackd.api.rpc.router import answers
+from stackd.api.views import rfc3339
+from stackd.base.errors import NotFound, Refused, StackdError
+from stackd.base.time import SECOND, Instant
+from stackd.daemon.executors import PROCESS
+from stackd.daemon.roles.base import NO_CLUSTER
+from stackd.daemon.state.data_dir import Home, NodeMode
+
+if TYPE_CHECKING:
+    from stackd.images.logins import RegistryLogin
+    from stackd.images.model import Image
+    from stackd.images.store import ImageStore, Kept, Tell
+
+
+class NodeImages:
+    """Answers the calls of `api.local_images`."""
+
+    def __init__(self, home: Home, login_for: Callable[[str], RegistryLogin | None]) -> None:
+        """`login_for` is the cluster's login for an image, if this node has it."""
+        self._home = home
+        self._login_for = login_for
+
+    @answers(LIST_IMAGES)
+    async def list(self, request: Empty, caller: Caller) -> Images:
+        return Images(items=tuple(map(_view, await asyncio.to_thread(self._store().kept))))
+
+    @answers(LOAD_IMAGE)
+    async def load(self, request: LoadImageRequest, caller: Caller) -> AsyncIterator[ImageProgress]:
+        from stackd.images import archive
+        from stackd.images.model import platform_of
+
+        store = self._store()
+
+        def work(tell: Tell) -> tuple[Image, ...]:
+            with _opened(request.file) as file:
+                return archive.load(store, file, platform_of("", os.uname().machine), request.name, tell)
+
+        async for progress in _carried_out(store, work):
+            yield progress
+
+    @answers(PULL_IMAGE)
+    async def pull(self, request: PullImageRequest, caller: Caller) -> AsyncIterator[ImageProgress]:
+        from stackd.images import registry
+        from stackd.images.model import platform_of
+
+        store, platform = self._store(), platform_of("", os.uname().machine)
+        login = self._login_for(request.image)
+
+        def work(tell: Tell) -> tuple[Image, ...]:
+            try:
+                return (registry.pull(store, request.image, platform, tell, login=login),)
+            except StackdError as error:
+                if error.code != "image.registry.denied" or login is not None or self._home.mode is not NodeMode.WORKER:
+                    raise
+                hint = "`docker login` on this node; a worker has the cluster's login only while its tasks pull from there"
+                raise StackdError(error.code, error.message, hint=hint) from error
+
+        async for progress in _carried_out(store, work):
+            yield progress
+
+    @answers(SAVE_IMAGE)
+    async def save(self, request: SaveImageRequest, caller: Caller) -> AsyncIterator[ImageProgress]:
+        """Raises NotFound("image.unknown")."""
+        from stackd.images.packing import save
+
+        store = self._store()
+
+        def work(tell: Tell) -> tuple[Image, ...]:
+            image = store.find(request.image)
+            if image is None:
+                hint = "`stackd image ls` lists them"
+                raise NotFound("image.unknown", f'this node has no image "{request.image}"', hint=hint)
+            with _opened(request.file, "wb") as file:
+                save(store, image, file, tell)
+            return (image,)
+
+        async for progress in _carried_out(store, work):
+            yield progress
+
+    @answers(REMOVE_IMAGE)
+    async def remove(self, request: RemoveImageRequest, caller: Caller) -> ImageView:
+        image = await asyncio.to_thread(self._store().remove, request.image)
+        return ImageView(name=image.name, id=image.id, digest=image.digest, platform=image.platform, loaded=image.is_loaded)
+
+    @answers(PRUNE_IMAGES)
+    async def prune(self, request: PruneImagesRequest, caller: Caller) -> PrunedImages:
+        images, freed = await asyncio.to_thread(lambda: self._store().prune(loaded=request.loaded))
+        return PrunedImages(images=tuple(image.name for image in images), freed_bytes=freed)
+
+    def _store(self) -> ImageStore:
+        """Raises Refused with daemon.no_cluster, image.engine or image.needs_root."""
+        identity = self._home.known
+        if identity is None:
+            raise NO_CLUSTER
+        if identity.executor != PROCESS:
+            hint = "`docker image --help` has the commands for them"
+            raise Refused("image.engine", "the images of this node are those of its Docker Engine", hint=hint)
+        from stackd.agent.executor.process.images import store_in
+        from stackd.agent.executor.process.plan.rootless import trouble_with_images
+
+        place = self._home.path / PROCESS
+        if trouble := trouble_with_images(place):
+            text = f"without root tasks can't run images here: {trouble}"
+            raise Refused("image.needs_root", text, hint="run the daemon as root, or use Docker")
+        return store_in(place)
+
+
+def _opened(path: str, mode: Literal["rb", "wb"] = "rb") -> BinaryIO:
+    try:
+        return open(path, mode)
+    except OSError as error:
+        raise StackdError("image.archive.bad", f"the daemon can't open the archive: {error.strerror}") from error
+
+
+async def _carried_out(store: ImageStore, work: Callable[[Tell], Iterable[Image]]) -> AsyncIterator[ImageProgress]:
+    """Do something that takes its time, and pass on how far it is; in the end the images that it has brought. It goes on
+    without whoever asked."""
+    loop, said = asyncio.get_running_loop(), asyncio.Queue[str | None]()
+
+    def tell(text: str | None) -> None:
+        loop.call_soon_threadsafe(said.put_nowait, text)
+
+    def run() -> set[str]:
+        try:
+            return {image.name for image in work(tell)}
+        finally:
+            tell(None)
+
+    working = asyncio.ensure_future(asyncio.to_thread(run))
+    working.add_done_callback(lambda done: done.cancelled() or done.exception())  # even if nobody waits for it any more
+    while (text := await said.get()) is not None:
+        yield ImageProgress(message=text)
+    names = await working
+    for kept in await asyncio.to_thread(store.kept):
+        if kept.image.name in names:
+            yield ImageProgress(image=_view(kept))
+
+
+def _view(kept: Kept) -> ImageView:
+    return ImageView(
+        name=kept.image.name,
+        id=kept.image.id,
+        digest=kept.image.digest,
+        platform=kept.image.platform,
+        size_bytes=kept.size_bytes,
+        loaded=kept.image.is_loaded,
+        used_by=kept.used_by,
+        ended=kept.ended,
+        used_at=rfc3339(Instant(round(kept.used_at * SECOND))),
+    )

@@ -1,0 +1,251 @@
+"""The daemon's process: holds the data directory, runs the supervisor, serves the local API until told to stop.
+
+The local API answers as soon as the node has its first role, also while it is in no cluster or waits for its unlock key. What
+ends for good ends the process with its error; tasks go on.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import os
+import pwd
+import resource
+import signal
+import socket
+import sys
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
+from typing import TYPE_CHECKING
+
+from stackd import __version__
+from stackd.api.cluster import CLUSTER_METHODS
+from stackd.api.content import CONTENT_METHODS
+from stackd.api.control.service import DOWN, METHODS, DownRequest
+from stackd.api.local_images import IMAGE_METHODS
+from stackd.api.node import NODE_METHODS
+from stackd.api.rpc.method import AnyMethod, Caller
+from stackd.api.rpc.router import Calls, handlers_of
+from stackd.api.transport.addresses import ManagerAddress
+from stackd.api.transport.paths import socket_path
+from stackd.api.transport.server import serve_unix
+from stackd.base.errors import Refused
+from stackd.base.ids import NodeId
+from stackd.daemon.executors import PROCESS
+from stackd.daemon.listeners.dashboard import page_port
+from stackd.daemon.local_api.images import NodeImages
+from stackd.daemon.local_api.node import LocalNode
+from stackd.daemon.options import Observer, UpOptions
+from stackd.daemon.roles.initial_source import asked_source
+from stackd.daemon.roles.manager import ManagerRole
+from stackd.daemon.roles.supervisor import Supervisor, reason_of
+from stackd.daemon.state.data_dir import Home, NodeMode
+from stackd.engine.state.values import Principal, PrincipalKind
+from stackd.images.logins import RegistryLogin
+from stackd.raft.directory import DirectoryLock
+
+if TYPE_CHECKING:
+    from stackd.daemon.metrics import Metrics
+
+log = logging.getLogger(__name__)
+
+METRICS_PORT = 9323
+"""That of Docker's engine for the same thing."""
+
+
+COMPLAINTS = 3
+"""What a person reads who wants to see something run."""
+
+
+class Node:
+    """A running node. `stop()` ends `serve()`; tasks keep running."""
+
+    def __init__(self, options: UpOptions) -> None:
+        self._options = options
+        self._stopping = asyncio.Event()
+        self._metrics = _new_metrics() if options.metrics_address else None
+        self.supervisor = Supervisor(options, Home(options.data_dir), self.stop, self._metrics)
+        self._is_new = self.supervisor.home.known is None
+
+    async def stop(self) -> None:
+        """End the node; tasks go on."""
+        self.stop_soon()
+
+    def stop_soon(self) -> None:
+        """The same, from a signal's handler."""
+        self._stopping.set()
+
+    @asynccontextmanager
+    async def running(self) -> AsyncIterator[None]:
+        """The node has its first role inside the block; everything but the local API runs there. Raises StackdError."""
+        if self.supervisor.home.mode is NodeMode.IDLE and not self._options.waits:
+            self.supervisor.found()
+        self._check_source()
+        try:
+            async with asyncio.TaskGroup() as group:
+                group.create_task(self.supervisor.run(), name="supervisor")
+                await self.supervisor.wait_past(0)
+                yield
+                self.supervisor.stop()
+        except ExceptionGroup as errors:
+            if (error := reason_of(errors)) is None:
+                raise
+            raise error from errors
+
+    def _check_source(self) -> None:
+        """What the command line names must be something that this node can follow. Raises StackdError."""
+        if asked_source(self._options, NodeId("")) is not None and self.supervisor.home.mode is NodeMode.WORKER:
+            raise Refused(
+                "daemon.source.worker", "this node is a worker; managers follow the sources", hint="name it on a manager"
+            )
+
+    async def serve(self, observer: Observer | None) -> None:
+        """Answer clients until stopped."""
+        supervisor = self.supervisor
+        path = socket_path(self._options.data_dir)
+        called = self._metrics.called if self._metrics is not None else None
+
+        def login_for(image: str) -> RegistryLogin | None:
+            """A manager has all that the cluster has, others what their tasks need."""
+            if isinstance(supervisor.role, ManagerRole):
+                return supervisor.role.manager.login_for(image)
+            return supervisor.executor.logins.find(image) if supervisor.executor is not None else None
+
+        page = page_port(supervisor, self._options.page_address, self._options.page_url)
+        own = Calls(handlers_of(LocalNode(supervisor), NodeImages(supervisor.home, login_for), page), called=called)
+        own_methods = (*NODE_METHODS, *IMAGE_METHODS)
+
+        def calls_for(method: AnyMethod) -> Calls:
+            return own if method in own_methods else supervisor.role.calls
+
+        methods = (*METHODS, *CLUSTER_METHODS, *CONTENT_METHODS, *own_methods)
+        local = serve_unix(path, methods, calls_for, local_caller)
+        docker = self._serving_docker(own)
+        async with self._serving_metrics(), self._serving_hooks(), local, docker, page.serving():
+            if observer is not None:
+                known = supervisor.home.known
+                observer.ready(path, known.executor if known is not None else "")
+            complaining = asyncio.create_task(self._complain(observer), name="complaints")
+            await self._stopping.wait()
+            complaining.cancel()
+
+    async def _complain(self, observer: Observer | None) -> None:
+        """At the node's first start, say what this host lacks; later `stackd doctor` does."""
+        if observer is None or not self._is_new:
+            return
+        from stackd.daemon.doctor.checks import complaints, examine, in_words
+        from stackd.daemon.doctor.probes import look
+
+        options = self._options
+        address = None if options.executor == PROCESS else options.docker_host
+        facts = await asyncio.to_thread(look, options.data_dir, docker_address=address, daemon_version=__version__)
+        for finding in complaints(examine(facts))[:COMPLAINTS]:
+            observer.note(in_words(finding))
+
+    @asynccontextmanager
+    async def _serving_metrics(self) -> AsyncIterator[None]:
+        """Answer Prometheus inside the block, if somebody wants that. Raises StackdError."""
+        metrics, address = self._metrics, self._options.metrics_address
+        if metrics is None:
+            yield
+            return
+        from stackd.daemon.listeners.prometheus import scrape, serve_metrics
+
+        place = ManagerAddress.parse(address if ":" in address else f"{address}:{METRICS_PORT}")
+        async with serve_metrics(place.host, place.port, lambda: scrape(metrics, self.supervisor)):
+            yield
+
+    @asynccontextmanager
+    async def _serving_docker(self, own: Calls) -> AsyncIterator[None]:
+        """Answer Docker's clients inside the block. Raises StackdError."""
+        from stackd.daemon.listeners.docker import serving_docker
+
+        async with serving_docker(self.supervisor, self._options, local_caller(os.geteuid()), own):
+            yield
+
+    @asynccontextmanager
+    async def _serving_hooks(self) -> AsyncIterator[None]:
+        """Answer forges inside the block, if somebody wants that. Raises StackdError."""
+        options = self._options
+        if not options.hooks_address:
+            yield
+            return
+        from stackd.daemon.listeners.webhooks import serve_hooks
+
+        place = ManagerAddress.parse(options.hooks_address)
+        role, pair = lambda: self.supervisor.present, (options.hooks_certificate, options.hooks_key)
+        async with serve_hooks(place.host, place.port, role, *pair):
+            yield
+
+
+def _new_metrics() -> Metrics:
+    from stackd.daemon.metrics import Metrics  # a fifth of a second that most daemons don't need
+
+    return Metrics()
+
+
+def local_caller(uid: int) -> Caller:
+    """Who comes by the socket of this node: `local-user:root@node3`. Other nodes have a user of that name too."""
+    try:
+        name = pwd.getpwuid(uid).pw_name
+    except KeyError:
+        name = str(uid)
+    return Caller(principal=Principal(kind=PrincipalKind.LOCAL_USER, name=f"{name}@{socket.gethostname()}"))
+
+
+@asynccontextmanager
+async def _node(options: UpOptions) -> AsyncIterator[Node]:
+    """A node that runs inside the block; the data directory is ours alone as long."""
+    lock = DirectoryLock.acquire(options.data_dir)
+    try:
+        node = Node(options)
+        async with node.running():
+            yield node
+    finally:
+        lock.release()
+
+
+async def _run(options: UpOptions, observer: Observer | None) -> int:
+    async with _node(options) as node:
+        loop = asyncio.get_running_loop()
+        for number in (signal.SIGINT, signal.SIGTERM):
+            loop.add_signal_handler(number, node.stop_soon)
+        await node.serve(observer)
+    return 0
+
+
+async def _run_down(options: UpOptions, observer: Observer | None) -> int:
+    async with _node(options) as node:
+        calls = node.supervisor.role.calls
+        async for progress in calls.stream(DOWN, DownRequest(remove=True), local_caller(os.geteuid())):
+            if observer is not None and not progress.done:
+                observer.note(f"tasks left: {progress.remaining} {progress.message}".rstrip())
+    return 0
+
+
+def run_node(options: UpOptions, observer: Observer | None) -> int:
+    """`stackd.daemon.run_up`."""
+    _set_up_process(options)
+    return asyncio.run(_run(options, observer))
+
+
+def run_node_down(options: UpOptions, observer: Observer | None) -> int:
+    """`stackd.daemon.run_down`."""
+    _set_up_process(options)
+    return asyncio.run(_run_down(options, observer))
+
+
+SWITCH_SECONDS = 0.0005
+"""How long one thread may keep the interpreter from another that wants it. The log's thread has many short turns, and with
+the usual 5 ms a write beside a busy loop takes ten times as long as on an idle one, with this four times."""
+
+
+def _set_up_process(options: UpOptions) -> None:
+    sys.setswitchinterval(SWITCH_SECONDS)
+    _, most = resource.getrlimit(resource.RLIMIT_NOFILE)
+    resource.setrlimit(resource.RLIMIT_NOFILE, (most, most))  # each agent of the cluster takes one; the usual limit is 1024
+    logging.basicConfig(
+        level=options.log_level.upper(),
+        format="%(asctime)s level=%(levelname)s logger=%(name)s %(message)s",
+    )
+    logging.getLogger("watchdog").setLevel(logging.CRITICAL)  # it calls the ordinary end of a watch an error

@@ -1,0 +1,95 @@
+"""The source that a manager's command line names: told once after the start, to whichever manager leads then.
+
+So it counts from the moment in which somebody typed it, and not from some later day on which this manager happens to lead.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import os
+from collections.abc import Callable
+
+from stackd.api.cluster import NAME_SOURCE, NameSourceRequest
+from stackd.api.control.sources import MAIN
+from stackd.api.transport.mtls import TlsMaterial
+from stackd.api.transport.node_client import ask
+from stackd.base.errors import Retry, StackdError
+from stackd.base.ids import NodeId
+from stackd.daemon.options import UpOptions
+from stackd.engine.admit.inputs import PutSource
+from stackd.engine.state.model import Source
+from stackd.engine.state.values import SYSTEM, SourceKind
+from stackd.gitops.remote import checked_remote
+from stackd.manager.core.peers import Managers
+from stackd.manager.core.reply import accepted
+from stackd.manager.core.writer import Writer
+
+log = logging.getLogger(__name__)
+
+AGAIN_SECONDS = 1.0
+"""Between two attempts to tell: another manager may be about to lead, or the disk be full."""
+
+
+def asked_source(options: UpOptions, node_id: NodeId) -> Source | None:
+    """The source that the command line of this node names, if it does; a path becomes absolute, since a later start may come
+    from another working directory. Raises StackdError `source.url.*`."""
+    if options.git is not None:
+        return Source(
+            name=MAIN,
+            kind=SourceKind.GIT,
+            location=checked_remote(options.git, allow_local=True).url,
+            ref=options.ref,
+            path=options.path,
+            interval_ns=options.interval_ns,
+            allowed=options.allowed or None,
+        )
+    if options.source_dir is not None:
+        return Source(name=MAIN, kind=SourceKind.DIRECTORY, location=os.path.abspath(options.source_dir), node=node_id)
+    return None
+
+
+class Naming:
+    """Tells of `asked`. `done` is set as soon as it is known; at once if there is nothing to tell."""
+
+    def __init__(self, asked: Source | None) -> None:
+        self.asked = asked
+        self.done = asyncio.Event()
+        if asked is None:
+            self.done.set()
+
+    async def record(self, writer: Writer) -> None:
+        """Tell this manager, which leads. Raises what the state refuses."""
+        while self.asked is not None and not self.done.is_set():
+            try:
+                accepted(await writer.submit(PutSource(source=self.asked, principal=SYSTEM)))
+                self.done.set()
+            except StackdError as error:
+                if error.retry is Retry.NEVER:
+                    raise
+                log.info("source not recorded yet: source=%s code=%s", self.asked.name, error.code)
+                await asyncio.sleep(AGAIN_SECONDS)
+
+    async def tell(self, managers: Managers, material: Callable[[], TlsMaterial]) -> None:
+        """Tell the manager that leads, as long as this one doesn't."""
+        while self.asked is not None and not self.done.is_set():
+            try:
+                if (leader := managers.elsewhere()) is not None:
+                    await ask(str(leader), material(), NAME_SOURCE, _request(self.asked))
+                    self.done.set()
+                    return
+            except StackdError as error:
+                log.info("source not told yet: source=%s code=%s reason=%s", self.asked.name, error.code, error.message)
+            await asyncio.sleep(AGAIN_SECONDS)
+
+
+def _request(source: Source) -> NameSourceRequest:
+    return NameSourceRequest(
+        name=source.name,
+        kind=source.kind,
+        location=source.location,
+        ref=source.ref,
+        path=source.path,
+        interval_ns=source.interval_ns,
+        allowed=source.allowed,
+    )

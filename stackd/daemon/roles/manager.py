@@ -1,0 +1,313 @@
+"""A manager on this node: log, consensus, what decides, and the three listeners on which others reach it.
+
+`managing` opens all of it in the order of need, and closes it the other way round: listeners first, the log last. In a cluster
+of one, without certificates, there are no listeners, and the agent's stream needs none.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import random
+from collections.abc import AsyncIterator, Callable, Coroutine, Sequence
+from contextlib import AsyncExitStack, asynccontextmanager
+from dataclasses import dataclass
+from typing import Any
+
+from stackd.api.agent.messages import FromAgent, FromManager, Goodbye
+from stackd.api.cluster import CLUSTER_METHODS
+from stackd.api.content import CONTENT_METHODS, HOLD_CONTENTS, ContentsHeld, HoldContentsRequest
+from stackd.api.control.service import METHODS
+from stackd.api.rpc.metrics import Called
+from stackd.api.rpc.router import Calls, handlers_of
+from stackd.api.rpc.stream import Stream, memory_pair
+from stackd.api.transport.addresses import ManagerAddress
+from stackd.api.transport.agent_stream import dispatcher_handlers
+from stackd.api.transport.forwarding import by_certificate
+from stackd.api.transport.join_protocol import serve_joiners
+from stackd.api.transport.leader_route import LeaderRoute
+from stackd.api.transport.mtls import peer_of, serve_tls
+from stackd.api.transport.node_client import ask
+from stackd.api.transport.server import grpc_handlers
+from stackd.base.errors import StackdError, Unavailable
+from stackd.base.levels import FEATURE_LEVEL
+from stackd.base.time import SteadyClock
+from stackd.content.carrier import Carrier
+from stackd.daemon.roles.advertise import keep_address
+from stackd.daemon.roles.base import ALONE, MANAGER, REMOVED
+from stackd.daemon.roles.control_factory import ControlFactory
+from stackd.daemon.roles.initial_source import Naming
+from stackd.daemon.roles.manager_client import Reach
+from stackd.daemon.roles.sources import Following
+from stackd.daemon.roles.tag_lookup import TagAsking
+from stackd.daemon.state.ca_copy import AuthorityCopy, renew_if_expired
+from stackd.daemon.state.credentials import Credentials
+from stackd.daemon.state.data_dir import Home
+from stackd.engine.state.model import Node as NodeRecord
+from stackd.engine.state.store import Store
+from stackd.engine.state.values import Role
+from stackd.engine.state.view import View
+from stackd.manager.auth.peer_check import PeerCheck
+from stackd.manager.control.handlers import Control
+from stackd.manager.deploy.image_tags import Tags
+from stackd.manager.dispatcher.dispatcher import turn_away
+from stackd.manager.images.content_replicator import Contents, Hold
+from stackd.manager.images.push import PushDesk
+from stackd.manager.manager import Foundation, Manager
+from stackd.manager.networks.attached_containers import GuestDesk
+from stackd.raft.address import listen
+from stackd.raft.credentials import Credentials as PeerCredentials
+from stackd.raft.member import ClusterMember
+from stackd.raft.membership import decode_membership
+from stackd.raft.peers import Hello
+from stackd.raft.transport import TlsPeers
+from stackd.security.keyring import NodeKeys
+from stackd.security.keys import Purpose
+from stackd.security.tls import mutual_context
+
+log = logging.getLogger(__name__)
+
+_REMOVED = "raft.member.removed"
+
+
+@dataclass(frozen=True, slots=True)
+class Network:
+    """What a manager has that serves others; one that is alone has none of it."""
+
+    credentials: Credentials
+    reach: Reach
+    listen: ManagerAddress
+    advertise: ManagerAddress
+
+
+class ManagerRole:
+    """The role of a manager. It is over when consensus has let go of it."""
+
+    def __init__(
+        self,
+        manager: Manager,
+        member: ClusterMember,
+        control: Control,
+        contents: Contents,
+        group: asyncio.TaskGroup,
+        network: Network | None,
+        renew_expired: Callable[[], None],
+        called: Called | None,
+    ) -> None:
+        """`called` is told of each call. `renew_expired` renews this node's certificate if it has expired, and asks nobody."""
+        self.manager = manager
+        self.member = member
+        self.renew_expired = renew_expired
+        self.message = ""
+        self.state = ALONE if network is None else MANAGER
+        self._group = group
+        self._network = network
+        self._route = None
+        if network is not None:
+            self._route = LeaderRoute(self._leader_elsewhere, network.credentials.material, group)
+        self.calls = Calls(
+            control.handlers
+            | handlers_of(manager.cluster, contents, PushDesk(contents, manager.writer), GuestDesk(manager.writer)),
+            access=manager.access,
+            leader=self._route.leader if self._route is not None else None,
+            called=called,
+        )
+
+    def _leader_elsewhere(self) -> ManagerAddress | None:
+        """Where the leader is; None if that is this manager. One that has just been elected has yet to apply what was
+        acknowledged before, and answers nothing until then. Raises Unavailable("manager.no_leader");
+        Refused("daemon.removed") if the others don't know this node any more."""
+        try:
+            address = self.manager.managers.elsewhere()
+        except Unavailable:
+            if self._network is not None and self._network.reach.is_outcast:
+                raise REMOVED from None
+            raise
+        if address is None and not self.manager.writer.leads:
+            raise Unavailable("manager.no_leader", "this manager is about to lead", hint="try again in a moment")
+        return address
+
+    @property
+    def unlock_key(self) -> str:
+        """With which this manager's keys are locked; "" for none."""
+        return self.manager.autolock.opened()
+
+    async def connect(self) -> Stream[FromManager, FromAgent]:
+        """The leader's own agent needs no socket; the agents of other managers go to the leader like any worker's."""
+        network, managers = self._network, self.manager.managers
+        if network is None or managers.leads:
+            return self._connect_here()
+        if managers.leader_address:
+            network.reach.redirect(managers.leader_address)
+        return await network.reach.stream(but=str(network.advertise))
+
+    def _connect_here(self) -> Stream[FromManager, FromAgent]:
+        ours, theirs = memory_pair()
+        node_id = self.manager.managers.me
+        host = self._network.advertise.host if self._network is not None else ""
+        founder = NodeRecord(id=node_id, created_at=self.manager.writer.view.now, role=Role.MANAGER)
+        session = self.manager.role.serve(theirs, address=host, node=founder, peer=node_id)
+        self._group.create_task(session, name="session")
+        return ours
+
+    async def serve_agent(self, stream: Stream[FromAgent, FromManager], context: Any) -> None:
+        """An agent has opened a stream on the node listener."""
+        try:
+            peer = peer_of(context)
+            node_id = self.manager.access.agent(peer)
+        except StackdError as error:
+            await turn_away(stream, Goodbye(reason=error.message, code=error.code))
+            return
+        await self.manager.role.serve(stream, address=peer.address, peer=node_id)
+
+    async def wait_registered(self) -> None:
+        """Return once the node's own agent has said what it can run; at once while the disk is full, which can last."""
+        writer = self.manager.writer
+        if self.member.storage_error is not None:
+            return
+        await writer.wait_ready()
+        while self.manager.managers.me not in writer.view.node_statuses:
+            await writer.applied.wait_past(writer.applied.index)
+
+    async def over(self) -> None:
+        error = await self.member.ended()
+        if error.code != _REMOVED:
+            raise error
+        log.warning("no manager any more: %s", error.message)
+
+    @asynccontextmanager
+    async def listening(self) -> AsyncIterator[None]:
+        """Serve nodes, people from afar and joiners inside the block. Raises Refused("api.listen.failed")."""
+        if self._network is None:
+            yield
+            return
+        manager, network = self.manager, self._network
+        material, place = network.credentials.material, network.listen
+        methods = (*METHODS, *CLUSTER_METHODS, *CONTENT_METHODS)
+        handlers = (
+            *grpc_handlers(methods, lambda _: self.calls, by_certificate(manager.access.identify)),
+            dispatcher_handlers(self.serve_agent),
+        )
+        async with AsyncExitStack() as listeners:
+            await listeners.enter_async_context(serve_tls(str(place), material, handlers))
+            await listeners.enter_async_context(serve_joiners(place.host, place.port + 2, material, manager.joiners))
+            yield
+
+    async def close(self) -> None:
+        await self.manager.role.close()
+        if self._route is not None:
+            await self._route.close()
+
+
+@asynccontextmanager
+async def managing(
+    home: Home, keys: NodeKeys, network: Network | None, clock: SteadyClock, controls: ControlFactory, carrier: Carrier
+) -> AsyncIterator[ManagerRole]:
+    """A manager that runs inside the block. `carrier` brings contents to this node. Raises StackdError if it can't start."""
+    copy = AuthorityCopy(home.path)
+
+    def renew_expired() -> None:
+        if network is not None:
+            renew_if_expired(network.credentials, copy, keys.cluster.sealer(Purpose.AUTHORITY), clock)
+
+    renew_expired()
+    state = _State()
+    member = _member(home, keys, network, state, controls.options.managers)
+    snapshot = await member.start()
+    try:
+        state.store = Store() if snapshot is None else Store.restore(snapshot)
+        foundation = Foundation(
+            node_id=home.identity.node_id,
+            cluster_id=home.identity.cluster_id,
+            store=state.store,
+            consensus=member,
+            cluster_key=keys.cluster,
+            key_file=keys,
+        )
+        following = Following(controls.options, foundation.node_id, keys.cluster, clock)
+        asking = TagAsking(home, lambda: manager.writer.view, keys.cluster.open_blob)
+        tags = Tags(lambda: manager.writer.view, asking.ask)
+        duties = (following.run, tags.run)
+        manager = Manager(foundation, clock, random.SystemRandom(), duties=duties, meter=controls.metrics)
+        contents = Contents(carrier, manager.writer, member, manager.managers, _holding(network))
+        following.attach(manager.writer, contents, tags)
+        if network is not None:
+            copy.follow(manager.writer)
+        ending = asyncio.Event()
+        async with asyncio.TaskGroup() as group:
+            life = group.create_task(outlive(_live(manager, contents, network, following.naming), ending), name="manager")
+            control = controls.control(manager, keys, following, contents, tags)
+            role = ManagerRole(manager, member, control, contents, group, network, renew_expired, controls.called)
+            async with role.listening():
+                yield role
+            await role.close()
+            ending.set()
+            life.cancel()
+    finally:
+        await member.close()
+
+
+def _holding(network: Network | None) -> Hold:
+    """How other managers are asked to keep contents."""
+
+    async def hold(address: str, request: HoldContentsRequest) -> ContentsHeld:
+        assert network is not None
+        return await ask(address, network.credentials.material(), HOLD_CONTENTS, request)
+
+    return hold
+
+
+async def _live(manager: Manager, contents: Contents, network: Network | None, naming: Naming) -> None:
+    """Everything that a manager does until cancelled."""
+    async with asyncio.TaskGroup() as group:
+        group.create_task(manager.run(), name="manager's parts")
+        group.create_task(contents.run(), name="contents")
+        if network is not None:
+            address = keep_address(manager.managers, manager.consensus, network.advertise, network.credentials.material)
+            group.create_task(address, name="own address")
+            group.create_task(naming.tell(manager.managers, network.credentials.material), name="own source")
+
+
+async def outlive(life: Coroutine[Any, Any, None], ending: asyncio.Event) -> None:
+    """What fails in `life` because it is about to end is no failure: the next role has nothing to do with it."""
+    try:
+        await life
+    except* StackdError as errors:
+        if not ending.is_set():
+            raise
+        log.info("while the role ended: reason=%s", errors.exceptions[0])
+
+
+class _State:
+    """The state as the other managers' certificates are compared with it: empty until the log is open."""
+
+    def __init__(self) -> None:
+        self.store = Store()
+
+    def view(self) -> View:
+        return self.store.view
+
+
+def _member(home: Home, keys: NodeKeys, network: Network | None, state: _State, elsewhere: Sequence[str]) -> ClusterMember:
+    """The member of consensus; other members may be at `elsewhere` (HOST[:PORT]). Raises as opening the log does; StackdError
+    ("raft.address.unusable")."""
+    identity = home.identity
+    directory = home.open_log(keys)
+    initial = decode_membership(identity.membership) if identity.membership else None
+    if network is None:
+        return ClusterMember(directory.disk, keys.log, directory.identity, initial=initial)
+    peers = TlsPeers(
+        Hello(node=identity.node_id, cluster=identity.cluster_id, feature_level=FEATURE_LEVEL),
+        listen(network.listen.host, network.listen.port + 1),
+        _peer_credentials(network.credentials, PeerCheck(state.view, identity.cluster_id)),
+        elsewhere=[address.consensus for address in map(ManagerAddress.parse, elsewhere)],
+    )
+    return ClusterMember(directory.disk, keys.log, directory.identity, peers=peers, initial=initial)
+
+
+def _peer_credentials(credentials: Credentials, peers: PeerCheck) -> PeerCredentials:
+    return PeerCredentials(
+        to_dial=lambda: mutual_context(credentials.material(), server=False),
+        to_accept=lambda: mutual_context(credentials.material(), server=True),
+        name_of=peers.name_of,
+    )

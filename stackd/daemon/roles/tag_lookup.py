@@ -1,0 +1,119 @@
+"""Asks registries what a tag stands for, as the manager that leads. What this node has under the name without having pulled it
+is an image of its own: then nobody is asked."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import logging
+import os
+import threading
+import time
+from asyncio import Future
+from collections.abc import Callable
+from pathlib import Path
+from urllib.parse import quote
+
+from stackd.base.errors import StackdError, Unavailable
+from stackd.base.ids import BlobDigest
+from stackd.daemon.engine_proxy import EngineWay
+from stackd.daemon.executors import DOCKER, PROCESS
+from stackd.daemon.state.data_dir import Home
+from stackd.engine.state.view import View
+from stackd.images.logins import RegistryLogin, registry_of
+from stackd.manager.images.registry_logins import login_for
+
+log = logging.getLogger(__name__)
+
+SWITCH = "STACKD_RESOLVE_IMAGE"
+"""With `never` in this variable the daemon asks no registry."""
+
+KNOWN_SECONDS = 60.0
+"""How long an answer counts: a commit may change many services of one image."""
+
+AWAY_SECONDS = 300.0
+"""How long a registry isn't asked again that can't be reached."""
+
+SILENCE_SECONDS = 4.0
+
+
+class TagAsking:
+    """`open_blob` opens the cluster's logins, which `view` has."""
+
+    def __init__(self, home: Home, view: Callable[[], View], open_blob: Callable[[bytes, BlobDigest], bytes]) -> None:
+        self._home = home
+        self._view = view
+        self._open_blob = open_blob
+        self._known: dict[str, tuple[str, float]] = {}
+        self._away: dict[str, float] = {}
+
+    async def ask(self, image: str) -> str:
+        """Its digest, "" if that can't be told."""
+        now, registry = time.monotonic(), registry_of(image)
+        digest, until = self._known.get(image, ("", 0.0))
+        if now < until:
+            return digest
+        if os.environ.get(SWITCH) == "never" or now < self._away.get(registry, 0.0):
+            return ""
+        try:
+            digest = (
+                "" if await self._is_own(image) else await _in_thread(image, login_for(self._view(), image, self._open_blob))
+            )
+        except StackdError as error:
+            log.info("the digest of an image can't be told: image=%s code=%s reason=%s", image, error.code, error.message)
+            if error.code == "image.registry.unreachable":
+                self._away[registry] = now + AWAY_SECONDS
+            return ""
+        return self._remember(image, digest)
+
+    def _remember(self, image: str, digest: str) -> str:
+        now = time.monotonic()
+        self._known = {name: known for name, known in self._known.items() if known[1] > now}
+        self._known[image] = digest, now + KNOWN_SECONDS
+        return digest
+
+    async def _is_own(self, image: str) -> bool:
+        """Whether this node has an image of that name that never was in a registry."""
+        identity = self._home.known
+        if identity is None:
+            return False
+        if identity.executor == DOCKER:
+            try:
+                told = await EngineWay(identity.docker_host).get(f"/images/{quote(image, safe='/:')}/json")
+            except Unavailable:
+                return False
+            return not told.get("RepoDigests")
+        return await asyncio.to_thread(_is_loaded, self._home.path / PROCESS, image)
+
+
+def _is_loaded(place: Path, image: str) -> bool:
+    from stackd.agent.executor.process.images import store_in
+
+    found = store_in(place).find(image) if place.is_dir() else None
+    return found is not None and not found.digest
+
+
+async def _in_thread(image: str, login: RegistryLogin | None) -> str:
+    """The registry's answer, from a thread for which a daemon that ends doesn't wait. Raises StackdError."""
+    loop = asyncio.get_running_loop()
+    done: Future[str] = loop.create_future()
+
+    def settle(digest: str, error: StackdError | None) -> None:
+        if not done.done():
+            done.set_exception(error) if error is not None else done.set_result(digest)
+
+    def work() -> None:
+        from stackd.images.registry import digest_of  # most daemons never need it
+
+        digest, trouble = "", None
+        try:
+            digest = digest_of(image, login, SILENCE_SECONDS)
+        except StackdError as error:
+            trouble = error
+        except Exception as error:  # what the libraries of the way there raise is no reason to deploy nothing
+            trouble = StackdError("image.registry.unreachable", f"{image} can't be asked for: {error!r}")
+        with contextlib.suppress(RuntimeError):  # the daemon has ended meanwhile
+            loop.call_soon_threadsafe(settle, digest, trouble)
+
+    threading.Thread(target=work, name=f"tag of {image}", daemon=True).start()
+    return await done

@@ -1,0 +1,142 @@
+"""What happens in a cluster, as the events that Docker's clients follow. Tasks have some too, which a swarm's don't.
+
+An event is read from what an applied entry has written. So each names its object by id, every manager has them, and none is
+missed.
+"""
+
+from __future__ import annotations
+
+from collections import deque
+from collections.abc import Callable, Iterable
+from dataclasses import dataclass
+
+from stackd.base.time import SECOND, Instant
+from stackd.docker_api.fields import has_label
+from stackd.docker_api.request import Filters
+from stackd.engine.state.model import Config, Network, Node, Secret, Service
+from stackd.engine.state.status import NodeStatus, TaskStatus
+from stackd.engine.state.store import Changes
+from stackd.engine.state.view import TABLE_OF, View
+from stackd.spec.docker.body import Body
+
+KEPT = 256
+"""Events that are told again to who asks for earlier ones: as many as a swarm keeps."""
+
+_NAMED = ("service", "node", "network", "config", "secret", "task", "container", "image", "volume", "plugin", "daemon")
+FILTERS = ("type", "event", "scope", "label", *_NAMED)
+
+Thing = Service | Node | Network | Config | Secret
+
+
+@dataclass(frozen=True, slots=True)
+class Known:
+    """An object as the last event left it. `facts` are told when they change."""
+
+    kind: str
+    id: str
+    name: str
+    facts: dict[str, str]
+
+
+class Happenings:
+    """The latest events of the cluster, whose state is `present`. Have `notice` told of each applied entry."""
+
+    def __init__(self, present: Callable[[], View]) -> None:
+        self._present = present
+        view = present()
+        self._known = {_key(row): known_of(view, row) for row in _things(view)}
+        self._states: dict[str, str] = {status.id: status.state.word for status in view.statuses.values()}
+        self._kept: deque[tuple[int, Body]] = deque(maxlen=KEPT)
+        self.number = 0
+        """Of the last event."""
+
+    @property
+    def _view(self) -> View:
+        return self._present()
+
+    def after(self, number: int) -> list[Body]:
+        """The events after one, as far as they are kept."""
+        return [event for at, event in self._kept if at > number]
+
+    def notice(self, changes: Changes) -> None:
+        for row in changes.puts:
+            match row:
+                case Service() | Node() | Network() | Config() | Secret():
+                    self._written(row, changes.now)
+                case NodeStatus() if (node := self._view.nodes.get(row.id)) is not None:
+                    self._written(node, changes.now, only_facts=True)
+                case TaskStatus() if self._states.get(row.id) != row.state.word:
+                    self._states[row.id] = row.state.word
+                    self._task_moved(row, changes.now)
+        for table, key in changes.deletes:
+            if table == "statuses":
+                self._states.pop(key, None)
+            elif (gone := self._known.pop((table, key), None)) is not None:
+                self._tell(gone.kind, "remove", gone.id, {"name": gone.name}, changes.now)
+
+    def _written(self, row: Thing, now: Instant, *, only_facts: bool = False) -> None:
+        before, after = self._known.get(_key(row)), known_of(self._view, row)
+        if not isinstance(row, Node) and row.removing:  # it has no name any more, and clients forget it
+            if self._known.pop(_key(row), None) is not None:
+                self._tell(after.kind, "remove", after.id, {"name": after.name}, now)
+            return
+        self._known[_key(row)] = after
+        changed: dict[str, str] = {}
+        for fact, value in after.facts.items() if before is not None else ():
+            if before is not None and (old := before.facts.get(fact, "")) != value:
+                changed |= {f"{fact}.old": old, f"{fact}.new": value}
+        if changed or not only_facts:
+            self._tell(after.kind, "update" if before else "create", after.id, {"name": after.name, **changed}, now)
+
+    def _task_moved(self, status: TaskStatus, now: Instant) -> None:
+        task = self._view.tasks.get(status.id)
+        service = self._view.services.get(task.service_id) if task is not None else None
+        if task is None or service is None:
+            return
+        attributes = {"name": f"{service.name}.{task.slot or task.node_id}", "service": service.name, "service.id": service.id}
+        attributes |= {"node.id": task.node_id} if task.node_id else {}
+        attributes |= {"exitCode": str(status.exit_code)} if status.exit_code is not None else {}
+        self._tell("task", status.state.word, task.id, attributes, now)
+
+    def _tell(self, kind: str, action: str, item: str, attributes: dict[str, str], now: Instant) -> None:
+        self.number += 1
+        actor = {"ID": item, "Attributes": attributes}
+        event = {"Type": kind, "Action": action, "Actor": actor, "scope": "swarm", "time": now // SECOND, "timeNano": now}
+        self._kept.append((self.number, event))
+
+
+def _things(view: View) -> Iterable[Thing]:
+    present: tuple[Service | Network | Config | Secret, ...]
+    present = (*view.services.values(), *view.networks.values(), *view.configs.values(), *view.secrets.values())
+    return (*view.nodes.values(), *(row for row in present if not row.removing))
+
+
+def _key(row: Thing) -> tuple[str, str]:
+    return TABLE_OF[type(row)], row.key
+
+
+def known_of(view: View, row: Thing) -> Known:
+    match row:
+        case Service():
+            spec = view.specs.get(row.submitted.spec)
+            facts = {"replicas": str(row.submitted.settings.replicas), "image": spec.spec.container.image if spec else ""}
+            return Known("service", row.id, row.name, facts)
+        case Node():
+            status = view.node_statuses.get(row.id)
+            facts = {"availability": str(row.availability), "role": str(row.role), "state": str(status.state) if status else ""}
+            return Known("node", row.id, status.description.hostname if status else row.id, facts)
+        case _:
+            return Known(type(row).__name__.lower(), row.id, row.name, {})
+
+
+def is_chosen(event: Body, filters: Filters) -> bool:
+    """Whether the filters let the event pass. As in Docker, one for a kind of object fits by id or name, whatever its kind."""
+    attributes = event["Actor"]["Attributes"]
+    names = (event["Actor"]["ID"], attributes["name"], attributes.get("service", ""), attributes.get("service.id", ""))
+    return (
+        filters.fit("type", str(event["Type"]).__eq__)
+        and filters.fit("event", str(event["Action"]).__eq__)
+        and filters.fit("scope", str(event["scope"]).__eq__)
+        and filters.fit("label", lambda wanted: has_label(attributes, wanted))
+        and all(filters.fit(kind, lambda wanted: any(name.startswith(wanted) for name in names if name)) for kind in _NAMED)
+    )

@@ -1,0 +1,60 @@
+"""Who is on a network of the cluster, as `docker network inspect` shows it. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from stackd.docker_api.containers import container_of, task_name
+from stackd.docker_api.nodes import HERE, hostname_of
+from stackd.docker_api.request import Asked
+from stackd.engine.state.model import Network, Task
+from stackd.engine.state.taskstate import TaskState
+from stackd.engine.state.values import Attachment
+from stackd.engine.state.view import View
+from stackd.spec.docker.body import Body, said
+
+
+def attached(view: View, network: Network, asked: Asked) -> Body:
+    """The containers of the node that was asked, and the nodes that have some; with `verbose` the services too."""
+    tasks = list(_tasks_on(view, network))
+    here = {
+        container_of(view, task): _end(task_name(view, task), task.id, at) for task, at in tasks if task.node_id == asked.node
+    }
+    for guest in view.guests.values():
+        for at in guest.attachments:
+            if at.network == network.id and guest.node_id == asked.node and guest.runs:
+                here[guest.id] = _end(guest.name, guest.id, at)
+    nodes = [node for name in sorted({task.node_id for task, _ in tasks}) if (node := view.nodes.get(name)) is not None]
+    peers = [{"Name": hostname_of(view, node), "IP": _address(view, node.id)} for node in nodes]
+    services = _services(view, network, tasks) if asked.says("verbose") else None
+    return {"Containers": here or None, **said(Peers=peers, Services=services)}
+
+
+def _tasks_on(view: View, network: Network) -> Iterator[tuple[Task, Attachment]]:
+    """Those that run, with their addresses there."""
+    for task in sorted(view.tasks.values(), key=lambda task: task.id):
+        if view.status_of(task.id).state is TaskState.RUNNING:
+            yield from ((task, at) for at in task.attachments if at.network == network.id)
+
+
+def _end(name: str, id: str, at: Attachment) -> Body:
+    return {"Name": name, "EndpointID": id, "MacAddress": "", "IPv4Address": at.v4, "IPv6Address": at.v6}
+
+
+def _address(view: View, node: str) -> str:
+    status = view.node_statuses.get(node)
+    return (status.address if status is not None else "") or HERE
+
+
+def _services(view: View, network: Network, tasks: list[tuple[Task, Attachment]]) -> Body:
+    found: Body = {}
+    for task, at in tasks:
+        service = view.services.get(task.service_id)
+        if service is None:
+            continue
+        end = view.endpoints.get(service.id)
+        virtual = next((one.v4 for one in (end.virtual if end is not None else ()) if one.network == network.id), "")
+        known = found.setdefault(service.name, {"VIP": virtual.partition("/")[0], "Ports": [], "LocalLBIndex": 0, "Tasks": []})
+        address = {"EndpointIP": at.v4.partition("/")[0], "Info": {"Host IP": _address(view, task.node_id)}}
+        known["Tasks"].append({"Name": task_name(view, task), "EndpointID": task.id, **address})
+    return found

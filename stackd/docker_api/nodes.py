@@ -1,0 +1,108 @@
+"""Nodes as Docker's clients see them."""
+
+from __future__ import annotations
+
+import base64
+from functools import lru_cache
+
+from stackd.base.ids import NodeId
+from stackd.base.time import Instant
+from stackd.docker_api.fields import has_label, heading
+from stackd.docker_api.request import Asked, Filters, the_one
+from stackd.docker_api.spec_to_json import amounts
+from stackd.engine.state.model import Node
+from stackd.engine.state.values import Role
+from stackd.engine.state.view import View
+from stackd.http.messages import HttpError
+from stackd.security.identity import issuer_of
+from stackd.spec.docker.body import Body, said
+
+HERE = "127.0.0.1"
+"""The address of a node that has no other: it is alone."""
+
+MANAGER_PORT = 2377
+"""Docker's, for a manager that no other node reaches."""
+
+_ARCHITECTURES = {"amd64": "x86_64", "arm64": "aarch64"}
+
+
+def hostname_of(view: View, node: Node) -> str:
+    status = view.node_statuses.get(node.id)
+    return status.description.hostname if status is not None else ""
+
+
+def node_named(view: View, word: str) -> Node:
+    """Raises HttpError."""
+    return the_one(view.nodes.values(), word, "node", lambda node: node.id, lambda node: hostname_of(view, node))
+
+
+def nodes(view: View, asked: Asked) -> list[Body]:
+    filters = Filters(asked, "id", "name", "label", "node.label", "role", "membership")
+    for role in filters.values("role"):
+        if role not in tuple(Role):
+            raise HttpError(400, f"invalid role filter: '{role}'")
+    return [
+        node_body(view, node, asked.leader)
+        for node in sorted(view.nodes.values(), key=lambda node: node.id)
+        if filters.fit("id", node.id.startswith)
+        and filters.fit("name", hostname_of(view, node).startswith)
+        and filters.fit("role", node.role.__eq__)
+        and filters.fit("membership", "accepted".__eq__)
+        and filters.fit("node.label", lambda wanted, node=node: has_label(dict(node.labels), wanted))  # type: ignore[misc]
+        and filters.fit("label", lambda wanted, node=node: has_label(_engine_labels(view, node), wanted))  # type: ignore[misc]
+    ]
+
+
+def _engine_labels(view: View, node: Node) -> dict[str, str]:
+    status = view.node_statuses.get(node.id)
+    return dict(status.description.engine_labels) if status is not None else {}
+
+
+def node_spec(node: Node) -> Body:
+    return {"Labels": dict(node.labels), "Role": str(node.role), "Availability": str(node.availability)}
+
+
+def node_body(view: View, node: Node, leader: NodeId) -> Body:
+    status = view.node_statuses.get(node.id)
+    changed = status.at if status is not None else node.created_at
+    body = heading(node.id, node.version, node.created_at, Instant(max(changed, node.created_at)))
+    body["Spec"] = node_spec(node)
+    if status is None:
+        return {**body, "Description": {"Platform": {}, "Resources": {}, "Engine": {}}, "Status": {"State": "unknown"}}
+    described = status.description
+    body["Description"] = {
+        "Hostname": described.hostname,
+        "Platform": {"Architecture": _ARCHITECTURES.get(described.arch, described.arch), "OS": described.os},
+        "Resources": amounts(described.resources),
+        "Engine": said(
+            EngineVersion=described.engine_version or f"stackd {status.version}".strip(),
+            Labels=dict(described.engine_labels) or None,
+        ),
+        "TLSInfo": trust(view),
+    }
+    address = status.address or HERE
+    body["Status"] = {"State": str(status.state), **said(Message=status.message), "Addr": address}
+    if status.manager is not None or node.id == leader:
+        reached = node.id == leader or (status.manager is not None and status.manager.reachable)
+        listens = status.manager.address if status.manager is not None else ""
+        body["ManagerStatus"] = {
+            **said(Leader=node.id == leader),
+            "Reachability": "reachable" if reached else "unreachable",
+            "Addr": listens or f"{address}:{MANAGER_PORT}",
+        }
+    return body
+
+
+def trust(view: View) -> Body:
+    """The root certificate that nodes trust, and who has signed theirs."""
+    return _trust(view.authority.root_pem) if view.authority is not None else {}
+
+
+@lru_cache(maxsize=4)
+def _trust(root: bytes) -> Body:
+    name, key = issuer_of(root)
+    return {
+        "TrustRoot": root.decode(),
+        "CertIssuerSubject": base64.b64encode(name).decode(),
+        "CertIssuerPublicKey": base64.b64encode(key).decode(),
+    }

@@ -1,0 +1,143 @@
+"""Networks, configs and secrets as Docker's clients see them."""
+
+from __future__ import annotations
+
+import base64
+
+from stackd.docker_api.fields import has_label, heading, time_text, with_stack
+from stackd.docker_api.request import Asked, Filters, the_one
+from stackd.engine.slots.slots import is_live
+from stackd.engine.state.model import Config, Network, Secret
+from stackd.engine.state.view import View
+from stackd.http.messages import HttpError
+from stackd.spec.docker.body import Body, said
+from stackd.spec.stack import ExternalKind
+
+VXLAN_OPTION = "com.docker.network.driver.overlay.vxlanid_list"
+
+SWARM = "swarm"
+"""The scope of the cluster's networks."""
+
+_YES = ("true", "1")
+_WORDS = {"type": ("custom", "builtin"), "scope": (SWARM, "global", "local"), "dangling": (*_YES, "false", "0")}
+"""What these filters may say."""
+
+
+def network_named(view: View, word: str) -> Network:
+    """Raises HttpError."""
+    present = (network for network in view.networks.values() if not network.removing)
+    return the_one(present, word, "network", lambda network: network.id, lambda network: network.name)
+
+
+def networks(view: View, asked: Asked) -> list[Body]:
+    """Those of the cluster; who asks adds the engine's."""
+    filters = Filters(asked, "id", "name", "label", "driver", "scope", "type", "dangling")
+    for name, words in _WORDS.items():
+        for value in filters.values(name):
+            if value not in words:
+                raise HttpError(400, f"invalid filter '{name}={value}'")
+    used = {one.network for task in view.tasks.values() if is_live(task) for one in task.attachments}
+    return [
+        network_body(view, network)
+        for network in sorted(view.networks.values(), key=lambda one: one.name)
+        if not network.removing
+        and filters.fit("id", network.id.__contains__)
+        and filters.fit("name", network.name.__contains__)
+        and filters.fit("driver", network.spec.driver.__eq__)
+        and filters.fit("scope", SWARM.__eq__)
+        and filters.fit("type", "custom".__eq__)
+        and filters.fit("dangling", lambda word, is_used=network.id in used: (word in _YES) != is_used)  # type: ignore[misc]
+        and _labelled(filters, with_stack(network.spec.labels, network.stack))
+    ]
+
+
+def _labelled(filters: Filters, labels: dict[str, str]) -> bool:
+    return filters.fit("label", lambda wanted: has_label(labels, wanted))
+
+
+def _ipam(view: View, network: Network) -> list[Body]:
+    status = view.network_statuses.get(network.id)
+    pools = status.pools if status is not None else ()
+    return [said(Subnet=pool.subnet, Gateway=pool.gateway, IPRange=pool.ip_range) for pool in pools]
+
+
+def _options(view: View, network: Network) -> dict[str, str]:
+    status = view.network_statuses.get(network.id)
+    number = {VXLAN_OPTION: str(status.vni)} if status is not None and status.vni else {}
+    return {**dict(network.spec.driver_options), **number}
+
+
+def network_body(view: View, network: Network) -> Body:
+    """As `docker network inspect` shows it."""
+    spec = network.spec
+    return {
+        "Name": network.name,
+        "Id": network.id,
+        "Created": time_text(network.created_at),
+        "Scope": SWARM,
+        "Driver": spec.driver,
+        "EnableIPv4": True,
+        "EnableIPv6": spec.ipv6,
+        "IPAM": {"Driver": spec.ipam_driver or "default", "Options": None, "Config": _ipam(view, network)},
+        "Internal": spec.internal,
+        "Attachable": spec.attachable,
+        "Ingress": False,
+        "ConfigFrom": {"Network": ""},
+        "ConfigOnly": False,
+        "Containers": None,
+        "Options": _options(view, network),
+        "Labels": with_stack(spec.labels, network.stack),
+    }
+
+
+def network_object(view: View, network: Network) -> Body:
+    """As a task's attachment shows it."""
+    spec, driver = network.spec, {"Name": network.spec.driver}
+    addresses = {"Driver": {"Name": spec.ipam_driver or "default"}, "Configs": _ipam(view, network)}
+    return {
+        **heading(network.id, network.version, network.created_at, network.updated_at),
+        "Spec": {
+            "Name": network.name,
+            "Labels": with_stack(spec.labels, network.stack),
+            "DriverConfiguration": driver,
+            **said(Attachable=spec.attachable, Internal=spec.internal, IPv6Enabled=spec.ipv6),
+            "IPAMOptions": addresses,
+            "Scope": SWARM,
+        },
+        "DriverState": {**driver, "Options": _options(view, network)},
+        "IPAMOptions": addresses,
+    }
+
+
+def rows_of(view: View, kind: ExternalKind) -> list[Config | Secret]:
+    """The configs or secrets that there are."""
+    rows: list[Config | Secret] = [*view.configs.values()] if kind is ExternalKind.CONFIG else [*view.secrets.values()]
+    return sorted((row for row in rows if not row.removing), key=lambda row: row.name)
+
+
+def file_named(view: View, kind: ExternalKind, word: str) -> Config | Secret:
+    """The config or secret that the word names. Raises HttpError."""
+    return the_one(rows_of(view, kind), word, str(kind), lambda row: row.id, lambda row: row.name)
+
+
+def files(view: View, kind: ExternalKind, asked: Asked) -> list[Body]:
+    """Configs or secrets."""
+    filters = Filters(asked, "id", "name", "names", "label")
+    return [
+        file_body(view, row)
+        for row in rows_of(view, kind)
+        if filters.fit("id", row.id.startswith)
+        and filters.fit("name", row.name.startswith)
+        and filters.fit("names", row.name.__eq__)
+        and _labelled(filters, with_stack(row.labels, row.stack))
+    ]
+
+
+def file_body(view: View, row: Config | Secret) -> Body:
+    """What a secret holds is never told."""
+    spec: Body = {"Name": row.name, "Labels": with_stack(row.labels, row.stack)}
+    if isinstance(row, Config) and (blob := view.blobs.get(row.digest)) is not None:
+        spec["Data"] = base64.b64encode(blob.data).decode()
+    if row.template:
+        spec["Templating"] = {"Name": row.template}
+    return {**heading(row.id, row.version, row.created_at, row.updated_at), "Spec": spec}

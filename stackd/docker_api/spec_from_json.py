@@ -1,0 +1,378 @@
+"""The JSON of a service's or network's spec as records: the opposite of `specs`.
+
+What this JSON says and stackd can't do is refused, never dropped. What nobody can mean is refused with a sentence as well: a
+task would only fail with it.
+"""
+
+from __future__ import annotations
+
+import posixpath
+import re
+from collections.abc import Iterable, Sequence
+from dataclasses import dataclass
+from functools import cache
+from typing import Any, TypeVar, get_args
+
+import msgspec
+
+from stackd.base.ids import BlobDigest
+from stackd.base.records import pairs
+from stackd.base.time import Duration
+from stackd.docker_api.privileges import options_of
+from stackd.docker_api.request import the_one
+from stackd.engine.allocate.networks import PREDEFINED
+from stackd.engine.state.view import View
+from stackd.http.messages import HttpError
+from stackd.spec import constraints, shorthand
+from stackd.spec.docker.body import NAMESPACE_LABEL
+from stackd.spec.stack import (
+    CONTAINER,
+    REPLICAS_MAX,
+    SECRETS_FOLDER,
+    ContainerSpec,
+    CredentialSpec,
+    EndpointMode,
+    ExternalKind,
+    FailureAction,
+    FileRef,
+    GenericResource,
+    Healthcheck,
+    LogDriver,
+    Mount,
+    MountType,
+    NetworkAttachment,
+    NetworkSpec,
+    Placement,
+    Pool,
+    Port,
+    PublishMode,
+    Resources,
+    RestartCondition,
+    RestartPolicy,
+    ServiceMode,
+    ServiceSettings,
+    TaskSpec,
+    Ulimit,
+    UpdateConfig,
+    UpdateOrder,
+)
+from stackd.takeover import answers as docker
+
+T = TypeVar("T")
+W = TypeVar("W", EndpointMode, FailureAction, MountType, PublishMode, RestartCondition, UpdateOrder)
+
+_NAME = re.compile(r"[a-zA-Z0-9](?:[-_]*[A-Za-z0-9]+)*")
+NAME_LENGTH = 63
+PORT_MAX = 65535
+
+
+@dataclass(frozen=True, slots=True)
+class Wanted:
+    """A service as a client wants it. `stack` is "" for one that belongs to none."""
+
+    name: str
+    stack: str
+    spec: TaskSpec
+    settings: ServiceSettings
+
+
+def bad(text: str) -> HttpError:
+    return HttpError(400, text)
+
+
+def told_in(body: bytes) -> dict[str, Any]:
+    """The object that a body holds. Raises HttpError(400)."""
+    try:
+        found: dict[str, Any] = msgspec.json.decode(body or b"{}", type=dict[str, Any])
+    except msgspec.MsgspecError as error:
+        raise bad(f"the body isn't a JSON object: {error}") from error
+    return found
+
+
+def formed(told: dict[str, Any], form: type[T]) -> T:
+    """`told` as records. Raises HttpError(400)."""
+    try:
+        return msgspec.convert(_in_case(docker.without_null(told), form), form)
+    except msgspec.ValidationError as error:
+        raise bad(f"invalid request: {error}") from error
+
+
+def _in_case(told: Any, form: Any) -> Any:
+    """`told` with the names of its fields as they are defined. Docker takes them in any case, and docker-py counts on that: it
+    says `replicated`."""
+    if isinstance(told, list):
+        return [_in_case(one, form) for one in told]
+    kind = _struct_in(form)
+    if kind is None or not isinstance(told, dict):
+        return told
+    fields = _fields(kind)
+    known = ((fields.get(name.lower(), (name, None)), value) for name, value in told.items())
+    return {name: _in_case(value, inner) for (name, inner), value in known}
+
+
+@cache
+def _fields(kind: type[msgspec.Struct]) -> dict[str, tuple[str, Any]]:
+    """The names of the fields and what is in them, by their names in lower case."""
+    return {field.encode_name.lower(): (field.encode_name, field.type) for field in msgspec.structs.fields(kind)}
+
+
+@cache
+def _struct_in(form: Any) -> type[msgspec.Struct] | None:
+    """The record that a field holds, or several of."""
+    kinds = (form, *get_args(form))
+    return next((kind for kind in kinds if isinstance(kind, type) and issubclass(kind, msgspec.Struct)), None)
+
+
+def wanted_service(view: View, told: dict[str, Any]) -> Wanted:
+    """Raises HttpError, and StackdError for a text that has no meaning."""
+    given = formed({"Name": "", **told}, docker.ServiceSpec)
+    task, labels = given.task_template, dict(given.labels)
+    if task.container_spec is None or task.runtime not in ("", "container"):
+        raise bad("a service runs containers here, no plugins")
+    if given.name and (not _NAME.fullmatch(given.name) or len(given.name) > NAME_LENGTH):
+        raise bad(f'"{given.name}" can\'t be the name of a service: letters, digits and - _ between, at most {NAME_LENGTH}')
+    stack = labels.pop(NAMESPACE_LABEL, "")
+    spec = TaskSpec(
+        container=_container(view, task.container_spec, _platform(task.placement.platforms)),
+        limits=_resources(task.resources.limits),
+        reservations=_resources(task.resources.reservations),
+        restart=_restart(task.restart_policy),
+        placement=_placement(task.placement),
+        ports=tuple(_port(port) for port in given.endpoint_spec.ports),
+        force=task.force_update,
+        networks=tuple(_attachment(view, one) for one in (task.networks if _has_networks(told) else given.networks)),
+        executor=CONTAINER,  # Docker's clients mean the image, also on a node without an engine
+        log=LogDriver(name=task.log_driver.name, options=pairs(task.log_driver.options)) if task.log_driver else None,
+    )
+    return Wanted(given.name, stack, spec, _settings(given, labels))
+
+
+def _has_networks(told: dict[str, Any]) -> bool:
+    """Whether a spec names its networks, or none, in the newer one of two places."""
+    lower = {name.lower(): value for name, value in told.items()}
+    return any(name.lower() == "networks" and value is not None for name, value in lower["tasktemplate"].items())
+
+
+def _settings(given: docker.ServiceSpec, labels: dict[str, str]) -> ServiceSettings:
+    mode, replicas, at_once = _mode(given.mode)
+    if not 0 <= replicas <= REPLICAS_MAX:
+        raise bad(f"replicas must be between 0 and {REPLICAS_MAX}, not {replicas}")
+    return ServiceSettings(
+        mode=mode,
+        replicas=replicas,
+        update=_update(given.update_config),
+        rollback=_update(given.rollback_config),
+        labels=pairs(labels),
+        endpoint_mode=_word(EndpointMode, given.endpoint_spec.mode, EndpointMode.VIP, "endpoint mode"),
+        max_concurrent=0 if at_once >= replicas else at_once,
+    )
+
+
+def _mode(mode: docker.Mode) -> tuple[ServiceMode, int, int]:
+    """With the number of replicas or completions, and how many of these run at once."""
+    if sum(one is not None for one in (mode.replicated, mode.global_, mode.replicated_job, mode.global_job)) > 1:
+        raise bad("must specify only one service mode")
+    if mode.global_ is not None:
+        return ServiceMode.GLOBAL, 0, 0
+    if mode.global_job is not None:
+        return ServiceMode.GLOBAL_JOB, 0, 0
+    if (job := mode.replicated_job) is not None:
+        return ServiceMode.REPLICATED_JOB, job.total_completions, job.max_concurrent or 1
+    return ServiceMode.REPLICATED, mode.replicated.replicas if mode.replicated is not None else 1, 0
+
+
+def _word(kind: type[W], text: str, usual: W, what: str) -> W:
+    try:
+        return kind(text) if text else usual
+    except ValueError:
+        raise bad(f'"{text}" is no {what}: it is one of {", ".join(kind)}') from None
+
+
+def _update(update: docker.Update | None) -> UpdateConfig:
+    usual = UpdateConfig()
+    if update is None:
+        return usual
+    if min(update.parallelism, update.delay, update.monitor) < 0 or not 0 <= update.max_failure_ratio <= 1:
+        raise bad("an update's settings can't be negative, and its failure ratio is between 0 and 1")
+    return UpdateConfig(
+        parallelism=update.parallelism,
+        delay_ns=Duration(update.delay),
+        failure_action=_word(FailureAction, update.failure_action, usual.failure_action, "failure action"),
+        monitor_ns=Duration(update.monitor or usual.monitor_ns),
+        max_failure_ratio=update.max_failure_ratio,
+        order=_word(UpdateOrder, update.order, usual.order, "update order"),
+    )
+
+
+def _restart(policy: docker.Restart) -> RestartPolicy:
+    usual = RestartPolicy()
+    return RestartPolicy(
+        condition=_word(RestartCondition, policy.condition, usual.condition, "restart condition"),
+        delay_ns=usual.delay_ns if policy.delay is None else Duration(policy.delay),
+        max_attempts=policy.max_attempts,
+        window_ns=Duration(policy.window),
+    )
+
+
+def _placement(placement: docker.Placement) -> Placement:
+    for text in placement.constraints:
+        constraints.parse(text)
+    return Placement(
+        constraints=placement.constraints,  # in the client's own spelling, by which it removes one
+        spread=tuple(one.spread.spread_descriptor for one in placement.preferences),
+        max_per_node=placement.max_replicas,
+    )
+
+
+def _platform(platforms: Sequence[docker.Platform]) -> str:
+    """The one that nodes have to be. Where an image is for several, Docker's command lists them all: then any node may try."""
+    if len(platforms) != 1:
+        return ""
+    return f"{platforms[0].os}/{platforms[0].architecture}".rstrip("/")
+
+
+def _resources(amounts: docker.Amounts) -> Resources:
+    if min(amounts.nano_cpus, amounts.memory_bytes, amounts.pids) < 0:
+        raise bad("resources can't be negative")
+    counted = [one.discrete_resource_spec for one in amounts.generic_resources]
+    generic = tuple(GenericResource(kind=one.kind, amount=one.value) for one in counted if one is not None)
+    if len(generic) < len(amounts.generic_resources):
+        raise bad("a service asks for a number of a generic resource; which ones it gets, its node decides")
+    return Resources(nano_cpus=amounts.nano_cpus, memory_bytes=amounts.memory_bytes, pids=amounts.pids, generic=generic)
+
+
+def _port(port: docker.Port) -> Port:
+    if not 0 < port.target_port <= PORT_MAX or not 0 <= port.published_port <= PORT_MAX:
+        raise bad(f"ports are between 1 and {PORT_MAX}")
+    if port.protocol not in ("tcp", "udp", "sctp"):
+        raise bad(f'"{port.protocol}" is no protocol: it is one of tcp, udp, sctp')
+    mode = _word(PublishMode, port.publish_mode, PublishMode.INGRESS, "publish mode")
+    return Port(target=port.target_port, published=port.published_port, protocol=port.protocol, mode=mode)
+
+
+def _attachment(view: View, told: docker.Attachment) -> NetworkAttachment:
+    name = told.target
+    if name not in PREDEFINED:
+        name = the_one(view.networks.values(), told.target, "network", lambda row: row.id, lambda row: row.name).name
+    return NetworkAttachment(network=name, aliases=told.aliases, driver_options=pairs(told.driver_opts))
+
+
+def _container(view: View, told: docker.Container, platform: str) -> ContainerSpec:
+    shorthand.image(told.image)
+    usual = ContainerSpec(image=told.image)
+    credentials = told.privileges.credential_spec
+    return ContainerSpec(
+        image=told.image,
+        platform=platform,
+        entrypoint=told.command or None,
+        command=told.args or None,
+        env=told.env,
+        working_dir=told.dir,
+        user=told.user,
+        hostname=told.hostname,
+        labels=pairs(told.labels),
+        healthcheck=_healthcheck(told.healthcheck),
+        stop_signal=told.stop_signal,
+        stop_grace_ns=usual.stop_grace_ns if told.stop_grace_period is None else Duration(told.stop_grace_period),
+        mounts=tuple(map(_mount, told.mounts)),
+        configs=_files(view, ExternalKind.CONFIG, [(one.config_id, one.config_name, one.file) for one in told.configs]),
+        secrets=_files(view, ExternalKind.SECRET, [(one.secret_id, one.secret_name, one.file) for one in told.secrets]),
+        tty=told.tty,
+        stdin_open=told.open_stdin,
+        read_only=told.read_only,
+        init=told.init or None,  # Docker's command says false for everybody who has said nothing
+        groups=told.groups,
+        cap_add=told.capability_add,
+        cap_drop=told.capability_drop,
+        sysctls=pairs(told.sysctls),
+        ulimits=tuple(Ulimit(name=one.name, soft=one.soft, hard=one.hard) for one in told.ulimits),
+        oom_score_adj=told.oom_score_adj,
+        hosts=told.hosts,
+        dns_servers=told.dns.nameservers,
+        dns_search=told.dns.search,
+        dns_options=told.dns.options,
+        isolation="" if told.isolation == "default" else told.isolation,
+        credentials=CredentialSpec(file=credentials.file, registry=credentials.registry, config=credentials.config)
+        if credentials is not None
+        else None,
+        security_options=options_of(told.privileges),
+    )
+
+
+def _healthcheck(told: docker.Healthcheck | None) -> Healthcheck | None:
+    if told is None or told == docker.Healthcheck():
+        return None
+    return Healthcheck(
+        test=told.test,
+        interval_ns=Duration(told.interval),
+        timeout_ns=Duration(told.timeout),
+        start_period_ns=Duration(told.start_period),
+        start_interval_ns=Duration(told.start_interval),
+        retries=told.retries,
+    )
+
+
+def _mount(told: docker.Mount) -> Mount:
+    kind = _word(MountType, told.type, MountType.BIND, "type of mount")
+    if not posixpath.isabs(told.target):
+        raise bad(f'a mount\'s target is an absolute path, not "{told.target}"')
+    if kind is MountType.BIND and not posixpath.isabs(told.source):
+        raise bad(f'a bind mount\'s source is an absolute path, not "{told.source}"')
+    volume = told.volume_options
+    return Mount(
+        type=kind,
+        target=told.target,
+        source=told.source,
+        read_only=told.read_only,
+        no_copy=volume.no_copy,
+        size_bytes=told.tmpfs_options.size_bytes,
+        driver=volume.driver_config.name,
+        driver_options=pairs(volume.driver_config.options),
+        labels=pairs(volume.labels),
+        propagation=told.bind_options.propagation,
+        consistency=told.consistency,
+        subpath=volume.subpath,
+        tmpfs_mode=told.tmpfs_options.mode,
+        create_host_path=told.bind_options.create_mountpoint,
+    )
+
+
+def _files(view: View, kind: ExternalKind, told: Iterable[tuple[str, str, docker.TargetFile | None]]) -> tuple[FileRef, ...]:
+    """The files with the contents that their objects have now. One without a target is an account's, and no file."""
+    folder, found = SECRETS_FOLDER if kind is ExternalKind.SECRET else "/", []
+    present: Sequence[Any] = [*(view.secrets if kind is ExternalKind.SECRET else view.configs).values()]
+    for item, name, file in told:
+        if file is None:
+            continue
+        try:
+            row = the_one(present, item or name, str(kind), lambda row: row.id, lambda row: row.name)
+        except HttpError as error:
+            raise bad(error.text) from None  # the service is what isn't right
+        target = posixpath.join(folder, file.name or row.name)
+        digest = BlobDigest(row.digest)
+        found.append(
+            FileRef(
+                source=row.name, target=target, uid=file.uid, gid=file.gid, mode=file.mode, digest=digest, template=row.template
+            )
+        )
+    return tuple(found)
+
+
+def wanted_network(told: dict[str, Any]) -> tuple[NetworkSpec, str]:
+    """A network of the cluster, and the stack that it belongs to. Raises HttpError."""
+    given = formed({"Id": "", **told}, docker.Network)
+    if told.get("Ingress") or told.get("ConfigOnly") or (told.get("ConfigFrom") or {}).get("Network"):
+        raise bad("networks of the cluster can't be ingress networks or templates: every node takes published ports already")
+    labels = dict(given.labels)
+    spec = NetworkSpec(
+        name=given.name,
+        driver=given.driver or "overlay",
+        driver_options=pairs(given.options),
+        internal=given.internal,
+        attachable=given.attachable,
+        ipv6=given.enable_ipv6,
+        ipam_driver="" if given.ipam.driver == "default" else given.ipam.driver,
+        pools=tuple(Pool(subnet=one.subnet, gateway=one.gateway, ip_range=one.ip_range) for one in given.ipam.config),
+        labels=pairs({key: value for key, value in labels.items() if key != NAMESPACE_LABEL}),
+    )
+    return spec, labels.get(NAMESPACE_LABEL, "")

@@ -1,0 +1,220 @@
+"""The spec of a service as Docker's JSON: the opposite of `understood`.
+
+What a stack file can say and this JSON can't (devices, dependencies, fences) isn't there; `difference` keeps it through an
+update.
+"""
+
+from __future__ import annotations
+
+from typing import Any, assert_never
+
+from stackd.docker_api.fields import with_stack
+from stackd.docker_api.privileges import privileges_body
+from stackd.engine.state.view import View
+from stackd.spec.docker.body import Body, said
+from stackd.spec.stack import (
+    CONTAINER,
+    SECRETS_FOLDER,
+    ContainerSpec,
+    FileRef,
+    GenericResource,
+    Healthcheck,
+    Mount,
+    MountType,
+    NetworkAttachment,
+    Port,
+    Resources,
+    RestartPolicy,
+    ServiceMode,
+    ServiceSettings,
+    TaskSpec,
+    UpdateConfig,
+)
+
+_USUAL_GRACE = ContainerSpec(image="").stop_grace_ns
+
+
+def service_spec(
+    view: View, name: str, stack: str, spec: TaskSpec, settings: ServiceSettings, *, defaults: bool = False
+) -> Body:
+    """`defaults`: also what is as usual."""
+    updates = {"UpdateConfig": settings.update, "RollbackConfig": settings.rollback}
+    task = task_spec(view, spec, defaults=defaults)
+    return {
+        "Name": name,
+        "Labels": with_stack(settings.labels, stack),
+        "TaskTemplate": {**task, "Runtime": "container"},
+        **said(Networks=task.get("Networks")),  # where clients look that have written them there, as was usual until API 1.44
+        "Mode": _mode(settings),
+        **{key: _update(update) for key, update in updates.items() if defaults or update != UpdateConfig()},
+        "EndpointSpec": endpoint_spec(spec, settings),
+    }
+
+
+def endpoint_spec(spec: TaskSpec, settings: ServiceSettings) -> Body:
+    return said(Mode=str(settings.endpoint_mode), Ports=[port_body(port) for port in spec.ports])
+
+
+def port_body(port: Port) -> Body:
+    return said(Protocol=port.protocol, TargetPort=port.target, PublishedPort=port.published, PublishMode=str(port.mode))
+
+
+def task_spec(view: View, spec: TaskSpec, *, defaults: bool = False) -> Body:
+    placement = spec.placement
+    usual = spec.restart == RestartPolicy() and not defaults
+    return {
+        "ContainerSpec": _container(view, spec.container, by_docker=spec.executor == CONTAINER, defaults=defaults),
+        "Resources": {"Limits": amounts(spec.limits), "Reservations": amounts(spec.reservations)},
+        **({} if usual else {"RestartPolicy": _restart(spec.restart)}),
+        "Placement": said(
+            Constraints=list(placement.constraints),
+            Preferences=[{"Spread": {"SpreadDescriptor": label}} for label in placement.spread],
+            MaxReplicas=placement.max_per_node,
+            Platforms=_platforms(spec.container.platform),
+        ),
+        **said(
+            Networks=[_network(view, one) for one in spec.networks],
+            LogDriver=said(Name=spec.log.name, Options=dict(spec.log.options) or None) if spec.log is not None else None,
+        ),
+        "ForceUpdate": spec.force,
+    }
+
+
+def _platforms(text: str) -> list[Body]:
+    """`linux/arm64` as Docker says it."""
+    system, _, rest = text.partition("/")
+    return [said(Architecture=rest.partition("/")[0], OS=system)] if text else []
+
+
+def amounts(resources: Resources) -> Body:
+    return said(
+        NanoCPUs=resources.nano_cpus,
+        MemoryBytes=resources.memory_bytes,
+        Pids=resources.pids,
+        GenericResources=[one for resource in resources.generic for one in _generic(resource)],
+    )
+
+
+def _generic(resource: GenericResource) -> list[Body]:
+    if resource.names:
+        return [{"NamedResourceSpec": {"Kind": resource.kind, "Value": name}} for name in resource.names]
+    return [{"DiscreteResourceSpec": {"Kind": resource.kind, "Value": resource.amount}}]
+
+
+def _mode(settings: ServiceSettings) -> Body:
+    match settings.mode:
+        case ServiceMode.REPLICATED:
+            return {"Replicated": {"Replicas": settings.replicas}}
+        case ServiceMode.GLOBAL:
+            return {"Global": {}}
+        case ServiceMode.REPLICATED_JOB:
+            at_once = settings.max_concurrent or settings.replicas
+            return {"ReplicatedJob": {"MaxConcurrent": at_once, "TotalCompletions": settings.replicas}}
+        case ServiceMode.GLOBAL_JOB:
+            return {"GlobalJob": {}}
+        case other:
+            assert_never(other)
+
+
+def _update(update: UpdateConfig) -> Body:
+    return {
+        **said(Delay=update.delay_ns, FailureAction=str(update.failure_action), Monitor=update.monitor_ns),
+        "Parallelism": update.parallelism,
+        "MaxFailureRatio": update.max_failure_ratio,
+        "Order": str(update.order),
+    }
+
+
+def _restart(policy: RestartPolicy) -> Body:
+    return {
+        "Condition": str(policy.condition),
+        "Delay": policy.delay_ns,
+        "MaxAttempts": policy.max_attempts,
+        **said(Window=policy.window_ns),
+    }
+
+
+def _network(view: View, attachment: NetworkAttachment) -> Body:
+    network = view.networks.get(attachment.network)
+    target = network.id if network is not None else attachment.network
+    return said(Target=target, Aliases=list(attachment.aliases), DriverOpts=dict(attachment.driver_options) or None)
+
+
+def _container(view: View, container: ContainerSpec, *, by_docker: bool, defaults: bool) -> Body:
+    """`by_docker`: its clients have made the service, who say of an init whether there is one."""
+    body = said(
+        Image=container.image,
+        Labels=dict(container.labels) or None,
+        Command=list(container.entrypoint or ()),
+        Args=list(container.command or ()),
+        Hostname=container.hostname,
+        Env=list(container.env),
+        Dir=container.working_dir,
+        User=container.user,
+        Groups=list(container.groups),
+        StopSignal=container.stop_signal,
+        TTY=container.tty,
+        OpenStdin=container.stdin_open,
+        ReadOnly=container.read_only,
+        Mounts=[_mount(mount) for mount in container.mounts],
+        Healthcheck=_healthcheck(container.healthcheck) if container.healthcheck is not None else None,
+        Hosts=list(container.hosts),
+        Secrets=[_file(view.secrets.get(ref.source), ref, "Secret") for ref in container.secrets],
+        Configs=[_file(view.configs.get(ref.source), ref, "Config") for ref in container.configs],
+        Sysctls=dict(container.sysctls) or None,
+        CapabilityAdd=list(container.cap_add),
+        CapabilityDrop=list(container.cap_drop),
+        Ulimits=[{"Name": limit.name, "Hard": limit.hard, "Soft": limit.soft} for limit in container.ulimits],
+        OomScoreAdj=container.oom_score_adj,
+    )
+    body["DNSConfig"] = said(
+        Nameservers=list(container.dns_servers), Search=list(container.dns_search), Options=list(container.dns_options)
+    )
+    body["Isolation"] = container.isolation or "default"
+    if by_docker or container.init is not None:
+        body["Init"] = bool(container.init)
+    if defaults or container.stop_grace_ns != _USUAL_GRACE:
+        body["StopGracePeriod"] = container.stop_grace_ns
+    return {**body, **said(Privileges=privileges_body(container))}
+
+
+def _healthcheck(check: Healthcheck) -> Body:
+    return said(
+        Test=list(check.test),
+        Interval=check.interval_ns,
+        Timeout=check.timeout_ns,
+        StartPeriod=check.start_period_ns,
+        StartInterval=check.start_interval_ns,
+        Retries=check.retries,
+    )
+
+
+def _file(row: Any, ref: FileRef, kind: str) -> Body:
+    """`row` is the config or secret that the reference names, if it is there."""
+    usual = f"{SECRETS_FOLDER}/" if kind == "Secret" else "/" if ref.target == f"/{ref.source}" else ""
+    name = ref.target.removeprefix(usual)
+    return {
+        "File": {"Name": name, "UID": ref.uid, "GID": ref.gid, "Mode": ref.mode},
+        f"{kind}ID": row.id if row is not None else ref.source,
+        f"{kind}Name": ref.source,
+    }
+
+
+def _mount(mount: Mount) -> Body:
+    body = said(
+        Type=str(mount.type), Source=mount.source, Target=mount.target, ReadOnly=mount.read_only, Consistency=mount.consistency
+    )
+    match mount.type:
+        case MountType.BIND:
+            options = said(Propagation=mount.propagation, CreateMountpoint=mount.create_host_path)
+            return {**body, "BindOptions": options} if options else body
+        case MountType.VOLUME:
+            driver = said(Name=mount.driver, Options=dict(mount.driver_options) or None)
+            labels = dict(mount.labels) or None
+            options = said(NoCopy=mount.no_copy, Labels=labels, DriverConfig=driver or None, Subpath=mount.subpath)
+            return {**body, "VolumeOptions": options} if options else body
+        case MountType.TMPFS:
+            options = said(SizeBytes=mount.size_bytes, Mode=mount.tmpfs_mode)
+            return {**body, "TmpfsOptions": options} if options else body
+        case _:
+            return body

@@ -1,0 +1,256 @@
+"""The cluster as a whole, which Docker calls the swarm: how its clients see it, and what they want changed."""
+
+from __future__ import annotations
+
+import zlib
+from collections.abc import Iterator
+from dataclasses import dataclass, fields
+from typing import Any
+
+import msgspec
+
+from stackd.base.time import DAY, SECOND
+from stackd.docker_api.errors import OUT_OF_SEQUENCE
+from stackd.docker_api.fields import heading
+from stackd.docker_api.nodes import HERE, MANAGER_PORT, trust
+from stackd.docker_api.request import Asked
+from stackd.engine.state.model import Cluster
+from stackd.engine.state.values import NodeState, Role
+from stackd.engine.state.view import View
+from stackd.http.messages import HttpError
+from stackd.spec.docker.body import Body
+
+NETWORKS_PORT = 2377
+"""For packets between nodes (UDP)."""
+
+NAME = "default"
+"""Every swarm is called so."""
+
+_OPTIONS = {"CAConfig.ExternalCAs": "--external-ca"}
+"""How Docker's command calls what there is no setting for."""
+
+NEW: Body = {
+    "Name": NAME,
+    "Labels": {},
+    "Orchestration": {"TaskHistoryRetentionLimit": 5},
+    "Raft": {
+        "SnapshotInterval": 10000,
+        "KeepOldSnapshots": 0,
+        "LogEntriesForSlowFollowers": 500,
+        "ElectionTick": 10,
+        "HeartbeatTick": 1,
+    },
+    "Dispatcher": {"HeartbeatPeriod": 5 * SECOND},
+    "CAConfig": {"NodeCertExpiry": 90 * DAY},
+    "TaskDefaults": {},
+    "EncryptionConfig": {"AutoLockManagers": False},
+}
+"""The settings of a cluster that was just made."""
+
+_IDLE = ("Raft", "Dispatcher")
+"""What is kept for clients and has no effect: managers and nodes see to this by themselves."""
+
+_KEPT = ("Labels", *_IDLE)
+"""What is kept as clients have said it."""
+
+_MAY_BE_EMPTY = ("Labels", "Raft.KeepOldSnapshots")
+"""Where nothing, or 0, doesn't mean that it stays as it is."""
+
+
+def cluster_body(view: View) -> Body:
+    """Its version is that of these settings alone: who changes them isn't told that others have changed services."""
+    cluster, authority = view.cluster, view.authority
+    if cluster is None:
+        raise HttpError(503, "the cluster is about to begin; try again in a moment")
+    spec = _spec(view, cluster)
+    settings = msgspec.json.encode(
+        (spec, cluster.address_pools, cluster.subnet_bits, authority.version if authority is not None else 0)
+    )
+    return {
+        **heading(cluster.id, zlib.crc32(settings + cluster.sealed_unlock_key), cluster.created_at, cluster.created_at),
+        "Spec": spec,
+        "TLSInfo": trust(view),
+        "RootRotationInProgress": authority is not None and authority.rotation is not None,
+        "DefaultAddrPool": list(cluster.address_pools),
+        "SubnetSize": cluster.subnet_bits,
+        "DataPathPort": NETWORKS_PORT,
+    }
+
+
+def _spec(view: View, cluster: Cluster) -> Body:
+    authority = view.authority
+    return {
+        **NEW,
+        **(msgspec.json.decode(cluster.docker_settings) if cluster.docker_settings else {}),
+        "Orchestration": {"TaskHistoryRetentionLimit": cluster.history_limit},
+        "CAConfig": NEW["CAConfig"] if authority is None else {"NodeCertExpiry": authority.certificate_life_ns},
+        "EncryptionConfig": {"AutoLockManagers": bool(cluster.sealed_unlock_key)},
+    }
+
+
+def swarm_info(view: View, asked: Asked) -> Body:
+    """What `docker info` says of the cluster, for the manager that was asked."""
+    own = view.node_statuses.get(asked.node)
+    managers = [node for node in sorted(view.nodes.values(), key=lambda node: node.id) if node.role is Role.MANAGER]
+    peers = [(node, view.node_statuses.get(node.id)) for node in managers]
+    return {
+        "NodeID": asked.node,
+        "NodeAddr": (own.address if own is not None else "") or HERE,
+        "LocalNodeState": "active",
+        "ControlAvailable": True,
+        "Error": "" if own is None or own.state is not NodeState.DOWN else own.message,
+        "RemoteManagers": [
+            {
+                "NodeID": node.id,
+                "Addr": status.manager.address
+                if status is not None and status.manager is not None and status.manager.address
+                else f"{HERE}:{MANAGER_PORT}",
+            }
+            for node, status in peers
+        ],
+        "Nodes": len(view.nodes),
+        "Managers": len(managers),
+        "Cluster": cluster_body(view),
+    }
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class SwarmChange:
+    """What a client wants otherwise; None or "" for what stays. `new_root` replaces the root certificate, by `root` and `key`
+    (PEM) if they are given. `kept` is all that is kept for clients, as JSON."""
+
+    history: int | None = None
+    certificate_life_ns: int | None = None
+    autolock: bool | None = None
+    new_root: int | None = None
+    root: str = ""
+    key: str = ""
+    kept: str | None = None
+
+
+_SETTINGS = dict(
+    zip(
+        (
+            "Orchestration.TaskHistoryRetentionLimit",
+            "CAConfig.NodeCertExpiry",
+            "EncryptionConfig.AutoLockManagers",
+            "CAConfig.ForceRotate",
+            "CAConfig.SigningCACert",
+            "CAConfig.SigningCAKey",
+        ),
+        (field.name for field in fields(SwarmChange)),
+        strict=False,
+    )
+)
+
+
+def swarm_change(shown: Body, told: Any) -> SwarmChange:
+    """What makes the settings that were `shown` those that a client sends. What it leaves out, or sends as 0, stays. Raises
+    HttpError for what there is no setting for: nobody is to believe that it counts."""
+    if not isinstance(told or {}, dict):
+        raise HttpError(400, "the settings of a swarm are a JSON object")
+    changes: dict[str, Any] = {}
+    kept = {name: shown[name] for name in _KEPT}
+    for name, value in _differences(shown, told or {}):
+        section, _, field = name.partition(".")
+        if name == "Name":
+            raise HttpError(400, f'swarm spec must be named "{NAME}"')
+        if section in _KEPT:
+            kept = {**kept, section: {**kept[section], field: _amount(name, value)} if field else _labels(value)}
+            changes["kept"] = msgspec.json.encode(kept).decode()
+            continue
+        if name not in _SETTINGS:
+            what = _OPTIONS.get(name, name)
+            raise HttpError(400, f"a cluster of stackd's has no setting for this: leave {what} out")
+        changes[_SETTINGS[name]] = value
+    try:
+        change: SwarmChange = msgspec.convert(changes, SwarmChange)
+    except msgspec.ValidationError as error:
+        raise HttpError(400, f"invalid settings of a swarm: {error}") from error
+    return change
+
+
+def _amount(name: str, value: Any) -> int:
+    if not isinstance(value, int) or isinstance(value, bool) or value < 0:
+        raise HttpError(400, f"{name} has to be a number, and can't be negative")
+    return value
+
+
+def _labels(value: Any) -> dict[str, str]:
+    if not isinstance(value, dict) or not all(isinstance(text, str) for text in value.values()):
+        raise HttpError(400, "labels are a JSON object of texts")
+    return value
+
+
+def without_effect(shown: Body) -> list[str]:
+    """What `docker info` warns of: settings that somebody has changed for nothing."""
+    changed = [name for name, _ in _differences({name: NEW[name] for name in _IDLE}, {name: shown[name] for name in _IDLE})]
+    return [f"settings of the swarm that have no effect here: {', '.join(changed)}"] if changed else []
+
+
+def _differences(shown: Body, told: Body, above: str = "") -> Iterator[tuple[str, Any]]:
+    for name, value in told.items():
+        present = shown.get(name)
+        if isinstance(value, dict) and not (above == "" and name == "Labels"):
+            yield from _differences(present if isinstance(present, dict) else {}, value, f"{above}{name}.")
+        elif value is None or value == present:
+            continue
+        elif value or isinstance(present, bool) or f"{above}{name}" in _MAY_BE_EMPTY:
+            yield f"{above}{name}", value
+
+
+def check_version(shown: Body, version: str) -> None:
+    """Raises HttpError if somebody has changed the settings since the client has read them."""
+    if not version.isdigit():
+        raise HttpError(400, f'invalid swarm version "{version}": it has to be a number')
+    if int(version) != shown["Version"]["Index"]:
+        raise HttpError(500, OUT_OF_SEQUENCE)
+
+
+class InitRequest(msgspec.Struct, frozen=True, rename="pascal"):
+    """What `docker swarm init` sends."""
+
+    listen_addr: str = ""
+    advertise_addr: str = ""
+    data_path_addr: str = ""
+    data_path_port: int = 0
+    force_new_cluster: bool = False
+    spec: dict[str, Any] = {}
+    auto_lock_managers: bool = False
+    availability: str = ""
+    default_addr_pool: tuple[str, ...] = ()
+    subnet_size: int = 0
+
+
+class JoinRequest(msgspec.Struct, frozen=True, rename="pascal"):
+    """What `docker swarm join` sends."""
+
+    listen_addr: str = ""
+    advertise_addr: str = ""
+    data_path_addr: str = ""
+    remote_addrs: tuple[str, ...] = ()
+    join_token: str = ""
+    availability: str = ""
+
+
+class UnlockRequest(msgspec.Struct, frozen=True, rename="pascal"):
+    """What `docker swarm unlock` sends."""
+
+    unlock_key: str = ""
+
+
+LISTENS_EVERYWHERE = "0.0.0.0:2377"
+"""What Docker's clients say if nobody has told them an address."""
+
+USUAL_SUBNET = 24
+"""What they say of the size of subnets then."""
+
+
+def check_data_path(given: InitRequest | JoinRequest) -> None:
+    """Raises HttpError for another way between nodes than the one that managers are reached by."""
+    port = given.data_path_port if isinstance(given, InitRequest) else 0
+    if given.data_path_addr and given.data_path_addr != given.advertise_addr.partition(":")[0]:
+        text = "packets between tasks go to the address that a node is reached by: name it with --advertise-addr"
+        raise HttpError(400, f"{text}, and leave --data-path-addr out")
+    if port not in (0, NETWORKS_PORT):
+        raise HttpError(400, f"packets between tasks go to the port {NETWORKS_PORT}: leave --data-path-port out")

@@ -1,0 +1,263 @@
+"""A client of certificate authorities that speak ACME (RFC 8555).
+
+It keeps nothing: account, order and key are the caller's to store, so that another manager can go on with an order at any step.
+All calls block. Nobody is asked but the directory that is given, and the addresses that it names.
+"""
+
+from __future__ import annotations
+
+import base64
+import hashlib
+import json
+import ssl
+import urllib.error
+import urllib.request
+from dataclasses import dataclass
+from datetime import datetime
+from typing import Any
+
+from cryptography import x509
+from cryptography.hazmat.primitives import hashes, serialization
+from cryptography.hazmat.primitives.asymmetric import ec
+from cryptography.hazmat.primitives.asymmetric.utils import decode_dss_signature
+
+from stackd import __version__
+from stackd.base.errors import StackdError
+from stackd.base.time import SECOND, Instant
+
+LETS_ENCRYPT = "https://acme-v02.api.letsencrypt.org/directory"
+"""Asked only by clusters that were given an address for it, and no directory."""
+
+CALL_SECONDS = 20.0
+MAX_ANSWER_BYTES = 1024 * 1024
+
+LIMITED = "rateLimited"
+_BAD_NONCE = "badNonce"
+_SUGGESTS = "renewalInfo"
+_TRIES = 3
+
+
+class AcmeError(StackdError):
+    """The authority refuses, or can't be reached. `kind` is the word of RFC 8555, 6.7 ("" if there is none), `after_seconds`
+    when it may be asked again (0: it doesn't say)."""
+
+    def __init__(self, message: str, kind: str = "", after_seconds: int = 0) -> None:
+        super().__init__("entry.acme.refused" if kind else "entry.acme.silent", message)
+        self.kind = kind
+        self.after_seconds = after_seconds
+
+
+@dataclass(frozen=True, slots=True)
+class Order:
+    """What an authority says of an order: pending, ready, processing, valid or invalid."""
+
+    url: str
+    status: str
+    authorization: str
+    finalize: str
+    certificate: str = ""
+
+
+@dataclass(frozen=True, slots=True)
+class Challenge:
+    """The proof that is asked for; `ingress.acme_challenges` makes it of the `answer`. `trouble`: why it didn't count."""
+
+    url: str
+    status: str
+    token: str
+    answer: str
+    trouble: str = ""
+
+
+def new_key() -> bytes:
+    """A private key in PEM form, for an account or a certificate."""
+    key = ec.generate_private_key(ec.SECP256R1())
+    form = serialization.PrivateFormat.PKCS8
+    return key.private_bytes(serialization.Encoding.PEM, form, serialization.NoEncryption())
+
+
+def life_of(chain: bytes) -> tuple[Instant, Instant]:
+    """From when to when the first certificate of a chain is good."""
+    found = x509.load_pem_x509_certificates(chain)[0]
+    begin, end = found.not_valid_before_utc, found.not_valid_after_utc
+    return Instant(int(begin.timestamp()) * SECOND), Instant(int(end.timestamp()) * SECOND)
+
+
+def name_of(chain: bytes) -> str:
+    """What authorities call the first certificate of a chain (RFC 9773, 4.1); "" if it doesn't say whose it is."""
+    found = x509.load_pem_x509_certificates(chain)[0]
+    try:
+        signer = found.extensions.get_extension_for_class(x509.AuthorityKeyIdentifier).value.key_identifier
+    except x509.ExtensionNotFound:
+        signer = None
+    serial = found.serial_number
+    return f"{_encoded(signer)}.{_encoded(serial.to_bytes(serial.bit_length() // 8 + 1))}" if signer else ""
+
+
+class AcmeClient:
+    """An account at an authority. `account` is its address, "" before `register`; `roots` (PEM) are trusted beside the
+    system's."""
+
+    def __init__(self, directory: str, key_pem: bytes, account: str = "", roots: bytes = b"") -> None:
+        self._directory_url = directory
+        self._key = _load(key_pem)
+        self._account = account
+        self._context = ssl.create_default_context()
+        if roots:
+            self._context.load_verify_locations(cadata=roots.decode())
+        self._directory: dict[str, Any] = {}
+        self._nonce = ""
+
+    def register(self, email: str) -> str:
+        """Make the account, or find the one that the key has; its address. Agrees to the authority's terms."""
+        contact = {"contact": [f"mailto:{email}"]} if email else {}
+        _, headers = self._post(self._place("newAccount"), {"termsOfServiceAgreed": True, **contact})
+        self._account = headers["Location"]
+        return self._account
+
+    def order(self, host: str, former: bytes = b"") -> Order:
+        """Begin to ask for the certificate of a name. Many limits don't count for one that takes the place of a `former`."""
+        wanted: dict[str, Any] = {"identifiers": [{"type": "dns", "value": host}]}
+        replaces = {"replaces": name} if former and self._has(_SUGGESTS) and (name := name_of(former)) else {}
+        try:
+            body, headers = self._post(self._place("newOrder"), wanted | replaces)
+        except AcmeError as error:
+            if not replaces or error.kind in ("", LIMITED):
+                raise
+            body, headers = self._post(self._place("newOrder"), wanted)  # it knows no such one, or has replaced it already
+        return _order(headers["Location"], body)
+
+    def suggested(self, chain: bytes) -> tuple[Instant, Instant] | None:
+        """Within which time the authority wants a certificate to be renewed; None if it says nothing of that (RFC 9773)."""
+        if not self._has(_SUGGESTS) or not (name := name_of(chain)):
+            return None
+        window = json.loads(self._send(f"{self._place(_SUGGESTS)}/{name}")[0])["suggestedWindow"]
+        begin, end = (Instant(int(datetime.fromisoformat(window[word]).timestamp()) * SECOND) for word in ("start", "end"))
+        return begin, max(begin, end)
+
+    def look(self, url: str) -> Order:
+        """How an order is."""
+        return _order(url, self._post(url, None)[0])
+
+    def challenge(self, order: Order, kind: str) -> Challenge:
+        """What has to be shown for it, by the `kind` of challenge. Raises AcmeError if the authority takes no such one."""
+        authorization, _ = self._post(order.authorization, None)
+        for one in authorization["challenges"]:
+            if one["type"] == kind:
+                error = one.get("error", {})
+                status = "valid" if authorization["status"] == "valid" else one["status"]
+                answer = f"{one['token']}.{_encoded(self._thumbprint())}"
+                return Challenge(one["url"], status, one["token"], answer, _problem(error) if error else "")
+        taken = ", ".join(one["type"] for one in authorization["challenges"])
+        raise AcmeError(f"the authority takes no {kind} for this name, but {taken}", "unsupported")
+
+    def ready(self, challenge: Challenge) -> None:
+        """Say that the answer is in place."""
+        self._post(challenge.url, {})
+
+    def finish(self, order: Order, host: str, key_pem: bytes) -> None:
+        """Have the certificate made for this key."""
+        request = x509.CertificateSigningRequestBuilder().subject_name(x509.Name([]))
+        request = request.add_extension(x509.SubjectAlternativeName([x509.DNSName(host)]), critical=False)
+        signed = request.sign(_load(key_pem), hashes.SHA256()).public_bytes(serialization.Encoding.DER)
+        self._post(order.finalize, {"csr": _encoded(signed)})
+
+    def fetch(self, order: Order) -> bytes:
+        """The certificate with its chain, in PEM form."""
+        return self._send(order.certificate, self._signed(order.certificate, None))[0]
+
+    # Requests
+
+    def _place(self, name: str) -> str:
+        return str(self._places()[name])
+
+    def _has(self, name: str) -> bool:
+        return name in self._places()
+
+    def _places(self) -> dict[str, Any]:
+        if not self._directory:
+            self._directory = json.loads(self._send(self._directory_url)[0])
+        return self._directory
+
+    def _post(self, url: str, payload: dict[str, Any] | None) -> tuple[dict[str, Any], Any]:
+        """The answer to a signed request, and its headers; None asks without a payload (RFC 8555, 6.3)."""
+        for attempt in range(1, _TRIES + 1):
+            try:
+                body, headers = self._send(url, self._signed(url, payload))
+            except AcmeError as error:
+                if error.kind != _BAD_NONCE or attempt == _TRIES:
+                    raise
+                continue
+            return json.loads(body or b"{}"), headers
+        raise AssertionError("a loop that ends by itself")
+
+    def _signed(self, url: str, payload: dict[str, Any] | None) -> bytes:
+        if not self._nonce:
+            self._send(self._place("newNonce"), method="HEAD")
+        nonce, self._nonce = self._nonce, ""
+        who = {"kid": self._account} if self._account else {"jwk": self._public()}
+        head = _encoded(json.dumps({"alg": "ES256", "nonce": nonce, "url": url, **who}).encode())
+        body = "" if payload is None else _encoded(json.dumps(payload).encode())
+        r, s = decode_dss_signature(self._key.sign(f"{head}.{body}".encode(), ec.ECDSA(hashes.SHA256())))
+        signature = _encoded(r.to_bytes(32) + s.to_bytes(32))
+        return json.dumps({"protected": head, "payload": body, "signature": signature}).encode()
+
+    def _send(self, url: str, data: bytes | None = None, method: str | None = None) -> tuple[bytes, Any]:
+        if not url.startswith("https://"):
+            raise AcmeError(f"{url} is no https address")
+        headers = {"User-Agent": f"stackd/{__version__}", "Content-Type": "application/jose+json"}
+        request = urllib.request.Request(url, data, headers, method=method)
+        try:
+            with urllib.request.urlopen(request, timeout=CALL_SECONDS, context=self._context) as answer:
+                self._nonce = answer.headers.get("Replay-Nonce", self._nonce)
+                return answer.read(MAX_ANSWER_BYTES), answer.headers
+        except urllib.error.HTTPError as error:
+            self._nonce = error.headers.get("Replay-Nonce", "")
+            raise _refusal(error) from error
+        except (OSError, ValueError) as error:
+            reason = getattr(error, "reason", error)
+            raise AcmeError(f"the authority can't be reached: {reason}") from error
+
+    def _public(self) -> dict[str, str]:
+        numbers = self._key.public_key().public_numbers()
+        return {"crv": "P-256", "kty": "EC", "x": _encoded(numbers.x.to_bytes(32)), "y": _encoded(numbers.y.to_bytes(32))}
+
+    def _thumbprint(self) -> bytes:
+        """Names the key (RFC 7638)."""
+        return hashlib.sha256(json.dumps(self._public(), separators=(",", ":"), sort_keys=True).encode()).digest()
+
+
+def _load(pem: bytes) -> ec.EllipticCurvePrivateKey:
+    key = serialization.load_pem_private_key(pem, None)
+    if not isinstance(key, ec.EllipticCurvePrivateKey):
+        raise TypeError("not an elliptic-curve key")
+    return key
+
+
+def _order(url: str, body: dict[str, Any]) -> Order:
+    return Order(url, body["status"], body["authorizations"][0], body["finalize"], body.get("certificate", ""))
+
+
+def _refusal(error: urllib.error.HTTPError) -> AcmeError:
+    after = error.headers.get("Retry-After", "")
+    try:
+        said = json.loads(error.read(MAX_ANSWER_BYTES))
+    except (OSError, ValueError):
+        said = None
+    if not isinstance(said, dict):
+        said = {}
+    kind = str(said.get("type", "")).rpartition(":")[2]
+    return AcmeError(
+        _problem(said) if said else f"the authority answers {error.code}", kind, int(after) if after.isdecimal() else 0
+    )
+
+
+def _problem(said: dict[str, Any]) -> str:
+    """A problem document (RFC 7807) in one line."""
+    kind = str(said.get("type", "")).rpartition(":")[2]
+    what = "a limit of the authority is reached" if kind == LIMITED else "the authority refused"
+    return f'{what}: "{str(said.get("detail", "")).rstrip(".")[:300]}"{f" ({kind})" if kind else ""}'
+
+
+def _encoded(data: bytes) -> str:
+    return base64.urlsafe_b64encode(data).rstrip(b"=").decode()

@@ -1,0 +1,91 @@
+"""Whether a host name leads to this cluster: asked here before an authority is, which counts failures."""
+
+from __future__ import annotations
+
+import http.client
+import socket
+import ssl
+from collections.abc import Callable, Collection, Sequence
+from ipaddress import ip_address
+
+from stackd.base.errors import StackdError
+from stackd.ingress.acme_challenges import BY_TLS, TLS_WORD, is_shown_by
+
+ASK_SECONDS = 5.0
+PATH = "/.well-known/acme-challenge/"
+_LONGEST = 4096
+
+Resolve = Callable[[str], list[str]]
+
+
+class Elsewhere(StackdError):
+    """The name doesn't lead here (yet)."""
+
+    def __init__(self, message: str) -> None:
+        super().__init__("entry.name.elsewhere", message)
+
+
+def addresses_of(host: str) -> list[str]:
+    """What DNS says; nothing if it knows no such name."""
+    try:
+        return sorted({str(found[4][0]) for found in socket.getaddrinfo(host, 80, type=socket.SOCK_STREAM)})
+    except OSError:
+        return []
+
+
+def check(
+    host: str, token: str, answer: str, entries: Collection[str], challenge: str, resolve: Resolve = addresses_of
+) -> None:
+    """Raises Elsewhere unless the name shows our answer, or at least has the address of an entry node: some routers let nobody
+    inside use the address that they have outside. Addresses that mean this host alone are never asked."""
+    found = resolve(host)
+    if (
+        found
+        and not any(map(_is_local, found))
+        and (set(found) & set(entries) or _is_ours(host, found[0], token, answer, challenge))
+    ):
+        return
+    points = f"it points to {in_words(found)}" if found else "it has no address"
+    ours = f", this cluster is {in_words(sorted(entries))}" if entries else ""
+    raise Elsewhere(f"waits for DNS: {points}{ours}. Set an A record; the authority hasn't been asked")
+
+
+def in_words(addresses: Sequence[str]) -> str:
+    """`192.0.2.1, 192.0.2.2 and 192.0.2.3`."""
+    *others, last = addresses
+    return f"{', '.join(others)} and {last}" if others else last
+
+
+def _is_local(text: str) -> bool:
+    address = ip_address(text.partition("%")[0])
+    return address.is_loopback or address.is_link_local or address.is_unspecified or address.is_multicast
+
+
+def _is_ours(host: str, address: str, token: str, answer: str, challenge: str) -> bool:
+    """Whether an entry node of ours answers there, as it would to the authority."""
+    return _proves(host, address, answer) if challenge == BY_TLS else _shows(host, address, token, answer)
+
+
+def _proves(host: str, address: str, answer: str) -> bool:
+    context = ssl.create_default_context()
+    context.check_hostname, context.verify_mode = False, ssl.CERT_NONE  # what it proves is in the certificate
+    context.set_alpn_protocols([TLS_WORD])
+    try:
+        with (
+            socket.create_connection((address, 443), ASK_SECONDS) as plain,
+            context.wrap_socket(plain, server_hostname=host) as secure,
+        ):
+            return is_shown_by(secure.getpeercert(binary_form=True) or b"", answer)
+    except OSError:
+        return False
+
+
+def _shows(host: str, address: str, token: str, answer: str) -> bool:
+    connection = http.client.HTTPConnection(address, 80, timeout=ASK_SECONDS)
+    try:
+        connection.request("GET", f"{PATH}{token}", headers={"Host": host})
+        return connection.getresponse().read(_LONGEST).strip() == answer.encode()
+    except (OSError, http.client.HTTPException):
+        return False
+    finally:
+        connection.close()

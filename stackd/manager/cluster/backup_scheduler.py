@@ -1,0 +1,83 @@
+"""The leader's duty to back up the cluster's own state, where volumes are backed up as well.
+
+Whoever can open the target has the cluster's key then, unless autolock is on: it is in each backup.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import tempfile
+from pathlib import Path
+
+from stackd.backup.restic import Made, Restic
+from stackd.backup.snapshots import WHOLE, to_forget
+from stackd.base.errors import StackdError
+from stackd.base.ids import NodeId
+from stackd.base.time import Clock
+from stackd.engine.admit.inputs import ReportBackup
+from stackd.engine.state.status import VolumeBackup
+from stackd.engine.state.values import SYSTEM
+from stackd.manager.cluster.state_backup import Backups
+from stackd.manager.core.writer import Writer
+from stackd.manager.volumes.backup_policy import next_due
+from stackd.manager.volumes.backups import VolumeBackups
+from stackd.spec.stack import BackupSettings
+
+log = logging.getLogger(__name__)
+
+LOOK_SECONDS = 20.0
+
+LABEL = "@cluster"
+"""No volume has this name."""
+
+FOLDER, FILE = "cluster", "state.backup"
+
+
+class ClusterBackups:
+    """`run` does it until cancelled. `states` reads the state, `targets` opens where it goes."""
+
+    def __init__(self, writer: Writer, states: Backups, targets: VolumeBackups, clock: Clock) -> None:
+        self._writer = writer
+        self._states = states
+        self._targets = targets
+        self._clock = clock
+
+    async def run(self) -> None:
+        while True:
+            await asyncio.sleep(LOOK_SECONDS)
+            cluster = self._writer.view.cluster
+            if cluster is None or cluster.backup is None:
+                continue
+            try:
+                due = next_due(cluster.backup, cluster.created_at, cluster.last_backup)
+                if due is not None and due <= self._clock.now():
+                    await self._note(cluster.backup, await self._back_up(cluster.backup))
+            except (StackdError, OSError) as error:
+                text = error.message if isinstance(error, StackdError) else str(error)
+                log.warning("the cluster's state is not backed up: error=%s", text)
+                await self._note(cluster.backup, None, text)
+
+    async def _back_up(self, settings: BackupSettings) -> Made:
+        repository = self._targets.opened(self._targets.target(settings.to))
+        with tempfile.TemporaryDirectory(prefix="stackd-backup-") as place, Restic(repository, None) as restic:
+            folder = Path(place) / FOLDER
+            folder.mkdir()
+            with (folder / FILE).open("wb") as file:
+                async for part in self._states.read():
+                    file.write(part)
+            made = await restic.back_up(folder, LABEL, (WHOLE,))
+            if ids := to_forget(await restic.snapshots(LABEL), settings.keep, self._clock.now()):
+                try:
+                    await restic.forget(*ids)
+                except StackdError as error:  # they go after the next backup
+                    log.info("old backups of the cluster stay for now: error=%s", error.message)
+            return made
+
+    async def _note(self, settings: BackupSettings, made: Made | None, error: str = "") -> None:
+        backup = VolumeBackup(target=settings.to, error=error)
+        if made is not None:
+            backup = VolumeBackup(
+                target=settings.to, snapshot=made.snapshot, size_bytes=made.size_bytes, added_bytes=made.added_bytes
+            )
+        await self._writer.submit(ReportBackup(name="", node=NodeId(""), backup=backup, principal=SYSTEM))

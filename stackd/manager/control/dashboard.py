@@ -1,0 +1,218 @@
+"""Keeps one picture of the cluster for all who watch it.
+
+A look costs what has changed: it reads only the tasks that entries have named, and services and nodes whose rows differ.
+Nothing is looked at while nobody watches, and looking takes a small share of the manager's time however large the cluster is.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import AsyncIterator, Callable, Iterable, Iterator
+from typing import NamedTuple
+
+import msgspec
+
+from stackd.api.control.dashboard import (
+    EVENTS_SHOWN,
+    PICTURE,
+    REVISIONS_SHOWN,
+    Picture,
+    PictureNews,
+    Table,
+    amended,
+    news,
+    table,
+)
+from stackd.api.rpc.method import Caller, Empty
+from stackd.api.rpc.router import answers
+from stackd.api.views import EventView, NodeView, ServiceView, StatusView, TaskView
+from stackd.base.ids import NodeId, TaskId
+from stackd.engine.slots.explain import Trouble, service_trouble
+from stackd.engine.state.model import Node, Service, Task
+from stackd.engine.state.status import NodeStatus, Rollout, TaskStatus
+from stackd.engine.state.store import Changes
+from stackd.engine.state.view import View
+from stackd.manager import views as present
+from stackd.manager.core.lookup import node_name
+from stackd.manager.core.writer import Writer
+
+REST_SECONDS = 0.4
+"""Between two looks at least: each look costs a message to every viewer. A change after a quiet time is told at once."""
+
+REST = 24
+"""Looking takes at most one part in so many of the time."""
+
+LOOK_SECONDS = 10.0
+"""What no entry tells of (when a source was last looked at) is at most this old."""
+
+ALIVE_SECONDS = 15.0
+"""Something is said at least this often, so that a page notices when nobody is there any more."""
+
+
+class _KnownService(NamedTuple):
+    service: Service
+    rollout: Rollout | None
+    trouble: Trouble | None
+    shown: ServiceView
+
+
+class _KnownNode(NamedTuple):
+    node: Node
+    status: NodeStatus | None
+    shown: NodeView
+
+
+class PictureDesk:
+    """Belongs to the manager's loop. `status` makes the status of the cluster from what troubles its services."""
+
+    def __init__(self, writer: Writer, node_id: NodeId, status: Callable[[present.Troubles], StatusView]) -> None:
+        self._writer = writer
+        self._node_id = node_id
+        self._status = status
+        self._picture: Picture = {}
+        self._index = -1
+        self._looked_at = self._rests_until = 0.0
+        self._turn = asyncio.Lock()
+        self._said: dict[int, bytes] = {}
+        """What leads to the present picture, by the identity of the one before."""
+        self._tasks: dict[TaskId, Task] = {}
+        self._named: set[TaskId] | None = None
+        """The tasks that entries have named since the last look. None: all have to be looked at."""
+        self._services: dict[str, _KnownService] = {}
+        self._nodes: dict[str, _KnownNode] = {}
+        writer.listen(self._notice)
+
+    def _notice(self, changes: Changes) -> None:
+        if self._named is None:
+            return
+        self._named.update(row.id for row in changes.puts if isinstance(row, Task | TaskStatus))
+        self._named.update(TaskId(key) for name, key in changes.deletes if name == "tasks")
+        if len(self._named) > len(self._tasks):  # so it doesn't grow while nobody watches
+            self._named = None
+
+    @answers(PICTURE)
+    async def picture(self, request: Empty, caller: Caller) -> AsyncIterator[PictureNews]:
+        """All there is, then what is new since whoever watches was last told something: one that is slow gets several changes
+        at once."""
+        seen: Picture = {}
+        while True:
+            shown = await self._other_than(seen)
+            yield PictureNews(news=b"{}" if shown is seen else self._told(seen, shown))
+            seen = shown
+
+    async def _other_than(self, seen: Picture) -> Picture:
+        """The next picture that isn't `seen`; that one again if nothing changes for a while."""
+        time = asyncio.get_running_loop().time
+        until = time() + ALIVE_SECONDS
+        while time() < until:
+            await self._renew(seen)
+            if self._picture is not seen:
+                break
+            try:
+                async with asyncio.timeout_at(min(until, self._looked_at + LOOK_SECONDS)):
+                    await self._writer.applied.wait_past(self._index)
+            except TimeoutError:
+                pass
+        return self._picture
+
+    async def _renew(self, seen: Picture) -> None:
+        """Look again, unless somebody else has since `seen`, or nothing can have changed."""
+        time = asyncio.get_running_loop().time
+        async with self._turn:
+            is_present = self._index == self._writer.applied.index and time() < self._looked_at + LOOK_SECONDS
+            if is_present or (seen and self._picture is not seen):
+                return
+            await asyncio.sleep(self._rests_until - time())
+            self._looked_at = time()
+            self._look()
+            took = time() - self._looked_at
+            self._rests_until = time() + max(REST_SECONDS, REST * took)
+
+    def _told(self, seen: Picture, shown: Picture) -> bytes:
+        if (told := self._said.get(id(seen) if seen else 0)) is None:
+            whole = {} if seen else {"whole": True, "lost": ""}
+            told = msgspec.json.encode(news(seen, shown) | whole)
+            self._said[id(seen) if seen else 0] = told
+        return told
+
+    def _look(self) -> None:
+        view, before = self._writer.view, self._picture
+        self._index = self._writer.applied.index
+        tasks, touched = self._look_at_tasks(view)
+        self._look_at_services(view, {task.service_id for task in touched})
+        self._look_at_nodes(view, {task.node_id for task in touched})
+        status = self._status({known.service.id: known.trouble for known in self._services.values()})
+        found = {
+            "clusters": (status,),
+            "problems": status.problems or (),
+            "sources": status.sources,
+            "stacks": status.stacks,
+            "services": sorted((known.shown for known in self._services.values()), key=lambda shown: shown.name),
+            "nodes": sorted((known.shown for known in self._nodes.values()), key=lambda shown: shown.hostname),
+            "revisions": present.history(view, limit=REVISIONS_SHOWN),
+            "events": self._events(view),
+        }
+        picture = {name: table(name, views, before) for name, views in found.items()} | {"tasks": tasks}
+        if any(rows is not before.get(name) for name, rows in picture.items()):
+            self._picture = picture
+            self._said = {}
+
+    def _look_at_tasks(self, view: View) -> tuple[Table, list[Task]]:
+        """The table of tasks, and those that are new, different or gone: as they were, and as they are."""
+        shown: dict[str, TaskView | None] = {}
+        touched: list[Task] = []
+        for id in self._stale_tasks(view):
+            former, task = self._tasks.pop(id, None), view.tasks.get(id)
+            shown[id] = present.task_view(view, task) if task is not None else None
+            touched += filter(None, (former, task))
+            if task is not None:
+                self._tasks[id] = task
+        self._named = set()
+        return amended(self._picture.get("tasks", {}), shown), touched
+
+    def _stale_tasks(self, view: View) -> Iterable[TaskId]:
+        """A task also shows the names of its service and its node, and whether it has the service's spec."""
+        if self._named is None:
+            return dict.fromkeys((*self._tasks, *(task.id for task in view.tasks.values())))
+        stale = set(self._named)
+        for known in self._services.values():
+            if view.services.get(known.service.id) is not known.service:
+                stale.update(task.id for task in view.tasks_of_service(known.service.id))
+        for one in self._nodes.values():
+            if node_name(view, one.node.id) != one.shown.hostname:
+                stale.update(task.id for task in view.tasks_of_node(one.node.id))
+        return sorted(stale)
+
+    def _look_at_services(self, view: View, touched: set[str]) -> None:
+        """One that is well stays so until something of it changes, or a node: the others change with time alone."""
+        has_nodes_of_before = len(self._nodes) == len(view.nodes) and all(
+            view.nodes.get(known.node.id) is known.node and view.node_statuses.get(known.node.id) is known.status
+            for known in self._nodes.values()
+        )
+        known, self._services = self._services, {}
+        for service in view.services.values():
+            rollout, one = view.rollouts.get(service.id), known.get(service.id)
+            if one is None or not (
+                has_nodes_of_before
+                and service.id not in touched
+                and one.service is service
+                and one.rollout is rollout
+                and one.trouble is None
+            ):
+                trouble = service_trouble(view, service)
+                one = _KnownService(service, rollout, trouble, present.service_view(view, service, {service.id: trouble}))
+            self._services[service.id] = one
+
+    def _look_at_nodes(self, view: View, touched: set[str]) -> None:
+        known, self._nodes = self._nodes, {}
+        for node in view.nodes.values():
+            status, one = view.node_statuses.get(node.id), known.get(node.id)
+            if one is None or node.id in touched or one.node is not node or one.status is not status:
+                one = _KnownNode(node, status, present.node_view(view, node, leader=self._node_id))
+            self._nodes[node.id] = one
+
+    def _events(self, view: View) -> Iterator[EventView]:
+        known = self._picture.get("events", {})
+        for event in view.events_after(max(0, view.event_seq - EVENTS_SHOWN)):
+            shown = known.get(str(event.seq))
+            yield shown if isinstance(shown, EventView) else present.event_view(view, event)

@@ -1,0 +1,103 @@
+"""Answers Docker's clients on the manager that leads: reads from the live state, and writes as inputs like any other."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import AsyncIterator
+
+import msgspec
+
+from stackd.api.control.docker_api import FOLLOW_DOCKER, READ_DOCKER, WRITE_DOCKER, DockerAnswer, DockerRequest
+from stackd.api.rpc.method import Caller
+from stackd.api.rpc.router import answers
+from stackd.base.ids import NodeId
+from stackd.docker_api.errors import error_body
+from stackd.docker_api.events import FILTERS, Happenings, is_chosen
+from stackd.docker_api.get_routes import read
+from stackd.docker_api.request import Asked, Filters
+from stackd.docker_api.service_cache import ServiceList
+from stackd.engine.state.values import UserRole
+from stackd.engine.state.view import View
+from stackd.http.messages import HttpError
+from stackd.manager.control.docker_api_writes import DockerWrites
+from stackd.manager.control.objects import Objects
+from stackd.manager.core.interfaces import Command
+from stackd.manager.core.writer import Writer
+from stackd.manager.deploy.image_tags import Tags
+from stackd.spec.docker.body import Body
+
+
+class DockerDesk:
+    """`node_id` is this manager."""
+
+    def __init__(self, writer: Writer, node_id: NodeId, command: Command, objects: Objects, tags: Tags) -> None:
+        """`command` has inputs decided on, `objects` makes configs and secrets, `tags` knows images."""
+        self._writer = writer
+        self._node_id = node_id
+        self._tags = tags
+        self._writes = DockerWrites(self._view, command, objects, tags)
+        self._happenings = Happenings(self._view)
+        self._listed = ServiceList()
+        writer.listen(self._happenings.notice)
+
+    def _view(self) -> View:
+        return self._writer.view
+
+    @answers(READ_DOCKER)
+    async def read(self, request: DockerRequest, caller: Caller) -> DockerAnswer:
+        try:
+            if request.path[:1] == ("distribution",):
+                return _answer(200, await self._image("/".join(request.path[1:-1]), caller))
+            return _answer(200, read(self._view(), self._asked(request, caller), self._listed))
+        except HttpError as error:
+            return DockerAnswer(status=error.status, body=error_body(error))
+
+    async def _image(self, name: str, caller: Caller) -> Body:
+        """What Docker's command asks before it makes a service. The cluster's logins are for those who may deploy. Raises
+        HttpError."""
+        digest = await self._tags.digest(name) if caller.role.allows(UserRole.DEPLOYER) else ""
+        if not digest:
+            raise HttpError(404, f"no registry says what {name} is")
+        descriptor = {"mediaType": "application/vnd.oci.image.index.v1+json", "digest": digest, "size": 0}
+        return {"Descriptor": descriptor, "Platforms": []}
+
+    @answers(WRITE_DOCKER)
+    async def write(self, request: DockerRequest, caller: Caller) -> DockerAnswer:
+        try:
+            return await self._writes.answer(request, caller)
+        except HttpError as error:
+            return DockerAnswer(status=error.status, body=error_body(error))
+
+    @answers(FOLLOW_DOCKER)
+    async def follow(self, request: DockerRequest, caller: Caller) -> AsyncIterator[DockerAnswer]:
+        """Raises HttpError for filters that make no sense: who asks has looked at them."""
+        asked, applied, happenings = self._asked(request, caller), self._writer.applied, self._happenings
+        filters, since, until = Filters(asked, *FILTERS), asked.moment("since"), asked.moment("until")
+        number = 0 if since else happenings.number
+        try:
+            async with asyncio.timeout(request.seconds) as limit:
+                while True:
+                    index, found = applied.index, happenings.after(number)
+                    number = happenings.number
+                    for event in found:
+                        if since <= event["timeNano"] <= (until or event["timeNano"]) and is_chosen(event, filters):
+                            yield _answer(200, event)
+                    if request.seconds == 0:
+                        return
+                    await applied.wait_past(index)
+        except TimeoutError:
+            if not limit.expired():
+                raise
+
+    def _asked(self, request: DockerRequest, caller: Caller) -> Asked:
+        return Asked(
+            path=request.path,
+            query=request.query,
+            node=NodeId(request.node),
+            leader=self._node_id,
+            sees_values=caller.sees_values,
+        )
+
+
+def _answer(status: int, value: object) -> DockerAnswer:
+    return DockerAnswer(status=status, body=msgspec.json.encode(value) + b"\n")

@@ -1,0 +1,250 @@
+"""What Docker's clients change in the cluster, as inputs of the writer loop."""
+
+from __future__ import annotations
+
+import hashlib
+from collections.abc import Callable
+from contextlib import suppress
+from dataclasses import replace
+from functools import partial
+from typing import Any
+
+import msgspec
+
+from stackd.api.control.docker_api import DockerAnswer, DockerRequest
+from stackd.api.control.service import FileRequest
+from stackd.api.rpc.method import Caller
+from stackd.base.errors import StackdError
+from stackd.base.records import pairs
+from stackd.docker_api.errors import OUT_OF_SEQUENCE
+from stackd.docker_api.fields import has_label
+from stackd.docker_api.objects import file_named, network_named
+from stackd.docker_api.request import Asked, Filters
+from stackd.docker_api.services import service_named
+from stackd.docker_api.spec_from_json import Wanted, formed, told_in, wanted_network, wanted_service
+from stackd.docker_api.spec_merge import merged
+from stackd.docker_api.spec_to_json import service_spec
+from stackd.docker_api.validation import nonsense_in
+from stackd.engine.admit.inputs import (
+    CreateNetwork,
+    CreateService,
+    ForceUpdate,
+    Input,
+    RelabelFile,
+    RemoveObject,
+    RemoveService,
+    RollbackService,
+    ScaleService,
+    SetSpec,
+    StageContent,
+)
+from stackd.engine.state.model import Service, SpecRow
+from stackd.engine.state.view import View
+from stackd.http.messages import HttpError
+from stackd.manager.control.objects import Objects
+from stackd.manager.core.interfaces import Command
+from stackd.manager.deploy.image_tags import Tags, with_digest
+from stackd.spec.digest import spec_digest
+from stackd.spec.docker.body import NAMESPACE_LABEL
+from stackd.spec.stack import ExternalKind, ServiceSettings, TaskSpec
+from stackd.takeover import answers as docker
+
+NO_LOGIN = (
+    "the credentials of this client aren't kept: `stackd registry login` gives every node those that the cluster pulls with"
+)
+
+
+class DockerWrites:
+    """`command` has inputs decided on, `objects` makes configs and secrets, `tags` knows images."""
+
+    def __init__(self, view: Callable[[], View], command: Command, objects: Objects, tags: Tags) -> None:
+        self._present = view
+        self._command = command
+        self._objects = objects
+        self._tags = tags
+
+    async def answer(self, request: DockerRequest, caller: Caller) -> DockerAnswer:
+        """Raises HttpError and StackdError."""
+        match request.method, request.path:
+            case "POST", ("services", "create"):
+                return await self._create_service(request, caller)
+            case "POST", ("services", word, "update"):
+                return await self._update_service(request, caller, word)
+            case "DELETE", ("services", word):
+                name = service_named(self._view, word).name
+                override = request.override
+                await self._command(RemoveService(name=name, principal=caller.principal, override=override, keeps_objects=True))
+                return DockerAnswer(status=200)
+            case "POST", ("networks", "create"):
+                return await self._create_network(request, caller)
+            case "POST", ("networks", "prune"):
+                return await self._prune_networks(request, caller)
+            case "DELETE", ("networks", word):
+                return await self._remove(ExternalKind.NETWORK, network_named(self._view, word).name, request, caller)
+            case "POST", ("configs" | "secrets" as table, "create"):
+                return await self._create_file(ExternalKind(table[:-1]), request, caller)
+            case "POST", ("configs" | "secrets" as table, word, "update"):
+                return await self._relabel_file(ExternalKind(table[:-1]), word, request, caller)
+            case "DELETE", ("configs" | "secrets" as table, word):
+                kind = ExternalKind(table[:-1])
+                return await self._remove(kind, file_named(self._view, kind, word).name, request, caller)
+            case _:
+                raise HttpError(404, "page not found")
+
+    @property
+    def _view(self) -> View:
+        return self._present()
+
+    # Services
+
+    async def _create_service(self, request: DockerRequest, caller: Caller) -> DockerAnswer:
+        wanted = wanted_service(self._view, told_in(request.body))
+        _check_sense(wanted)
+        name = wanted.name or f"service_{hashlib.sha256(b'%d' % self._view.version + request.body).hexdigest()[:8]}"
+        spec = await self._tags.exact(wanted.spec)
+        command = CreateService(
+            name=name,
+            stack=wanted.stack,
+            spec=spec_digest(spec),
+            settings=wanted.settings,
+            principal=caller.principal,
+            role=caller.role,
+            override=request.override,
+        )
+        await self._command(_staged(spec), command)
+        return _answer(201, {"ID": service_named(self._view, name).id, "Warnings": self._warnings(request)})
+
+    async def _update_service(self, request: DockerRequest, caller: Caller, word: str) -> DockerAnswer:
+        """Only what the client has changed of what it was shown is written. Nothing changed: no task is replaced."""
+        view, principal, override = self._view, caller.principal, request.override
+        service = service_named(view, word)
+        if Asked(path=request.path, query=request.query).number("version") != service.version:
+            raise HttpError(500, OUT_OF_SEQUENCE)
+        if request.query.get("registryAuthFrom", "") not in ("", "spec", "previous-spec"):
+            raise HttpError(400, "unsupported registryAuthFrom value: it is spec or previous-spec")
+        match request.query.get("rollback", ""):
+            case "previous":
+                await self._command(
+                    RollbackService(name=service.name, principal=principal, version=service.version, override=override)
+                )
+            case "" | "none":
+                wanted = wanted_service(view, told_in(request.body))
+                row = view.specs.get(service.submitted.spec)
+                if row is not None and row.spec.container.image != wanted.spec.container.image:
+                    wanted = wanted if request.as_written else replace(wanted, spec=await self._tags.exact(wanted.spec))
+                elif row is not None:
+                    wanted = replace(wanted, spec=with_digest(wanted.spec, row.spec.container.digest))
+                inputs = _changes(view, service, wanted, caller, override=override)
+                if inputs:
+                    await self._command(*inputs)
+            case other:
+                raise HttpError(400, f'invalid rollback "{other}": it is "previous" or "none"')
+        return _answer(200, {"Warnings": self._warnings(request)})
+
+    def _warnings(self, request: DockerRequest) -> list[str] | None:
+        cluster = self._view.cluster
+        return [NO_LOGIN] if request.has_login and not (cluster is not None and cluster.logins) else None
+
+    # Networks, configs and secrets
+
+    async def _create_network(self, request: DockerRequest, caller: Caller) -> DockerAnswer:
+        spec, stack = wanted_network(told_in(request.body))
+        await self._command(CreateNetwork(spec=spec, principal=caller.principal, stack=stack))
+        return _answer(201, {"Id": network_named(self._view, spec.name).id, "Warning": ""})
+
+    async def _create_file(self, kind: ExternalKind, request: DockerRequest, caller: Caller) -> DockerAnswer:
+        told = formed(told_in(request.body), docker.ObjectSpec)
+        if told.driver.name:
+            raise HttpError(400, f"no node has a driver for {kind}s: give the content")
+        labels = dict(told.labels)
+        stack = labels.pop(NAMESPACE_LABEL, "")
+        file = FileRequest(name=told.name, data=told.data, labels=labels, template=told.templating.name, stack=stack)
+        create = self._objects.create_config if kind is ExternalKind.CONFIG else self._objects.create_secret
+        await create(file, caller)
+        return _answer(201, {"ID": file_named(self._view, kind, told.name).id})
+
+    async def _prune_networks(self, request: DockerRequest, caller: Caller) -> DockerAnswer:
+        """Remove those that nothing uses; those of a stack go with it."""
+        asked = Asked(path=request.path, query=request.query)
+        filters, before, gone = Filters(asked, "label", "label!"), asked.moment("until"), []
+        for network in list(self._view.networks.values()):
+            labels = dict(network.spec.labels)
+            is_chosen = filters.fit("label", partial(has_label, labels)) and not any(
+                has_label(labels, wanted) for wanted in filters.values("label!")
+            )
+            if network.stack or network.removing or not is_chosen or (before and network.created_at >= before):
+                continue
+            with suppress(StackdError):  # something uses it
+                await self._command(RemoveObject(kind=ExternalKind.NETWORK, name=network.name, principal=caller.principal))
+                gone.append(network.name)
+        return _answer(200, gone)
+
+    async def _relabel_file(self, kind: ExternalKind, word: str, request: DockerRequest, caller: Caller) -> DockerAnswer:
+        """Only the labels can be changed. `docker stack deploy` sends every config and secret again."""
+        row, told = file_named(self._view, kind, word), formed(told_in(request.body), docker.ObjectSpec)
+        version = Asked(path=request.path, query=request.query).number("version")
+        labels = dict(told.labels)
+        if told.name != row.name or labels.pop(NAMESPACE_LABEL, "") != row.stack:
+            raise HttpError(400, f"only the labels of a {kind} can be changed, not its name and its stack")
+        if told.data and self._objects.digest_of(kind, told.data) != row.digest:
+            hint = f"`stackd {kind} update` gives it another content, and updates the services that use it"
+            raise HttpError(400, f"only updates to Labels are allowed: {hint}")
+        relabel = RelabelFile(
+            kind=kind,
+            name=row.name,
+            labels=pairs(labels),
+            version=version,
+            principal=caller.principal,
+            override=request.override,
+        )
+        await self._command(relabel)
+        return DockerAnswer(status=200)
+
+    async def _remove(self, kind: ExternalKind, name: str, request: DockerRequest, caller: Caller) -> DockerAnswer:
+        await self._command(RemoveObject(kind=kind, name=name, principal=caller.principal, override=request.override))
+        return DockerAnswer(status=204)
+
+
+def _changes(view: View, service: Service, sent: Wanted, caller: Caller, *, override: bool) -> list[Input]:
+    """What makes the service what the client wants. Raises HttpError."""
+    present, row = service.submitted, view.specs.get(service.submitted.spec)
+    if row is None:
+        raise StackdError("service.spec.missing", f"the spec of {service.name} is not in the state")
+    shown = wanted_service(view, service_spec(view, service.name, service.stack, row.spec, present.settings))
+    _check_sense(sent, shown)
+    if sent.name != service.name:
+        raise HttpError(501, "renaming services is not supported")
+    if sent.stack != shown.stack:
+        raise HttpError(400, f"a service stays in its stack: leave its label {NAMESPACE_LABEL} as it is")
+    shown = replace(shown, spec=with_digest(shown.spec, row.spec.container.digest))
+    spec, settings = merged(row.spec, shown.spec, sent.spec), merged(present.settings, shown.settings, sent.settings)
+    who: dict[str, Any] = {"name": service.name, "principal": caller.principal, "version": service.version}
+    if spec == row.spec:
+        if settings == present.settings:
+            return []
+        if _unscaled(settings) == _unscaled(present.settings):
+            return [ScaleService(**who, replicas=settings.replicas, override=override)]
+    elif settings == present.settings and spec == msgspec.structs.replace(row.spec, force=row.spec.force + 1):
+        return [ForceUpdate(**who)]
+    digest = spec_digest(spec)
+    return [_staged(spec), SetSpec(**who, spec=digest, settings=settings, role=caller.role, override=override)]
+
+
+def _check_sense(sent: Wanted, shown: Wanted | None = None) -> None:
+    """Raises HttpError(400) for what can't work and wasn't there."""
+    known = nonsense_in(shown.spec) if shown is not None else ()
+    for sentence in nonsense_in(sent.spec):
+        if sentence not in known:
+            raise HttpError(400, sentence)
+
+
+def _unscaled(settings: ServiceSettings) -> ServiceSettings:
+    return msgspec.structs.replace(settings, replicas=0)
+
+
+def _staged(spec: TaskSpec) -> StageContent:
+    return StageContent(specs=(SpecRow(digest=spec_digest(spec), spec=spec),))
+
+
+def _answer(status: int, value: object) -> DockerAnswer:
+    return DockerAnswer(status=status, body=msgspec.json.encode(value) + b"\n")

@@ -1,0 +1,120 @@
+"""Commands that people run in tasks, and what else they ask of them. Each is an event that says who has done what."""
+
+from __future__ import annotations
+
+import secrets
+from collections.abc import AsyncIterator, Callable
+from contextlib import aclosing
+from typing import Protocol
+
+from stackd.api.agent.messages import OPENS_TASKS, RUNS_COMMANDS, CommandInput, CommandRequest
+from stackd.api.agent.task_request import read_request
+from stackd.api.control.exec import EXEC, EXEC_INPUT, ExecInputRequest, ExecPiece, ExecRequest
+from stackd.api.rpc.method import Caller, Empty
+from stackd.api.rpc.router import answers
+from stackd.base.errors import NotFound, Refused
+from stackd.base.ids import NodeId
+from stackd.engine.admit.inputs import NoteCommand
+from stackd.engine.slots.slots import is_live
+from stackd.engine.state.model import Task
+from stackd.engine.state.taskstate import TaskState
+from stackd.engine.state.values import Principal
+from stackd.engine.state.view import View
+from stackd.manager import views as present
+from stackd.manager.core.interfaces import Command
+from stackd.manager.core.lookup import PREFIX_LENGTH, no_service, node_name
+from stackd.manager.dispatcher.exec_streams import Commands, OpenCommand
+
+
+class CommandSource(Protocol):
+    """The dispatcher, as seen from here."""
+
+    def commands_of(self, node_id: NodeId) -> Commands:
+        """Those of a node. Raises Unavailable if it has no session."""
+        ...
+
+
+class ExecDesk:
+    """The part of the control service that runs commands. `command` has inputs decided on."""
+
+    def __init__(self, view: Callable[[], View], command: Command, nodes: CommandSource) -> None:
+        self._present = view
+        self._command = command
+        self._nodes = nodes
+        self._open: dict[str, tuple[OpenCommand, Principal]] = {}
+
+    @property
+    def _view(self) -> View:
+        return self._present()
+
+    @answers(EXEC)
+    async def run(self, request: ExecRequest, caller: Caller) -> AsyncIterator[ExecPiece]:
+        if not request.request and not (request.command and request.command[0]):
+            raise Refused("exec.command", "there is no command to run")
+        deed = read_request(request.request).deed if request.request else f"{request.command[0]} is run in it"
+        task = self._task(request.name)
+        name = present.task_view(self._view, task).name
+        status = self._view.node_statuses.get(task.node_id)
+        needed = OPENS_TASKS if request.request or request.detached else RUNS_COMMANDS
+        if status is None or needed not in status.description.features:
+            where = node_name(self._view, task.node_id)
+            raise Refused("exec.node", f"{where} can't do this in tasks yet", hint="bring its stackd up to date")
+        commands = self._nodes.commands_of(task.node_id)
+        if deed:
+            await self._command(NoteCommand(task=task.id, deed=deed, principal=caller.principal))
+        wanted = CommandRequest(
+            task_id=task.id,
+            argv=request.command,
+            env=request.env,
+            user=request.user,
+            working_dir=request.working_dir,
+            terminal=request.terminal,
+            rows=request.rows,
+            columns=request.columns,
+            detached=request.detached,
+            request=request.request,
+        )
+        number, running = commands.begin(wanted)
+        session = secrets.token_hex(16)
+        self._open[session] = running, caller.principal
+        try:
+            yield ExecPiece(session=session, task=name)
+            async with aclosing(running.output()) as pieces:
+                async for piece in pieces:
+                    yield ExecPiece(
+                        stream=piece.stream,
+                        data=piece.data,
+                        is_over=piece.is_over,
+                        exit_code=piece.exit_code,
+                        error=piece.error,
+                    )
+        finally:
+            del self._open[session]
+            commands.end(number)
+
+    @answers(EXEC_INPUT)
+    async def give(self, request: ExecInputRequest, caller: Caller) -> Empty:
+        running, principal = self._open.get(request.session, (None, None))
+        if running is None or principal != caller.principal:
+            raise NotFound("exec.over", "the command is over")
+        await running.send(CommandInput(data=request.data, end=request.end, rows=request.rows, columns=request.columns))
+        return Empty()
+
+    def _task(self, name: str) -> Task:
+        """The running task of this name, id or beginning of an id; of a service the first. Raises NotFound, Refused."""
+        view = self._view
+        service = view.service_named(name) or view.services.get(name)
+        if service is not None:
+            found = [task for task in view.tasks_of_service(service.id) if is_live(task)]
+        else:
+            above = view.service_named(name.rpartition(".")[0])
+            found = [task for task in view.tasks_of_service(above.id) if is_live(task)] if above is not None else []
+            found = [task for task in found if present.task_view(view, task).name == name]
+            if not found and len(name) >= PREFIX_LENGTH:
+                found = [task for task in view.tasks.values() if task.id.startswith(name)]
+        if not found:
+            raise no_service(view, name)
+        running = [task for task in found if view.status_of(task.id).state is TaskState.RUNNING]
+        if not running:
+            raise Refused("exec.not_running", f"nothing of {name} runs", hint="`stackd ps` lists what runs")
+        return min(running, key=lambda task: (task.slot, task.node_id, task.id))

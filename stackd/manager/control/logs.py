@@ -1,0 +1,140 @@
+"""Logs of several tasks as one: what is there by now, in order of time. `manager.control.follow_logs` has those to come.
+
+However much there is to read, only a window of lines per task is held: a slow reader slows the nodes' streams. Lines travel in
+blocks, which are merged line by line and go on whenever one of them is used up, or there are as many as a message may have.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import heapq
+import logging
+from collections.abc import AsyncGenerator, Iterator, Sequence
+from contextlib import AsyncExitStack, aclosing
+from dataclasses import dataclass
+from typing import Protocol
+
+from stackd.api.agent.messages import LOG_WINDOW, LogLine
+from stackd.api.control.service import LogsRequest
+from stackd.api.views import LogLineView, rfc3339
+from stackd.base.errors import StackdError, Unavailable
+from stackd.base.time import Instant
+from stackd.engine.state.model import Task
+from stackd.engine.state.store import View
+from stackd.manager import views as present
+from stackd.manager.core.lookup import node_name
+
+log = logging.getLogger(__name__)
+
+ANSWER_SECONDS = 5.0
+"""How long a node that doesn't answer holds up the lines of the others; it may be a while until it is known to be away."""
+
+Block = Sequence[LogLineView]
+
+_Timed = tuple[int, LogLineView]
+"""A line with its time in nanoseconds, which orders it; warnings have 0 and go first."""
+
+
+class LogSource(Protocol):
+    """The dispatcher, as seen from here."""
+
+    def tail_logs(self, task: Task, *, follow: bool, tail: int, since: Instant) -> AsyncGenerator[Sequence[LogLine], None]:
+        """A task's log in blocks; closing the generator ends the stream on the node. Raises Unavailable where it breaks
+        off, or if the node is away."""
+        ...
+
+
+@dataclass(frozen=True, slots=True)
+class Origin:
+    """Where lines come from, as people know it."""
+
+    task: str
+    node: str
+
+    @classmethod
+    def of(cls, view: View, task: Task, request: LogsRequest) -> Origin:
+        if request.by_id:
+            return cls(task.id, task.node_id)
+        return cls(present.task_view(view, task).name, node_name(view, task.node_id))
+
+    def line(self, line: LogLine) -> LogLineView:
+        text = line.line.decode("utf-8", "replace")
+        return LogLineView(at=rfc3339(line.at), task=self.task, node=self.node, stream=line.stream, line=text)
+
+    def warning(self, why: str) -> LogLineView:
+        return LogLineView(at=None, task=self.task, node=self.node, stream="stderr", line="", warning=why)
+
+
+def reason_of(error: Exception, task: Task) -> str:
+    """Why a log can't be read (on). A fault of ours with one task's log must not hide the others."""
+    if isinstance(error, StackdError):
+        return error.message
+    log.error("log stream broke: task=%s", task.id, exc_info=error)
+    return f"internal error: {type(error).__name__}: {error}"
+
+
+async def merge_logs(view: View, source: LogSource, tasks: Sequence[Task], request: LogsRequest) -> AsyncGenerator[Block, None]:
+    """The lines of all `tasks` in order of time. A node that is away costs one warning, not the rest."""
+    warned: set[tuple[str, str]] = set()
+    streams = [_lines(view, source, task, request, warned) for task in tasks]
+    async with AsyncExitStack() as closing:
+        for stream in streams:
+            await closing.enter_async_context(aclosing(stream))
+        merged = await closing.enter_async_context(aclosing(_in_order(streams)))
+        async for block in merged:
+            yield block
+
+
+async def _lines(
+    view: View, source: LogSource, task: Task, request: LogsRequest, warned: set[tuple[str, str]]
+) -> AsyncGenerator[Sequence[_Timed], None]:
+    """The lines of one task, no block empty; whatever goes wrong becomes a warning among them."""
+    origin = Origin.of(view, task, request)
+    try:
+        reading = source.tail_logs(task, follow=False, tail=request.tail, since=Instant(request.since_ns))
+        async with aclosing(reading) as blocks:
+            while (block := await _next(blocks)) is not None:
+                if block:
+                    yield [(line.at, origin.line(line)) for line in block]
+    except Exception as error:
+        why = reason_of(error, task)
+        if (task.node_id, why) not in warned:
+            warned.add((task.node_id, why))
+            yield [(0, origin.warning(why))]
+
+
+async def _next(blocks: AsyncGenerator[Sequence[LogLine], None]) -> Sequence[LogLine] | None:
+    """What the node sends next. Raises Unavailable if one that has all of it keeps us waiting."""
+    try:
+        async with asyncio.timeout(ANSWER_SECONDS):
+            return await anext(blocks, None)
+    except TimeoutError:
+        raise Unavailable("manager.logs.unavailable", f"the node has not answered for {ANSWER_SECONDS:.0f} s") from None
+
+
+async def _in_order(streams: Sequence[AsyncGenerator[Sequence[_Timed], None]]) -> AsyncGenerator[Block, None]:
+    """One line of each stream is looked at; the earliest goes next. Each stream is in order by itself."""
+    heads: list[tuple[int, int, LogLineView]] = []
+    rests: list[Iterator[_Timed]] = [iter(()) for _ in streams]
+
+    async def load(number: int) -> None:
+        if block := await anext(streams[number], None):
+            rests[number] = iter(block)
+            at, line = next(rests[number])
+            heapq.heappush(heads, (at, number, line))
+
+    await asyncio.gather(*map(load, range(len(streams))))
+    while heads:
+        merged: list[LogLineView] = []
+        used_up: int | None = None
+        while used_up is None and len(merged) < LOG_WINDOW:
+            _, number, line = heads[0]
+            merged.append(line)
+            if following := next(rests[number], None):
+                heapq.heapreplace(heads, (following[0], number, following[1]))
+            else:
+                heapq.heappop(heads)
+                used_up = number
+        yield merged
+        if used_up is not None:
+            await load(used_up)

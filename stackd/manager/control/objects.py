@@ -1,0 +1,235 @@
+"""Networks, configs and secrets for clients: the lists they see, and what they make and remove by hand.
+
+The content of a secret goes one way: it is sealed here and never leaves again; nothing that lists or logs can show it.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable
+from typing import TypeVar
+
+from stackd.api.control import service as control
+from stackd.api.rpc.method import Caller, Empty
+from stackd.api.rpc.router import answers
+from stackd.api.views import ConfigView, NetworkKeysView, NetworkView, SecretView, SubnetView, rfc3339
+from stackd.base.errors import NotFound, Refused
+from stackd.base.ids import BlobDigest
+from stackd.base.records import pairs
+from stackd.engine.admit.inputs import CreateFile, CreateNetwork, RemoveObject, RenewNetworkKeys, StageContent, UpdateFile
+from stackd.engine.admit.nodekeys import encrypting
+from stackd.engine.admit.references import names_in
+from stackd.engine.allocate.ipmath import space_of
+from stackd.engine.state.manifest import FileManifest
+from stackd.engine.state.model import Blob, Config, Network, Secret
+from stackd.engine.state.nodekeys import round_of
+from stackd.engine.state.status import NetworkStatus
+from stackd.engine.state.store import View
+from stackd.engine.state.values import NodeState, Principal
+from stackd.manager.core.interfaces import Command, SecretKeeper
+from stackd.manager.core.lookup import node_name
+from stackd.manager.networks.attached_containers import attachments_to
+from stackd.manager.views import service_view
+from stackd.spec.digest import blob_digest
+from stackd.spec.files import MAX_CONFIG_BYTES, MAX_SECRET_BYTES
+from stackd.spec.stack import ExternalKind
+
+T = TypeVar("T", Network, Config, Secret)
+
+
+class Objects:
+    """The part of the control service that is about networks, configs and secrets."""
+
+    def __init__(self, view: Callable[[], View], command: Command, keeper: SecretKeeper) -> None:
+        self._present = view
+        self._command = command
+        self._keeper = keeper
+
+    @property
+    def _view(self) -> View:
+        return self._present()
+
+    @answers(control.NETWORKS)
+    async def networks(self, request: Empty, caller: Caller) -> control.Networks:
+        users = Users(self._view, ExternalKind.NETWORK)
+        return control.Networks(
+            items=tuple(network_view(self._view, row, users) for row in _by_name(self._view.networks.values()))
+        )
+
+    @answers(control.CONFIGS)
+    async def configs(self, request: Empty, caller: Caller) -> control.Configs:
+        users = Users(self._view, ExternalKind.CONFIG)
+        return control.Configs(
+            items=tuple(config_view(self._view, row, users) for row in _by_name(self._view.configs.values()))
+        )
+
+    @answers(control.SECRETS)
+    async def secrets(self, request: Empty, caller: Caller) -> control.Secrets:
+        users = Users(self._view, ExternalKind.SECRET)
+        return control.Secrets(items=tuple(secret_view(row, users) for row in _by_name(self._view.secrets.values())))
+
+    @answers(control.INSPECT_CONFIG)
+    async def inspect_config(self, request: control.NameRequest, caller: Caller) -> control.ConfigDetail:
+        row = self._view.configs.get(request.name)
+        blob = self._view.blobs.get(row.digest) if row is not None else None
+        if row is None or blob is None:
+            raise NotFound("object.unknown", f'no config named "{request.name}"', hint="`stackd config ls` lists them")
+        return control.ConfigDetail(config=config_view(self._view, row, Users(self._view, ExternalKind.CONFIG)), data=blob.data)
+
+    @answers(control.CREATE_NETWORK)
+    async def create_network(self, request: control.NetworkRequest, caller: Caller) -> NetworkView:
+        await self._command(CreateNetwork(spec=request.spec, principal=caller.principal))
+        row = self._view.networks.get(request.spec.name)
+        assert row is not None
+        return network_view(self._view, row, Users(self._view, ExternalKind.NETWORK))
+
+    @answers(control.NETWORK_KEYS)
+    async def network_keys(self, request: Empty, caller: Caller) -> NetworkKeysView:
+        return network_keys_view(self._view)
+
+    @answers(control.RENEW_NETWORK_KEYS)
+    async def renew_network_keys(self, request: Empty, caller: Caller) -> NetworkKeysView:
+        await self._command(RenewNetworkKeys(principal=caller.principal))
+        return network_keys_view(self._view)
+
+    @answers(control.CREATE_CONFIG)
+    async def create_config(self, request: control.FileRequest, caller: Caller) -> ConfigView:
+        _check_size(ExternalKind.CONFIG, request.data, MAX_CONFIG_BYTES)
+        await self._create(ExternalKind.CONFIG, request, caller.principal)
+        row = self._view.configs.get(request.name)
+        assert row is not None
+        return config_view(self._view, row, Users(self._view, ExternalKind.CONFIG))
+
+    @answers(control.CREATE_SECRET)
+    async def create_secret(self, request: control.FileRequest, caller: Caller) -> SecretView:
+        _check_size(ExternalKind.SECRET, request.data, MAX_SECRET_BYTES)
+        await self._create(ExternalKind.SECRET, request, caller.principal)
+        row = self._view.secrets.get(request.name)
+        assert row is not None
+        return secret_view(row, Users(self._view, ExternalKind.SECRET))
+
+    async def _create(self, kind: ExternalKind, request: control.FileRequest, principal: Principal) -> None:
+        blob = self._blob(kind, request.data)
+        file = FileManifest(name=request.name, digest=blob.digest, labels=pairs(request.labels), template=request.template)
+        await self._command(
+            StageContent(blobs=(blob,)), CreateFile(kind=kind, file=file, principal=principal, stack=request.stack)
+        )
+
+    @answers(control.UPDATE_CONTENT)
+    async def update_content(self, request: control.ContentRequest, caller: Caller) -> control.Services:
+        """The services that use it, which are updated now."""
+        kind, data = request.kind, request.data
+        if kind is ExternalKind.NETWORK:
+            raise Refused("object.unknown", "a network has no content")
+        _check_size(kind, data, MAX_CONFIG_BYTES if kind is ExternalKind.CONFIG else MAX_SECRET_BYTES)
+        blob = self._blob(kind, data)
+        file = FileManifest(name=request.name, digest=blob.digest)
+        await self._command(StageContent(blobs=(blob,)), UpdateFile(kind=kind, file=file, principal=caller.principal))
+        view, names = self._view, Users(self._view, kind).of(request.name)
+        users = (service for name in names if (service := view.service_named(name)) is not None)
+        return control.Services(items=tuple(service_view(view, service) for service in users))
+
+    def digest_of(self, kind: ExternalKind, data: bytes) -> BlobDigest:
+        """What names this content."""
+        return blob_digest(data) if kind is ExternalKind.CONFIG else self._keeper.name_secret(data)
+
+    def _blob(self, kind: ExternalKind, data: bytes) -> Blob:
+        digest = self.digest_of(kind, data)
+        if kind is ExternalKind.CONFIG:
+            return Blob(digest=digest, data=data)
+        return Blob(digest=digest, data=self._keeper.seal_blob(data, digest), sealed=True)
+
+    @answers(control.REMOVE_OBJECT)
+    async def remove_object(self, request: control.RemoveRequest, caller: Caller) -> Empty:
+        command = RemoveObject(kind=request.kind, name=request.name, principal=caller.principal, override=request.override)
+        await self._command(command)
+        return Empty()
+
+
+def _check_size(kind: ExternalKind, data: bytes, most: int) -> None:
+    """Refuse content that is empty or too large (semantics 26)."""
+    if not 0 < len(data) <= most:
+        raise Refused("object.size", f"a {kind} holds 1 to {most} bytes, and this one {len(data)}")
+
+
+class Users:
+    """Which services use what, found in one pass over all of them."""
+
+    def __init__(self, view: View, kind: ExternalKind) -> None:
+        self._services: dict[str, list[str]] = {}
+        for service in view.services.values():
+            row = view.specs.get(service.spec)
+            if row is not None and not service.removing:
+                for name in names_in(row.spec, kind):
+                    self._services.setdefault(name, []).append(service.name)
+
+    def of(self, name: str) -> tuple[str, ...]:
+        return tuple(sorted(self._services.get(name, ())))
+
+
+def network_view(view: View, network: Network, users: Users) -> NetworkView:
+    status = view.network_statuses.get(network.id) or NetworkStatus(id=network.id, name=network.name)
+    spec = network.spec
+    return NetworkView(
+        id=network.id,
+        name=network.name,
+        stack=network.stack,
+        driver=spec.driver,
+        state="removing" if network.removing else "waiting" if status.reason else "ready",
+        message=status.error,
+        subnets=tuple(SubnetView(subnet=one.subnet, gateway=one.gateway, ip_range=one.ip_range) for one in status.pools),
+        vxlan_id=status.vni,
+        internal=spec.internal,
+        attachable=spec.attachable,
+        ipv6=spec.ipv6,
+        addresses=view.ledger.addresses.population(network.id),
+        capacity=sum(space_of(pool).capacity for pool in status.pools),
+        services=users.of(network.name),
+        labels=dict(spec.labels),
+        driver_options=dict(spec.driver_options),
+        created_at=rfc3339(network.created_at),
+        containers=attachments_to(view, network),
+    )
+
+
+def network_keys_view(view: View) -> NetworkKeysView:
+    """A node that is down gets its new key when it is back."""
+    key_round = view.cluster.key_round if view.cluster is not None else 0
+    nodes = [status for status in encrypting(view) if status.state is not NodeState.DOWN]
+    waiting = (node_name(view, status.id) for status in nodes if round_of(status) < key_round)
+    return NetworkKeysView(nodes=len(nodes), waiting=tuple(sorted(waiting)))
+
+
+def config_view(view: View, config: Config, users: Users) -> ConfigView:
+    blob = view.blobs.get(config.digest)
+    return ConfigView(
+        id=config.id,
+        name=config.name,
+        stack=config.stack,
+        state="removing" if config.removing else "ready",
+        digest=config.digest,
+        size_bytes=len(blob.data) if blob is not None else 0,
+        template=config.template,
+        services=users.of(config.name),
+        labels=dict(config.labels),
+        created_at=rfc3339(config.created_at),
+        updated_at=rfc3339(config.updated_at),
+    )
+
+
+def secret_view(secret: Secret, users: Users) -> SecretView:
+    return SecretView(
+        id=secret.id,
+        name=secret.name,
+        stack=secret.stack,
+        state="removing" if secret.removing else "ready",
+        template=secret.template,
+        driver=secret.driver,
+        services=users.of(secret.name),
+        labels=dict(secret.labels),
+        created_at=rfc3339(secret.created_at),
+        updated_at=rfc3339(secret.updated_at),
+    )
+
+
+def _by_name(rows: Iterable[T]) -> list[T]:
+    return sorted(rows, key=lambda row: row.name)

@@ -1,0 +1,53 @@
+"""Moving stacks from a swarm: has the nodes take its steps, all at once, and gathers what they say."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable
+from typing import Protocol
+
+import msgspec
+
+from stackd.api.control.swarm_migration import MOVES_STACKS, SWARM, SwarmRequest, SwarmView, SwarmViews
+from stackd.api.rpc.method import Caller
+from stackd.api.rpc.router import answers
+from stackd.base.ids import NodeId
+from stackd.engine.state.values import NodeState
+from stackd.engine.state.view import View
+from stackd.manager.core.lookup import node_name
+
+
+class SwarmSource(Protocol):
+    """The dispatcher, as seen from here."""
+
+    async def ask_swarm(self, node_id: NodeId, asked: SwarmRequest) -> SwarmView:
+        """Have a node take a step. Raises Unavailable if it doesn't answer, else what it says."""
+        ...
+
+
+class SwarmDesk:
+    """The part of the control service that asks nodes about a swarm of theirs."""
+
+    def __init__(self, view: Callable[[], View], nodes: SwarmSource) -> None:
+        self._present = view
+        self._nodes = nodes
+
+    @answers(SWARM)
+    async def swarm(self, request: SwarmRequest, caller: Caller) -> SwarmViews:
+        """Each node that can do it, and runs. Raises the first refusal, when all have answered."""
+        nodes = [
+            status.id
+            for status in self._present().node_statuses.values()
+            if status.state is NodeState.READY
+            and MOVES_STACKS in status.description.features
+            and request.node_id in ("", status.id)
+        ]
+        found = await asyncio.gather(*(self._ask(node, request) for node in nodes), return_exceptions=True)
+        for one in found:
+            if isinstance(one, BaseException):
+                raise one
+        return SwarmViews(items=tuple(one for one in found if isinstance(one, SwarmView)))
+
+    async def _ask(self, node: NodeId, request: SwarmRequest) -> SwarmView:
+        view = await self._nodes.ask_swarm(node, request)
+        return msgspec.structs.replace(view, node=node_name(self._present(), node), node_id=node)

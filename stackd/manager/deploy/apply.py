@@ -1,0 +1,112 @@
+"""Deploying by hand: what people apply, and what would come of it."""
+
+from __future__ import annotations
+
+import asyncio
+import hashlib
+import threading
+from collections.abc import Awaitable, Callable, Sequence
+
+import msgspec
+
+from stackd.api.control.service import APPLY, PLAN, ApplyRequest, ApplyResponse, PlanRequest
+from stackd.api.rpc.method import Caller
+from stackd.api.rpc.router import answers
+from stackd.api.views import PlanView
+from stackd.base.errors import Refused
+from stackd.base.records import encode
+from stackd.engine.admit.inputs import Applied, DeployRevision
+from stackd.engine.state.values import Owner
+from stackd.engine.state.view import View
+from stackd.manager.core.interfaces import FileKeeper
+from stackd.manager.core.reply import accepted
+from stackd.manager.core.writer import Writer
+from stackd.manager.deploy import plan
+from stackd.manager.deploy.image_tags import Tags
+from stackd.manager.deploy.sops import SecretFiles
+from stackd.manager.deploy.staging import Prepared, deploy, prepare
+from stackd.spec.mounts import contents_of
+from stackd.spec.stack import StackSpec
+
+OffLoop = Callable[..., Awaitable[PlanView]]
+
+
+class DeployDesk:
+    """The part of the control service that takes stack files. `off_loop` calls a function where it doesn't hold up the loop."""
+
+    def __init__(self, writer: Writer, keeper: FileKeeper, off_loop: OffLoop, tags: Tags) -> None:
+        self._writer = writer
+        self._keeper = keeper
+        self._files = SecretFiles(lambda: writer.view, keeper)
+        self._off_loop = off_loop
+        self._tags = tags
+        self._planning = asyncio.Lock()
+        """One forecast at a time: each keeps a thread busy, and the interpreter with it."""
+
+    @property
+    def _view(self) -> View:
+        return self._writer.view
+
+    @answers(APPLY)
+    async def apply(self, request: ApplyRequest, caller: Caller) -> ApplyResponse:
+        if any(any(contents_of(service.task)) for stack in request.stacks for service in stack.services):
+            message = "only a source can name files that nodes fetch from the managers"
+            raise Refused("deploy.mount.content", message, hint="follow the repository: `stackd source add`")
+        owners = [Owner(file=file) for file in request.files]
+        prepared = self._prepared(request.stacks, owners)
+        prepared = self._tags.known(prepared) if request.as_written else await self._tags.settled(prepared)
+        command = self._deployment(prepared, caller, adopt=request.adopt)
+        command = msgspec.structs.replace(
+            command,
+            base_version=request.base_version,
+            places=request.places,
+            reverts=request.reverts,
+            alone=request.alone,
+            homes=request.homes,
+        )
+        reply = accepted(await deploy(self._writer, prepared, command))
+        names = [self._view.called(stack.name, service.name) for stack in request.stacks for service in stack.services]
+        submissions = tuple(self._submission(name, reply) for name in names)
+        return ApplyResponse(revision=reply.revision, changed=reply.changed, services=tuple(names), submissions=submissions)
+
+    def _submission(self, name: str, reply: Applied) -> int:
+        """The submission with which the service is as the deployment said; 0 if another one came in the same moment."""
+        service, revision = self._view.service_named(name), self._view.revisions.get(reply.revision)
+        if service is None:
+            return 0
+        is_another = reply.changed and revision and service.id in revision.services and service.revision != revision.id
+        return 0 if is_another else service.submitted.spec_version
+
+    def _prepared(self, stacks: tuple[StackSpec, ...], owners: Sequence[Owner]) -> Prepared:
+        return prepare(zip(self._files.opened(stacks), owners, strict=True), self._keeper)
+
+    def _deployment(self, prepared: Prepared, caller: Caller, *, adopt: bool) -> DeployRevision:
+        label = hashlib.sha256(encode(prepared.manifests)).hexdigest()[:12]
+        return DeployRevision(
+            label=label,
+            source="",
+            stacks=prepared.manifests,
+            principal=caller.principal,
+            role=caller.role,
+            adopt=adopt,
+            subject="applied by hand",
+        )
+
+    @answers(PLAN)
+    async def plan(self, request: PlanRequest, caller: Caller) -> PlanView:
+        """What deploying would do. A stack that a source owns is planned as that source's next revision: that is what the
+        edited file will become."""
+        owners = [self._planned_owner(stack, file) for stack, file in zip(request.stacks, request.files, strict=True)]
+        prepared = self._tags.known(self._prepared(request.stacks, owners))
+        command = self._deployment(prepared, caller, adopt=request.adopt)
+        async with self._planning:
+            before, copy = self._writer.store.freeze().view, self._writer.store.fork()
+            abandoned, asked = threading.Event(), plan.Asked(values=caller.sees_values, brief=request.brief)
+            try:
+                return await self._off_loop(plan.make_plan, before, copy, prepared, command, abandoned.is_set, asked)
+            finally:
+                abandoned.set()
+
+    def _planned_owner(self, stack: StackSpec, file: str) -> Owner:
+        known = self._view.stacks.get(stack.name)
+        return known.owner if known is not None and known.owner.source else Owner(file=file)

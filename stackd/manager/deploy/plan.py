@@ -1,0 +1,191 @@
+"""`stackd plan`: the forecast of a deployment as people read it."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Callable
+from dataclasses import dataclass
+
+import msgspec
+
+from stackd.api.views import ChangeView, PlanStepView, PlanView, ServicePlanView, ViolationView
+from stackd.base.ids import ServiceId
+from stackd.base.time import SECOND
+from stackd.engine.admit.inputs import DeployRevision, Rejected, StageContent
+from stackd.engine.forecast import RUNNING, STOPPED, Forecast, Moment, forecast
+from stackd.engine.slots.explain import service_health
+from stackd.engine.slots.slots import is_live
+from stackd.engine.state.model import Service
+from stackd.engine.state.store import Store, View
+from stackd.engine.state.taskstate import TaskState
+from stackd.engine.state.written import base_version
+from stackd.manager import views as present
+from stackd.manager.core.lookup import node_name
+from stackd.manager.deploy.staging import Prepared
+from stackd.manager.views.warnings import warnings_of
+from stackd.spec.changes import changed_fields
+from stackd.spec.hiding import without_values
+from stackd.spec.stack import CONTAINER
+
+STEPS_SHOWN = 500
+"""Steps per service in a plan: more says nothing more to anybody."""
+
+
+@dataclass(frozen=True, slots=True)
+class Asked:
+    """How much is to be told. Without `values` a plan shows no password that is in the cluster alone; a `brief` one only says
+    what changes, and nothing is run forward for it."""
+
+    values: bool = True
+    brief: bool = False
+
+
+ALL = Asked()
+
+
+def make_plan(
+    before: View,
+    copy: Store,
+    prepared: Prepared,
+    command: DeployRevision,
+    abandoned: Callable[[], bool] = lambda: False,
+    asked: Asked = ALL,
+) -> PlanView:
+    """Run `command` forward on `copy`, a fork of the state that `before` shows, unless it is `abandoned` on the way. Neither
+    may be the live state: this runs in a thread of its own, since on a large cluster it takes many seconds."""
+    stage = StageContent(specs=prepared.specs, blobs=prepared.blobs)
+    result = forecast(copy, (stage, command), before.now, abandoned=abandoned, ahead=not asked.brief)
+    match next((reply for reply in result.replies if isinstance(reply, Rejected)), None):
+        case Rejected(message=message, hint=hint, violations=violations):
+            return PlanView(
+                base_version=base_version(before),
+                changes=False,
+                services=(),
+                prune=command.prune,
+                refused=message,
+                refused_hint=hint,
+                violations=tuple(ViolationView(**msgspec.structs.asdict(one)) for one in violations),
+            )
+        case None:
+            stacks = {stack.name for stack in command.stacks} | set(command.prune)
+            services = tuple(_service_plans(before, result, stacks, asked))
+            return PlanView(
+                base_version=base_version(before),
+                changes=any(plan.action != "unchanged" for plan in services),
+                services=services,
+                prune=command.prune,
+                warnings=tuple(one for stack in command.stacks for one in warnings_of(result.view, stack.name)),
+            )
+
+
+def _service_plans(before: View, result: Forecast, stacks: set[str], asked: Asked) -> list[ServicePlanView]:
+    old, new = _services(before, stacks), _services(result.view, stacks)
+    moments: dict[ServiceId, list[Moment]] = {}
+    for moment in result.moments:
+        moments.setdefault(moment.service_id, []).append(moment)
+    return [
+        _service_plan(before, result, old.get(name), new.get(name), moments, asked) for name in sorted(old.keys() | new.keys())
+    ]
+
+
+def _services(view: View, stacks: set[str]) -> dict[str, Service]:
+    """The services of the stacks by name; those already being removed have lost theirs."""
+    return {row.name: row.submitted for stack in stacks for row in view.services_of_stack(stack) if not row.removing}
+
+
+def _service_plan(
+    before: View,
+    result: Forecast,
+    old: Service | None,
+    new: Service | None,
+    moments: dict[ServiceId, list[Moment]],
+    asked: Asked,
+) -> ServicePlanView:
+    """What happens under one name. A service whose mode changes is another one: then there are two of that name."""
+    services = list({service.id: service for service in (old, new) if service is not None})
+    seen = sorted((moment for service in services for moment in moments.get(service, ())), key=lambda moment: moment.after)
+    counts = Counter(moment.action for moment in seen)
+    named = new or old
+    assert named is not None
+    changes = _changes(before, result.view, old, new, asked.values)
+    return ServicePlanView(
+        name=named.name,
+        stack=named.stack,
+        action=_action(old, new, changes),
+        changes=tuple(changes),
+        steps=tuple(_step(result.view, named.name, moment) for moment in seen[:STEPS_SHOWN]),
+        replaced=min(counts[RUNNING], counts[STOPPED]),
+        created=counts[RUNNING],
+        removed=counts[STOPPED],
+        lowest_running=_lowest(before, result, named),
+        wanted=present.wanted_tasks(result.view, new) if new else 0,
+        duration_seconds=round(max((result.settled_after.get(service, 0) for service in services), default=0) / SECOND, 1),
+        placement=_placement(result.view, new.id) if new else {},
+        blocked=_blocked(result, new) if new and not asked.brief else "",
+        waits=next((why.partition(" (")[0] for one in services if (why := result.waits.get(one))), ""),
+        on_node_files=_on_node_files(result.view, new) if new else (),
+    )
+
+
+def _lowest(before: View, result: Forecast, service: Service) -> int:
+    """The lowest number of running tasks the service came to; that of now if none starts or ends."""
+    running = sum(before.status_of(task.id).state is TaskState.RUNNING for task in before.tasks_of_service(service.id))
+    return result.lowest.get(service.id, running)
+
+
+def _blocked(result: Forecast, service: Service) -> str:
+    """Why the service isn't as wanted at the end."""
+    _, converged, message = service_health(result.view, service)
+    if converged:
+        return ""
+    return message if result.complete else f"not over where the forecast ends: {message}"
+
+
+def _action(old: Service | None, new: Service | None, changes: list[ChangeView]) -> str:
+    if old is None:
+        return "create"
+    if new is None:
+        return "remove"
+    if not changes:
+        return "unchanged" if old.iteration == new.iteration else "update"  # a job that runs with each deployment
+    return "scale" if all(change.field == "replicas" for change in changes) else "update"
+
+
+def _changes(before: View, after: View, old: Service | None, new: Service | None, values: bool) -> list[ChangeView]:
+    """Changed fields; a service that comes or goes has none worth listing."""
+    if old is None or new is None:
+        return []
+    old_spec = row.spec if (row := before.specs.get(old.spec)) else None
+    new_spec = row.spec if (row := after.specs.get(new.spec)) else None
+    if old_spec is not None and not values:
+        old_spec = without_values(old_spec, known=new_spec)
+    changes = (*changed_fields(old.settings, new.settings), *changed_fields(old_spec, new_spec))
+    return [ChangeView(field=field, before=was, after=will) for field, was, will in changes]
+
+
+def _on_node_files(view: View, service: Service) -> tuple[str, ...]:
+    """The nodes without an engine that a service is on which doesn't ask for its image."""
+    row = view.specs.get(service.spec)
+    if row is None or row.spec.executor == CONTAINER:
+        return ()
+    nodes = {task.node_id for task in view.tasks_of_service(service.id) if task.node_id and is_live(task)}
+    statuses = [status for node in nodes if (status := view.node_statuses.get(node)) is not None]
+    return tuple(sorted(one.description.hostname for one in statuses if "process" in one.description.executors))
+
+
+def _step(after: View, service: str, moment: Moment) -> PlanStepView:
+    node = node_name(after, moment.task.node_id)
+    return PlanStepView(
+        at_seconds=round(moment.after / SECOND, 2),
+        action=moment.action,
+        task=f"{service}.{moment.task.slot or node}",
+        node=node,
+        reason=moment.reason,
+    )
+
+
+def _placement(view: View, service: ServiceId) -> dict[str, int]:
+    """Tasks per node at the end."""
+    return dict(
+        Counter(node_name(view, task.node_id) for task in view.tasks_of_service(service) if task.node_id and is_live(task))
+    )

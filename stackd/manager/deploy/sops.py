@@ -1,0 +1,114 @@
+"""Secrets that came encrypted by SOPS: opened by the manager that leads, in its memory, before anything else looks at them.
+
+What a file says is sealed again at once, with the cluster's key. Nothing else of it is kept: not in the mirror of a repository,
+not in a message, not in the log.
+"""
+
+from __future__ import annotations
+
+import hashlib
+from collections import OrderedDict
+from collections.abc import Callable, Iterable, Sequence
+
+import msgspec
+
+from stackd.base.errors import Position, Problem, SpecErrors, StackdError
+from stackd.base.ids import BlobDigest
+from stackd.engine.state.values import FileKey
+from stackd.engine.state.view import View
+from stackd.manager.core.interfaces import FileKeeper
+from stackd.security.keys import Purpose
+from stackd.security.sops.file import EncryptedFile
+from stackd.spec.encrypted import parted
+from stackd.spec.files import MAX_SECRET_BYTES
+from stackd.spec.nodes import nearest
+from stackd.spec.stack import SecretSpec, StackSpec
+
+REMEMBERED = 4096
+"""Opened files that are known again, sealed, at the next look at their source: opening one takes a millisecond."""
+
+
+class SecretFiles:
+    """Opens the secrets of stacks with the keys that the cluster has at that moment."""
+
+    def __init__(self, view: Callable[[], View], keeper: FileKeeper) -> None:
+        self._view = view
+        self._keeper = keeper
+        self._known: OrderedDict[bytes, tuple[BlobDigest, bytes]] = OrderedDict()
+
+    def opened(self, stacks: Iterable[StackSpec]) -> tuple[StackSpec, ...]:
+        """The stacks with all secrets in the clear. Raises SpecErrors with everything that can't be opened."""
+        problems: list[Problem] = []
+        found = tuple(self._stack(stack, problems) for stack in stacks)
+        if problems:
+            raise SpecErrors(dict.fromkeys(problems))
+        return found
+
+    def _stack(self, stack: StackSpec, problems: list[Problem]) -> StackSpec:
+        if not any(secret.encrypted for secret in stack.secrets):
+            return stack
+        secrets = []
+        for secret in stack.secrets:
+            try:
+                data = self._remembered(secret) if secret.encrypted else secret.data
+                secrets.append(msgspec.structs.replace(secret, data=data, encrypted=""))
+            except StackdError as error:
+                place = error.position or Position(parted(secret.encrypted)[0])
+                problems.append(Problem(error.code, error.message, place, error.hint))
+        return msgspec.structs.replace(stack, secrets=tuple(secrets))
+
+    def _remembered(self, secret: SecretSpec) -> bytes:
+        """What the secret holds. Whatever could lead to another result is part of what it is remembered by."""
+        keys = file_keys(self._view())
+        said = (secret.encrypted, *(key.recipient for key in keys))
+        name = hashlib.sha256("\0".join(said).encode(errors="surrogateescape") + b"\0" + secret.data).digest()
+        if name in self._known:
+            self._known.move_to_end(name)
+            digest, sealed = self._known[name]
+            return self._keeper.open_blob(sealed, digest)
+        data = _content(secret, identities(keys, self._keeper))
+        digest = self._keeper.name_secret(data)
+        self._known[name] = digest, self._keeper.seal_blob(data, digest)
+        if len(self._known) > REMEMBERED:
+            self._known.popitem(last=False)
+        return data
+
+
+def file_keys(view: View) -> tuple[FileKey, ...]:
+    return view.cluster.file_keys if view.cluster is not None else ()
+
+
+def identities(keys: Iterable[FileKey], keeper: FileKeeper) -> tuple[str, ...]:
+    """The private keys, the one in use first. Raises StackdError("security.seal.broken")."""
+    sealer = keeper.sealer(Purpose.FILE_KEY)
+    return tuple(reversed([sealer.open(key.sealed, key.recipient.encode()).decode() for key in keys]))
+
+
+def _content(secret: SecretSpec, identities: Sequence[str]) -> bytes:
+    path, value = parted(secret.encrypted)
+    file = EncryptedFile(secret.data, path)
+    key = file.data_key(identities)
+    if key is None:
+        raise _no_key(file, has_keys=bool(identities))
+    opened = file.open(key)
+    data = opened.values.get(value) if value else opened.content
+    if data is None:
+        close = nearest(value, opened.values)
+        hint = f'did you mean "{close}"?' if close else "names are joined by dots: db.password"
+        raise StackdError("secret.file.value", f'there is no single value "{value}" in it', hint=hint)
+    if not data:
+        raise StackdError("spec.file.empty", "it holds nothing", hint="a secret holds at least one byte")
+    if len(data) > MAX_SECRET_BYTES:
+        raise StackdError("spec.file.too_large", f"it holds {len(data)} bytes; the limit is {MAX_SECRET_BYTES}")
+    return data
+
+
+def _no_key(file: EncryptedFile, *, has_keys: bool) -> StackdError:
+    names = ", ".join(file.about.recipients[:3])
+    why = "another key than the cluster has" if has_keys else "the cluster has no key for files yet"
+    hint = (
+        "`stackd secret keygen --show` prints the cluster's key, and `stackd secret keygen --import FILE` gives it yours"
+        if has_keys
+        else "`stackd secret keygen` makes one, and with `--import FILE` takes yours"
+    )
+    return StackdError("secret.file.no_key", f"it is encrypted for {names}: {why}", hint=hint)

@@ -1,0 +1,59 @@
+"""The keys that files in sources are encrypted for, as people make and use them.
+
+The private halves stay in the replicated state, sealed. A person who edits a file is given the key of that file alone.
+"""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Awaitable, Callable
+
+from stackd.api.control import service as control
+from stackd.api.rpc.method import Caller, Empty
+from stackd.api.rpc.router import answers
+from stackd.api.views import FileKeyView, rfc3339
+from stackd.base.errors import Refused
+from stackd.engine.admit.inputs import AddFileKey
+from stackd.engine.state.values import FileKey
+from stackd.engine.state.view import View
+from stackd.manager.core.interfaces import FileKeeper
+from stackd.manager.deploy.sops import file_keys, identities
+from stackd.security import age
+from stackd.security.keys import Purpose
+
+log = logging.getLogger(__name__)
+
+
+class FileKeyDesk:
+    """The part of the control service that is about keys of files. `command` has an input decided on, and raises Refused."""
+
+    def __init__(self, view: Callable[[], View], command: Callable[[AddFileKey], Awaitable[None]], keeper: FileKeeper) -> None:
+        self._view = view
+        self._command = command
+        self._keeper = keeper
+
+    @answers(control.FILE_KEYS)
+    async def file_keys(self, request: Empty, caller: Caller) -> control.FileKeys:
+        keys = reversed(file_keys(self._view()))
+        return control.FileKeys(
+            items=tuple(FileKeyView(recipient=key.recipient, created_at=rfc3339(key.created_at)) for key in keys)
+        )
+
+    @answers(control.ADD_FILE_KEY)
+    async def add_file_key(self, request: control.AddFileKeyRequest, caller: Caller) -> control.FileKeys:
+        """Raises StackdError("security.age.key") for an identity that is none."""
+        identity = request.identity or age.new_identity()
+        recipient = age.recipient_of(identity)
+        sealed = self._keeper.sealer(Purpose.FILE_KEY).seal(identity.encode(), recipient.encode())
+        key = FileKey(recipient=recipient, sealed=sealed, created_at=self._view().now)
+        await self._command(AddFileKey(key=key, principal=caller.principal, only_first=request.only_first))
+        return await self.file_keys(Empty(), caller)
+
+    @answers(control.OPEN_FILE_KEY)
+    async def open_file_key(self, request: control.OpenFileKeyRequest, caller: Caller) -> control.OpenedFileKey:
+        key = age.decrypt(request.messages, identities(file_keys(self._view()), self._keeper))
+        if key is None:
+            hint = "`stackd secret keygen --show` prints the keys that the cluster has"
+            raise Refused("secret.file.no_key", "the cluster has none of the keys that open this file", hint=hint)
+        log.info("key of an encrypted file opened: who=%s", caller.principal)
+        return control.OpenedFileKey(key=key)

@@ -1,0 +1,200 @@
+"""Turns loaded stacks into what the writer loop takes: staged content, then one small manifest.
+
+Specs and contents are content-addressed and staged ahead in pieces that fit an entry; what the state already holds is not
+sent again. The manifest flips the whole revision or nothing. Secrets are named by an HMAC under the cluster's key and
+sealed before they leave this module; their plain content is in no input.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from typing import NamedTuple, Protocol
+
+import msgspec
+
+from stackd.base.errors import Refused
+from stackd.base.ids import BlobDigest, SpecDigest
+from stackd.base.records import encode
+from stackd.engine.admit.inputs import DeployRevision, Input, Rejected, Reply, StageContent
+from stackd.engine.state.manifest import FileManifest, ServiceManifest, StackManifest
+from stackd.engine.state.model import Blob, SpecRow
+from stackd.engine.state.store import View
+from stackd.engine.state.values import Owner
+from stackd.manager.core.interfaces import SecretKeeper
+from stackd.spec.digest import blob_digest, spec_digest
+from stackd.spec.stack import ConfigSpec, ExternalKind, FileRef, SecretSpec, ServiceSpec, StackSpec
+
+STAGE_BYTES = 256 * 1024
+"""Content per staging entry (a single larger blob has one of its own). A piece that is no larger together with its manifest
+travels with it: both and what the engine decides on them fit into one entry."""
+
+STAGE_ATTEMPTS = 3
+"""Unreferenced content may be collected between staging and deploying; then it is staged again, this often."""
+
+
+class Submitter(Protocol):
+    """The writer loop, as intake sees it."""
+
+    @property
+    def view(self) -> View: ...
+
+    async def submit_all(self, inputs: Sequence[Input]) -> tuple[Reply, ...]: ...
+
+
+class Prepared(msgspec.Struct, frozen=True, kw_only=True):
+    """Stacks ready to deploy: their manifests and all the content these name."""
+
+    manifests: tuple[StackManifest, ...]
+    specs: tuple[SpecRow, ...]
+    blobs: tuple[Blob, ...]
+
+
+def prepare(stacks: Iterable[tuple[StackSpec, Owner]], keeper: SecretKeeper) -> Prepared:
+    """Name, seal and address everything in `stacks`. What is external keeps no digest: the engine fills in what the cluster
+    has. Digests that `stacks` come with count for nothing: whoever knows that of somebody's secret could read it. Raises
+    Refused if a service names a config or secret that its stack neither has nor declares external."""
+    return _joined([_prepared(stack, owner, keeper) for stack, owner in stacks])
+
+
+class Preparing:
+    """Prepares the stacks of one source again and again: of 500 mostly one has changed. `keeper`: see `prepare`."""
+
+    def __init__(self, keeper: SecretKeeper) -> None:
+        self._keeper = keeper
+        self._known: dict[str, tuple[StackSpec, Owner, Prepared]] = {}
+
+    def prepare(self, stacks: Iterable[tuple[StackSpec, Owner]]) -> Prepared:
+        """What `prepare` gives. A stack is known again if it is the very object that was given before."""
+        self._known = {stack.name: self._prepared(stack, owner) for stack, owner in stacks}
+        return _joined([prepared for _, _, prepared in self._known.values()])
+
+    def _prepared(self, stack: StackSpec, owner: Owner) -> tuple[StackSpec, Owner, Prepared]:
+        known = self._known.get(stack.name)
+        if known is not None and known[0] is stack and known[1] == owner:
+            return known
+        return stack, owner, _prepared(stack, owner, self._keeper)
+
+
+def _joined(parts: Sequence[Prepared]) -> Prepared:
+    specs = {row.digest: row for part in parts for row in part.specs}
+    blobs = {row.digest: row for part in parts for row in part.blobs}
+    manifests = tuple(manifest for part in parts for manifest in part.manifests)
+    return Prepared(manifests=manifests, specs=tuple(specs.values()), blobs=tuple(blobs.values()))
+
+
+def _prepared(stack: StackSpec, owner: Owner, keeper: SecretKeeper) -> Prepared:
+    specs: dict[SpecDigest, SpecRow] = {}
+    blobs: dict[BlobDigest, Blob] = {}
+    secrets = _seal(stack, keeper, blobs)
+    configs = {config.name: blob_digest(config.data) for config in stack.configs}
+    for config in stack.configs:
+        blobs[configs[config.name]] = Blob(digest=configs[config.name], data=config.data)
+    known = _Known(
+        {one.name: BlobDigest("") for one in stack.externals if one.kind is ExternalKind.CONFIG} | configs,
+        {one.name: BlobDigest("") for one in stack.externals if one.kind is ExternalKind.SECRET} | secrets,
+    )
+    manifest = StackManifest(
+        name=stack.name,
+        owner=owner,
+        services=tuple(_manifest(service, known, specs) for service in stack.services),
+        networks=stack.networks,
+        configs=tuple(_config(config, configs[config.name]) for config in stack.configs),
+        secrets=tuple(_secret(secret, secrets[secret.name]) for secret in stack.secrets),
+        externals=stack.externals,
+    )
+    return Prepared(manifests=(manifest,), specs=tuple(specs.values()), blobs=tuple(blobs.values()))
+
+
+class _Known(NamedTuple):
+    """The digests of what a stack's services may name, by name."""
+
+    configs: Mapping[str, BlobDigest]
+    secrets: Mapping[str, BlobDigest]
+
+
+def _config(config: ConfigSpec, digest: BlobDigest) -> FileManifest:
+    return FileManifest(name=config.name, digest=digest, labels=config.labels, template=config.template)
+
+
+def _secret(secret: SecretSpec, digest: BlobDigest) -> FileManifest:
+    return FileManifest(
+        name=secret.name,
+        digest=digest,
+        labels=secret.labels,
+        template=secret.template,
+        driver=secret.driver,
+        driver_options=secret.driver_options,
+    )
+
+
+def _seal(stack: StackSpec, keeper: SecretKeeper, blobs: dict[BlobDigest, Blob]) -> dict[str, BlobDigest]:
+    """Seal the stack's secrets into `blobs`; their digests by name. One that a driver provides has none."""
+    names: dict[str, BlobDigest] = {}
+    for secret in stack.secrets:
+        if secret.driver:
+            names[secret.name] = BlobDigest("")
+            continue
+        digest = names[secret.name] = keeper.name_secret(secret.data)
+        if digest not in blobs:
+            blobs[digest] = Blob(digest=digest, data=keeper.seal_blob(secret.data, digest), sealed=True)
+    return names
+
+
+def _manifest(service: ServiceSpec, known: _Known, specs: dict[SpecDigest, SpecRow]) -> ServiceManifest:
+    container = service.task.container
+    configs = tuple(_named("config", ref, known.configs) for ref in container.configs)
+    secrets = tuple(_named("secret", ref, known.secrets) for ref in container.secrets)
+    container = msgspec.structs.replace(container, configs=configs, secrets=secrets)
+    task = msgspec.structs.replace(service.task, container=container)
+    digest = spec_digest(task)
+    specs[digest] = SpecRow(digest=digest, spec=task)
+    return ServiceManifest(name=service.name, spec=digest, settings=service.settings)
+
+
+def _named(kind: str, ref: FileRef, known: Mapping[str, BlobDigest]) -> FileRef:
+    if ref.source not in known:
+        raise Refused("deploy.content.missing", f'the stack names the {kind} "{ref.source}" but has no content for it')
+    return msgspec.structs.replace(ref, digest=known[ref.source])
+
+
+def staging(prepared: Prepared, view: View) -> Iterator[StageContent]:
+    """What of the content the state lacks, in pieces that fit an entry."""
+    specs: list[SpecRow] = []
+    blobs: list[Blob] = []
+    size = 0
+    rows: tuple[SpecRow | Blob, ...] = (*prepared.specs, *prepared.blobs)
+    for row in rows:
+        if row.key in (view.specs if isinstance(row, SpecRow) else view.blobs):
+            continue
+        row_size = len(encode(row))
+        if size and size + row_size > STAGE_BYTES:
+            yield StageContent(specs=tuple(specs), blobs=tuple(blobs))
+            specs, blobs, size = [], [], 0
+        size += row_size
+        if isinstance(row, SpecRow):
+            specs.append(row)
+        else:
+            blobs.append(row)
+    if specs or blobs:
+        yield StageContent(specs=tuple(specs), blobs=tuple(blobs))
+
+
+async def deploy(writer: Submitter, prepared: Prepared, command: DeployRevision) -> Reply:
+    """Stage what is missing, then deploy. A small stack is one entry: the last piece travels with the manifest. Raises what
+    the writer raises."""
+    for _attempt in range(STAGE_ATTEMPTS - 1):
+        reply = await _deploy_once(writer, prepared, command)
+        if not (isinstance(reply, Rejected) and reply.code == "deploy.content.missing"):
+            return reply
+    return await _deploy_once(writer, prepared, command)
+
+
+async def _deploy_once(writer: Submitter, prepared: Prepared, command: DeployRevision) -> Reply:
+    pieces = list(staging(prepared, writer.view))
+    along = pieces[-1:] if pieces and len(encode(pieces[-1])) + len(encode(command)) <= STAGE_BYTES else []
+    for piece in pieces[: len(pieces) - len(along)]:
+        (staged,) = await writer.submit_all((piece,))
+        if isinstance(staged, Rejected):
+            return staged
+    *staged_along, reply = await writer.submit_all((*along, command))
+    return next((one for one in staged_along if isinstance(one, Rejected)), reply)

@@ -1,0 +1,409 @@
+"""Tells agents what to run and takes in what they report.
+
+One session per node: the agent's `Hello` registers the node, then a complete set of assignments goes out, then increments
+whenever an applied entry touched a task of the node. Increments and reports form their batches by themselves while the
+one before is under way; there are no timers but the heartbeat's. The dispatcher decides nothing and keeps nothing: a
+session that ends for any reason is followed by one that starts over.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from collections.abc import AsyncGenerator, Iterable, Sequence
+from contextlib import aclosing
+from itertools import count
+
+from stackd.api.agent.messages import FromAgent, FromManager, Goodbye, Hello, LogLine, Welcome
+from stackd.api.control.swarm_migration import SwarmRequest, SwarmView
+from stackd.api.rpc.stream import Stream, StreamClosed
+from stackd.base.errors import StackdError, Unavailable
+from stackd.base.ids import NodeId, TaskId
+from stackd.base.time import SECOND, Duration, Instant
+from stackd.engine.admit.inputs import RegisterNode, Rejected
+from stackd.engine.state.model import Authority, Cluster, Guest, Node, Task
+from stackd.engine.state.status import NodeStatus, TaskStatus, Volume
+from stackd.engine.state.store import Changes
+from stackd.engine.state.values import NodeState
+from stackd.engine.state.view import View
+from stackd.manager.core.interfaces import OpenBlob, Submit
+from stackd.manager.dispatcher.assignments import NodeAssignments
+from stackd.manager.dispatcher.exec_streams import Commands
+from stackd.manager.dispatcher.liveness import Liveness
+from stackd.manager.dispatcher.node_config import managers_of, standing_of
+from stackd.manager.dispatcher.session import SPANNING, AgentSession, HeartbeatFailure, Now, remark_on
+from stackd.manager.dispatcher.volume_streams import VolumeWorks
+from stackd.manager.ingress.routes import Sites
+from stackd.manager.networks.acks import Audience, Present, is_to_end, served_by_others
+from stackd.manager.networks.draining import Withdrawals
+from stackd.manager.networks.node_updates import Directory, NodeNews
+from stackd.manager.networks.routing_mesh import Entrances
+from stackd.net.desired_state import Known, NetworkSight, known_after
+
+log = logging.getLogger(__name__)
+
+HEARTBEAT = Duration(5 * SECOND)
+"""How often agents say that they are alive (semantics 16)."""
+
+GRACE_HEARTBEATS = 3
+"""Missing this many in a row means that the node is down."""
+
+HELLO_SECONDS = 10.0
+"""A stream that doesn't say who it is within this is closed."""
+
+_REMOVED = "the node was removed from the cluster"
+
+STOP_SECONDS = 2.0
+"""How long `stop` waits for the agents to hear the goodbye."""
+
+
+class Dispatcher:
+    """All sessions of this manager. Build it before the first entry is applied and have `notice` told of each."""
+
+    def __init__(
+        self,
+        view: View,
+        submit: Submit,
+        open_blob: OpenBlob,
+        heartbeat: Duration = HEARTBEAT,
+        now: Now | None = None,
+    ) -> None:
+        self._view = view
+        self._submit = submit
+        self._open_blob = open_blob
+        self._heartbeat = heartbeat
+        self._now = now
+        self._grace_seconds = GRACE_HEARTBEATS * heartbeat / SECOND
+        self._liveness = Liveness(submit, self._grace_seconds)
+        self._sessions: dict[NodeId, AgentSession] = {}
+        self._directory = Directory(view)
+        self._entrances = Entrances(view)
+        self._sites = Sites(view, open_blob)
+        self._audience = Audience()
+        self._withdrawals = Withdrawals(self.settled, self._let_stop, self._give_up)
+        self._node_of = {task.id: task.node_id for task in view.tasks.values() if task.node_id}
+        self._node_of |= {guest.id: guest.node_id for guest in view.guests.values()}
+        self._serving: set[asyncio.Event] = set()
+        self._numbers = count(1)
+        self._stopping: Goodbye | None = None
+        self._managers = managers_of(view)
+
+    def settle_seconds(self, share: float) -> float:
+        """Within which time this share of the last changes of networks and published ports was in the kernel of all nodes."""
+        return self._withdrawals.seconds(share)
+
+    @property
+    def agents(self) -> int:
+        """How many nodes have a session."""
+        return len(self._sessions)
+
+    async def run(self) -> None:
+        """Watch over nodes that are out of touch, until cancelled."""
+        self._take_up_withdrawals()
+        known = (status.id for status in self._view.node_statuses.values() if status.state != NodeState.DOWN)
+        self._liveness.expect(node_id for node_id in known if node_id not in self._sessions)
+        for status in self._view.node_statuses.values():
+            self._look_at_manager(status)
+        await self._liveness.run()
+
+    async def serve(
+        self,
+        stream: Stream[FromAgent, FromManager],
+        *,
+        address: str = "",
+        node: Node | None = None,
+        peer: NodeId | None = None,
+    ) -> None:
+        """Hold one session until it ends. `node` is what to create if the node is unknown and may join; `peer` is who is at
+        the other end, where a certificate says so."""
+        over = asyncio.Event()
+        self._serving.add(over)
+        try:
+            hello = await self._hello(stream)
+            if peer is not None and hello.node_id != peer:
+                raise StackdError("manager.session.forged", f"node {peer} says that it is {hello.node_id}")
+            await self._attend(hello, stream, address, node)
+        except StackdError as error:
+            log.info("session over: reason=%s", error.message)
+            await _say_goodbye(stream, self._stopping or Goodbye(reason=error.message))
+        except Exception:
+            log.exception("session broke")
+        finally:
+            self._serving.discard(over)
+            over.set()
+            await stream.close()
+
+    def notice(self, changes: Changes) -> None:
+        """An entry was applied: remember which sessions it concerns."""
+        for row in changes.puts:
+            match row:
+                case Task() | Guest() if row.node_id:
+                    self._node_of[row.id] = row.node_id
+                    self._touch(row.node_id, row.id)
+                case NodeStatus() if row.state is NodeState.UNKNOWN and (session := self._sessions.get(row.id)):
+                    session.end("a new leader has to hear from every node")
+                case NodeStatus() if row.state is NodeState.DOWN:
+                    self._dismiss(row.id)
+                case TaskStatus() if node_id := self._node_of.get(row.id):
+                    self._touch(node_id, row.id)
+                case Volume(removing=True) if session := self._sessions.get(row.node_id):
+                    session.remove_volume(row.name)
+                case Cluster():
+                    for session in self._sessions.values():
+                        session.register_again()
+                        session.touch_images()
+                case _:
+                    pass
+        for table, key in changes.deletes:
+            if table in ("tasks", "guests") and (node_id := self._node_of.pop(TaskId(key), None)):
+                self._touch(node_id, TaskId(key))
+            elif table == "nodes":
+                self._dismiss(NodeId(key))
+                if session := self._sessions.get(NodeId(key)):
+                    session.end(_REMOVED)
+        if changed := self._directory.notice(changes):
+            for session in self._sessions.values():
+                session.touch_services(changed, changes.index)
+        if doors := self._entrances.notice(changes):
+            for session in self._sessions.values():
+                session.touch_doors(doors, changes.index)
+        if names := self._sites.notice(changes):
+            for session in self._sessions.values():
+                session.touch_names(names, changes.index)
+        if (changed or doors or names) and self._present:
+            self._withdrawals.note(changes.index)
+        self._hold_back((row for row in changes.puts if isinstance(row, Task)), changes.index)
+        self._review(changes)
+
+    def _take_up_withdrawals(self) -> None:
+        """Of what the leader before us has decided, nodes may not have heard yet: tasks that are to stop go on until all are in
+        touch again, or for a while."""
+        for status in self._view.node_statuses.values():
+            if status.id not in self._sessions and SPANNING & set(status.description.features):
+                self._miss(status.id)
+        self._hold_back(self._view.tasks.values(), 0)
+
+    def _hold_back(self, tasks: Iterable[Task], index: int) -> None:
+        """Running tasks that are to stop since the entry `index` go on until no node sends them new connections."""
+        stopping = [task for task in tasks if is_to_end(self._view, task)]
+        has_entry = any(session.is_entry for session in self._sessions.values())
+        if stopping and (has_entry or self._audience.is_several(self._present)):
+            self._withdrawals.hold(served_by_others(self._view, stopping), index)
+
+    @property
+    def _present(self) -> Present:
+        known = ((node_id, session.confirmations) for node_id, session in self._sessions.items())
+        return {node_id: one for node_id, one in known if one is not None}
+
+    def settled(self) -> float:
+        """The entry up to which all nodes have confirmed what they were told."""
+        return self._audience.settled(self._present)
+
+    def _give_up(self, index: int) -> None:
+        late = self._audience.give_up(self._present, index)
+        if late and self._stopping is None:
+            log.warning("tasks stop though nodes may still send them clients: nodes=%s", ",".join(sorted(late)))
+
+    def _miss(self, node_id: NodeId) -> None:
+        """A node of the audience is out of touch."""
+        status = self._view.node_statuses.get(node_id)
+        if status is not None and status.state is not NodeState.DOWN:
+            self._audience.leave(node_id)
+
+    def _dismiss(self, node_id: NodeId) -> None:
+        """A node is down or was removed: nobody waits for it any more."""
+        self._audience.drop(node_id)
+        self._withdrawals.look()
+
+    def _let_stop(self, task_id: TaskId) -> None:
+        if node_id := self._node_of.get(task_id):
+            self._touch(node_id, task_id)
+
+    def _look_at_manager(self, status: NodeStatus) -> None:
+        if status.manager is not None and not status.manager.reachable:
+            self._liveness.unreachable(status.id)
+
+    def _review(self, changes: Changes) -> None:
+        """Tell the nodes whose standing in the cluster has changed."""
+        rows = [row for row in changes.puts if isinstance(row, Authority | Node | NodeStatus)]
+        for row in rows:
+            if isinstance(row, NodeStatus):
+                self._look_at_manager(row)
+        if any(isinstance(row, NodeStatus) for row in rows) or any(table == "node_statuses" for table, _ in changes.deletes):
+            former, self._managers = self._managers, managers_of(self._view)
+            everyone = former != self._managers
+        else:
+            everyone = False
+        if everyone or any(isinstance(row, Authority) for row in rows):
+            concerned = set(self._sessions)
+        else:
+            concerned = {row.id for row in rows if not isinstance(row, Authority)}
+        for node_id in concerned & self._sessions.keys():
+            self._sessions[node_id].stand(standing_of(self._view, node_id, self._managers))
+
+    def networks_of(self, node_id: NodeId) -> Known:
+        """What a node is to know of its networks; nothing if it doesn't take part."""
+        session = self._sessions.get(node_id)
+        if session is None or not session.knows_networks:
+            return {}
+        return known_after({}, NodeNews(self._view, node_id, self._directory).complete())
+
+    async def ask_networks(self, node_id: NodeId) -> tuple[NetworkSight, ...]:
+        """How a node's networks are. Raises Unavailable if it doesn't say."""
+        if session := self._sessions.get(node_id):
+            return await session.ask_networks()
+        raise Unavailable("manager.node.silent", "the node is not connected")
+
+    async def ask_swarm(self, node_id: NodeId, asked: SwarmRequest) -> SwarmView:
+        """Have a node take a step of a move from a swarm. Raises Unavailable if it doesn't answer, else what it says."""
+        if session := self._sessions.get(node_id):
+            return await session.ask_swarm(asked)
+        raise Unavailable("manager.node.silent", "the node is not connected")
+
+    def commands_of(self, node_id: NodeId) -> Commands:
+        """The commands that people run in tasks of a node. Raises Unavailable if it has no session."""
+        if session := self._sessions.get(node_id):
+            return session.commands
+        raise Unavailable("manager.node.silent", "the node is not connected")
+
+    def works_of(self, node_id: NodeId) -> VolumeWorks:
+        """What a node does with the contents of its volumes. Raises Unavailable if it has no session."""
+        if session := self._sessions.get(node_id):
+            return session.volume_works
+        raise Unavailable("manager.node.silent", "the node is not connected")
+
+    async def tail_logs(
+        self, task: Task, *, follow: bool, tail: int, since: Instant
+    ) -> AsyncGenerator[Sequence[LogLine], None]:
+        """A task's log from its node, in blocks. Raises Unavailable where it breaks off, or if the node has no
+        session."""
+        session = self._sessions.get(task.node_id)
+        if session is None:
+            where = f"node {task.node_id} is not connected" if task.node_id else "the task is not on any node yet"
+            raise Unavailable("manager.logs.unavailable", where)
+        async with aclosing(session.tails.read(task.id, follow=follow, tail=tail, since=since)) as blocks:
+            async for block in blocks:
+                yield block
+
+    async def stop(self, reason: str = "the manager is stopping", leader: str = "") -> None:
+        """End all sessions and open no more; the nodes are not reported as gone."""
+        self._stopping = Goodbye(reason=reason, leader=leader)
+        for session in self._sessions.values():
+            session.end(reason)
+        try:
+            async with asyncio.timeout(STOP_SECONDS):
+                while self._serving:
+                    await next(iter(self._serving)).wait()
+        except TimeoutError:
+            log.info("not every agent heard the goodbye: seconds=%s", STOP_SECONDS)
+
+    async def _hello(self, stream: Stream[FromAgent, FromManager]) -> Hello:
+        if self._stopping:
+            raise StreamClosed(self._stopping.reason)
+        try:
+            async with asyncio.timeout(HELLO_SECONDS):
+                first = await stream.receive()
+        except TimeoutError:
+            raise StackdError("manager.session.no_hello", "the agent does not say who it is") from None
+        if not isinstance(first, Hello):
+            raise StackdError("manager.session.no_hello", "the agent's first message was no hello")
+        if self._stopping:  # meanwhile: the sessions that `stop` ends are those that it finds
+            raise StreamClosed(self._stopping.reason)
+        return first
+
+    async def _attend(self, hello: Hello, stream: Stream[FromAgent, FromManager], address: str, node: Node | None) -> None:
+        """The session of a node that has said who it is. It takes the place of an older one before anything else, so
+        that whatever still becomes of that one is no verdict on the node."""
+        assignments = NodeAssignments(self._view, hello.node_id, self._open_blob, self._withdrawals)
+        networks = NodeNews(self._view, hello.node_id, self._directory)
+        session = AgentSession(
+            hello,
+            stream,
+            assignments,
+            networks,
+            self._entrances,
+            self._sites,
+            self._submit,
+            self._grace_seconds,
+            address,
+            self._now,
+            self._withdrawals.look,
+        )
+        if former := self._sessions.get(hello.node_id):
+            former.end("a newer session of this node has opened")
+        self._sessions[hello.node_id] = session
+        self._audience.come(hello.node_id)
+        self._liveness.opened(hello.node_id)
+        why: StackdError | None = None
+        try:
+            await self._register(hello, address, node)
+            for copy in self._view.volumes_on(hello.node_id):
+                if copy.removing:
+                    session.remove_volume(copy.name)
+            await session.run(self._welcome(hello.node_id))
+        except StackdError as error:
+            why = error
+            raise
+        finally:
+            self._forget(session, silent=isinstance(why, HeartbeatFailure))
+
+    def _welcome(self, node_id: NodeId) -> Welcome:
+        cluster = self._view.cluster
+        lease = cluster.lease_ns if cluster is not None else Duration(0)
+        standing = standing_of(self._view, node_id, self._managers)
+        return Welcome(session=str(next(self._numbers)), heartbeat_ns=self._heartbeat, lease_ns=lease, standing=standing)
+
+    async def _register(self, hello: Hello, address: str, node: Node | None) -> None:
+        """Make the node known and READY."""
+        registration = RegisterNode(
+            id=hello.node_id,
+            description=hello.description,
+            address=address,
+            node=node,
+            certificate=hello.certificate,
+            version=hello.version,
+            trouble=hello.trouble,
+            remark=remark_on(hello, self._now),
+        )
+        reply = await self._submit(registration)
+        if isinstance(reply, Rejected):
+            raise StackdError(reply.code, reply.message)
+        if hello.node_id not in self._view.nodes:  # a removal in the same entry leaves no trace that `notice` could see
+            raise StackdError("node.unknown", _REMOVED)
+
+    def _forget(self, session: AgentSession, *, silent: bool) -> None:
+        if self._sessions.get(session.node_id) is not session:
+            return
+        del self._sessions[session.node_id]
+        if session.confirmations is not None:
+            self._miss(session.node_id)
+        if self._stopping:
+            return
+        if silent:
+            self._liveness.silent(session.node_id)
+        else:
+            self._liveness.lost(session.node_id, "the node's connection was lost", session.heard_at)
+
+    def _touch(self, node_id: NodeId, task_id: TaskId) -> None:
+        if session := self._sessions.get(node_id):
+            session.touch(task_id)
+
+
+async def turn_away(stream: Stream[FromAgent, FromManager], goodbye: Goodbye) -> None:
+    """Send an agent away that has just opened a stream. It speaks first: a stream that ended while its hello is under way would
+    take the goodbye, and where the leader is, with it."""
+    try:
+        async with asyncio.timeout(STOP_SECONDS):
+            await stream.receive()
+    except (StackdError, TimeoutError):
+        pass  # whatever it has to say, it isn't for this manager
+    await _say_goodbye(stream, goodbye)
+    await stream.close()
+
+
+async def _say_goodbye(stream: Stream[FromAgent, FromManager], goodbye: Goodbye) -> None:
+    try:
+        async with asyncio.timeout(STOP_SECONDS):
+            await stream.send(goodbye)
+    except (StreamClosed, TimeoutError):
+        pass  # it has gone, or doesn't listen

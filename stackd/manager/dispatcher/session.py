@@ -1,0 +1,433 @@
+"""One session with one agent: what goes out, what comes in, and how it ends.
+
+Three activities share a stream and end together: listening, telling, and handing reports to the writer loop. Each batch
+forms while the one before is under way. Whatever goes wrong ends the session; the agent then opens another one.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable, Iterable, Iterator, Set
+from typing import NoReturn, assert_never
+
+from stackd.api.agent.messages import (
+    KNOWS_NETWORKS,
+    LEADS_PORTS_ON,
+    REMOVES_VOLUMES,
+    SPANS_NETWORKS,
+    TAKES_NAMES,
+    CommandInput,
+    CommandOutput,
+    CommandRequest,
+    FromAgent,
+    FromManager,
+    Heartbeat,
+    Hello,
+    LogBlock,
+    LogChunk,
+    LogRequest,
+    NetworkQuestion,
+    NetworkReport,
+    RemoveVolumes,
+    Renewal,
+    Settle,
+    Settled,
+    Standing,
+    SwarmAnswer,
+    SwarmQuestion,
+    TaskReports,
+    VolumesRemoved,
+    Welcome,
+)
+from stackd.api.agent.volumes import VolumeReport, VolumeRequest
+from stackd.api.control.swarm_migration import SwarmRequest, SwarmView
+from stackd.api.rpc.coalesce import Newest
+from stackd.api.rpc.stream import Stream, StreamClosed
+from stackd.base.errors import StackdError, Unavailable
+from stackd.base.ids import TaskId
+from stackd.base.time import DAY, HOUR, MINUTE, Duration, Instant
+from stackd.engine.admit.inputs import RegisterNode, ReportTasks, ReportVolumes
+from stackd.engine.state.status import TaskStatus
+from stackd.engine.state.values import NodeCertificate, NodeDescription
+from stackd.ingress.desired_state import NodeEntry
+from stackd.manager.core.interfaces import Submit
+from stackd.manager.dispatcher.assignments import NodeAssignments
+from stackd.manager.dispatcher.exec_streams import Commands
+from stackd.manager.dispatcher.liveness import HEARTBEAT_FAILURE
+from stackd.manager.dispatcher.log_streams import Tails
+from stackd.manager.dispatcher.requests import Questions
+from stackd.manager.dispatcher.volume_streams import VolumeWorks
+from stackd.manager.ingress.routes import ALL, Sites
+from stackd.manager.networks.acks import Confirmations
+from stackd.manager.networks.node_updates import Changed, NodeNews
+from stackd.manager.networks.routing_mesh import Door, Entrances
+from stackd.net.desired_state import NetworkSight
+
+REPORTS_PER_ENTRY = 200
+"""Statuses handed over at once: an entry stays small, and the rest is the next one's."""
+
+OVERLOAD_SECONDS = 0.5
+"""Pause before reports are offered again to a manager that has too much to do."""
+
+SWARM_SECONDS = 30.0
+"""How long an engine may take for a step of a move from its swarm."""
+
+SPANNING = frozenset({SPANS_NETWORKS, LEADS_PORTS_ON})
+"""Whoever says one of these may send connections to tasks on other nodes."""
+
+Now = Callable[[], Instant]
+"""The time by this manager's clock."""
+
+CLOCK_OFF = ((Duration(DAY), "a day"), (Duration(HOUR), "an hour"), (Duration(MINUTE), "a minute"))
+"""By how much clocks have to differ before people are told; in words, so that it isn't news with every heartbeat. It keeps no
+task away: two clocks can't tell which of them is wrong."""
+
+
+def remark_on(message: Hello | Heartbeat, now: Now | None) -> str:
+    """What people should know of a node that works: what it says itself, and that its clock is off."""
+    off = message.at - now() if message.at and now is not None else 0
+    size = next((words for least, words in CLOCK_OFF if abs(off) >= least), "")
+    where = "ahead of" if off > 0 else "behind"
+    return "; ".join(filter(None, (f"its clock is more than {size} {where} the leader's" if size else "", message.remark)))
+
+
+class HeartbeatFailure(StackdError):
+    """The agent has been silent for the whole grace period."""
+
+    def __init__(self) -> None:
+        super().__init__("manager.session.silent", HEARTBEAT_FAILURE)
+
+
+Request = LogRequest | NetworkQuestion | CommandRequest | CommandInput | VolumeRequest | SwarmQuestion
+"""What a node is asked for by people."""
+
+
+class AgentSession:
+    """A session from the agent's hello on. `touch`, `end` and `tails` may be called before `run`."""
+
+    def __init__(
+        self,
+        hello: Hello,
+        stream: Stream[FromAgent, FromManager],
+        assignments: NodeAssignments,
+        networks: NodeNews,
+        entrances: Entrances,
+        sites: Sites,
+        submit: Submit,
+        grace_seconds: float,
+        address: str,
+        now: Now | None = None,
+        confirmed: Callable[[], None] = lambda: None,
+    ) -> None:
+        """`confirmed` is called when the node has confirmed something that it was told."""
+        self._confirmed = confirmed
+        self.node_id = hello.node_id
+        self._stream = stream
+        self._assignments = assignments
+        self._due = asyncio.Event()
+        self._news = networks, entrances
+        self._networks: NodeNews | None = None
+        self._entrances: Entrances | None = None
+        self._doors: set[Door] = set()
+        self._sites = sites
+        self._names: set[str] = set()
+        self._is_entry = False
+        """Whether the node was told of host names."""
+        self.confirmations: Confirmations | None = None
+        """How far the node is with what it is told of others; None if it is told nothing."""
+        self._is_to_open = False
+        self._take_abilities(hello.description)
+        self._submit = submit
+        self._grace_seconds = grace_seconds
+        self._address = address
+        self._description = hello.description
+        self._version = hello.version
+        self._trouble = hello.trouble
+        self._now = now
+        self._remark = remark_on(hello, now)
+        self._standing = Standing()
+        self._told_standing = self._standing
+        self._touched: set[TaskId] = set()
+        self._requests: list[Request] = []
+        self._renewal = 0
+        self._doomed: list[str] = []
+        self._describe_again = False
+        self._reports = Newest[TaskId, TaskStatus]()
+        self.tails = Tails(self._request)
+        self._network_questions = Questions[tuple[NetworkSight, ...]]()
+        self._swarm_questions = Questions[SwarmView]()
+        self.commands = Commands(self._request)
+        self.volume_works = VolumeWorks(self._request)
+        self._ended = asyncio.Event()
+        self._why = ""
+        self.heard_at = asyncio.get_running_loop().time()
+        """When the agent last said something, its hello at first."""
+
+    def touch(self, task_id: TaskId) -> None:
+        """This task may have changed: tell the agent if so."""
+        self._touched.add(task_id)
+        self._due.set()
+
+    def touch_images(self) -> None:
+        """Images that were pushed, or logins to registries, may have changed: tell the agent what is news to it."""
+        self._due.set()
+
+    def touch_services(self, changed: Changed, index: int) -> None:
+        """The entry `index` has changed these services on these networks: tell the agent if its node is on them."""
+        if self._networks is not None and self._networks.mark(changed):
+            self._note(index)
+
+    def touch_doors(self, changed: Set[Door], index: int) -> None:
+        """Since the entry `index` these published ports lead elsewhere: tell the agent if it answers them."""
+        if self._entrances is not None:
+            self._doors |= changed
+            self._note(index)
+
+    def touch_names(self, changed: Set[str], index: int) -> None:
+        """Since the entry `index` these host names lead elsewhere: tell the agent if it takes requests."""
+        takes_requests = TAKES_NAMES in self._description.features and self._sites.takes_requests(self.node_id)
+        if takes_requests or self._is_entry:
+            self._names |= changed
+            self._note(index)
+
+    def _say_names(self, names: Iterable[str]) -> Iterator[NodeEntry]:
+        """A node that has just become an entry node is told everything."""
+        was_entry, self._is_entry = self._is_entry, self._sites.takes_requests(self.node_id)
+        return self._sites.told(self.node_id, names if was_entry else (ALL,))
+
+    def _note(self, index: int) -> None:
+        if self.confirmations is not None:
+            self.confirmations.note(index)
+        self._due.set()
+
+    def stand(self, standing: Standing) -> None:
+        """This is how the node stands in the cluster now: tell the agent if that is news."""
+        self._standing = standing
+        self._due.set()
+
+    def remove_volume(self, name: str) -> None:
+        """The node is to delete its copy of this volume. An older agent can't: the copy stays until there is a newer one."""
+        if REMOVES_VOLUMES in self._description.features:
+            self._doomed.append(name)
+            self._due.set()
+
+    def register_again(self) -> None:
+        """What is known of the node may be written by now, where an older manager could not have read it before."""
+        self._describe_again = True
+        self._reports.wake()
+
+    def end(self, why: str) -> None:
+        """Bring the session to its end; `run` raises soon."""
+        self._why = why
+        self._ended.set()
+
+    async def run(self, welcome: Welcome) -> NoReturn:
+        """Welcome the agent and serve it. Ends with the StackdError that says why."""
+        why: StackdError = StreamClosed()
+        self._standing = self._told_standing = welcome.standing
+        try:
+            await self._stream.send(welcome)
+            for message in (*list(self._opening()), *self._assignments.complete()):
+                await self._stream.send(message)
+            async with asyncio.TaskGroup() as group:
+                group.create_task(self._listen())
+                group.create_task(self._tell())
+                group.create_task(self._hand_over())
+                group.create_task(self._wait_for_end())
+        except* StackdError as errors:
+            why = _first(errors)
+        finally:
+            self.tails.break_off()
+            self.commands.break_off()
+            self.volume_works.break_off()
+        raise why
+
+    def _take_abilities(self, description: NodeDescription) -> None:
+        """What the node hears depends on what it says that it knows; an engine may answer later than the agent."""
+        networks, entrances = self._news
+        words = set(description.features)
+        before = self._networks, self._entrances
+        self._networks = networks if KNOWS_NETWORKS in words else None
+        self._entrances = entrances if LEADS_PORTS_ON in words else None
+        if before != (self._networks, self._entrances):
+            self._is_to_open = True
+            self.confirmations = Confirmations() if SPANNING & words else None
+            self._due.set()
+
+    def _opening(self) -> Iterator[FromManager]:
+        """All that there is to say of networks and published ports."""
+        self._is_to_open = False
+        self._doors.clear()
+        if self._networks is not None:
+            yield self._networks.complete()
+        if self._entrances is not None:
+            yield self._entrances.told(self.node_id)
+        self._names.clear()
+        if TAKES_NAMES in self._description.features:
+            yield from self._say_names((ALL,))
+        if self.confirmations is not None:
+            yield Settle(number=self.confirmations.send())
+
+    @property
+    def is_entry(self) -> bool:
+        """Whether the node sends requests to tasks, its own included, by itself."""
+        return self._is_entry
+
+    @property
+    def knows_networks(self) -> bool:
+        """Whether the node says anything of its networks."""
+        return self._networks is not None
+
+    async def ask_networks(self) -> tuple[NetworkSight, ...]:
+        """How the node's networks are. Raises Unavailable if it doesn't say."""
+        return await self._network_questions.ask(lambda number: self._request(NetworkQuestion(request=number)))
+
+    async def ask_swarm(self, asked: SwarmRequest) -> SwarmView:
+        """Have the node take a step of a move from a swarm. Raises Unavailable if it doesn't say how that went, else what it
+        says."""
+        seconds = SWARM_SECONDS + asked.seconds
+        return await self._swarm_questions.ask(
+            lambda number: self._request(SwarmQuestion(request=number, asked=asked)), seconds
+        )
+
+    def _request(self, request: Request) -> None:
+        self._requests.append(request)
+        self._due.set()
+
+    def _renew(self, number: int) -> None:
+        """Answer a heartbeat; the latest one answers for all before it."""
+        self._renewal = number
+        self._due.set()
+
+    async def _wait_for_end(self) -> None:
+        await self._ended.wait()
+        raise StreamClosed(self._why)
+
+    async def _tell(self) -> None:
+        """Send what has gathered, again and again."""
+        while True:
+            await self._due.wait()
+            self._due.clear()
+            if number := self._renewal:
+                self._renewal = 0
+                await self._stream.send(Renewal(number=number))
+            if self._standing != self._told_standing:
+                self._told_standing = self._standing
+                await self._stream.send(self._standing)
+            requests, self._requests = self._requests, []
+            for request in requests:
+                await self._stream.send(request)
+            doomed, self._doomed = self._doomed, []
+            if doomed:
+                await self._stream.send(RemoveVolumes(names=tuple(doomed)))
+            if self._is_to_open:
+                for opening in list(self._opening()):
+                    await self._stream.send(opening)
+            number = self.confirmations.send() if self.confirmations is not None and self.confirmations.is_behind else 0
+            touched, self._touched = self._touched, set()
+            news = self._networks.changes(touched) if self._networks is not None else None
+            if news is not None:
+                await self._stream.send(news)
+            doors, self._doors = self._doors, set()
+            if doors and self._entrances is not None:
+                await self._stream.send(self._entrances.told(self.node_id, doors))
+            names, self._names = self._names, set()
+            for piece in list(self._say_names(names)) if names else ():
+                await self._stream.send(piece)
+            if number:
+                await self._stream.send(Settle(number=number))
+            for message in self._assignments.changes(touched):
+                await self._stream.send(message)
+
+    async def _listen(self) -> None:
+        while True:
+            match message := await self._next():
+                case TaskReports():
+                    self._take_in(message)
+                case Heartbeat():
+                    self._renew(message.number)
+                    await self._take_news(message)
+                case LogBlock() | LogChunk():
+                    self.tails.take_in(message)
+                case VolumesRemoved(names=names):
+                    await self._submit(ReportVolumes(node_id=self.node_id, removed=names))
+                case Settled(number=number):
+                    if self.confirmations is not None:
+                        self.confirmations.confirm(number)
+                        self._confirmed()
+                case CommandOutput():
+                    self.commands.take_in(message)
+                case VolumeReport():
+                    self.volume_works.take_in(message)
+                case NetworkReport(request=request, networks=networks):
+                    self._network_questions.take_in(request, networks)
+                case SwarmAnswer(request=request):
+                    refusal = StackdError(message.code, message.error) if message.error else None
+                    self._swarm_questions.take_in(request, refusal or message.view)
+                case Hello():
+                    raise StackdError("manager.session.second_hello", "the agent said hello twice")
+                case unknown:
+                    assert_never(unknown)
+
+    async def _next(self) -> FromAgent:
+        try:
+            async with asyncio.timeout(self._grace_seconds):
+                message = await self._stream.receive()
+        except TimeoutError:
+            raise HeartbeatFailure from None
+        self.heard_at = asyncio.get_running_loop().time()
+        return message
+
+    async def _take_news(self, heartbeat: Heartbeat) -> None:
+        """What becomes of a node in lasting trouble depends on the others as well: it is decided anew with each heartbeat."""
+        before = self._trouble, self._remark
+        self._trouble, self._remark = heartbeat.trouble, remark_on(heartbeat, self._now)
+        has_changed = before != (self._trouble, self._remark)
+        is_news = heartbeat.description is not None or heartbeat.certificate is not None or has_changed
+        if is_news or (self._trouble is not None and self._trouble.lasting):
+            await self._describe(heartbeat.description or self._description, heartbeat.certificate)
+
+    async def _describe(self, description: NodeDescription, certificate: NodeCertificate | None) -> None:
+        if description != self._description:
+            self._description = description
+            self._take_abilities(description)
+        await self._submit(
+            RegisterNode(
+                id=self.node_id,
+                description=description,
+                address=self._address,
+                certificate=certificate,
+                version=self._version,
+                trouble=self._trouble,
+                remark=self._remark,
+            )
+        )
+
+    def _take_in(self, message: TaskReports) -> None:
+        """Keep the newest status of each task that the agent was told of; others are none of its business."""
+        for status in message.statuses:
+            if self._assignments.knows(status.id) or (self._networks is not None and self._networks.knows(status.id)):
+                self._reports.put(status.id, status)
+
+    async def _hand_over(self) -> None:
+        """Give reports to the writer loop, each batch durable before the next, and what the node is if that is due."""
+        while True:
+            batch = await self._reports.take(REPORTS_PER_ENTRY)
+            if self._describe_again:
+                self._describe_again = False
+                await self._describe(self._description, None)
+            if batch:
+                await self._submit_reports(ReportTasks(node_id=self.node_id, statuses=batch))
+
+    async def _submit_reports(self, reports: ReportTasks) -> None:
+        while True:
+            try:
+                await self._submit(reports)
+                return
+            except Unavailable:
+                await asyncio.sleep(OVERLOAD_SECONDS)
+
+
+def _first(errors: BaseExceptionGroup[StackdError]) -> StackdError:
+    first = errors.exceptions[0]
+    return _first(first) if isinstance(first, BaseExceptionGroup) else first

@@ -1,0 +1,81 @@
+"""Images that people push to the cluster: their archives are contents, and the state names them."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+from stackd.api.control import images as api
+from stackd.api.rpc.method import Caller, Empty
+from stackd.api.rpc.router import answers
+from stackd.api.views import rfc3339
+from stackd.base.errors import StackdError
+from stackd.engine.admit.inputs import SetImages
+from stackd.engine.state.values import PushedImage
+from stackd.engine.state.view import View
+from stackd.images.reference import stored_name
+from stackd.manager.core.reply import accepted
+
+if TYPE_CHECKING:
+    from stackd.manager.core.writer import Writer
+    from stackd.manager.images.content_replicator import Contents
+
+
+class PushDesk:
+    """Answers the calls of `api.control.images`."""
+
+    def __init__(self, contents: Contents, writer: Writer) -> None:
+        self._contents = contents
+        self._writer = writer
+
+    @property
+    def _view(self) -> View:
+        return self._writer.view
+
+    @answers(api.PUSHED_IMAGES)
+    async def pushed(self, request: Empty, caller: Caller) -> api.PushedImages:
+        cluster = self._view.cluster
+        return _shown(cluster.images if cluster is not None else ())
+
+    @answers(api.PUSH_IMAGES)
+    async def push(self, request: api.PushImagesRequest, caller: Caller) -> api.PushedImages:
+        """Raises StackdError with image.archive.* for what is no archive of images; what `Contents.secure` raises."""
+        path = await asyncio.to_thread(self._contents.store.path, request.content)
+        found = await asyncio.to_thread(_names_in, path, request.name)
+        await self._contents.secure((request.content,))
+        size, now = path.stat().st_size, self._view.now
+        images = tuple(
+            PushedImage(name=name, content=request.content, size_bytes=size, pushed_at=now, ids=ids, renamed=bool(request.name))
+            for name, ids in found.items()
+        )
+        accepted(await self._writer.submit(SetImages(images=images, principal=caller.principal)))
+        return _shown(images)
+
+    @answers(api.UNPUSH_IMAGE)
+    async def unpush(self, request: api.UnpushImageRequest, caller: Caller) -> Empty:
+        removed = (stored_name(request.name),)
+        accepted(await self._writer.submit(SetImages(removed=removed, principal=caller.principal)))
+        return Empty()
+
+
+def _names_in(path: Path, name: str) -> dict[str, tuple[str, ...]]:
+    """The images of an archive with their ids."""
+    from stackd.images.archive import opened  # most managers are never asked
+
+    with open(path, "rb") as file, opened(file, path.parent) as archive:
+        found = dict(archive.names(name))
+    if not found or not all(found.values()):
+        raise StackdError("image.archive.bad", "the archive holds no image", hint="make one with `docker save NAME -o FILE`")
+    return found
+
+
+def _shown(images: tuple[PushedImage, ...]) -> api.PushedImages:
+    by_name: Callable[[PushedImage], str] = lambda image: image.name  # noqa: E731
+    return api.PushedImages(
+        items=tuple(
+            api.PushedImageView(name=one.name, size_bytes=one.size_bytes, pushed_at=rfc3339(one.pushed_at))
+            for one in sorted(images, key=by_name)
+        )
+    )

@@ -1,0 +1,87 @@
+"""Logins to registries of images, as people give and take them.
+
+A login is sealed here, before it is in any input, and opened by the manager that hands it to a node.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable, Callable
+
+import msgspec
+
+from stackd.api.control import registries as api
+from stackd.api.rpc.method import Caller, Empty
+from stackd.api.rpc.router import answers
+from stackd.api.views import rfc3339
+from stackd.base.ids import BlobDigest
+from stackd.base.records import decoder, encode
+from stackd.engine.admit.inputs import SetLogin
+from stackd.engine.state.values import SealedLogin
+from stackd.engine.state.view import View
+from stackd.images.logins import RegistryLogin, check_login, registry_named, registry_of
+from stackd.manager.core.interfaces import SecretKeeper
+
+_read_login = decoder(RegistryLogin)
+
+
+def opened_login(login: SealedLogin, open_blob: Callable[[bytes, BlobDigest], bytes]) -> RegistryLogin:
+    """Raises StackdError("security.seal.broken")."""
+    opened: RegistryLogin = _read_login.decode(open_blob(login.sealed, _seal_of(login.registry)))
+    return opened
+
+
+def login_for(view: View, image: str, open_blob: Callable[[bytes, BlobDigest], bytes]) -> RegistryLogin | None:
+    """The cluster's login to the registry of an image. Raises as `opened_login` does."""
+    registry = registry_of(image)
+    found = next((one for one in (view.cluster.logins if view.cluster is not None else ()) if one.registry == registry), None)
+    return opened_login(found, open_blob) if found is not None else None
+
+
+def _seal_of(registry: str) -> BlobDigest:
+    """What is sealed for one registry opens for no other, and is no secret of a stack."""
+    return BlobDigest(f"login to registry {registry}")
+
+
+class RegistryDesk:
+    """Answers the calls of `api.control.registries`. `command` has an input decided on, and raises Refused."""
+
+    def __init__(self, view: Callable[[], View], command: Callable[[SetLogin], Awaitable[None]], keeper: SecretKeeper) -> None:
+        self._view = view
+        self._command = command
+        self._keeper = keeper
+
+    @answers(api.REGISTRIES)
+    async def registries(self, request: Empty, caller: Caller) -> api.Registries:
+        cluster = self._view().cluster
+        logins = sorted(cluster.logins if cluster is not None else (), key=lambda one: one.registry)
+        return api.Registries(items=tuple(map(_shown, logins)))
+
+    @answers(api.LOG_IN)
+    async def log_in(self, request: api.LoginRequest, caller: Caller) -> api.RegistryView:
+        """Raises StackdError `registry.*` for what can't be a login; if it is to be checked, image.registry.* if the registry
+        doesn't take it, or can't be reached from here."""
+        login = msgspec.structs.replace(request.login, registry=registry_named(request.login.registry))
+        check_login(login)
+        if request.check:
+            from stackd.images.registry import try_login  # most managers are never asked
+
+            await asyncio.to_thread(try_login, login)
+        sealed = SealedLogin(
+            registry=login.registry,
+            sealed=self._keeper.seal_blob(encode(login), _seal_of(login.registry)),
+            created_at=self._view().now,
+            user=login.user,
+            parts=login.parts,
+        )
+        await self._command(SetLogin(registry=login.registry, login=sealed, principal=caller.principal))
+        return _shown(sealed)
+
+    @answers(api.LOG_OUT)
+    async def log_out(self, request: api.LogoutRequest, caller: Caller) -> Empty:
+        await self._command(SetLogin(registry=registry_named(request.registry), login=None, principal=caller.principal))
+        return Empty()
+
+
+def _shown(login: SealedLogin) -> api.RegistryView:
+    return api.RegistryView(name=login.registry, user=login.user, credentials=login.parts, changed_at=rfc3339(login.created_at))

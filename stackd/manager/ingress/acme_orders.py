@@ -1,0 +1,302 @@
+"""Certificates of public host names: the leader asks an authority for them (ACME), and entry nodes or DNS show its answers.
+
+Each step is stored before the next, with the key that the certificate will have. So a leader that dies loses nothing, and the
+next one doesn't order again: authorities count orders.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import secrets
+import zlib
+from collections import defaultdict
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterable
+from contextlib import asynccontextmanager
+from typing import Any
+
+import msgspec
+
+from stackd.base.errors import StackdError
+from stackd.base.time import DAY, MINUTE, SECOND, Clock, Duration, Instant
+from stackd.engine.admit.inputs import PutCertificates
+from stackd.engine.state.model import Certificate, NameOrder
+from stackd.engine.state.routes import entry_ports
+from stackd.engine.state.values import Acme
+from stackd.engine.state.view import View
+from stackd.ingress import dns_check as zone
+from stackd.ingress import dns_hook as hook
+from stackd.ingress import reachability as reach
+from stackd.ingress.acme import LETS_ENCRYPT, LIMITED, AcmeClient, AcmeError, Order, life_of, new_key
+from stackd.ingress.acme_challenges import BY_DNS, challenge_for, record_of, text_of
+from stackd.manager.core.interfaces import FileKeeper, Submit
+from stackd.manager.ingress.key_labels import ACCOUNT, seal_of
+from stackd.manager.networks.endpoints import address_of
+from stackd.security.names import is_own
+
+log = logging.getLogger(__name__)
+
+AT_ONCE = 8
+"""Names that are asked for beside each other."""
+
+LOOK_UP_NS = Duration(30 * SECOND)
+"""How long to wait until a name is looked up again that doesn't lead here."""
+
+PAUSES_NS = tuple(map(Duration, (MINUTE, 10 * MINUTE, 100 * MINUTE, DAY)))
+"""After each refusal in a row: authorities allow five failures an hour, and want no more than one a day in the end."""
+
+FAILURES_AN_HOUR = 5
+"""Let's Encrypt's limit for a name."""
+
+HOOK_PAUSE_NS = Duration(5 * MINUTE)
+
+SHOWN_SECONDS = 5.0
+DECIDED_SECONDS = 90.0
+SUGGESTIONS_SECONDS = 12 * 3600.0
+"""How often the authority is asked when certificates are to be renewed: it may want that early, before it revokes them."""
+
+SPREAD_SECONDS = 180.0
+"""How long the name servers of a zone may take until all of them have a record."""
+
+_PAUSE_SECONDS = 0.5
+_ASK_AGAIN_SECONDS = 2.0
+
+OffLoop = Callable[..., Awaitable[Any]]
+
+
+class Claims:
+    """`settled` is the entry of the log up to which entry nodes have confirmed, `index` the last one."""
+
+    def __init__(
+        self,
+        view: Callable[[], View],
+        submit: Submit,
+        keeper: FileKeeper,
+        clock: Clock,
+        settled: Callable[[], float],
+        index: Callable[[], int],
+        resolve: reach.Resolve = reach.addresses_of,
+        shows: Callable[[str, str], bool | None] = zone.shows,
+        off_loop: OffLoop = asyncio.to_thread,
+    ) -> None:
+        self._view = view
+        self._submit = submit
+        self._keeper = keeper
+        self._clock = clock
+        self._settled = settled
+        self._index = index
+        self._resolve = resolve
+        self._shows = shows
+        self._off_loop = off_loop
+        self._turns = asyncio.Semaphore(AT_ONCE)
+        self._records: defaultdict[str, asyncio.Lock] = defaultdict(asyncio.Lock)
+        """One name at a time where several are proved by one record: some programs replace it instead of adding to it."""
+        self._wanted: list[str] = []
+        self._due = asyncio.Event()
+
+    def want(self, hosts: Iterable[str]) -> None:
+        """These names are to have a new certificate."""
+        self._wanted = list(hosts)
+        self._due.set()
+
+    async def run(self) -> None:
+        """See to what is wanted, until cancelled. A name that takes long keeps no other waiting."""
+        async with asyncio.TaskGroup() as group:
+            group.create_task(self._heed_suggestions())
+            under_way: dict[str, asyncio.Task[None]] = {}
+            while True:
+                await self._due.wait()
+                self._due.clear()
+                under_way = {host: task for host, task in under_way.items() if not task.done()}
+                under_way |= {host: group.create_task(self._try(host)) for host in self._wanted if host not in under_way}
+
+    async def _try(self, host: str) -> None:
+        try:
+            await self.claim(host)
+        except StackdError as error:
+            log.info("must wait: host=%s code=%s reason=%s", host, error.code, error.message)
+        except Exception:
+            log.exception("certificate not asked for: host=%s", host)  # other names go on
+
+    async def _heed_suggestions(self) -> None:
+        while True:
+            try:
+                await self.heed_suggestions()
+            except (StackdError, LookupError, TypeError, ValueError) as error:
+                log.info("the authority doesn't say when to renew: error=%s", error)
+            await asyncio.sleep(SUGGESTIONS_SECONDS)
+
+    async def heed_suggestions(self) -> None:
+        """Have certificates renewed when the authority wants that, each at its own moment of the time that it names."""
+        view = self._view()
+        acme = view.cluster.acme if view.cluster is not None else None
+        rows = [row for row in view.certificates.values() if row.host and not is_own(row.host)]
+        if acme is None or not rows:
+            return
+        client = self._client(acme)
+        for row in rows:
+            try:
+                window: tuple[Instant, Instant] | None = await self._off_loop(client.suggested, row.chain)
+            except AcmeError as error:
+                if error.kind:
+                    continue  # another authority has signed it
+                raise
+            if window is None:
+                return
+            renew_at = Instant(window[0] + (window[1] - window[0]) * zlib.crc32(row.chain) // 2**32)
+            if renew_at != row.renew_at and self._view().certificates.get(row.host) == row:
+                await self._submit(PutCertificates(certificates=(msgspec.structs.replace(row, renew_at=renew_at),)))
+
+    def _client(self, acme: Acme) -> AcmeClient:
+        return AcmeClient(acme.directory, self._keeper.open_blob(acme.sealed_key, ACCOUNT), roots=acme.roots)
+
+    async def claim(self, host: str) -> None:
+        """Go on with a name, if it is time for it. Raises StackdError if it can't be stored how far that is."""
+        cluster, order = self._view().cluster, self._view().name_orders.get(host)
+        acme = cluster.acme if cluster is not None else None
+        challenge = challenge_for(host, acme) if acme is not None else ""
+        if acme is None or not challenge or (order is not None and order.next_try > self._clock.now()):
+            return
+        async with self._records[record_of(host)], self._turns:
+            try:
+                certificate = await self._certificate(acme, order or NameOrder(host=host), challenge)
+                await self._submit(PutCertificates(certificates=(certificate,), finished=(host,)))
+            except StackdError as error:
+                await self._note(acme, host, error)
+            except (TimeoutError, LookupError, TypeError, ValueError) as error:
+                log.info("authority slow, or not understood: host=%s", host, exc_info=True)
+                await self._note(acme, host, AcmeError(f"the authority is slow, or not understood ({type(error).__name__})"))
+
+    async def _certificate(self, acme: Acme, order: NameOrder, challenge: str) -> Certificate:
+        """From wherever the order is to the certificate."""
+        client = self._client(acme)
+        if order.url:
+            await self._off_loop(client.register, acme.email)
+        else:
+            if challenge != BY_DNS:
+                await self._check_way(order, challenge)
+            order = await self._begin(client, acme, order, challenge)
+        if challenge != BY_DNS:
+            return await self._finish(client, order, challenge)
+        async with self._record(acme.hook, order):
+            return await self._finish(client, order, challenge)
+
+    async def _check_way(self, order: NameOrder, challenge: str) -> None:
+        """Raises Elsewhere if the name doesn't lead to an entry node."""
+        token, answer = secrets.token_urlsafe(16), secrets.token_urlsafe(16)
+        await self._show(msgspec.structs.replace(order, token=token, answer=answer))
+        view = self._view()
+        statuses = [view.node_statuses.get(node.id) for node in view.entry_nodes() if entry_ports(node) is not None]
+        entries = {address for status in statuses if status is not None and (address := address_of(status))}
+        await self._off_loop(reach.check, order.host, token, answer, entries, challenge, self._resolve)
+
+    async def _begin(self, client: AcmeClient, acme: Acme, order: NameOrder, kind: str) -> NameOrder:
+        """Order, and have the answer shown by entry nodes, unless DNS is to show it."""
+        await self._off_loop(client.register, acme.email)
+        former = self._view().certificates.get(order.host)
+        placed: Order = await self._off_loop(client.order, order.host, former.chain if former is not None else b"")
+        challenge = await self._off_loop(client.challenge, placed, kind)
+        key = self._keeper.seal_blob(await self._off_loop(new_key), seal_of(order.host))
+        token = challenge.token if kind != BY_DNS else ""
+        begun = msgspec.structs.replace(order, url=placed.url, sealed_key=key, token=token, answer=challenge.answer, trouble="")
+        await self._show(begun)
+        return begun
+
+    @asynccontextmanager
+    async def _record(self, program: str, order: NameOrder) -> AsyncIterator[None]:
+        """Have the answer in DNS within the block. Raises HookFailed, or Elsewhere if it isn't seen there."""
+        name, text = record_of(order.host), text_of(order.answer)
+        await hook.run(program, "present", name, text)
+        is_over = True
+        try:
+            await self._until_seen(name, text)
+            yield
+        except asyncio.CancelledError:
+            is_over = False  # another leader goes on with the order, and removes the record
+            raise
+        finally:
+            if is_over:
+                try:
+                    await hook.run(program, "cleanup", name, text)
+                except hook.HookFailed as error:
+                    log.warning("a record that isn't needed any more stays in DNS: name=%s error=%s", name, error.message)
+
+    async def _until_seen(self, name: str, text: str) -> None:
+        """Authorities ask the name servers of the zone. Where we can't, the program's word has to do."""
+        try:
+            async with asyncio.timeout(SPREAD_SECONDS):
+                while await self._off_loop(self._shows, name, text) is False:
+                    await asyncio.sleep(_ASK_AGAIN_SECONDS)
+        except TimeoutError:
+            raise reach.Elsewhere(f"waits for DNS: not all name servers show the new text of {name}") from None
+
+    async def _finish(self, client: AcmeClient, order: NameOrder, kind: str) -> Certificate:
+        """From wherever the order is to the certificate. Raises AcmeError."""
+        placed: Order = await self._off_loop(client.look, order.url)
+        if placed.status == "pending":
+            challenge = await self._off_loop(client.challenge, placed, kind)
+            if challenge.status == "pending":
+                await self._off_loop(client.ready, challenge)
+            placed = await self._until(client, placed, ("pending",))
+        if placed.status == "ready":
+            key = self._keeper.open_blob(order.sealed_key, seal_of(order.host))
+            await self._off_loop(client.finish, placed, order.host, key)
+            placed = await self._until(client, placed, ("ready", "processing"))
+        if placed.status != "valid":
+            challenge = await self._off_loop(client.challenge, placed, kind)
+            raise AcmeError(challenge.trouble or f"the order is {placed.status}", placed.status)
+        chain: bytes = await self._off_loop(client.fetch, placed)
+        begin, end = life_of(chain)
+        return Certificate(
+            host=order.host,
+            chain=chain,
+            sealed_key=order.sealed_key,
+            issued_at=self._clock.now(),
+            renew_at=renewal_of(begin, end),
+            until=end,
+        )
+
+    async def _until(self, client: AcmeClient, placed: Order, passing: tuple[str, ...]) -> Order:
+        """The order once it is none of these. Raises AcmeError if that takes too long; it is gone on with later."""
+        async with asyncio.timeout(DECIDED_SECONDS):
+            while (found := await self._off_loop(client.look, placed.url)).status in passing:
+                await asyncio.sleep(_PAUSE_SECONDS)
+        return found  # type: ignore[no-any-return]  # it comes from another thread
+
+    async def _show(self, order: NameOrder) -> None:
+        """Store it, and return when entry nodes have its answer: authorities ask from several places, and reach any of them.
+        One that is down keeps nobody waiting."""
+        await self._submit(PutCertificates(orders=(order,)))
+        index = self._index()
+        try:
+            async with asyncio.timeout(SHOWN_SECONDS):
+                while self._settled() < index:
+                    await asyncio.sleep(0.02)
+        except TimeoutError:
+            pass  # the others have it
+
+    async def _note(self, acme: Acme, host: str, error: StackdError) -> None:
+        """Say what is wrong, and when it is tried again. What the authority has refused is begun anew."""
+        order = self._view().name_orders.get(host) or NameOrder(host=host)
+        now, trouble = self._clock.now(), error.message
+        if isinstance(error, AcmeError) and error.kind:
+            pause = max(PAUSES_NS[min(order.attempts, len(PAUSES_NS) - 1)], error.after_seconds * SECOND)
+            order = msgspec.structs.replace(order, attempts=order.attempts + 1, url="", sealed_key=b"")
+            if acme.directory == LETS_ENCRYPT and error.kind != LIMITED:
+                trouble += f", {FAILURES_AN_HOUR - _lately(order.attempts)} of {FAILURES_AN_HOUR} tries left this hour"
+        else:
+            pause = HOOK_PAUSE_NS if isinstance(error, hook.HookFailed) else LOOK_UP_NS
+        noted = msgspec.structs.replace(order, trouble=trouble, next_try=Instant(now + pause))
+        await self._submit(PutCertificates(orders=(noted,)))
+
+
+def renewal_of(begin: Instant, end: Instant) -> Instant:
+    """When to renew what is good for that time: with a third of it left, and with half of it if that is short."""
+    share = (2, 3) if end - begin >= 10 * DAY else (1, 2)
+    return Instant(begin + (end - begin) * share[0] // share[1])
+
+
+def _lately(attempts: int) -> int:
+    """How many of so many refusals in a row were within the last hour."""
+    pauses = [PAUSES_NS[min(one, len(PAUSES_NS) - 1)] for one in range(attempts - 1)]
+    return 1 + sum(sum(pauses[first:]) < 60 * MINUTE for first in range(len(pauses)))

@@ -1,0 +1,129 @@
+"""Certificates of host names: which are wanted, and seeing to it that they are there. Only the leader does that.
+
+What is done is stored at once, so the next leader goes on from there.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable, Callable, Iterator, Sequence
+from typing import Any
+
+from stackd.base.errors import StackdError
+from stackd.base.time import Clock, Instant
+from stackd.engine.admit.inputs import PutCertificates
+from stackd.engine.state.model import Certificate, NameOrder
+from stackd.engine.state.routes import has_entry, routes_of
+from stackd.engine.state.view import View
+from stackd.manager.core.interfaces import FileKeeper, Submit
+from stackd.manager.ingress.acme_orders import Claims
+from stackd.manager.ingress.custom_certificates import given_chain
+from stackd.manager.ingress.key_labels import seal_of
+from stackd.security import names
+from stackd.spec.stack import ROUTES_LEVEL, TLS_AUTO
+
+LOOK_SECONDS = 15.0
+"""How often is looked for names whose time has come."""
+
+CERTIFICATES_PER_ENTRY = 50
+
+ROOT = ""
+"""The host under which the root of the cluster's own authority is kept."""
+
+OffLoop = Callable[..., Awaitable[Any]]
+
+
+def wanted_hosts(view: View) -> set[str]:
+    """The names that are to have a certificate."""
+    if not has_entry(view):
+        return set()
+    return set(_hosts(view))
+
+
+def _hosts(view: View) -> Iterator[str]:
+    for service in view.services.values():
+        if not service.removing:
+            yield from (route.host for route in routes_of(view, service) if route.tls == TLS_AUTO)
+
+
+class NameCertificates:
+    """`look` is one pass, to be made by the leader alone. `off_loop` calls a function where it doesn't hold up the loop."""
+
+    def __init__(
+        self,
+        view: Callable[[], View],
+        submit: Submit,
+        keeper: FileKeeper,
+        clock: Clock,
+        claims: Claims,
+        off_loop: OffLoop = asyncio.to_thread,
+    ) -> None:
+        self._view = view
+        self._submit = submit
+        self._keeper = keeper
+        self._clock = clock
+        self._claims = claims
+        self._off_loop = off_loop
+
+    async def look(self) -> None:
+        """See to the names that have no certificate, or one that ends soon: sign for the cluster's own, ask for the others."""
+        view, now = self._view(), self._clock.now()
+        if view.cluster is None or view.cluster.feature_level < ROUTES_LEVEL:
+            return
+        wanted = wanted_hosts(view)
+        due = sorted(host for host in wanted if names.is_own(host) and _is_due(view.certificates.get(host), now))
+        over = tuple(row.host for row in view.certificates.values() if row.host and row.host not in wanted and row.until < now)
+        bad = {one.host: one for one in self._bad_secrets(view)}
+        given_up = tuple(row.host for row in view.name_orders.values() if row.host not in wanted and row.host not in bad)
+        news = tuple(order for host, order in bad.items() if view.name_orders.get(host) != order)
+        if over or given_up or news:
+            await self._submit(PutCertificates(removed=over, finished=given_up, orders=news))
+        if due:
+            await self._sign(view, due, now)
+        self._claims.want(
+            sorted(host for host in wanted if not names.is_own(host) and _is_due(view.certificates.get(host), now))
+        )
+
+    def _bad_secrets(self, view: View) -> Iterator[NameOrder]:
+        """The names whose own certificate can't be used, and why."""
+        for service in view.services.values() if has_entry(view) else ():
+            for route in service.settings.routes if not service.removing else ():
+                try:
+                    given_chain(view, service, route, self._keeper.open_blob)
+                except StackdError as error:
+                    yield NameOrder(host=route.host, trouble=f"secret {route.tls}: {error.message}")
+
+    async def _sign(self, view: View, hosts: Sequence[str], now: Instant) -> None:
+        """Several at a time: an entry of the log has a limit, and the first names needn't wait for the last."""
+        root = view.certificates.get(ROOT)
+        if root is None or _is_due(root, now):
+            cluster = view.cluster.id if view.cluster is not None else ""
+            chain, key = await self._off_loop(names.new_root, cluster, now)
+            root = self._sealed(ROOT, chain, key, now)
+            await self._submit(PutCertificates(certificates=(root,)))
+        key = self._keeper.open_blob(root.sealed_key, seal_of(ROOT))
+        for first in range(0, len(hosts), CERTIFICATES_PER_ENTRY):
+            some = hosts[first : first + CERTIFICATES_PER_ENTRY]
+            pairs: list[tuple[bytes, bytes]] = await self._off_loop(_issued, root.chain, key, some, now)
+            made = tuple(self._sealed(host, *pair, now) for host, pair in zip(some, pairs, strict=True))
+            await self._submit(PutCertificates(certificates=made))
+
+    def _sealed(self, host: str, chain: bytes, key: bytes, now: Instant) -> Certificate:
+        """Renewed when a third of its life is left."""
+        life = names.LEAF_LIFE_NS if host else names.ROOT_LIFE_NS
+        return Certificate(
+            host=host,
+            chain=chain,
+            sealed_key=self._keeper.seal_blob(key, seal_of(host)),
+            issued_at=now,
+            renew_at=Instant(now + life * 2 // 3),
+            until=Instant(now + life),
+        )
+
+
+def _issued(root: bytes, key: bytes, hosts: Sequence[str], now: Instant) -> list[tuple[bytes, bytes]]:
+    return [names.issue(root, key, host, now) for host in hosts]
+
+
+def _is_due(certificate: Certificate | None, now: Instant) -> bool:
+    return certificate is None or certificate.renew_at <= now

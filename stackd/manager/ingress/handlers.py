@@ -1,0 +1,76 @@
+"""Answers the call of `api.control.ingress`."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+
+import msgspec
+
+from stackd.api.control import ingress as api
+from stackd.api.control.service import ClusterRequest
+from stackd.api.rpc.method import Caller, Empty
+from stackd.api.rpc.router import answers
+from stackd.base.errors import NotFound, Refused
+from stackd.engine.state.values import Acme
+from stackd.engine.state.view import View
+from stackd.ingress.acme import LETS_ENCRYPT, new_key
+from stackd.ingress.acme_challenges import BY_DNS, CHALLENGES
+from stackd.ingress.dns_hook import lacking
+from stackd.manager.core.interfaces import SecretKeeper
+from stackd.manager.ingress.certificates import ROOT
+from stackd.manager.ingress.key_labels import ACCOUNT
+
+
+def acme_of(request: ClusterRequest, known: Acme | None, keeper: SecretKeeper) -> Acme | None:
+    """What a request makes of the authority that is `known`; None if it says nothing of it. An account stays as long as its
+    authority does. Raises Refused."""
+    if request.acme_email is None and request.acme_challenge is None and request.acme_hook is None:
+        return None
+    if request.acme_email == "":
+        return Acme(email="")
+    found = _authority(request, known, keeper)
+    challenge = found.challenge if request.acme_challenge is None else request.acme_challenge
+    program = found.hook if request.acme_hook is None else request.acme_hook
+    if challenge not in ("", *CHALLENGES):
+        raise Refused("names.authority.bad", f'"{challenge}" is no challenge', hint=f"there are {', '.join(CHALLENGES)}")
+    if request.acme_hook and (why := lacking(program)):
+        raise Refused("names.hook.bad", f"{program} can't be run on the leader: {why}", hint="every manager needs the program")
+    if challenge == BY_DNS and not program:
+        raise Refused("names.hook.bad", "dns-01 needs a program that changes DNS", hint="name it with `--acme-hook`")
+    return msgspec.structs.replace(found, challenge=challenge, hook=program)
+
+
+def _authority(request: ClusterRequest, known: Acme | None, keeper: SecretKeeper) -> Acme:
+    if request.acme_email is None:
+        if known is None:
+            raise Refused(
+                "names.authority.bad", "no authority is asked yet", hint="name a mail address for it, too: `--acme-email`"
+            )
+        return known
+    directory = request.acme_directory or LETS_ENCRYPT
+    if not directory.startswith("https://"):
+        raise Refused("names.authority.bad", f"{directory} is no https address", hint="name the directory of the authority")
+    if "@" not in request.acme_email:
+        raise Refused("names.authority.bad", f'"{request.acme_email}" is no mail address', hint="ops@example.com")
+    if known is not None and known.directory == directory:
+        return msgspec.structs.replace(known, email=request.acme_email, roots=request.acme_roots or known.roots)
+    key = keeper.seal_blob(new_key(), ACCOUNT)
+    found = known or Acme(email="")
+    return msgspec.structs.replace(
+        found, email=request.acme_email, directory=directory, sealed_key=key, roots=request.acme_roots
+    )
+
+
+class NamesDesk:
+    def __init__(self, view: Callable[[], View]) -> None:
+        self._view = view
+
+    @answers(api.NAMES_ROOT)
+    async def names_root(self, request: Empty, caller: Caller) -> api.NamesRoot:
+        """Raises NotFound("names.root.missing") while no name has needed it."""
+        view = self._view()
+        root = view.certificates.get(ROOT)
+        if root is None or view.cluster is None:
+            hint = "deploy a service with `x-stackd: {route: app.localhost:8000}`, and have an entry node"
+            raise NotFound("names.root.missing", "the cluster has signed for no host name yet", hint=hint)
+        return api.NamesRoot(pem=root.chain, cluster=view.cluster.id)

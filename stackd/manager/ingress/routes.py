@@ -1,0 +1,237 @@
+"""Which host names lead to which tasks, as entry nodes are told. Synchronous and without I/O.
+
+A task takes requests while it runs and isn't about to stop, and its node isn't known to be down. Of two services with the same
+name and path the one that was there first has it.
+"""
+
+from __future__ import annotations
+
+import logging
+from collections import defaultdict
+from collections.abc import Iterable, Iterator
+from typing import NamedTuple
+
+from stackd.base.errors import StackdError
+from stackd.base.ids import NodeId, ServiceId, TaskId
+from stackd.engine.state.model import Certificate, Cluster, NameOrder, Node, Secret, Service, Task
+from stackd.engine.state.routes import entry_ports, routes_of
+from stackd.engine.state.status import NodeStatus, TaskStatus
+from stackd.engine.state.store import Changes
+from stackd.engine.state.taskstate import TaskState
+from stackd.engine.state.view import View
+from stackd.ingress.acme_challenges import BY_TLS
+from stackd.ingress.desired_state import Answer, Chain, NodeEntry, Server, Site
+from stackd.manager.core.interfaces import OpenBlob
+from stackd.manager.ingress.custom_certificates import given_chain
+from stackd.manager.ingress.key_labels import seal_of
+from stackd.manager.networks.endpoints import host_of, is_down
+from stackd.manager.networks.proxy_endpoints import Doorways
+from stackd.spec.stack import TLS_OFF, Route
+
+log = logging.getLogger(__name__)
+
+ALL = ""
+"""Stands for every name, since nodes have come or gone."""
+
+SITES_PER_MESSAGE = 500
+
+
+class _Place(NamedTuple):
+    """Where a task takes requests."""
+
+    node_id: NodeId
+    address: str
+
+
+class Sites:
+    """The host names of the cluster."""
+
+    def __init__(self, view: View, open_blob: OpenBlob) -> None:
+        self._view = view
+        self._open_blob = open_blob
+        self._doorways = Doorways(view)
+        self._hosts: dict[NodeId, tuple[str, bool]] = {}
+        self._routes: dict[ServiceId, dict[str, Route]] = {}
+        self._owners: dict[str, set[ServiceId]] = {}
+        self._keys: defaultdict[str, set[str]] = defaultdict(set)
+        """The routes of each host name."""
+        self._places: dict[ServiceId, dict[TaskId, _Place]] = {}
+        self._is_by_tls = _is_by_tls(view.cluster)
+        for status in view.node_statuses.values():
+            self._hosts[status.id] = _standing(status)
+        for service in view.services.values():
+            self._look_at_service(service.id)
+
+    def takes_requests(self, node_id: NodeId) -> bool:
+        """Whether it is an entry node."""
+        return entry_ports(self._view.nodes.get(node_id)) is not None
+
+    def notice(self, changes: Changes) -> set[str]:
+        """An entry was applied: the names for which something is different now."""
+        changed: set[str] = set()
+        services: dict[ServiceId, None] = {}
+        tasks: dict[TaskId, None] = {}
+        for row in changes.puts:
+            match row:
+                case Task() | TaskStatus():
+                    tasks[row.id] = None
+                case Service():
+                    services[row.id] = None
+                case Certificate() | NameOrder() if row.host:
+                    changed.add(row.host)
+                case Secret():
+                    changed |= {
+                        route.host for routes in self._routes.values() for route in routes.values() if route.tls == row.name
+                    }
+                case Node():
+                    changed.add(ALL)
+                case Cluster() if self._is_by_tls != _is_by_tls(row):
+                    self._is_by_tls = _is_by_tls(row)
+                    changed.add(ALL)
+                case NodeStatus() if self._hosts.get(row.id) != _standing(row):
+                    self._hosts[row.id] = _standing(row)
+                    changed.add(ALL)
+                case _:
+                    pass
+        for table, key in changes.deletes:
+            if table == "tasks":
+                tasks[TaskId(key)] = None
+            elif table == "services":
+                services[ServiceId(key)] = None
+            elif table in ("certificates", "name_orders"):
+                changed.add(key)
+        if self._doorways.notice(changes) or ALL in changed:
+            services |= dict.fromkeys(self._routes)
+            changed.add(ALL)
+        for service_id in services:
+            changed |= self._look_at_service(service_id)
+        for task_id in tasks:
+            changed |= self._look_at_task(task_id)
+        return changed
+
+    def told(self, node_id: NodeId, names: Iterable[str] = (ALL,)) -> Iterator[NodeEntry]:
+        """What a node is told of these names, in pieces of a size that can be sent."""
+        ports = entry_ports(self._view.nodes.get(node_id))
+        if ports is None:
+            yield NodeEntry(ports=None)
+            return
+        wanted = set(names)
+        complete = ALL in wanted
+        keys = sorted(self._owners if complete else wanted)
+        attachments = self._doorways.of(node_id)
+        answers = tuple(
+            Answer(token=row.token, answer=row.answer, host=row.host if self._is_by_tls else "")
+            for row in self._view.name_orders.values()
+            if row.token
+        )
+        for first in range(0, max(len(keys), 1), SITES_PER_MESSAGE):
+            piece = keys[first : first + SITES_PER_MESSAGE]
+            hosts = dict.fromkeys(key.partition("/")[0] for key in piece)
+            yield NodeEntry(
+                ports=ports,
+                attachments=attachments,
+                complete=complete and first == 0,
+                sites=tuple(self._site(key, node_id) for key in piece if "/" in key),
+                chains=tuple(self._chain(host) for host in hosts),
+                answers=answers,
+                by_tls=self._is_by_tls,
+            )
+
+    def owner(self, key: str) -> Service | None:
+        """The service that a name with its path leads to."""
+        services = (self._view.services.get(id) for id in self._owners.get(key, ()))
+        return min(filter(None, services), key=lambda service: (service.created_at, service.id), default=None)
+
+    def _chain(self, host: str) -> Chain:
+        """The certificate of a name that leads somewhere; the node has no others."""
+        try:
+            return Chain(host=host, pem=self._pem(host) if self._keys[host] else b"")
+        except StackdError as error:
+            log.error("certificate not used: host=%s error=%s", host, error.message)
+            return Chain(host=host, pem=b"")
+
+    def _pem(self, host: str) -> bytes:
+        """Raises StackdError."""
+        for key in self._keys[host]:
+            owner = self.owner(key)
+            if owner is not None and (given := given_chain(self._view, owner, self._routes[owner.id][key], self._open_blob)):
+                return given
+        row = self._view.certificates.get(host)
+        return self._open_blob(row.sealed_key, seal_of(host)) + row.chain if row is not None else b""
+
+    def _site(self, key: str, node_id: NodeId) -> Site:
+        owner = self.owner(key)
+        if owner is None:
+            host, slash, path = key.partition("/")
+            return Site(host=host, path=slash + path)
+        route = self._routes[owner.id][key]
+        here = bool(self._hosts.get(node_id, ("", False))[0])
+        return Site(
+            host=route.host,
+            path=route.path,
+            service=owner.name,
+            port=route.port,
+            http2=route.http2,
+            secure=route.tls != TLS_OFF,
+            servers=tuple(
+                Server(task=task, address=place.address)
+                for task, place in sorted(self._places.get(owner.id, {}).items())
+                if place.node_id == node_id or (here and self._hosts.get(place.node_id, ("", False))[0])
+            ),
+        )
+
+    def _look_at_service(self, id: ServiceId) -> set[str]:
+        """The names that have come to a service, or left it, or mean something else there."""
+        service = self._view.services.get(id)
+        routes = routes_of(self._view, service) if service is not None and not service.removing else ()
+        present = {f"{route.host}{route.path}": route for route in routes}
+        before = self._routes.pop(id, {})
+        changed = {key for key in before.keys() | present.keys() if before.get(key) != present.get(key)}
+        for key in before.keys() - present.keys():
+            self._owners[key].discard(id)
+            if not self._owners[key]:
+                del self._owners[key]
+                self._keys[key.partition("/")[0]].discard(key)
+        for key in present:
+            self._keys[key.partition("/")[0]].add(key)
+            self._owners.setdefault(key, set()).add(id)
+        if not present:
+            self._places.pop(id, None)
+            return changed
+        self._routes[id] = present
+        for task in self._view.tasks_of_service(id) if not before or not changed else ():
+            changed |= self._look_at_task(task.id)
+        return changed
+
+    def _look_at_task(self, id: TaskId) -> set[str]:
+        """The names behind which a task has come, gone or moved."""
+        task = self._view.tasks.get(id)
+        if task is None:
+            found = [service for service, places in self._places.items() if id in places]
+            for service in found:
+                del self._places[service][id]
+            return {key for service in found for key in self._routes.get(service, ())}
+        if task.service_id not in self._routes:
+            return set()
+        places = self._places.setdefault(task.service_id, {})
+        place, before = self._place(task), places.pop(id, None)
+        if place is not None:
+            places[id] = place
+        return set(self._routes[task.service_id]) if place != before else set()
+
+    def _place(self, task: Task) -> _Place | None:
+        """None if it takes no requests, or is on no network where entry nodes are."""
+        runs = self._view.status_of(task.id).state is TaskState.RUNNING and task.desired <= TaskState.COMPLETE
+        if not runs or self._hosts.get(task.node_id, ("", True))[1]:
+            return None
+        attachment = next((one for one in task.attachments if self._doorways.on(one.network)), None)
+        return _Place(task.node_id, (attachment.v4 or attachment.v6).partition("/")[0]) if attachment is not None else None
+
+
+def _is_by_tls(cluster: Cluster | None) -> bool:
+    return cluster is not None and cluster.acme is not None and cluster.acme.challenge == BY_TLS
+
+
+def _standing(status: NodeStatus) -> tuple[str, bool]:
+    """Where others reach the tasks of a node, and whether it is down."""
+    return host_of(status), is_down(status)

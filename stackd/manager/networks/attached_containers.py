@@ -1,0 +1,77 @@
+"""Containers that are no tasks, on networks of the cluster: what their nodes ask for, and what people see of them."""
+
+from __future__ import annotations
+
+from stackd.api import cluster
+from stackd.api.rpc.method import Caller, Empty
+from stackd.api.rpc.router import answers
+from stackd.api.views import AttachmentView
+from stackd.base.errors import Refused
+from stackd.base.ids import NodeId, TaskId
+from stackd.engine.admit.inputs import AttachContainer, DetachContainer
+from stackd.engine.state.model import Guest, Network
+from stackd.engine.state.values import PrincipalKind
+from stackd.engine.state.view import View
+from stackd.manager.core.lookup import node_name
+from stackd.manager.core.reply import accepted
+from stackd.manager.core.writer import Writer
+
+
+class GuestDesk:
+    """Gives containers their places, and takes them back."""
+
+    def __init__(self, writer: Writer) -> None:
+        self._writer = writer
+
+    @answers(cluster.ATTACH_CONTAINER)
+    async def attach(self, request: cluster.AttachContainerRequest, caller: Caller) -> AttachmentView:
+        """Raises what admission refuses with."""
+        command = AttachContainer(
+            network=request.network,
+            container=TaskId(request.container),
+            name=request.name,
+            node_id=_checked(request.node, caller),
+            principal=caller.principal,
+        )
+        accepted(await self._writer.submit(command))
+        view = self._writer.view
+        network = view.networks.get(request.network)
+        found = attachments_to(view, network) if network is not None else ()
+        return next(one for one in found if one.container_id == request.container)
+
+    @answers(cluster.DETACH_CONTAINER)
+    async def detach(self, request: cluster.DetachContainerRequest, caller: Caller) -> Empty:
+        command = DetachContainer(
+            network=request.network,
+            container=request.container,
+            node_id=_checked(request.node, caller),
+            principal=caller.principal,
+        )
+        accepted(await self._writer.submit(command))
+        return Empty()
+
+
+def _checked(node: str, caller: Caller) -> NodeId:
+    """A node speaks for its own containers alone."""
+    if caller.principal.kind is PrincipalKind.NODE and caller.principal.name != node:
+        raise Refused("api.access.denied", f"node {caller.principal.name} may not speak for node {node}")
+    return NodeId(node)
+
+
+def attachments_to(view: View, network: Network) -> tuple[AttachmentView, ...]:
+    """The containers on a network that are no tasks, by name."""
+    found = sorted(view.guests.values(), key=lambda guest: (guest.name, guest.id))
+    return tuple(_view(view, guest, network) for guest in found if any(one.network == network.id for one in guest.attachments))
+
+
+def _view(view: View, guest: Guest, network: Network) -> AttachmentView:
+    held = next(one for one in guest.attachments if one.network == network.id)
+    return AttachmentView(
+        network=network.name,
+        network_id=network.id,
+        container=guest.name,
+        container_id=guest.id,
+        node=node_name(view, guest.node_id),
+        addresses=tuple(text for text in (held.v4, held.v6) if text),
+        state="running" if guest.runs else "stopped",
+    )

@@ -1,0 +1,120 @@
+"""How networks are on all nodes, compared with what they are to be: for `network inspect --verbose` and `doctor`.
+
+Each node looks at its own kernel; here is compared whether all of them lead to the tasks that there are.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable, Iterator, Sequence
+from typing import Protocol
+
+from stackd.api.control import service as control
+from stackd.api.rpc.method import Caller
+from stackd.api.rpc.router import answers
+from stackd.api.views import NetworkNodeView
+from stackd.base.errors import NotFound, Unavailable
+from stackd.base.ids import NodeId
+from stackd.engine.state.store import View
+from stackd.engine.state.values import NodeState
+from stackd.manager.core.lookup import node_name
+from stackd.manager.networks.endpoints import host_of, is_running
+from stackd.net.desired_state import Known, NetworkIntent, NetworkSight
+from stackd.net.overlay.load_balancer import Presence, as_found, balance_of
+
+ADDRESSES_TOLD = 3
+
+AGAIN_SECONDS = 1.0
+"""What is wrong is looked at once more after this: tasks come and go meanwhile."""
+
+
+class NodeSource(Protocol):
+    """The dispatcher, as seen from here."""
+
+    def networks_of(self, node_id: NodeId) -> Known:
+        """What the node is to know. Raises Unavailable if this manager doesn't lead."""
+        ...
+
+    async def ask_networks(self, node_id: NodeId) -> tuple[NetworkSight, ...]:
+        """How its networks are. Raises Unavailable if the node doesn't say."""
+        ...
+
+
+class NetworkDesk:
+    """The part of the control service that asks nodes about their networks."""
+
+    def __init__(self, view: Callable[[], View], nodes: NodeSource) -> None:
+        self._present = view
+        self._nodes = nodes
+
+    @answers(control.NETWORK_NODES)
+    async def network_nodes(self, request: control.NameRequest, caller: Caller) -> control.NetworkNodes:
+        """Each node that has tasks on the network; on any of them if none is named."""
+        view = self._present()
+        if request.name and request.name not in view.networks:
+            raise NotFound("object.unknown", f'no network named "{request.name}"', hint="`stackd network ls` lists them")
+        nodes = [status.id for status in view.node_statuses.values() if status.state is NodeState.READY]
+        found = await asyncio.gather(*(self._look(node, request.name) for node in nodes))
+        items = sorted((one for several in found for one in several), key=lambda one: (one.network, one.node))
+        return control.NetworkNodes(items=tuple(items))
+
+    async def _look(self, node: NodeId, name: str) -> list[NetworkNodeView]:
+        """What isn't right is only told if it is still so a moment later."""
+        first = await self._look_once(node, name)
+        if not any(one.faults for one in first):
+            return first
+        await asyncio.sleep(AGAIN_SECONDS)
+        before = {one.network: set(one.faults) for one in first}
+        return [
+            NetworkNodeView(
+                network=one.network,
+                node=one.node,
+                tasks=one.tasks,
+                faults=tuple(fault for fault in one.faults if fault in before.get(one.network, ())),
+            )
+            for one in await self._look_once(node, name)
+        ]
+
+    async def _look_once(self, node: NodeId, name: str) -> list[NetworkNodeView]:
+        networks = [one for one in self._nodes.networks_of(node).values() if name in ("", one.name)]
+        if not networks:
+            return []
+        try:
+            sights = {sight.network: sight for sight in await self._nodes.ask_networks(node)}
+            silence = ""
+        except Unavailable as error:
+            sights, silence = {}, error.message
+        if not silence and self._has_engines(node):
+            networks = [network for network in networks if network.id in sights]
+        return [self._compared(node, network, sights.get(network.id), silence) for network in networks]
+
+    def _has_engines(self, node: NodeId) -> bool:
+        """Whether networks may be those of the node's engine, of which it says nothing: then they don't lead to other nodes."""
+        status = self._present().node_statuses.get(node)
+        return status is not None and "docker" in status.description.executors and not host_of(status)
+
+    def _compared(self, node: NodeId, network: NetworkIntent, sight: NetworkSight | None, silence: str) -> NetworkNodeView:
+        view = self._present()
+        own = [member.task_id for service in network.services for member in service.members if not member.host]
+        on_it = frozenset({network.id})
+        found = as_found(network, {task: Presence(is_running(view, task), on_it) for task in own})
+        faults = (silence or "the network isn't there",) if sight is None else (*sight.faults, *_astray(found, sight))
+        return NetworkNodeView(network=network.name, node=node_name(view, node), tasks=len(own), faults=faults)
+
+
+def _astray(network: NetworkIntent, sight: NetworkSight) -> Iterator[str]:
+    """Where the node's virtual addresses don't lead, or shouldn't."""
+    names = {address: service.name for service in network.services for address in (service.v4, service.v6) if address}
+    leads = dict(sight.leads)
+    for address, tasks in balance_of(network).items():
+        present = set(leads.get(address, ()))
+        if missing := set(tasks) - present:
+            yield f"{names[address]} doesn't lead to {_first(missing)}"
+        if wrong := present - set(tasks):
+            yield f"{names[address]} leads to {_first(wrong)}, where it has no running task"
+
+
+def _first(addresses: set[str]) -> str:
+    known: Sequence[str] = sorted(addresses)
+    more = f" and {len(known) - ADDRESSES_TOLD} more" if len(known) > ADDRESSES_TOLD else ""
+    return f"{', '.join(known[:ADDRESSES_TOLD])}{more}"

@@ -1,0 +1,300 @@
+"""What one agent has been told of its networks, and what it has to be told next.
+
+Synchronous and without I/O, as `assignments` is. What is the same for every node, names and virtual addresses, is kept once, in
+the `Directory`, and compared when an entry may have changed it. A node hears of the networks that its tasks are on: of every
+service there, and of the tasks that its own can reach. Where the kernel has no way between nodes these are its own.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping, Set
+
+import msgspec
+
+from stackd.base.ids import NetworkId, NodeId, ServiceId, TaskId
+from stackd.engine.allocate.networks import is_addressed
+from stackd.engine.state.model import Guest, Network, Service
+from stackd.engine.state.status import Endpoint, NetworkStatus
+from stackd.engine.state.store import Changes
+from stackd.engine.state.view import View
+from stackd.manager.networks.endpoints import (
+    ITSELF,
+    KEYS,
+    WHOLE,
+    Change,
+    Everywhere,
+    Members,
+    Part,
+    bare,
+    holder,
+    holders_on,
+    memberships,
+)
+from stackd.manager.networks.proxy_endpoints import ENTRY, ENTRY_SERVICE, guest_of, members_of
+from stackd.net.desired_state import Member, NetworkIntent, NetworkService, NodeNetworks, Peer, Subnet
+
+Changed = Mapping[NetworkId, Set[Part]]
+"""The services and tasks that have changed, by network; `WHOLE` among them says that the network itself has."""
+
+
+class Directory:
+    """Every network, and every service on it; without tasks, but for those that all nodes can reach."""
+
+    def __init__(self, view: View) -> None:
+        self._view = view
+        self.everywhere = Everywhere(view)
+        self._networks: dict[NetworkId, NetworkIntent] = {}
+        self._services: dict[NetworkId, dict[ServiceId, NetworkService]] = {}
+        self._places: dict[ServiceId, frozenset[NetworkId]] = {}
+        for status in view.network_statuses.values():
+            self._look_at_network(status.id, status.name)
+        for service in view.services.values():
+            self._look_at_service(service.id)
+        for guest in view.guests.values():
+            self._look_at_service(ServiceId(guest.id))
+        for status in view.network_statuses.values():
+            self._look_for_entries(status.id)
+
+    def network(self, id: NetworkId) -> NetworkIntent | None:
+        return self._networks.get(id)
+
+    def services(self, network: NetworkId) -> Mapping[ServiceId, NetworkService]:
+        return self._services.get(network, {})
+
+    def notice(self, changes: Changes) -> Changed:
+        """An entry was applied: what it has changed here."""
+        changed: dict[NetworkId, set[Part]] = {}
+        for network, part in self.everywhere.notice(changes):
+            changed.setdefault(network, set()).add(part)
+            if part[0] == ENTRY:
+                self._look_for_entries(network)
+        services: dict[ServiceId, None] = {}
+        for row in changes.puts:
+            match row:
+                case Network() | NetworkStatus():
+                    if self._look_at_network(row.id, row.name):
+                        changed.setdefault(row.id, set()).add(WHOLE)
+                case Service():
+                    services[row.id] = None
+                case Endpoint():
+                    services[row.service_id] = None
+                case Guest():
+                    services[ServiceId(row.id)] = None
+                case _:
+                    pass
+        services.update(
+            (ServiceId(key), None) for table, key in changes.deletes if table in ("services", "endpoints", "guests")
+        )
+        for table, key in changes.deletes:
+            if table == "network_statuses":
+                self._networks.pop(NetworkId(key), None)
+        for id in services:
+            for network in self._look_at_service(id):
+                changed.setdefault(network, set()).add((id, ITSELF))
+        return changed
+
+    def _look_at_network(self, id: NetworkId, name: str) -> bool:
+        """Whether it is another one than before."""
+        status, network = self._view.network_statuses.get(id), self._view.networks.get(name)
+        if status is None or network is None or network.id != id:
+            return False  # it stays as it was for the tasks that are still there
+        present = NetworkIntent(
+            id=id,
+            name=network.name,
+            stack=network.stack,
+            internal=network.spec.internal,
+            subnets=tuple(Subnet(subnet=pool.subnet, gateway=pool.gateway) for pool in status.pools),
+            vni=status.vni,
+            encrypted=network.spec.is_encrypted,
+        )
+        if self._networks.get(id) == present:
+            return False
+        self._networks[id] = present
+        return True
+
+    def _look_for_entries(self, network: NetworkId) -> None:
+        services = self._services.setdefault(network, {})
+        if self.everywhere.doorways.on(network):
+            services[ENTRY] = ENTRY_SERVICE
+        else:
+            services.pop(ENTRY, None)
+
+    def _look_at_service(self, id: ServiceId) -> list[NetworkId]:
+        """The networks on which it is now another one than before."""
+        present = dict(self._entries(id))
+        before = self._places.get(id, frozenset())
+        changed = [network for network in before if network not in present]
+        for network in changed:
+            del self._services[network][id]
+        for network, service in present.items():
+            known = self._services.setdefault(network, {})
+            if known.get(id) != service:
+                known[id] = service
+                changed.append(network)
+        if present:
+            self._places[id] = frozenset(present)
+        else:
+            self._places.pop(id, None)
+        return changed
+
+    def _entries(self, id: ServiceId) -> Iterable[tuple[NetworkId, NetworkService]]:
+        if (guest := self._view.guests.get(id)) is not None:
+            for held in guest.attachments:
+                yield held.network, NetworkService(id=id, name=guest.name, stack="")
+        service = self._view.services.get(id)
+        row = self._view.specs.get(service.spec) if service is not None else None
+        if service is None or row is None or service.removing:
+            return
+        endpoint = self._view.endpoints.get(id)
+        virtual = {one.network: one for one in endpoint.virtual} if endpoint is not None else {}
+        for attachment in row.spec.networks:
+            network = self._view.networks.get(attachment.network)
+            if network is None or not is_addressed(network.spec):
+                continue
+            v4, v6 = bare(virtual.get(network.id))
+            yield (
+                network.id,
+                NetworkService(id=id, name=service.name, stack=service.stack, aliases=attachment.aliases, v4=v4, v6=v6),
+            )
+
+
+class NodeNews:
+    """The networks of one session with the agent of `node_id`."""
+
+    def __init__(self, view: View, node_id: NodeId, directory: Directory) -> None:
+        self._view = view
+        self._node_id = node_id
+        self._directory = directory
+        self._generation = 0
+        self._own = Members()
+        self._told_peers: tuple[tuple[Peer, ...], int] = ((), 0)
+        self._told_guests: tuple[Guest, ...] = ()
+        self._told: set[NetworkId] = set()
+        self._changed: set[Change] = set()
+
+    def complete(self) -> NodeNetworks:
+        """The opening of a session: all networks of the node."""
+        for one in holders_on(self._view, self._node_id):
+            self._look_at(one.id)
+        self._look_at(guest_of(self._node_id))
+        self._changed.clear()
+        self._told = set(self._own.networks)
+        return self._message(complete=True, networks=[self._whole(id) for id in sorted(self._told)])
+
+    def mark(self, changed: Changed) -> bool:
+        """Services have changed: whether that concerns the node. It costs what the node has networks, however many changed."""
+        guest = guest_of(self._node_id)
+        if any((ENTRY, guest) in parts for parts in changed.values()):
+            self._look_at(guest)
+        ours = self._own.networks & changed.keys()
+        self._changed.update((network, part) for network in ours for part in changed[network] if part != KEYS)
+        return bool(ours)
+
+    def changes(self, touched: Iterable[TaskId]) -> NodeNetworks | None:
+        """What the agent has to be told now that these tasks may have changed; None if nothing."""
+        for task_id in touched:
+            self._look_at(task_id)
+        changed, self._changed = self._changed, set()
+        dropped = tuple(sorted(self._told - self._own.networks))
+        by_network: dict[NetworkId, set[Part]] = {}
+        for network, part in changed:
+            if network in self._own.networks:
+                by_network.setdefault(network, set()).add(part)
+        networks = [
+            self._part(network, parts) if network in self._told and WHOLE not in parts else self._whole(network)
+            for network, parts in sorted(by_network.items())
+        ]
+        self._told = set(self._own.networks)
+        if not (networks or dropped or self._peers() != self._told_peers or self._guests() != self._told_guests):
+            return None
+        return self._message(complete=False, networks=networks, dropped=dropped)
+
+    def _peers(self) -> tuple[tuple[Peer, ...], int]:
+        """The nodes that encrypt, if this one has to, and how often they were asked for new keys."""
+        heads = (self._directory.network(network) for network in self._own.networks)
+        if not any(head is not None and head.encrypted for head in heads):
+            return (), 0
+        return self._directory.everywhere.peers, self._view.cluster.key_round if self._view.cluster is not None else 0
+
+    def _guests(self) -> tuple[Guest, ...]:
+        return tuple(sorted(self._view.guests_on(self._node_id), key=lambda guest: guest.id))
+
+    def knows(self, task_id: TaskId) -> bool:
+        """Whether the agent looks after this container, which is no task."""
+        return any(guest.id == task_id for guest in self._told_guests)
+
+    def _message(
+        self, *, complete: bool, networks: Iterable[NetworkIntent | None], dropped: tuple[NetworkId, ...] = ()
+    ) -> NodeNetworks:
+        self._generation += 1
+        known = tuple(network for network in networks if network is not None)
+        before, self._told_peers = self._told_peers, self._peers()
+        (peers, key_round), has_news = self._told_peers, complete or self._told_peers != before
+        known_guests, self._told_guests = self._told_guests, self._guests()
+        guests = self._told_guests if complete or self._told_guests != known_guests else None
+        return NodeNetworks(
+            generation=self._generation,
+            complete=complete,
+            networks=known,
+            dropped=dropped,
+            peers=peers if has_news else None,
+            guests=guests,
+            key_round=key_round,
+        )
+
+    def _whole(self, network: NetworkId) -> NetworkIntent | None:
+        head, services = self._directory.network(network), self._directory.services(network)
+        if head is None:
+            return None
+        ordered = sorted(services.values(), key=lambda service: (service.name, service.id))
+        return msgspec.structs.replace(head, services=tuple(self._with_members(head, service) for service in ordered))
+
+    def _part(self, network: NetworkId, parts: set[Part]) -> NetworkIntent | None:
+        """A network with what has changed of it."""
+        head, services = self._directory.network(network), self._directory.services(network)
+        if head is None:
+            return None
+        tasks: dict[ServiceId, set[TaskId]] = {}
+        for service, task in sorted(parts):
+            tasks.setdefault(service, set()).add(task)
+        return msgspec.structs.replace(
+            head,
+            services=tuple(self._with_changed(head, services[id], several) for id, several in tasks.items() if id in services),
+            complete=False,
+            gone=tuple(id for id in tasks if id not in services),
+        )
+
+    def _with_changed(self, network: NetworkIntent, service: NetworkService, tasks: set[TaskId]) -> NetworkService:
+        """A service with those of its tasks that have changed, or with all if it has changed itself."""
+        if ITSELF in tasks:
+            return self._with_members(network, service)
+        found = {task: self._member(network, (service.id, task)) for task in sorted(tasks)}
+        return msgspec.structs.replace(
+            service,
+            members=tuple(member for member in found.values() if member is not None),
+            complete=False,
+            left=tuple(task for task, member in found.items() if member is None),
+        )
+
+    def _member(self, network: NetworkIntent, part: Part) -> Member | None:
+        if member := self._own.one(network.id, part):
+            return member
+        return self._directory.everywhere.one_elsewhere(network.id, part, self._node_id) if network.vni else None
+
+    def _with_members(self, network: NetworkIntent, service: NetworkService) -> NetworkService:
+        members = list(self._own.of(network.id, service.id))
+        if network.vni:
+            members += self._directory.everywhere.elsewhere(network.id, service.id, self._node_id)
+        if not members:
+            return service
+        return msgspec.structs.replace(service, members=tuple(sorted(members, key=lambda member: member.task_id)))
+
+    def _look_at(self, task_id: TaskId) -> None:
+        """Bring up to date where a task is a member."""
+        if task_id == guest_of(self._node_id):
+            attachments = self._directory.everywhere.doorways.of(self._node_id)
+            self._changed |= self._own.put(task_id, members_of(attachments, self._node_id))
+            return
+        task = holder(self._view, task_id)
+        present = memberships(self._view, task) if task is not None and task.node_id == self._node_id else {}
+        self._changed |= self._own.put(task_id, present)

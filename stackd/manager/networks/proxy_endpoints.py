@@ -1,0 +1,64 @@
+"""Entry nodes on the networks of tasks: members there like any task, so that answers find their way."""
+
+from __future__ import annotations
+
+from stackd.base.ids import NetworkId, NodeId, ServiceId, TaskId
+from stackd.engine.state.status import Doorway, NetworkStatus
+from stackd.engine.state.store import Changes
+from stackd.engine.state.values import Attachment
+from stackd.engine.state.view import View
+from stackd.net.desired_state import Member, NetworkService
+
+ENTRY = ServiceId("entry")
+"""Stands for all entry nodes, as the service that they would be."""
+
+ENTRY_SERVICE = NetworkService(id=ENTRY, name="entry.stackd", stack="")
+
+
+def guest_of(node_id: NodeId) -> TaskId:
+    """Stands for an entry node's proxy, as the task that it would be."""
+    return TaskId(f"entry-{node_id}")
+
+
+class Doorways:
+    """What entry nodes have on each network."""
+
+    def __init__(self, view: View) -> None:
+        self._known = {status.id: status.doorways for status in view.network_statuses.values() if status.doorways}
+
+    def on(self, network: NetworkId) -> tuple[Doorway, ...]:
+        return self._known.get(network, ())
+
+    def of(self, node_id: NodeId) -> tuple[Attachment, ...]:
+        """The addresses of an entry node, in the order of the networks."""
+        found = (one.attachment for _, doorways in sorted(self._known.items()) for one in doorways if one.node_id == node_id)
+        return tuple(found)
+
+    def notice(self, changes: Changes) -> set[tuple[NetworkId, NodeId]]:
+        """An entry was applied: which entry nodes have come to a network, or left it."""
+        present = {row.id: row.doorways for row in changes.puts if isinstance(row, NetworkStatus)}
+        present |= {NetworkId(key): () for table, key in changes.deletes if table == "network_statuses"}
+        changed: set[tuple[NetworkId, NodeId]] = set()
+        for network, doorways in present.items():
+            before = self._known.get(network, ())
+            if doorways != before:
+                changed |= {(network, one.node_id) for one in set(before) ^ set(doorways)}
+                self._known[network] = doorways
+                if not doorways:
+                    del self._known[network]
+        return changed
+
+
+def members_of(attachments: tuple[Attachment, ...], node_id: NodeId) -> dict[tuple[NetworkId, ServiceId], Member]:
+    """An entry node as a member of its networks."""
+    return {
+        (one.network, ENTRY): Member(
+            task_id=guest_of(node_id),
+            node_id=node_id,
+            slot=0,
+            v4=one.v4.partition("/")[0],
+            v6=one.v6.partition("/")[0],
+            balanced=False,
+        )
+        for one in attachments
+    }

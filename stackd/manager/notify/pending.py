@@ -1,0 +1,206 @@
+"""What there is to tell of a source, and what has been told. Pure.
+
+What isn't as it should be is found anew at each look; what was told is on record. So a new leader goes on where the last one
+was: at most the last message comes twice.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator
+from typing import NamedTuple
+
+import msgspec
+
+from stackd.api.views import ProblemView
+from stackd.base.time import HOUR, Instant
+from stackd.engine.admit.revisions import latest_of
+from stackd.engine.slots.explain import service_trouble
+from stackd.engine.state.model import Source
+from stackd.engine.state.status import SourceStatus
+from stackd.engine.state.values import RevisionState, SourceKind, Told, WaitReason
+from stackd.engine.state.view import View
+from stackd.manager.views.problems import ACT, service_problem, source_problems
+from stackd.manager.views.stacks import source_view
+from stackd.notify.commit_status import CommitStatus, Outcome
+from stackd.notify.message import News
+
+REPEAT_NS = HOUR
+"""The same failure is told at most this often."""
+
+COMMITS_REMEMBERED = 10
+"""Commits whose statuses the forge has, and that may change yet."""
+
+_ENDLESS = ("approval", "held-back")
+"""Kinds of problems whose end is no news: somebody has seen to them."""
+
+_NO_FAULT_OF_THE_COMMIT = (
+    "source.git.",
+    "source.ref.",
+    "source.unreadable",
+    "source.elsewhere",
+    "source.failed",
+    "source.suspended",
+)
+
+
+class Topic(NamedTuple):
+    """Something that isn't as it should be. `subject` is well again once there is no topic about it."""
+
+    key: str
+    subject: str
+    news: News
+
+
+class Situation(NamedTuple):
+    """`unsettled` are subjects that are neither well nor badly off: on their way, or failing for the first time."""
+
+    topics: tuple[Topic, ...]
+    unsettled: frozenset[str] = frozenset()
+
+
+def situation(view: View, source: Source) -> Situation:
+    """How things stand with a source, and with the services of its stacks."""
+    latest = latest_of(view, source.name)
+    is_open = source.suspension is not None or (latest is not None and latest.state is RevisionState.ROLLING)
+    topics, unsettled = [], {f"source {source.name}"} if is_open else set()
+    shown = source_view(view, source, (), None)
+    for found in source_problems(shown):
+        if found.level == ACT:
+            event = "approval" if found.kind in _ENDLESS else "problem"
+            waiting = [wait.stack for wait in shown.waits if wait.reason == WaitReason.APPROVAL]
+            for name in waiting if found.kind == "approval" and waiting else ("",):  # whoever is to hear of that stack
+                what = f"changes of {name} wait for an approval" if name else found.what
+                evidence = _evidence(view, source) if found.kind == "held" else ()
+                one = msgspec.structs.replace(found, stack=name, what=what, evidence=evidence)
+                topics.append(_topic(f"{found.kind}:{found.code}{name}", f"source {source.name}", event, one))
+    for stack in view.stacks.values():
+        for service in view.services_of_stack(stack.name) if stack.owner.source == source.name else ():
+            trouble = service_trouble(view, service)
+            problem = service_problem(view, service, trouble)
+            if problem is not None and (problem.level == ACT or problem.kind == "rolled-back"):
+                topics.append(_topic(problem.kind, service.name, "problem", problem))
+            elif trouble is not None:
+                unsettled.add(service.name)
+    return Situation(tuple(topics), frozenset(unsettled))
+
+
+def _evidence(view: View, source: Source) -> tuple[str, ...]:
+    """How the commit failed that the source isn't to come back to."""
+    failed = [row for row in view.revisions.values() if source.hold is not None and row.label == source.hold.commit]
+    evidence = max(failed, key=lambda row: row.created_at).evidence if failed else ()
+    return tuple(line for one in evidence for line in (f"{one.task}: {one.message}", *one.last_lines))
+
+
+def _topic(kind: str, subject: str, event: str, problem: ProblemView) -> Topic:
+    news = News(
+        event=event,
+        subject=problem.subject,
+        what=problem.what,
+        stack=problem.stack,
+        why=problem.why,
+        evidence=problem.evidence,
+        next=problem.next,
+        commit=problem.revision,
+        since=problem.since,
+    )
+    return Topic(f"{kind}:{subject}:{problem.revision}", subject, news)
+
+
+class Due(NamedTuple):
+    """News to tell, each with the record to keep once that is done; and the records that need no telling."""
+
+    news: tuple[tuple[News, Told], ...]
+    kept: tuple[Told, ...]
+
+
+def due(present: Situation, told: Iterable[Told], now: Instant) -> Due:
+    """What to tell, after what was `told`: each failure once, its return at most once an hour, and that it has passed."""
+    before = {one.key: one for one in told}
+    news: list[tuple[News, Told]] = []
+    kept: list[Told] = []
+    for topic in present.topics:
+        known = before.pop(topic.key, None)
+        if known is not None and (not known.is_over or now - known.at < REPEAT_NS):
+            kept.append(known)
+        else:
+            news.append((topic.news, Told(key=topic.key, subject=topic.subject, at=now)))
+    troubled = {topic.subject for topic in present.topics}
+    for one in before.values():
+        over = msgspec.structs.replace(one, is_over=True)
+        if one.is_over:
+            kept += [one] if now - one.at < REPEAT_NS else []
+        elif one.subject in present.unsettled:
+            kept.append(one)
+        elif one.subject in troubled or one.key.startswith(_ENDLESS):
+            kept.append(over)
+        elif all(other.subject != one.subject for _, other in news):
+            news.append((News(event="recovered", subject=one.subject, what=f"{one.subject} is well again"), over))
+        else:
+            kept.append(over)
+    return Due(tuple(news), tuple(kept))
+
+
+# Statuses of commits.
+
+
+def statuses_due(view: View, source: Source, told: Iterable[Told]) -> tuple[tuple[CommitStatus, Told], ...]:
+    """The statuses that the forge hasn't yet, each with the record to keep once it has."""
+    if source.kind is not SourceKind.GIT:
+        return ()
+    known = {one.subject: one for one in told if one.key.startswith(_STATUS)}
+    latest, status = latest_of(view, source.name), view.source_statuses.get(source.name)
+    commits = [one.subject for one in known.values() if not one.is_over]
+    commits += [latest.label if latest is not None else "", status.seen if status is not None else ""]
+    found = []
+    for commit in dict.fromkeys(filter(None, commits)):
+        one = _status_of(view, source, status, commit)
+        key = f"{_STATUS}{one.outcome}"
+        if commit not in known or known[commit].key != key:
+            is_over = one.outcome in (Outcome.DONE, Outcome.FAILED, Outcome.SUPERSEDED)
+            found.append((one, Told(key=key, subject=commit, at=Instant(0), is_over=is_over)))
+    return tuple(found)
+
+
+_STATUS = "status:"
+
+
+def without_statuses(told: Iterable[Told]) -> tuple[Told, ...]:
+    return tuple(one for one in told if not one.key.startswith(_STATUS))
+
+
+def with_statuses(told: Iterable[Told], new: Iterable[Told]) -> tuple[Told, ...]:
+    """The records of statuses after some more, the oldest first; those that are long over are forgotten."""
+    records = {one.subject: one for one in told if one.key.startswith(_STATUS)}
+    for one in new:
+        records.pop(one.subject, None)
+        records[one.subject] = one
+    return tuple(records.values())[-COMMITS_REMEMBERED:]
+
+
+def _status_of(view: View, source: Source, status: SourceStatus | None, commit: str) -> CommitStatus:
+    is_present = status is not None and status.seen == commit
+    revisions = [row for row in view.revisions.values() if (row.source, row.label) == (source.name, commit)]
+    revision = max(revisions, key=lambda row: (row.created_at, row.id), default=None)
+    if is_present and status is not None:
+        if status.error and revision is None and not status.error_code.startswith(_NO_FAULT_OF_THE_COMMIT):
+            return CommitStatus(commit, Outcome.FAILED, status.error)
+        if status.waits and (revision is None or revision.state is RevisionState.CONVERGED):
+            return CommitStatus(commit, Outcome.WAITING, "; ".join(_waits(status)))
+    if revision is None:
+        return CommitStatus(commit, *((Outcome.WAITING, "") if is_present else (Outcome.SUPERSEDED, "a newer commit has come")))
+    return CommitStatus(commit, _OUTCOMES.get(revision.state, Outcome.FAILED), revision.message)
+
+
+_OUTCOMES = {
+    RevisionState.PENDING: Outcome.WAITING,
+    RevisionState.AWAITING_APPROVAL: Outcome.WAITING,
+    RevisionState.ROLLING: Outcome.ROLLING,
+    RevisionState.CONVERGED: Outcome.DONE,
+    RevisionState.SUPERSEDED: Outcome.SUPERSEDED,
+}
+
+
+def _waits(status: SourceStatus) -> Iterator[str]:
+    for wait in status.waits:
+        what = "for an approval" if wait.reason is WaitReason.APPROVAL else "for its window"
+        yield f"{wait.stack or 'it'} waits {what}"

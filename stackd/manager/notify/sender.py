@@ -1,0 +1,222 @@
+"""The leader's duty to tell people and forges what becomes of sources.
+
+What was told is stored once it has been sent. Where nobody answers, it is tried again each minute for an hour.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from collections import defaultdict
+from collections.abc import Awaitable, Callable, Container, Iterable, Mapping
+from typing import Protocol
+
+from stackd.base.errors import Retry, StackdError
+from stackd.base.ids import BlobDigest
+from stackd.base.time import HOUR, MINUTE, Clock, Instant, after
+from stackd.engine.admit.inputs import ReportNews
+from stackd.engine.state.model import Revision, Service, Source
+from stackd.engine.state.status import Rollout, SourceStatus, TaskStatus
+from stackd.engine.state.values import Outlets, Told
+from stackd.engine.state.view import View
+from stackd.manager.core.writer import Writer
+from stackd.manager.notify.pending import Due, due, situation, statuses_due, with_statuses, without_statuses
+from stackd.manager.sources.handlers import opened_credentials
+from stackd.notify.commit_status import CommitStatus, forge_of, is_known_already, status_post
+from stackd.notify.http_post import Post, send
+from stackd.notify.message import News
+from stackd.notify.targets import deliver
+
+log = logging.getLogger(__name__)
+
+SETTLE_SECONDS = 5.0
+"""What passes by itself within this time is no news, and what comes together is one message."""
+
+LOOK_SECONDS = 60.0
+"""How often to look without a reason: a failure that has come back may be told by then, and who didn't answer asked again."""
+
+NEWSWORTHY = (Source, SourceStatus, Revision, Service, Rollout, TaskStatus)
+"""The records whose changes may be news."""
+
+_PAUSE = MINUTE
+_GIVE_UP = HOUR
+
+
+class Keys(Protocol):
+    """What this needs of the cluster's keys."""
+
+    def open_blob(self, sealed: bytes, digest: BlobDigest) -> bytes: ...
+
+
+class _Attempts:
+    """What was tried for one source. `not_before` is when to go on with what hasn't succeeded."""
+
+    def __init__(self) -> None:
+        self.not_before = Instant(0)
+        self._began: dict[str, Instant] = {}
+        self._had: set[tuple[str, str]] = set()
+
+    def begin(self, records: Iterable[Told], now: Instant) -> None:
+        """These are to be told; others that were have come to nothing."""
+        self._began = {key: self._began.get(key, now) for key in map(_key, records)}
+        self._had = {(target, key) for target, key in self._had if key in self._began}
+
+    def lacks(self, target: str, key: str) -> bool:
+        """Whether the target hasn't had this yet."""
+        return (target, key) not in self._had
+
+    def succeeded(self, target: str, key: str) -> None:
+        self._had.add((target, key))
+
+    def finished(self, troubles: Mapping[str, StackdError], now: Instant) -> set[str]:
+        """What needn't be tried again: it was told, or nobody will take it."""
+        done = {
+            key
+            for key, began in self._began.items()
+            if key not in troubles or troubles[key].retry is Retry.NEVER or now - began >= _GIVE_UP
+        }
+        self.not_before = after(now, _PAUSE) if len(done) < len(self._began) else Instant(0)
+        return done
+
+
+class Telling:
+    """`deliver` and `send` are blocking, and run in threads by `off_loop`."""
+
+    def __init__(
+        self,
+        writer: Writer,
+        keys: Keys,
+        clock: Clock,
+        *,
+        deliver: Callable[[str, str, tuple[News, ...]], None] = deliver,
+        send: Callable[[Post, str], None] = send,
+        off_loop: Callable[..., Awaitable[None]] = asyncio.to_thread,
+    ) -> None:
+        self._writer = writer
+        self._keys = keys
+        self._clock = clock
+        self._deliver = deliver
+        self._send = send
+        self._off_loop = off_loop
+        self._attempts: defaultdict[str, _Attempts] = defaultdict(_Attempts)
+
+    async def look(self) -> None:
+        """Tell what there is to tell. Raises StackdError if that can't be stored."""
+        if not any(status.outlets != Outlets() for status in self._view.source_statuses.values()):
+            return
+        await asyncio.sleep(SETTLE_SECONDS)
+        for source in list(self._view.sources.values()):
+            status = self._view.source_statuses.get(source.name)
+            is_due = self._clock.now() >= self._attempts[source.name].not_before
+            if status is not None and status.outlets != Outlets() and is_due:
+                await self._tell(source, status)
+
+    @property
+    def _view(self) -> View:
+        return self._writer.view
+
+    async def _tell(self, source: Source, status: SourceStatus) -> None:
+        known, attempts = without_statuses(status.told), self._attempts[source.name]
+        found = Due((), known)
+        if status.outlets.recipients:
+            found = due(situation(self._view, source), known, self._clock.now())
+        statuses = statuses_due(self._view, source, status.told) if status.outlets.forge is not None else ()
+        attempts.begin([*(record for _, record in found.news), *(record for _, record in statuses)], self._clock.now())
+        troubles = await self._tell_people(source, status, found, attempts)
+        for one, record in statuses:
+            try:
+                await self._tell_forge(source, status.outlets, one)
+            except StackdError as error:
+                troubles[_key(record)] = error
+        told = _remembered(status.told, found, statuses, attempts.finished(troubles, self._clock.now()))
+        untold = next(map(_sentence, troubles.values()), "") if found.news or statuses else status.untold
+        if troubles:
+            log.warning("not everybody was told: source=%s reason=%s", source.name, untold)
+        if (told, untold) != (status.told, status.untold):
+            await self._writer.submit(ReportNews(name=source.name, told=told, untold=untold))
+
+    async def _tell_people(
+        self, source: Source, status: SourceStatus, found: Due, attempts: _Attempts
+    ) -> dict[str, StackdError]:
+        """Tell each target all that is for it, in one message. What went wrong, by record."""
+        recipients = {one.stack: one.secrets for one in status.outlets.recipients}
+        wanted: defaultdict[str, list[tuple[News, str]]] = defaultdict(list)
+        for news, record in found.news:
+            for target in recipients.get(self._stack_of(news), recipients.get("", ())):
+                if attempts.lacks(target, _key(record)):
+                    wanted[target].append((news, _key(record)))
+        results = await asyncio.gather(
+            *(self._tell_one(target, source.name, tuple(news for news, _ in items)) for target, items in wanted.items())
+        )
+        troubles: dict[str, StackdError] = {}
+        for (target, items), error in zip(wanted.items(), results, strict=True):
+            for _, key in items:
+                if error is None:
+                    attempts.succeeded(target, key)
+                elif key not in troubles or troubles[key].retry is Retry.NEVER:  # one that may yet succeed is tried again
+                    troubles[key] = error
+        return troubles
+
+    def _stack_of(self, news: News) -> str:
+        service = None if news.stack else self._view.service_named(news.subject)
+        return service.stack if service is not None else news.stack
+
+    async def _tell_one(self, target: str, source: str, news: tuple[News, ...]) -> StackdError | None:
+        try:
+            await contained(self._off_loop(self._deliver, secret_named(self._view, self._keys, target), source, news))
+        except StackdError as error:
+            return StackdError(error.code, f"{target}: {error.message}", hint=error.hint, retry=error.retry)
+        return None
+
+    async def _tell_forge(self, source: Source, outlets: Outlets, status: CommitStatus) -> None:
+        credentials = opened_credentials(source, self._keys)
+        token = secret_named(self._view, self._keys, outlets.token) if outlets.token else credentials.token
+        if not token:
+            hint = "name a secret that holds one: commit_status: {token: NAME}"
+            raise StackdError("news.token", f"there is no token for the forge of {source.name}", hint=hint)
+        forge = forge_of(source.location, outlets.forge or "")
+        post = status_post(forge, source.location, token, source.name, status)
+        try:
+            await contained(self._off_loop(self._send, post, credentials.authority))
+        except StackdError as error:
+            if not is_known_already(error):
+                raise
+
+
+def _remembered(
+    before: tuple[Told, ...], found: Due, statuses: tuple[tuple[CommitStatus, Told], ...], done: Container[str]
+) -> tuple[Told, ...]:
+    """The records to keep, after these were `done`. What has yet to be told that it is over stays as it was."""
+    new = [record for _, record in found.news if _key(record) in done]
+    waiting = {record.key for _, record in found.news if _key(record) not in done}
+    old = [one for one in without_statuses(before) if one.key in waiting]
+    return (*found.kept, *new, *old, *with_statuses(before, [record for _, record in statuses if _key(record) in done]))
+
+
+def _sentence(error: StackdError) -> str:
+    return f"{error.message} ({error.hint})" if error.hint else error.message
+
+
+async def contained(sending: Awaitable[object]) -> None:
+    """Wait for it. What a foreign library fails with must not end the leader's duties, and may hold an address."""
+    try:
+        await sending
+    except StackdError:
+        raise
+    except Exception as error:
+        raise StackdError("news.failed", f"sending it failed with {type(error).__name__}") from None
+
+
+def secret_named(view: View, keys: Keys, name: str) -> str:
+    """The address or token in a secret. Raises StackdError("news.secret") if there is none."""
+    row = view.secrets.get(name)
+    blob = view.blobs.get(row.digest) if row is not None else None
+    if blob is None:
+        hint = f"`stackd secret create {name} FILE` makes one, with the address or token in it"
+        raise StackdError("news.secret", f'there is no secret "{name}"', hint=hint)
+    return keys.open_blob(blob.data, blob.digest).decode(errors="replace").strip()
+
+
+def _key(record: Told) -> str:
+    """What a record is about: a failure, its end, or the status of a commit."""
+    return f"{record.key}:{record.subject}:{record.is_over}"

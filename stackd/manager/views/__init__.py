@@ -1,0 +1,32 @@
+"""Stored records as public views: names instead of ids, words instead of numbers, secrets by name only."""
+
+from __future__ import annotations
+
+from stackd.manager.views.nodes import cluster_info_view, cluster_view, node_view, user_view
+from stackd.manager.views.problems import Troubles
+from stackd.manager.views.replica_counts import wanted_tasks
+from stackd.manager.views.revisions import history, revision_view
+from stackd.manager.views.services import service_view, spec_json
+from stackd.manager.views.stacks import shown_stacks, source_view, stack_view, worst
+from stackd.manager.views.status import event_view, status_view
+from stackd.manager.views.tasks import task_view
+
+__all__ = [
+    "Troubles",
+    "cluster_info_view",
+    "cluster_view",
+    "event_view",
+    "history",
+    "node_view",
+    "revision_view",
+    "service_view",
+    "shown_stacks",
+    "source_view",
+    "spec_json",
+    "stack_view",
+    "status_view",
+    "task_view",
+    "user_view",
+    "wanted_tasks",
+    "worst",
+]

@@ -1,0 +1,45 @@
+"""Backups that services want as people see them, and those that have failed."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from stackd.api.views import BackupView, ProblemView, rfc3339
+from stackd.engine.state.status import VolumeBackup
+from stackd.engine.state.view import View
+from stackd.manager.volumes.backup_policy import scheduled
+from stackd.manager.volumes.views import backup_view
+
+
+def backup_views(view: View) -> tuple[BackupView, ...]:
+    """The last backup of each volume that has a schedule."""
+    return tuple(backup_view(one.copy, one.copy.backup or VolumeBackup(target=one.settings.to)) for one in scheduled(view))
+
+
+def backup_problems(view: View) -> Iterator[ProblemView]:
+    """Backups that have failed since the last good one, of all volumes that tasks use, and of the cluster's own state."""
+    cluster = view.cluster
+    if cluster is not None and cluster.backup is not None and cluster.last_backup is not None and cluster.last_backup.error:
+        yield ProblemView(
+            level="act",
+            kind="backup",
+            subject="cluster",
+            since=rfc3339(cluster.last_backup.failed_at),
+            what="the cluster's own state could not be backed up",
+            why=cluster.last_backup.error,
+            next="it is tried again; `stackd cluster backup FILE` writes it to a file",
+        )
+    for copy in view.volumes.values():
+        backup = copy.backup
+        if backup is None or not backup.error or not copy.holders:
+            continue
+        last = f"; the last good one was made at {rfc3339(backup.at)}" if backup.at else "; there is no good one"
+        yield ProblemView(
+            level="act",
+            kind="backup",
+            subject=copy.name,
+            since=rfc3339(backup.failed_at),
+            what=f"the volume {copy.name} on {copy.hostname} could not be backed up",
+            why=f"{backup.error}{last}",
+            next=f"`stackd volume backup {copy.name}` tries it again",
+        )

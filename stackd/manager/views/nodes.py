@@ -1,0 +1,104 @@
+"""Nodes, the cluster and its users as people see them."""
+
+from __future__ import annotations
+
+from stackd.api.views import ClusterInfoView, ClusterView, NodeView, RootRotationView, UserView, rfc3339
+from stackd.base.ids import NodeId
+from stackd.base.time import SECOND
+from stackd.engine.admit.authority import nodes_behind
+from stackd.engine.slots.slots import is_live
+from stackd.engine.state.model import Cluster, Node, User
+from stackd.engine.state.taskstate import is_terminal
+from stackd.engine.state.values import ManagerStatus, NodeState
+from stackd.engine.state.view import View
+from stackd.manager.core.lookup import node_name
+from stackd.manager.volumes.views import backup_view
+
+
+def node_view(view: View, node: Node, *, leader: NodeId) -> NodeView:
+    status = view.node_statuses.get(node.id)
+    description = status.description if status else None
+    reserved = view.ledger.usage(node.id).reserved
+    return NodeView(
+        id=node.id,
+        hostname=node_name(view, node.id),
+        state=status.state.value if status else NodeState.UNKNOWN.value,
+        availability=node.availability.value,
+        role=node.role.value,
+        manager_status=_manager_status(node.id == leader, status.manager if status else None),
+        self_=node.id == leader,
+        executors=description.executors if description else (),
+        engine_version=description.engine_version if description else "",
+        version=status.version if status else "",
+        os=description.os if description else "",
+        arch=description.arch if description else "",
+        cpus=description.resources.nano_cpus / 1e9 if description else 0.0,
+        memory_bytes=description.resources.memory_bytes if description else 0,
+        labels=dict(node.labels),
+        tasks=sum(is_live(task) and not is_terminal(view.status_of(task.id).state) for task in view.tasks_of_node(node.id)),
+        message=status.message if status else "",
+        address=status.address if status else "",
+        manager_address=status.manager.address if status and status.manager else "",
+        certificate_role=status.certificate.role.value if status and status.certificate else "",
+        certificate_until=rfc3339(status.certificate.until) if status and status.certificate else None,
+        reserved_cpus=reserved.nano_cpus / 1e9,
+        reserved_memory_bytes=reserved.memory_bytes,
+    )
+
+
+def _manager_status(is_leader: bool, manager: ManagerStatus | None) -> str:
+    """Who leads is known better by whoever answers than by what was reported a moment ago."""
+    if is_leader:
+        return "leader"
+    if manager is None:
+        return ""
+    return "reachable" if manager.reachable else "unreachable"
+
+
+def cluster_view(view: View) -> ClusterView:
+    """The cluster's settings; before there are any, those that every cluster begins with."""
+    cluster = view.cluster or Cluster(id="", created_at=view.now)
+    return ClusterView(
+        id=cluster.id,
+        history_limit=cluster.history_limit,
+        rebalance_tasks=cluster.rebalance_tasks,
+        address_pools=cluster.address_pools,
+        subnet_bits=cluster.subnet_bits,
+        allowed=cluster.allowed,
+        acme_email=cluster.acme.email if cluster.acme is not None else "",
+        acme_directory=cluster.acme.directory if cluster.acme is not None else "",
+        backup_to=cluster.backup.to if cluster.backup is not None else "",
+        backup_schedule=cluster.backup.schedule if cluster.backup is not None else "",
+        last_backup=backup_view(None, cluster.last_backup) if cluster.last_backup is not None else None,
+        acme_challenge=cluster.acme.challenge if cluster.acme is not None else "",
+        acme_hook=cluster.acme.hook if cluster.acme is not None else "",
+    )
+
+
+def cluster_info_view(
+    view: View, *, leader: str, managers: tuple[str, ...], root_digest: str, next_root_digest: str
+) -> ClusterInfoView:
+    """The cluster as a whole; the digests are those of the roots that `view.authority` has."""
+    authority, cluster = view.authority, view.cluster
+    rotation = authority.rotation if authority is not None else None
+    return ClusterInfoView(
+        cluster=cluster_view(view),
+        leader=leader,
+        managers=managers,
+        nodes=len(view.nodes),
+        nodes_ready=len(view.nodes_in(NodeState.READY)),
+        autolock=cluster is not None and bool(cluster.sealed_unlock_key),
+        root_digest=root_digest,
+        certificate_life_seconds=authority.certificate_life_ns // SECOND if authority is not None else 0,
+        rotation=None
+        if rotation is None
+        else RootRotationView(
+            digest=next_root_digest,
+            started_at=rfc3339(rotation.started_at),
+            behind=tuple(node_name(view, NodeId(node_id)) for node_id in nodes_behind(view)),
+        ),
+    )
+
+
+def user_view(user: User) -> UserView:
+    return UserView(name=user.name, role=user.role.value, created_at=rfc3339(user.created_at))

@@ -1,0 +1,132 @@
+"""Revisions as people see them: what was deployed when, by whom, with what result."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from stackd.api.control.revisions import EvidenceView, RevisionChangeView, RevisionView
+from stackd.api.views import rfc3339
+from stackd.base.ids import RevisionId
+from stackd.base.time import SECOND
+from stackd.engine.slots.turns import in_the_way
+from stackd.engine.state.model import Revision
+from stackd.engine.state.values import Change, Evidence, PassedCommit, RevisionState
+from stackd.engine.state.view import View
+from stackd.manager.core.lookup import node_name
+
+
+def history(view: View, source: str = "", limit: int = 0, *, passed: bool = False) -> tuple[RevisionView, ...]:
+    """The revisions on record, the latest first: of one source or of all, and at most `limit` of them (0: all). `passed`: with
+    the commits of which nothing was deployed."""
+    found = [row for row in view.revisions.values() if source in ("", row.source)]
+    found.sort(key=lambda row: (row.created_at, row.id), reverse=True)
+    shown = [revision_view(view, row) for row in found[: limit or None]]
+    return tuple(_with_passed(view, source, shown, limit)) if passed else tuple(shown)
+
+
+def _with_passed(view: View, source: str, shown: list[RevisionView], limit: int) -> Iterator[RevisionView]:
+    """Refused and waiting commits have their place by time; overtaken ones follow the one that has overtaken them."""
+    statuses = [status for status in view.source_statuses.values() if source in ("", status.name)]
+    others = [_passed_view(status.name, one) for status in statuses for one in reversed(status.passed)]
+    overtaken = {newer: [one for one in others if one.newer == newer] for newer in {one.newer for one in others if one.newer}}
+    rows = [*shown, *(one for one in others if not one.newer)]
+    rows.sort(key=lambda one: one.deployed_at or "", reverse=True)
+    waiting = rows[: limit or None][::-1]
+    while waiting:
+        yield (row := waiting.pop())
+        waiting += reversed(overtaken.pop(row.commit, []))
+
+
+def _passed_view(source: str, one: PassedCommit) -> RevisionView:
+    reasons = (("refused", one.error), ("overtaken", one.newer and f"{one.newer} has come before it was deployed"))
+    result, message = next((known for known in reasons if known[1]), ("waiting", "`stackd status` says for what"))
+    return RevisionView(
+        id="",
+        commit=one.commit,
+        source=source,
+        author=one.author,
+        subject=one.subject,
+        principal="",
+        deployed_at=rfc3339(one.at),
+        finished_at=None,
+        duration_seconds=None,
+        result=result,
+        message=message,
+        stacks=(),
+        changes=(),
+        more_changes=0,
+        kept=False,
+        newer=one.newer,
+    )
+
+
+def _message(view: View, revision: Revision) -> str:
+    """How it ended, or what it waits for."""
+    if revision.state is not RevisionState.ROLLING:
+        return revision.message
+    rows = (view.services.get(service) for service in revision.services)
+    waiting = (f"{row.name} {found[0].why}" for row in rows if row is not None and (found := in_the_way(view, row)))
+    return next(waiting, revision.message)
+
+
+def revision_view(view: View, revision: Revision) -> RevisionView:
+    over = revision.finished_at
+    return RevisionView(
+        id=revision.id,
+        commit=revision.label,
+        source=revision.source,
+        author=revision.author,
+        subject=revision.subject,
+        principal=str(revision.principal),
+        deployed_at=rfc3339(revision.created_at),
+        finished_at=rfc3339(over),
+        duration_seconds=round((over - revision.created_at) / SECOND, 1) if over else None,
+        result=revision.state.value,
+        message=_message(view, revision),
+        stacks=revision.stacks,
+        changes=tuple(map(_change_view, revision.changes)),
+        more_changes=revision.unlisted,
+        kept=bool(revision.manifests),
+        back_from=revision.back_from,
+        approved_by=revision.approved_by,
+        left=revision.left,
+        evidence=tuple(_evidence_view(view, one) for one in revision.evidence),
+    )
+
+
+def _evidence_view(view: View, one: Evidence) -> EvidenceView:
+    return EvidenceView(
+        task=one.task,
+        node=node_name(view, one.node) if one.node else "",
+        at=rfc3339(one.at),
+        message=one.message,
+        exit_code=one.exit_code,
+        last_lines=one.last_lines,
+    )
+
+
+def revision_label(view: View, revision: RevisionId) -> str:
+    """What a person knows a revision by: the commit, or the digest of a directory's content."""
+    record = view.revisions.get(revision)
+    return record.label if record else ""
+
+
+def place_in(view: View, revision: RevisionId, service: str) -> tuple[str, int]:
+    """File and line of what the revision changed of a service: of its first change that has a place, ("", 0) without one."""
+    row = view.revisions.get(revision)
+    places = (
+        (change.file, change.line) for change in (row.changes if row else ()) if change.service == service and change.file
+    )
+    return next(places, ("", 0))
+
+
+def _change_view(change: Change) -> RevisionChangeView:
+    return RevisionChangeView(
+        service=change.service,
+        action=change.action.value,
+        field=change.key,
+        before=change.before,
+        after=change.after,
+        file=change.file,
+        line=change.line,
+    )

@@ -1,0 +1,93 @@
+"""Services as people see them."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator
+from typing import Any
+
+from stackd.api.views import PortView, RefusalView, RolloutView, ServiceView, rfc3339
+from stackd.base.ids import SpecDigest
+from stackd.engine.schedule.refused import refusal_of
+from stackd.engine.slots.explain import HEALTHY, service_trouble
+from stackd.engine.slots.runs import runs_of
+from stackd.engine.slots.slots import is_live
+from stackd.engine.state.model import Service, Task
+from stackd.engine.state.status import Rollout
+from stackd.engine.state.taskstate import TaskState
+from stackd.engine.state.view import View
+from stackd.manager.views.problems import Troubles, service_problem
+from stackd.manager.views.replica_counts import wanted_tasks
+from stackd.manager.views.tasks import port_view
+from stackd.spec.changes import as_json
+from stackd.spec.hiding import without_values
+from stackd.spec.stack import TaskSpec
+
+
+def service_view(view: View, service: Service, troubles: Troubles | None = None) -> ServiceView:
+    """`troubles` has what troubles it, if that is known."""
+    row = view.specs.get(service.spec)
+    live = [task for task in view.tasks_of_service(service.id) if is_live(task)]
+    running = [task for task in live if view.status_of(task.id).state == TaskState.RUNNING]
+    trouble = service_trouble(view, service) if troubles is None else troubles[service.id]
+    rollout = view.rollouts.get(service.id)
+    return ServiceView(
+        id=service.id,
+        name=service.name,
+        stack=service.stack,
+        mode=service.settings.mode.value,
+        image=row.spec.container.image if row else "",
+        replicas=wanted_tasks(view, service),
+        running=len(running),
+        updated=sum(task.spec == service.spec for task in running),
+        converged=trouble is None,
+        health=trouble.health if trouble else HEALTHY,
+        message=trouble.sentence if trouble else "",
+        ports=tuple(_ports(view, row.spec, running)) if row else (),
+        version=service.version,
+        spec_version=service.submitted.spec_version,
+        spec_digest=service.spec,
+        rollout=_rollout_view(rollout) if rollout else None,
+        frozen=service.frozen,
+        override=service.override,
+        revision=service.revision,
+        created_at=rfc3339(service.created_at),
+        updated_at=rfc3339(service.updated_at),
+        completed=len(runs_of(view, service).completed) if service.iteration else 0,
+        iteration=service.iteration,
+        refused=_refusal_view(view, service) if trouble else None,
+        failures=sum(task.failures for task in live) if trouble else 0,
+        problem=service_problem(view, service, trouble),
+        has_previous=service.previous is not None,
+    )
+
+
+def _refusal_view(view: View, service: Service) -> RefusalView | None:
+    refusal = refusal_of(view, service)
+    return RefusalView(reason=refusal.reason, at=rfc3339(refusal.at)) if refusal else None
+
+
+def _rollout_view(rollout: Rollout) -> RolloutView:
+    return RolloutView(
+        state=rollout.state.value,
+        message=rollout.message,
+        started_at=rfc3339(rollout.started_at),
+        completed_at=rfc3339(rollout.completed_at),
+        total=rollout.total,
+        done=rollout.done,
+        failed=len(rollout.failed),
+    )
+
+
+def _ports(view: View, spec: TaskSpec, running: Iterable[Task]) -> Iterator[PortView]:
+    """The ports that a service publishes; those without a number as its tasks were given them."""
+    given = {port for task in running for port in view.status_of(task.id).ports} if spec.ports else set()
+    for port in spec.ports:
+        same = [one for one in given if not port.published and (one.protocol, one.target) == (port.protocol, port.target)]
+        yield from map(port_view, sorted(same, key=lambda one: one.published) or (port,))
+
+
+def spec_json(view: View, digest: SpecDigest, *, values: bool = True) -> Any:
+    """A task spec as plain JSON values; secrets appear by name and digest, as they are stored. Without `values` nothing else
+    shows a password either."""
+    row = view.specs.get(digest)
+    return as_json(row.spec if values else without_values(row.spec)) if row else None

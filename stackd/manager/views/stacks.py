@@ -1,0 +1,158 @@
+"""Stacks, and the sources that they come from, as people see them."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Sequence
+
+from stackd.api.views import HoldView, SourceView, StackView, SuspensionView, WaitView, rfc3339
+from stackd.base.time import SECOND, Instant
+from stackd.engine.admit.revisions import latest_of
+from stackd.engine.admit.sources import UNAPPROVED, patience_for
+from stackd.engine.slots.explain import HEALTHY, Kind, Trouble, service_trouble
+from stackd.engine.state.model import Revision, Source, Stack
+from stackd.engine.state.status import SourceStatus
+from stackd.engine.state.values import Hold, RevisionState, Suspension, Wait, WaitReason
+from stackd.engine.state.view import View
+from stackd.manager.core.lookup import node_name
+from stackd.manager.views.problems import is_rolled_back
+from stackd.manager.views.revisions import revision_label
+from stackd.manager.views.warnings import warnings_of
+
+_HEALTH_ORDER = ("healthy", "progressing", "degraded", "failed")
+"""From best to worst: the health of many is the worst of them."""
+
+
+def worst(healths: list[str]) -> str:
+    """The health of a whole from that of its parts; nothing at all is healthy."""
+    return max(healths, key=_HEALTH_ORDER.index, default="healthy")
+
+
+def shown_stacks(view: View) -> list[Stack]:
+    """The stacks that people see, by name: one of which somebody has removed the last service is over."""
+    stacks = sorted(view.stacks.values(), key=lambda stack: stack.name)
+    return [stack for stack in stacks if stack.owner.source or view.services_of_stack(stack.name)]
+
+
+def stack_view(view: View, stack: Stack, troubles: Sequence[Trouble | None] | None = None) -> StackView:
+    """`troubles` are those of its services, if they are known."""
+    if troubles is None:
+        troubles = [service_trouble(view, service) for service in view.services_of_stack(stack.name)]
+    return StackView(
+        name=stack.name,
+        source=stack.owner.source,
+        file=stack.owner.file,
+        revision=revision_label(view, stack.revision),
+        services=len(troubles),
+        converged=not any(troubles),
+        health=worst([trouble.health if trouble else HEALTHY for trouble in troubles]),
+        sync=_stack_sync(view, stack),
+        message=_message(troubles),
+        updated_at=rfc3339(stack.updated_at),
+        warnings=warnings_of(view, stack.name),
+    )
+
+
+def _message(troubles: Iterable[Trouble | None]) -> str:
+    """What keeps the stack from being as wanted: what waits for others says best where it has come to."""
+    found = [trouble for trouble in troubles if trouble is not None]
+    found.sort(key=lambda trouble: trouble.kind is not Kind.TURN)
+    return found[0].sentence if found else ""
+
+
+def _stack_sync(view: View, stack: Stack) -> str:
+    """Whether the stack is what its file says: `synced`, `out-of-sync` (changed by hand, or back at an earlier spec) or
+    `error` (source unreadable)."""
+    if any(service.override or is_rolled_back(view, service) for service in view.services_of_stack(stack.name)):
+        return "out-of-sync"
+    status = view.source_statuses.get(stack.owner.source)
+    return "error" if status is not None and status.error else "synced"
+
+
+def source_view(view: View, source: Source, stacks: Iterable[StackView], looked_at: Instant | None) -> SourceView:
+    """`stacks` are those that it owns. `looked_at` is when the leader last looked, None for not yet; the state only has when a
+    look found something new."""
+    status = view.source_statuses.get(source.name)
+    revision: Revision | None = view.revisions.get(status.revision) if status else None
+    reverts = source.reverts or (revision is not None and revision.reverts)  # its settings say so
+    if source.hold is not None:  # somebody else than the source has deployed its last revision
+        revision = latest_of(view, source.name)
+    stacks = list(stacks)
+    return SourceView(
+        name=source.name,
+        kind=source.kind.value,
+        location=source.location,
+        ref=source.ref,
+        path=source.path,
+        revision=revision.id if revision else "",
+        label=revision.label if revision else "",
+        state=revision.state.value if revision else "",
+        seen=status.seen if status else "",
+        seen_at=rfc3339(looked_at or (status.at if status else Instant(0))),
+        error=status.error if status else "",
+        error_code=status.error_code if status else "",
+        held_prune=status.held_prune if status else (),
+        warnings=status.warnings if status else (),
+        standing=_standing(source, status, revision, [stack.health for stack in stacks]),
+        moved=source.moved,
+        allowed=source.allowed,
+        interval_seconds=source.interval_ns / SECOND,
+        node=node_name(view, source.node) if source.node else "",
+        credentials=source.credentials.parts if source.credentials else (),
+        suspended=_suspension_view(source.suspension) if source.suspension else None,
+        hold=_hold_view(source.hold) if source.hold else None,
+        needs_approval=source.needs_approval,
+        awaits=_awaits(source, status),
+        reverts=reverts,
+        stacks=tuple(stack.name for stack in stacks),
+        needs_signature=bool(source.signers),
+        untold=status.untold if status else "",
+        waits=tuple(map(_wait_view, status.waits)) if status and not source.suspension else (),
+    )
+
+
+def _awaits(source: Source, status: SourceStatus | None) -> str:
+    """The commit that somebody has to approve, as a whole or for some of its stacks; "" for none, and for one that was refused:
+    an approval would change nothing."""
+    if status is None or not status.seen or any(one.commit == status.seen and one.error for one in status.passed):
+        return ""
+    approved = source.approval is not None and source.approval.commit == status.seen
+    waits = not approved and any(wait.reason is WaitReason.APPROVAL for wait in status.waits)
+    return status.seen if patience_for(source, status.seen) == UNAPPROVED or waits else ""
+
+
+def _wait_view(wait: Wait) -> WaitView:
+    return WaitView(stack=wait.stack, reason=wait.reason.value, since=rfc3339(wait.since), until=rfc3339(wait.until))
+
+
+def _hold_view(hold: Hold) -> HoldView:
+    return HoldView(commit=hold.commit, principal=str(hold.principal), at=rfc3339(hold.at))
+
+
+def _suspension_view(suspension: Suspension) -> SuspensionView:
+    return SuspensionView(
+        reason=suspension.reason,
+        principal=str(suspension.principal),
+        at=rfc3339(suspension.at),
+        until=rfc3339(suspension.until),
+    )
+
+
+def _standing(source: Source, status: SourceStatus | None, revision: Revision | None, healths: list[str]) -> str:
+    """A revision that has converged says nothing about what came later."""
+    if source.suspension is not None:
+        return "suspended"
+    if status is not None and status.error:
+        return "error"
+    if source.hold is not None:
+        return "held"
+    if _awaits(source, status):
+        return "awaiting-approval"
+    if status is not None and status.held_prune:
+        return "held-back"
+    if revision is None:
+        return "waiting" if status is not None and status.waits else ""
+    if revision.state is not RevisionState.CONVERGED:
+        return revision.state.value
+    if (health := worst(healths)) != "healthy":
+        return health
+    return "waiting" if status is not None and status.waits else revision.state.value

@@ -1,0 +1,88 @@
+"""The cluster on one page, and what has happened in it."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+
+from stackd.api.views import EventView, SourceView, StackView, StatusView, rfc3339
+from stackd.base.time import Instant
+from stackd.engine.slots.explain import service_trouble
+from stackd.engine.state.model import Event
+from stackd.engine.state.values import NodeState
+from stackd.engine.state.view import View
+from stackd.manager.views.backups import backup_problems, backup_views
+from stackd.manager.views.ingress import name_problems, name_views
+from stackd.manager.views.problems import Troubles, by_urgency, node_problems, service_problem, source_problems, stack_problems
+from stackd.manager.views.revisions import place_in, revision_label
+from stackd.manager.views.stacks import shown_stacks, source_view, stack_view, worst
+
+
+def status_view(
+    view: View, *, leader: str, version: str, looks: Mapping[str, Instant], troubles: Troubles | None = None
+) -> StatusView:
+    """`looks` are when the leader last looked at each source, `troubles` those of all services, if they are known."""
+    if troubles is None:
+        troubles = {service.id: service_trouble(view, service) for service in view.services.values()}
+    stacks = tuple(
+        stack_view(view, stack, [troubles[service.id] for service in view.services_of_stack(stack.name)])
+        for stack in shown_stacks(view)
+    )
+    sources = tuple(
+        source_view(view, source, [one for one in stacks if one.source == source.name], looks.get(source.name))
+        for source in view.sources.values()
+    )
+    held_back = tuple(stack for source in sources for stack in source.held_prune)
+    of_nodes = tuple(node_problems(view))
+    of_services = (service_problem(view, service, troubles[service.id]) for service in view.services.values())
+    found_at = {status.name: rfc3339(status.at) for status in view.source_statuses.values()}
+    return StatusView(
+        cluster_id=view.cluster.id if view.cluster else "",
+        version=version,
+        leader=leader,
+        sync=_sync(sources, stacks),
+        health=worst([stack.health for stack in stacks]),
+        converged=all(stack.converged for stack in stacks) and not held_back,
+        sources=sources,
+        stacks=stacks,
+        nodes=len(view.nodes),
+        nodes_ready=sum(status.state is NodeState.READY for status in view.node_statuses.values()),
+        held_back=held_back,
+        backups=backup_views(view),
+        troubles=tuple(f"{one.what}: {one.why}" for one in of_nodes),
+        problems=by_urgency(
+            (
+                *of_nodes,
+                *name_problems(view),
+                *(problem for source in sources for problem in source_problems(source, found_at.get(source.name))),
+                *filter(None, of_services),
+                *backup_problems(view),
+                *(problem for stack in stacks for problem in stack_problems(stack)),
+            )
+        ),
+        names=name_views(view),
+    )
+
+
+def _sync(sources: tuple[SourceView, ...], stacks: tuple[StackView, ...]) -> str:
+    if any(source.error for source in sources):
+        return "error"
+    if any(not source.seen for source in sources):
+        return "unknown"
+    waiting = any(source.held_prune or source.awaits or source.hold or source.waits for source in sources)
+    return "out-of-sync" if waiting or any(stack.sync != "synced" for stack in stacks) else "synced"
+
+
+def event_view(view: View, event: Event) -> EventView:
+    file, line = place_in(view, event.revision, event.subject)
+    return EventView(
+        seq=event.seq,
+        at=rfc3339(event.at),
+        kind=event.kind,
+        subject=event.subject,
+        stack=event.stack,
+        message=event.message,
+        principal=str(event.principal),
+        revision=revision_label(view, event.revision),
+        file=file,
+        line=line,
+    )

@@ -1,0 +1,55 @@
+"""Tasks as people see them."""
+
+from __future__ import annotations
+
+from stackd.api.views import PortView, TaskView, rfc3339
+from stackd.engine.state.model import Task
+from stackd.engine.state.view import View
+from stackd.manager.core.lookup import node_name
+from stackd.manager.views.revisions import place_in, revision_label
+from stackd.spec.stack import Port
+
+
+def task_view(view: View, task: Task) -> TaskView:
+    service = view.services.get(task.service_id)
+    row = view.specs.get(task.spec)
+    status = view.status_of(task.id)
+    name = service.name if service else task.service_id
+    file, line = place_in(view, task.revision, name)
+    return TaskView(
+        id=task.id,
+        name=named(view, name, task),
+        service=name,
+        stack=service.stack if service else "",
+        slot=task.slot,
+        node=node_name(view, task.node_id),
+        image=row.spec.container.image if row else "",
+        desired_state=task.desired.word,
+        state=status.state.word,
+        message=status.message,
+        error=status.error,
+        exit_code=status.exit_code,
+        spec_version=task.spec_version,
+        container_id=status.container_id,
+        pid=status.pid,
+        created_at=rfc3339(task.created_at),
+        updated_at=rfc3339(status.at),
+        ports=tuple(map(port_view, status.ports)),
+        failures=task.failures,
+        last_lines=status.last_lines,
+        why_made=task.why_made,
+        why_stopped=task.why_stopped,
+        revision=revision_label(view, task.revision),
+        file=file,
+        line=line,
+        current=service is not None and task.spec == service.spec,
+    )
+
+
+def named(view: View, service: str, task: Task) -> str:
+    """A task as lists show it: by its slot, or its node's name."""
+    return f"{service}.{task.slot or node_name(view, task.node_id)}"
+
+
+def port_view(port: Port) -> PortView:
+    return PortView(target=port.target, published=port.published, protocol=port.protocol, mode=port.mode.value)

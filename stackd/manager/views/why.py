@@ -1,0 +1,149 @@
+"""Why a service or a task is as it is: what keeps it from a node, and what has become of it. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator, Sequence
+from itertools import pairwise
+
+import msgspec
+
+from stackd.api.control.why import StepView, WaitingView, WhyView
+from stackd.api.views import rfc3339
+from stackd.engine.slots.explain import HEALTHY, explain_task, service_trouble
+from stackd.engine.slots.slots import is_live, slots_of
+from stackd.engine.state.dirty import EVERYWHERE, key_of
+from stackd.engine.state.model import Service, Task
+from stackd.engine.state.taskstate import TaskState, is_terminal
+from stackd.engine.state.view import View
+from stackd.manager.core.lookup import node_name
+from stackd.manager.views.placement import nearest_change, verdict_view, verdicts_on
+from stackd.manager.views.problems import service_problem
+from stackd.manager.views.replica_counts import tasks_that_run
+from stackd.manager.views.revisions import place_in, revision_label
+from stackd.manager.views.tasks import named
+
+WAITING_SHOWN = 5
+"""Tasks that wait for different reasons; nearly always all wait for one."""
+
+STEPS_SHOWN = 30
+
+
+def why_view(view: View, service: Service, task: Task | None = None) -> WhyView:
+    """Of a service, or of one `task` of it and those before it in its slot."""
+    trouble = service_trouble(view, service)
+    slots = slots_of(view, service, None if task is None else {key_of(task)}).values()
+    name = service.name if task is None else named(view, service.name, task)
+    if task is not None:
+        sentence = f"{name}: {explain_task(view, task)}"
+    elif trouble is None:
+        sentence = f"{name} is as it was asked to be: {tasks_that_run(view, service)}"
+    else:
+        sentence = trouble.sentence if trouble.what.startswith(f"{service.name}.") else f"{name}: {trouble.sentence}"
+    steps = sorted(
+        (step for slot in slots for step in _folded(_steps(view, service, slot.tasks))), key=lambda step: step.at or ""
+    )
+    return WhyView(
+        name=name,
+        service=service.name,
+        health=trouble.health if trouble is not None else HEALTHY,
+        sentence=sentence,
+        problem=service_problem(view, service, trouble),
+        waiting=tuple(_waiting(view, service, [one for slot in slots for one in slot.live], is_whole=task is None)),
+        steps=tuple(reversed(steps[-STEPS_SHOWN:])),
+    )
+
+
+def _waiting(view: View, service: Service, live: Iterable[Task], *, is_whole: bool) -> Iterator[WaitingView]:
+    alike: dict[tuple[str, str, str], list[Task]] = {}
+    for task in live:
+        status = view.status_of(task.id)
+        if status.state is TaskState.PENDING:
+            alike.setdefault((task.spec, task.node_id, status.error), []).append(task)
+    for tasks in list(alike.values())[:WAITING_SHOWN]:
+        status = view.status_of(tasks[0].id)
+        verdicts = verdicts_on(view, service, tasks[0]) if status.reason.startswith("schedule.") else ()
+        yield WaitingView(
+            task=named(view, service.name, tasks[0]),
+            why=status.error or status.message,
+            since=rfc3339(status.at),
+            nodes=tuple(map(verdict_view, verdicts)),
+            nearest=nearest_change(verdicts),
+            more=len(tasks) - 1,
+        )
+    if is_whole and service.settings.mode in EVERYWHERE and not service.removing:
+        yield from _left_out(view, service)
+
+
+def _left_out(view: View, service: Service) -> Iterator[WaitingView]:
+    """The nodes on which a global service has no task, because they don't suit it."""
+    there = {node_name(view, task.node_id) for task in view.tasks_of_service(service.id) if is_live(task)}
+    verdicts = [one for one in verdicts_on(view, service) if one.reasons and one.node not in there]
+    if verdicts:
+        yield WaitingView(
+            task=service.name,
+            why="it runs on each node that suits it, and these don't",
+            since=None,
+            nodes=tuple(map(verdict_view, verdicts)),
+            nearest=nearest_change(verdicts),
+        )
+
+
+def _steps(view: View, service: Service, tasks: Sequence[Task]) -> Iterator[StepView]:
+    """What has happened in one slot, the earliest first. `tasks` are in the order in which they were made."""
+    if tasks:
+        yield _made(view, service, tasks[0], None)
+    earlier: set[str] = set()
+    for before, task in pairwise(tasks):
+        step = _made(view, service, task, before)
+        yield msgspec.structs.replace(step, step="rolled back") if task.spec != before.spec and task.spec in earlier else step
+        earlier.add(before.spec)
+    if tasks and not is_live(tasks[-1]):
+        last = tasks[-1]
+        at = rfc3339(view.status_of(last.id).at)
+        yield StepView(
+            at=at,
+            task=named(view, service.name, last),
+            step="stopped",
+            why=last.why_stopped,
+            node=node_name(view, last.node_id),
+        )
+
+
+def _folded(steps: Iterable[StepView]) -> list[StepView]:
+    """What happened again and again is one step, with a count and the time of the last."""
+    found: list[StepView] = []
+    for step in steps:
+        last = found[-1] if found else None
+        if last is not None and (last.step, last.node, last.why, last.before) == (step.step, step.node, step.why, step.before):
+            found[-1] = msgspec.structs.replace(step, times=last.times + 1)
+        else:
+            found.append(step)
+    return found
+
+
+def _made(view: View, service: Service, task: Task, before: Task | None) -> StepView:
+    file, line = place_in(view, task.revision, service.name)
+    ended = view.status_of(before.id) if before is not None else None
+    has_failed = ended is not None and ended.state in (TaskState.FAILED, TaskState.REJECTED)
+    is_changed = before is None or before.spec != task.spec
+    return StepView(
+        at=rfc3339(task.created_at),
+        task=named(view, service.name, task),
+        step=_step(task, before),
+        why=task.why_made,
+        node=node_name(view, task.node_id),
+        before=node_name(view, before.node_id) if before is not None else "",
+        ended=(ended.error or ended.message) if ended is not None and is_terminal(ended.state) and has_failed else "",
+        last_lines=ended.last_lines if ended is not None and has_failed else (),
+        revision=revision_label(view, task.revision) if is_changed else "",
+        file=file if is_changed else "",
+        line=line if is_changed else 0,
+    )
+
+
+def _step(task: Task, before: Task | None) -> str:
+    if before is None:
+        return "restarted" if task.failures else "started"
+    if before.spec != task.spec:
+        return "replaced"
+    return "moved" if task.node_id and before.node_id and task.node_id != before.node_id else "restarted"

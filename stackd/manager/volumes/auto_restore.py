@@ -1,0 +1,112 @@
+"""The leader's duty to bring back data that was lost with its node, for services that ask for that: their last backup is laid
+out on another node, and they run there. What the lost node had is kept there, should it come back, and mounted by nobody."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from collections.abc import Iterator
+from typing import NamedTuple
+
+from stackd.api.agent.volumes import MAKES_BACKUPS
+from stackd.base.errors import NotFound, StackdError
+from stackd.base.ids import NodeId
+from stackd.base.time import MINUTE, SECOND, Clock, Instant, after
+from stackd.engine.slots.slots import node_suits
+from stackd.engine.state.model import Service
+from stackd.engine.state.status import Volume
+from stackd.engine.state.values import SYSTEM, Availability, NodeState
+from stackd.engine.state.view import View
+from stackd.manager.core.writer import Writer
+from stackd.manager.volumes.backups import VolumeBackups, label_of
+from stackd.manager.volumes.moves import company_of
+from stackd.spec.stack import WhenLost
+
+log = logging.getLogger(__name__)
+
+LOST_AFTER = 10 * MINUTE
+"""Most nodes are back by then, with all their data."""
+
+LOOK_SECONDS = 20.0
+RETRY = 5 * MINUTE
+
+
+class Lost(NamedTuple):
+    """Copies on one node that go together, and the services that have their data there."""
+
+    copies: list[Volume]
+    services: list[Service]
+
+
+def lost(view: View, now: Instant) -> Iterator[Lost]:
+    """What is to be brought back: all services agree, and each volume has a backup."""
+    seen: set[str] = set()
+    for copy in sorted(view.volumes.values(), key=lambda one: one.key):
+        status = view.node_statuses.get(copy.node_id)
+        is_lost = status is None or (status.state is NodeState.DOWN and after(status.at, LOST_AFTER) <= now)
+        if not is_lost or copy.key in seen or not copy.holders:
+            continue
+        found = Lost(*company_of(view, copy))
+        seen.update(one.key for one in found.copies)
+        wants = found.services and all(service.settings.when_lost is WhenLost.RESTORE for service in found.services)
+        if wants and all(_can_come_back(view, one) for one in found.copies):
+            yield found
+
+
+def _can_come_back(view: View, copy: Volume) -> bool:
+    """Where several nodes have their own data in a volume, the others' is in the way."""
+    is_alone = sum(bool(other.holders) for other in view.copies_of(copy.name)) == 1
+    return is_alone and all(holder.slot for holder in copy.holders) and copy.backup is not None and bool(copy.backup.at)
+
+
+def refuge(view: View, services: list[Service]) -> NodeId | None:
+    """The node with the fewest tasks among those where all the services can run and backups can be read."""
+    specs = [row.spec for service in services if (row := view.specs.get(service.spec)) is not None]
+    found = [
+        (len(view.tasks_of_node(status.id)), status.id)
+        for status in view.node_statuses.values()
+        if status.state is NodeState.READY
+        and MAKES_BACKUPS in status.description.features
+        and (node := view.nodes.get(status.id)) is not None
+        and node.availability is Availability.ACTIVE
+        and all(node_suits(view, spec, status.id) for spec in specs)
+    ]
+    return min(found)[1] if found else None
+
+
+class LostVolumes:
+    """`run` does it until cancelled."""
+
+    def __init__(self, writer: Writer, backups: VolumeBackups, clock: Clock) -> None:
+        self._writer = writer
+        self._backups = backups
+        self._clock = clock
+        self._not_before: dict[str, Instant] = {}
+
+    async def run(self) -> None:
+        """One after the other: a node that is lost has mostly one database."""
+        while True:
+            await asyncio.sleep(LOOK_SECONDS)
+            now = self._clock.now()
+            for one in list(lost(self._writer.view, now)):
+                name = one.copies[0].name
+                if self._not_before.get(name, now) > now:
+                    continue
+                try:
+                    await self._bring_back(one)
+                except StackdError as error:
+                    self._not_before[name] = after(now, RETRY)
+                    log.warning("not restored: volume=%s retry_seconds=%s error=%s", name, RETRY // SECOND, error.message)
+
+    async def _bring_back(self, one: Lost) -> None:
+        view = self._writer.view
+        node_id = refuge(view, one.services)
+        if node_id is None:
+            raise NotFound("backup.restic.missing", "no node that the services can run on has restic")
+        for copy in one.copies:
+            target = self._backups.target("", copy.backup)
+            found = await self._backups.snapshots(target, label_of(view, copy), node_id)
+            if not found:
+                raise NotFound("backup.snapshot.unknown", f"{copy.name} has no snapshot in {target.name}")
+            async for _ in self._backups.restore(copy.name, found[0], target, node_id, SYSTEM):
+                pass

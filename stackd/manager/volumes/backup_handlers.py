@@ -1,0 +1,225 @@
+"""Backups for clients: targets, which are sealed here before they are in any input; backups by hand, and what comes back."""
+
+from __future__ import annotations
+
+import asyncio
+import re
+from collections.abc import AsyncIterator, Callable
+from contextlib import aclosing
+
+from stackd.api.agent.volumes import MAKES_BACKUPS, OpenRepository
+from stackd.api.control import backups as api
+from stackd.api.rpc.method import Caller, Empty
+from stackd.api.rpc.router import answers
+from stackd.api.views import rfc3339
+from stackd.backup.repository import Repository, check_repository
+from stackd.base.errors import NotFound, Refused, StackdError
+from stackd.base.ids import NodeId
+from stackd.base.records import encode
+from stackd.engine.admit.inputs import SetBackupTarget
+from stackd.engine.state.status import Volume
+from stackd.engine.state.values import BackupTarget, NodeState, UserRole
+from stackd.engine.state.view import View
+from stackd.manager.core.interfaces import Command, SecretKeeper
+from stackd.manager.core.lookup import node_name, node_of
+from stackd.manager.volumes.backups import VolumeBackups, label_of, seal_of
+from stackd.manager.volumes.moves import VolumeMoves, check_move, company_of
+from stackd.manager.volumes.views import backup_view
+
+_NAME = re.compile(r"[A-Za-z0-9][A-Za-z0-9_.-]{0,62}")
+_VOLUME = re.compile(r"[A-Za-z0-9][A-Za-z0-9_.-]{0,200}")
+
+
+class BackupDesk:
+    """Answers the calls of `api.control.backups`."""
+
+    def __init__(self, view: Callable[[], View], command: Command, keeper: SecretKeeper, backups: VolumeBackups) -> None:
+        self._present = view
+        self._command = command
+        self._keeper = keeper
+        self._backups = backups
+        self._moves = VolumeMoves(backups, command)
+
+    @property
+    def _view(self) -> View:
+        return self._present()
+
+    # Targets.
+
+    @answers(api.BACKUP_TARGETS)
+    async def targets(self, request: Empty, caller: Caller) -> api.BackupTargets:
+        cluster = self._view.cluster
+        found = sorted(cluster.backup_targets if cluster is not None else (), key=lambda one: one.name)
+        return api.BackupTargets(items=tuple(map(_shown, found)))
+
+    @answers(api.ADD_BACKUP_TARGET)
+    async def add_target(self, request: api.AddTargetRequest, caller: Caller) -> api.BackupTargetView:
+        """Raises StackdError `backup.*` if a node can't reach it, or the password is another one's."""
+        if not _NAME.fullmatch(request.name):
+            hint = "use letters, digits, - _ and ."
+            raise Refused("backup.target.name", f'"{request.name}" can\'t name a target', hint=hint)
+        check_repository(request.repository)
+        await self._open(request.repository)
+        target = BackupTarget(
+            name=request.name,
+            location=request.repository.location,
+            sealed=self._keeper.seal_blob(encode(request.repository), seal_of(request.name)),
+            created_at=self._view.now,
+            parts=request.repository.parts,
+        )
+        await self._command(SetBackupTarget(name=request.name, target=target, principal=caller.principal))
+        return _shown(target)
+
+    async def _open(self, repository: Repository) -> None:
+        """Have a node find or make the repository; one in a directory is found on each, or made on its own disk."""
+        first, *others = self._able()
+        await self._open_on(first, repository)
+        if repository.is_directory:
+            async with asyncio.TaskGroup() as group:
+                opening = [group.create_task(self._trouble_on(node_id, repository)) for node_id in others]
+            for error in filter(None, (one.result() for one in opening)):
+                raise error
+
+    async def _trouble_on(self, node_id: NodeId, repository: Repository) -> StackdError | None:
+        try:
+            await self._open_on(node_id, repository)
+        except StackdError as error:
+            return error
+        return None
+
+    async def _open_on(self, node_id: NodeId, repository: Repository) -> None:
+        try:
+            await self._backups.works(node_id).result(repository, OpenRepository())
+        except StackdError as error:
+            text = f"{node_name(self._view, node_id)} can't use {repository.location}: {error.message}"
+            raise StackdError(error.code, text, hint=error.hint) from error
+
+    def _able(self) -> list[NodeId]:
+        """The nodes that can make backups now. Raises Refused if there is none."""
+        statuses = sorted(self._view.node_statuses.values(), key=lambda status: status.id)
+        found = [one.id for one in statuses if one.state is NodeState.READY and MAKES_BACKUPS in one.description.features]
+        if not found:
+            hint = "`apt install restic` on the nodes that have volumes; it is found within half a minute"
+            raise Refused("backup.restic.missing", "no node has restic", hint=hint)
+        return found
+
+    @answers(api.REMOVE_BACKUP_TARGET)
+    async def remove_target(self, request: api.TargetRequest, caller: Caller) -> Empty:
+        await self._command(SetBackupTarget(name=request.name, target=None, principal=caller.principal))
+        return Empty()
+
+    # Volumes.
+
+    @answers(api.BACK_UP_VOLUME)
+    async def back_up(self, request: api.BackupRequest, caller: Caller) -> AsyncIterator[api.BackupNews]:
+        if request.before and caller.role is not UserRole.ADMIN:
+            hint = "leave it out, or write it into the stack file"
+            raise Refused("api.access.denied", "only admins run commands in tasks by hand", hint=hint)
+        copy = self._copy(request.volume, request.node)
+        target = self._backups.target(request.to, copy.backup)
+        steps = self._backups.back_up(copy, target, caller.principal, before=request.before, stops=request.stops)
+        async with aclosing(steps):
+            async for step in steps:
+                if isinstance(step, str):
+                    yield api.BackupNews(step=step)
+                else:
+                    yield api.BackupNews(backup=backup_view(copy, step))
+
+    @answers(api.SNAPSHOTS)
+    async def snapshots(self, request: api.SnapshotsRequest, caller: Caller) -> api.Snapshots:
+        """Asks the node that has the volume, or if it is away any other."""
+        able = self._able()
+        copies = self._copies(request.volume, request.node)
+        here = next((copy.node_id for copy in copies if copy.node_id in able), able[0])
+        known = next((copy.backup for copy in copies if copy.backup is not None), None)
+        target = self._backups.target(request.source, known)
+        label = label_of(self._view, copies[0]) if copies else request.volume
+        found = await self._backups.snapshots(target, label, here)
+        return api.Snapshots(
+            items=tuple(
+                api.SnapshotView(id=one.id, volume=request.volume, target=target.name, at=rfc3339(one.at), node=one.node)
+                for one in found
+            )
+        )
+
+    @answers(api.RESTORE_VOLUME)
+    async def restore(self, request: api.RestoreRequest, caller: Caller) -> AsyncIterator[api.RestoreNews]:
+        for name in filter(None, (request.volume, request.name)):
+            if not _VOLUME.fullmatch(name):
+                raise Refused("volume.name", f'"{name}" can\'t name a volume', hint="use letters, digits, - _ and .")
+        copies = self._copies(request.volume, "")
+        node_id = self._destination(request, copies)
+        known = next((copy.backup for copy in copies if copy.backup is not None), None)
+        target = self._backups.target(request.source, known)
+        own = next((copy for copy in copies if copy.node_id == node_id), copies[0] if copies else None)
+        found = await self._backups.snapshots(target, label_of(self._view, own) if own is not None else request.volume, node_id)
+        snapshot = next((one for one in found if one.id.startswith(request.snapshot)), None)
+        if snapshot is None:
+            what = f"{request.volume} has no snapshot {request.snapshot}".rstrip()
+            raise NotFound("backup.snapshot.unknown", f"{what} in {target.name}", hint="`stackd volume snapshots` lists them")
+        last = ""
+        steps = self._backups.restore(request.volume, snapshot, target, node_id, caller.principal, request.name)
+        async with aclosing(steps):
+            async for step in steps:
+                if last:
+                    yield api.RestoreNews(step=last)
+                last = step
+        restored = api.RestoredView(
+            volume=request.name or request.volume,
+            node=node_name(self._view, node_id),
+            snapshot=snapshot.id,
+            at=rfc3339(snapshot.at),
+            kept=last,
+        )
+        yield api.RestoreNews(restored=restored)
+
+    @answers(api.MOVE_VOLUME)
+    async def move(self, request: api.MoveRequest, caller: Caller) -> AsyncIterator[api.MoveNews]:
+        copy, to = self._copy(request.volume, ""), node_of(self._view, request.to).id
+        if not copy.holders:
+            raise Refused(
+                "volume.unused", f"no service uses {copy.name}", hint="`stackd volume restore --to` lays out a backup"
+            )
+        copies, services = company_of(self._view, copy)
+        check_move(self._view, copies, services, to)
+        self._backups.works(to)  # or it would be found out when the service stands still
+        target = self._backups.target(request.through, copy.backup)
+        steps = self._moves.move(self._view, copies, target, to, caller.principal)
+        async with aclosing(steps):
+            async for step in steps:
+                yield api.MoveNews(step=step)
+        names = tuple(one.name for one in copies)
+        yield api.MoveNews(moved=api.MovedView(volumes=names, source=copy.hostname, node=node_name(self._view, to)))
+
+    def _destination(self, request: api.RestoreRequest, copies: list[Volume]) -> NodeId:
+        """The node to restore into: the one that is named, or has the volume, or is the only one."""
+        if request.to:
+            return node_of(self._view, request.to).id
+        homes = {copy.node_id for copy in copies if copy.holders} or {NodeId(node.id) for node in self._view.nodes.values()}
+        if len(homes) > 1:
+            raise Refused("volume.ambiguous", f"{request.volume} could be on several nodes", hint="say which one with --to")
+        return homes.pop()
+
+    def _copy(self, name: str, node: str) -> Volume:
+        copies = self._copies(name, node)
+        if "{{" in name:
+            hint = "name the volume without a template to have it backed up"
+            raise Refused("volume.template", f"{name} stands for several volumes, whose names only the node knows", hint=hint)
+        if not copies:
+            raise NotFound("volume.unknown", f'no volume named "{name}"', hint="`stackd volume ls` lists them")
+        if len(copies) > 1:
+            where = ", ".join(copy.hostname for copy in copies)
+            raise Refused("volume.ambiguous", f"{name} is on several nodes: {where}", hint="say which one with --node")
+        return copies[0]
+
+    def _copies(self, name: str, node: str) -> list[Volume]:
+        """Those on this node, or else the ones that count; without any of these all others."""
+        found = sorted(self._view.copies_of(name), key=lambda copy: copy.key)
+        found = [copy for copy in found if node in ("", copy.node_id, copy.hostname) and not copy.removing]
+        return [copy for copy in found if copy.holders] or found
+
+
+def _shown(target: BackupTarget) -> api.BackupTargetView:
+    return api.BackupTargetView(
+        name=target.name, location=target.location, credentials=target.parts, changed_at=rfc3339(target.created_at)
+    )

@@ -1,0 +1,121 @@
+"""The leader's duty to have volumes backed up when their services say so. `backupswanted` says when that is."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from collections import Counter, defaultdict
+from datetime import UTC, datetime
+
+from stackd.api.agent.volumes import Tidy
+from stackd.base.errors import StackdError
+from stackd.base.time import SECOND, Clock, Instant
+from stackd.engine.state.status import Volume
+from stackd.engine.state.values import SYSTEM, NodeState
+from stackd.manager.core.writer import Writer
+from stackd.manager.volumes.backup_policy import Scheduled, due_at, scheduled
+from stackd.manager.volumes.backups import VolumeBackups, label_of
+
+log = logging.getLogger(__name__)
+
+LOOK_SECONDS = 20.0
+"""A schedule has minutes."""
+
+AT_ONCE = 4
+"""Backups at the same time in the whole cluster."""
+
+
+class BackupSchedule:
+    """`run` does it until cancelled. Old snapshots go while nobody makes a backup in the same target: restic does either."""
+
+    def __init__(self, writer: Writer, backups: VolumeBackups, clock: Clock) -> None:
+        self._writer = writer
+        self._backups = backups
+        self._clock = clock
+        self._running: set[str] = set()
+        self._users: Counter[str] = Counter()
+        self._untidy: defaultdict[str, dict[str, tuple[Volume, Tidy]]] = defaultdict(dict)
+        self._tidied: set[str] = set()
+        """The targets that are being tidied up."""
+
+    async def run(self) -> None:
+        self._running.clear()
+        self._users.clear()
+        self._tidied.clear()
+        async with asyncio.TaskGroup() as group:
+            while True:
+                for one in self._due():
+                    self._running.add(one.copy.key)
+                    group.create_task(self._serve(one), name=f"backup of {one.copy.name}")
+                await asyncio.sleep(LOOK_SECONDS)
+
+    def _due(self) -> list[Scheduled]:
+        """Those that can begin now."""
+        view, now = self._writer.view, self._clock.now()
+        found = []
+        for one in scheduled(view):
+            status = view.node_statuses.get(one.copy.node_id)
+            is_there = status is not None and status.state is NodeState.READY
+            if is_there and one.copy.key not in self._running and self._place(one) not in self._tidied:
+                due = self._due_at(one)
+                if due is not None and due <= now:
+                    found.append(one)
+        return found[: max(0, AT_ONCE - len(self._running))]
+
+    def _place(self, one: Scheduled) -> str:
+        """The name of the target, also where the file leaves it out."""
+        try:
+            return self._backups.target(one.settings.to, one.copy.backup).name
+        except StackdError:
+            return one.settings.to
+
+    def _due_at(self, one: Scheduled) -> Instant | None:
+        try:
+            return due_at(one.copy, one.settings)
+        except StackdError as error:  # the host knows another set of time zones than where the file was checked
+            log.warning("no schedule: service=%s error=%s", one.service.name, error.message)
+            return None
+
+    async def _serve(self, one: Scheduled) -> None:
+        place = self._place(one)
+        self._users[place] += 1
+        try:
+            target = await self._backups.target_or_failure(one.copy, place)
+            steps = self._backups.back_up(one.copy, target, SYSTEM, before=one.settings.before, stops=one.settings.stops)
+            async for _ in steps:
+                pass
+            self._untidy[place][label_of(self._writer.view, one.copy)] = one.copy, self._tidying(one)
+        except Exception as error:
+            if not isinstance(error, StackdError):
+                log.exception("backup broke: volume=%s", one.copy.name)
+                return  # and the leader goes on
+            log.warning("no backup: volume=%s code=%s error=%s", one.copy.name, error.code, error.message)
+        finally:
+            self._users[place] -= 1
+            self._running.discard(one.copy.key)
+        if not self._users[place]:
+            await self._tidy(place)
+
+    def _tidying(self, one: Scheduled) -> Tidy:
+        """Room is freed once a week."""
+        settings, known = one.settings, one.copy.backup
+        is_new_week = known is not None and known.at > 0 and _week(known.at) != _week(self._clock.now())
+        label = label_of(self._writer.view, one.copy)
+        return Tidy(label=label, keep=settings.keep, time_zone=settings.time_zone, prune=is_new_week)
+
+    async def _tidy(self, place: str) -> None:
+        untidy = self._untidy.pop(place, {})
+        self._tidied.add(place)
+        try:
+            for copy, work in untidy.values():
+                repository = self._backups.opened(self._backups.target(place, copy.backup))
+                await self._backups.works(copy.node_id).result(repository, work)
+        except StackdError as error:  # it is the same after the next backup
+            log.info("old snapshots stay for now: target=%s error=%s", place, error.message)
+        finally:
+            self._tidied.discard(place)
+
+
+def _week(at: Instant) -> tuple[int, int]:
+    year, week, _ = datetime.fromtimestamp(at / SECOND, UTC).isocalendar()
+    return year, week

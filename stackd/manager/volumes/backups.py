@@ -1,0 +1,200 @@
+"""Has nodes back up and restore volumes, and keeps account of it. What opens a target is opened here, and goes to the node that
+does the work."""
+
+from __future__ import annotations
+
+from collections.abc import AsyncGenerator, Callable
+from contextlib import aclosing
+from itertools import chain, count
+from typing import Protocol
+
+from stackd.api.agent.volumes import MAKES_BACKUPS, BackUp, BackupMade, ListSnapshots, Restore, VolumeReport
+from stackd.backup.repository import Repository
+from stackd.backup.snapshots import Snapshot, whole_ones
+from stackd.base.errors import NotFound, Refused, StackdError, Unavailable
+from stackd.base.ids import BlobDigest, NodeId
+from stackd.base.records import decoder
+from stackd.engine.admit.inputs import NoteRestored, ReleaseVolume, ReportBackup, RestartUsers
+from stackd.engine.admit.volumes import user_of
+from stackd.engine.state.status import Volume, VolumeBackup
+from stackd.engine.state.values import SYSTEM, BackupTarget, Principal
+from stackd.engine.state.view import View
+from stackd.manager.core.interfaces import Command
+from stackd.manager.core.lookup import node_name
+from stackd.manager.dispatcher.volume_streams import VolumeWorks
+
+_read_repository = decoder(Repository)
+
+
+class WorkSource(Protocol):
+    """The dispatcher, as seen from here."""
+
+    def works_of(self, node_id: NodeId) -> VolumeWorks:
+        """The work on volumes of a node. Raises Unavailable if it has no session."""
+        ...
+
+
+class Opener(Protocol):
+    """What opening a target needs of the cluster's keys."""
+
+    def open_blob(self, sealed: bytes, digest: BlobDigest) -> bytes: ...
+
+
+def seal_of(target: str) -> BlobDigest:
+    """What is sealed for one target opens for no other, and is no secret of a stack."""
+    return BlobDigest(f"backup target {target}")
+
+
+class VolumeBackups:
+    """`command` has inputs decided on."""
+
+    def __init__(self, view: Callable[[], View], command: Command, keys: Opener, nodes: WorkSource) -> None:
+        self._present = view
+        self._command = command
+        self._keys = keys
+        self._nodes = nodes
+
+    @property
+    def _view(self) -> View:
+        return self._present()
+
+    def works(self, node_id: NodeId) -> VolumeWorks:
+        """The work of a node that can make backups. Raises Refused, Unavailable."""
+        status = self._view.node_statuses.get(node_id)
+        if status is None or MAKES_BACKUPS not in status.description.features:
+            where = node_name(self._view, node_id)
+            hint = f"`apt install restic` on {where}; it is found within half a minute"
+            raise Refused("backup.restic.missing", f"{where} has no restic, or an older stackd", hint=hint)
+        try:
+            return self._nodes.works_of(node_id)
+        except Unavailable as error:
+            if error.code != "manager.node.silent":
+                raise
+            hint = "bring it back; if it is lost, `stackd volume restore NAME --to NODE` puts the last backup on another one"
+            raise Unavailable(error.code, f"{node_name(self._view, node_id)} is not connected", hint=hint) from error
+
+    def target(self, name: str, known: VolumeBackup | None = None) -> BackupTarget:
+        """The target of this name; for "" that of the last backup, or the only one. Raises NotFound, Refused."""
+        targets = self._view.cluster.backup_targets if self._view.cluster is not None else ()
+        wanted = name or (known.target if known is not None else "")
+        if (found := next((one for one in targets if one.name == wanted), None)) is not None:
+            return found
+        if name or not targets:
+            hint = "`stackd backup target ls` lists them, `stackd backup target add` adds one"
+            raise NotFound("backup.target.unknown", f'there is no target "{name}"' if name else "there is no target", hint=hint)
+        if len(targets) > 1:
+            names = ", ".join(one.name for one in targets)
+            raise Refused("backup.target.ambiguous", f"there are several targets: {names}", hint="say which one")
+        return targets[0]
+
+    async def target_or_failure(self, copy: Volume, name: str) -> BackupTarget:
+        """The target for a backup that nobody asks for at this moment: if there is none, that is on record."""
+        try:
+            return self.target(name, copy.backup)
+        except StackdError as error:
+            await self._note_failure(copy, name, error, SYSTEM)
+            raise
+
+    async def _note_failure(self, copy: Volume, target: str, error: StackdError, principal: Principal) -> None:
+        failed = VolumeBackup(target=target, error=error.message)
+        await self._command(ReportBackup(name=copy.name, node=copy.node_id, backup=failed, principal=principal))
+
+    def opened(self, target: BackupTarget) -> Repository:
+        """Raises StackdError("security.seal.broken")."""
+        opened: Repository = _read_repository.decode(self._keys.open_blob(target.sealed, seal_of(target.name)))
+        return opened
+
+    async def back_up(
+        self, copy: Volume, target: BackupTarget, principal: Principal, *, before: str = "", stops: bool = False
+    ) -> AsyncGenerator[str | VolumeBackup]:
+        """What is being done, and at the end what there is now. How it has ended is on record."""
+        known = copy.backup
+        is_same = known is not None and known.target == target.name
+        order = BackUp(
+            volume=copy.name,
+            label=label_of(self._view, copy),
+            parent=known.snapshot if known is not None and is_same else "",
+            before=before,
+            stops=stops,
+        )
+        try:
+            made: BackupMade | None = None
+            reports = self.works(copy.node_id).do(self.opened(target), order)
+            async with aclosing(reports):
+                async for report in reports:
+                    await self._stop_users(report, copy.name, copy.node_id, "its volume is backed up", principal)
+                    if report.step:
+                        yield report.step
+                    made = report.made
+            assert made is not None
+        except StackdError as error:
+            await self._note_failure(copy, target.name, error, principal)
+            raise
+        backup = VolumeBackup(
+            target=target.name,
+            snapshot=made.snapshot,
+            size_bytes=made.size_bytes,
+            added_bytes=made.added_bytes,
+            held_ns=made.held_ns,
+        )
+        await self._command(ReportBackup(name=copy.name, node=copy.node_id, backup=backup, principal=principal))
+        kept = self._view.volumes.get(copy.key)
+        yield kept.backup if kept is not None and kept.backup is not None else backup
+
+    async def snapshots(self, target: BackupTarget, label: str, node_id: NodeId) -> list[Snapshot]:
+        """Those that can be restored, the latest first, as a node sees them."""
+        return whole_ones((await self.works(node_id).result(self.opened(target), ListSnapshots(label=label))).snapshots)
+
+    async def restore(
+        self, name: str, snapshot: Snapshot, target: BackupTarget, node_id: NodeId, principal: Principal, beside: str = ""
+    ) -> AsyncGenerator[str]:
+        """Have a volume on a node hold what is in the snapshot, and tasks run there; or lay that out in the volume `beside`.
+        Yields what is being done, and at the end the name of the volume with what was there before ("" if nothing was)."""
+        view = self._view
+        for copy in view.copies_of(name):
+            if not beside and copy.node_id != node_id and user_of(view, copy) is not None:
+                hint = "scale the service to 0 first, or restore into that node"
+                raise Refused("volume.in_use", f"a task on {copy.hostname} runs with {name}", hint=hint)
+        into = beside or unused_name(view, f"{name}.before-{snapshot.id}")
+        order = Restore(snapshot=snapshot.id, into=into, over="" if beside else name)
+        kept = ""
+        reports = self.works(node_id).do(self.opened(target), order)
+        async with aclosing(reports):
+            async for report in reports:
+                await self._stop_users(report, name, node_id, "its volume is restored", principal)
+                if report.step:
+                    yield report.step
+                kept = into if report.kept else ""
+        backup = VolumeBackup(target=target.name, at=snapshot.at, snapshot=snapshot.id)
+        await self._command(NoteRestored(name=beside or name, node=node_id, backup=backup, kept=kept, principal=principal))
+        if not beside:
+            await self._have_it_count(name, node_id, principal)
+        yield kept
+
+    async def _have_it_count(self, name: str, node_id: NodeId, principal: Principal) -> None:
+        """Tasks run where the data is now."""
+        copies = self._view.copies_of(name)
+        if any(copy.holders and copy.node_id == node_id for copy in copies):
+            return
+        try:
+            await self._command(ReleaseVolume(name=name, principal=principal, to=node_id))
+        except StackdError as error:
+            if error.code != "volume.unused":
+                raise
+
+    async def _stop_users(self, report: VolumeReport, name: str, node_id: NodeId, why: str, principal: Principal) -> None:
+        if report.stops:
+            await self._command(RestartUsers(name=name, node=node_id, reason=why, principal=principal))
+
+
+def unused_name(view: View, name: str) -> str:
+    """The name, with a number if there is a volume that has it."""
+    names = chain((name,), (f"{name}-{number}" for number in count(2)))
+    return next(one for one in names if not view.copies_of(one))
+
+
+def label_of(view: View, copy: Volume) -> str:
+    """Under which name backups of a copy are kept: that of the volume, but where several nodes have their own data in it."""
+    is_global = any(not holder.slot for holder in copy.holders)
+    is_one_of_several = sum(bool(other.holders) for other in view.copies_of(copy.name)) > 1
+    return f"{copy.name}@{copy.hostname}" if is_global or is_one_of_several else copy.name

@@ -1,0 +1,57 @@
+"""Volumes for clients: where the data of services is, and what they say of it."""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable
+
+from stackd.api.control.service import (
+    RELEASE_VOLUME,
+    REMOVE_VOLUME,
+    VOLUMES,
+    ReleaseVolumeRequest,
+    RemoveVolumeRequest,
+    Volumes,
+)
+from stackd.api.rpc.method import Caller, Empty
+from stackd.api.rpc.router import answers
+from stackd.base.errors import NotFound, Refused
+from stackd.base.ids import NodeId
+from stackd.engine.admit.inputs import ReleaseVolume, RemoveVolume
+from stackd.engine.state.view import View
+from stackd.manager.core.lookup import node_of
+from stackd.manager.volumes.views import volume_view
+
+Command = Callable[..., Awaitable[None]]
+
+
+class VolumeDesk:
+    """The part of the control service that is about volumes."""
+
+    def __init__(self, view: Callable[[], View], command: Command) -> None:
+        self._view = view
+        self._command = command
+
+    @answers(VOLUMES)
+    async def volumes(self, request: Empty, caller: Caller) -> Volumes:
+        rows = sorted(self._view().volumes.values(), key=lambda row: (row.name, row.hostname, row.node_id))
+        return Volumes(items=tuple(volume_view(self._view(), row) for row in rows))
+
+    @answers(RELEASE_VOLUME)
+    async def release_volume(self, request: ReleaseVolumeRequest, caller: Caller) -> Empty:
+        to = node_of(self._view(), request.to).id if request.to else NodeId("")
+        await self._command(ReleaseVolume(name=request.name, principal=caller.principal, to=to))
+        return Empty()
+
+    @answers(REMOVE_VOLUME)
+    async def remove_volume(self, request: RemoveVolumeRequest, caller: Caller) -> Empty:
+        """The node may be gone: then it is known by its copy alone."""
+        copies = [copy for copy in self._view().copies_of(request.name) if request.node in ("", copy.node_id, copy.hostname)]
+        if not copies:
+            raise NotFound(
+                "volume.unknown", f'no copy of a volume "{request.name}" there', hint="`stackd volume ls` lists them"
+            )
+        if len(copies) > 1:
+            where = ", ".join(sorted(copy.hostname or copy.node_id for copy in copies))
+            raise Refused("volume.ambiguous", f"{request.name} is on several nodes: {where}", hint="say which one with --node")
+        await self._command(RemoveVolume(name=request.name, node=copies[0].node_id, principal=caller.principal))
+        return Empty()

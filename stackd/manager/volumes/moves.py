@@ -1,0 +1,129 @@
+"""Brings volumes from one node to another through a target, and the services along.
+
+    read while the service works  ->  stop it, read the rest  ->  lay it out on the other node  ->  it runs there
+
+Until the last step nothing is decided: whatever breaks off, the service goes on where it was, with all its data.
+"""
+
+from __future__ import annotations
+
+from collections.abc import AsyncGenerator, AsyncIterator
+from contextlib import AsyncExitStack, aclosing
+
+from stackd.api.agent.volumes import BackUp, BackupMade, Restore, VolumeReport
+from stackd.base.errors import Refused, Unavailable
+from stackd.base.ids import NodeId
+from stackd.engine.admit.inputs import MoveVolumes, NoteRestored, RestartUsers
+from stackd.engine.slots.slots import node_suits
+from stackd.engine.slots.volumes import kept_volumes
+from stackd.engine.state.model import Service
+from stackd.engine.state.status import Volume, VolumeBackup
+from stackd.engine.state.values import Availability, BackupTarget, Principal
+from stackd.engine.state.view import View
+from stackd.manager.core.interfaces import Command
+from stackd.manager.core.lookup import node_name
+from stackd.manager.dispatcher.volume_streams import VolumeWorks
+from stackd.manager.volumes.backups import VolumeBackups, label_of, unused_name
+
+
+def company_of(view: View, copy: Volume) -> tuple[list[Volume], list[Service]]:
+    """The copies on the node that go together with this one, as the same services use them; and these services."""
+    copies, services, left = {copy.key: copy}, dict[str, Service](), [copy]
+    while left:
+        for holder in left.pop().holders:
+            service = view.service_named(holder.service)
+            row = view.specs.get(service.spec) if service is not None else None
+            if service is None or row is None or service.name in services:
+                continue
+            services[service.name] = service
+            for name in kept_volumes(row.spec):
+                other = view.volumes.get(f"{name}@{copy.node_id}")
+                if other is not None and other.holders and other.key not in copies:
+                    copies[other.key] = other
+                    left.append(other)
+    return list(copies.values()), list(services.values())
+
+
+def check_move(view: View, copies: list[Volume], services: list[Service], to: NodeId) -> None:
+    """Raises Refused if the services could not run there, or the data of others is there."""
+    copy = copies[0]
+    where, node = node_name(view, to), view.nodes.get(to)
+    taken = [one.name for one in copies if (other := view.volumes.get(f"{one.name}@{to}")) is not None and other.holders]
+    if taken:
+        raise Refused("volume.there", f"{where} has data of its own in {taken[0]}")
+    if any(not holder.slot for holder in copy.holders):
+        raise Refused("volume.global", f"{copy.name} belongs to a global service, which has its own data on each node")
+    if node is None or node.availability is not Availability.ACTIVE:
+        raise Refused("volume.unsuitable", f"{where} takes no tasks", hint="`stackd node update --availability active`")
+    for service in services:
+        row = view.specs.get(service.spec)
+        if row is not None and not node_suits(view, row.spec, to):
+            hint = "change the constraints first, or take another node"
+            raise Refused("volume.unsuitable", f"{where} doesn't satisfy the constraints of {service.name}", hint=hint)
+
+
+class VolumeMoves:
+    """`command` has inputs decided on."""
+
+    def __init__(self, backups: VolumeBackups, command: Command) -> None:
+        self._backups = backups
+        self._command = command
+
+    async def move(
+        self, view: View, copies: list[Volume], target: BackupTarget, to: NodeId, principal: Principal
+    ) -> AsyncGenerator[str]:
+        """What is being done. Raises StackdError; then the volumes are where they were."""
+        source = copies[0].node_id
+        if len(copies) > 1:  # else the service would stand still while the second one is read for the first time
+            for copy in copies:
+                steps = self._backups.back_up(copy, target, principal)
+                async with aclosing(steps):
+                    async for step in steps:
+                        if isinstance(step, str):
+                            yield f"{copy.name}: {step}"
+        async with AsyncExitStack() as leaving:
+            made: dict[str, BackupMade] = {}
+            sessions: list[VolumeWorks] = []
+            for copy in copies:
+                known = view.volumes.get(copy.key) or copy
+                parent = known.backup.snapshot if known.backup is not None and known.backup.target == target.name else ""
+                order = BackUp(volume=copy.name, label=label_of(view, copy), parent=parent, leaves=True)
+                sessions.append(self._backups.works(source))
+                reports = sessions[-1].do(self._backups.opened(target), order)
+                await leaving.enter_async_context(aclosing(reports))
+                async for report in _until_made(reports):
+                    if report.stops:
+                        why = "its volume is moved to another node"
+                        await self._command(RestartUsers(name=copy.name, node=source, reason=why, principal=principal))
+                    if report.step:
+                        yield f"{copy.name}: {report.step}"
+                    if report.made is not None:
+                        made[copy.name] = report.made
+            for name, backup in made.items():
+                yield f"{name}: is laid out on {node_name(view, to)}"
+                await self._lay_out(view, name, backup, target, to, principal)
+            present = self._backups.works(source)
+            if any(one is not present for one in sessions):  # it was away, and the services may have gone on there since
+                raise Unavailable("manager.volume.lost", f"the connection to {node_name(view, source)} was lost")
+            names = tuple(made)
+            await self._command(MoveVolumes(names=names, node=source, to=to, principal=principal))
+
+    async def _lay_out(
+        self, view: View, name: str, made: BackupMade, target: BackupTarget, to: NodeId, principal: Principal
+    ) -> None:
+        """An old copy that is there is kept under another name."""
+        into = unused_name(view, f"{name}.before-{made.snapshot}")
+        order = Restore(snapshot=made.snapshot, into=into, over=name)
+        report = await self._backups.works(to).result(self._backups.opened(target), order)
+        backup = VolumeBackup(target=target.name, at=view.now, snapshot=made.snapshot, size_bytes=made.size_bytes)
+        kept = into if report.kept else ""
+        await self._command(NoteRestored(name=name, node=to, backup=backup, kept=kept, principal=principal))
+
+
+async def _until_made(reports: AsyncGenerator[VolumeReport]) -> AsyncIterator[VolumeReport]:
+    """What is reported until the volume is ready to go; its node then waits for us."""
+    while True:
+        report = await anext(reports)
+        yield report
+        if report.made is not None:
+            return

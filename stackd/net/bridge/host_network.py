@@ -1,0 +1,375 @@
+"""The node's own network: one bridge per data directory, a pair of interfaces per endpoint, published ports, the way out.
+
+What belongs to us is known by the kernel alone: the bridge carries the data directory as its alias, the pairs are the
+bridge's members, the rules are in a table of the bridge's name. So a new daemon finds it all again (`reopen`), sweeps
+what nobody holds any more, and the last endpoint to go takes everything with it.
+
+All operations may be repeated, are safe to call from any thread, and take a millisecond or two.
+"""
+
+from __future__ import annotations
+
+import errno
+import logging
+import os
+import threading
+from collections.abc import Callable, Iterator, Mapping, Sequence, Set
+from contextlib import AbstractContextManager, nullcontext
+from ipaddress import IPv4Address, IPv4Interface, IPv4Network
+from pathlib import Path
+
+from stackd.base.errors import Retry, TaskFault
+from stackd.net.bridge import ipam as pool
+from stackd.net.bridge.ipam import Endpoint
+from stackd.net.kernel import forward_chain as passage
+from stackd.net.kernel import masquerade
+from stackd.net.kernel.conntrack import Flow, forget_flows, is_local
+from stackd.net.kernel.netlink import Link, Netlink
+from stackd.net.kernel.nftables import NftFailed, Vigil
+from stackd.net.ports import rules as ports
+from stackd.net.ports.backend import find_publishing
+from stackd.net.ports.rules import Place, PublishedPort
+from stackd.net.ports.sharing import Sharing
+
+log = logging.getLogger(__name__)
+
+_ALIAS = "stackd "
+_ALIAS_BYTES = 240
+"""The kernel keeps 255 bytes of an interface's alias."""
+
+_INSIDE = "eth0"
+
+
+class HostNetwork:
+    """Endpoints of one data directory on this host."""
+
+    def __init__(self, owner: Path, pools: Sequence[IPv4Network] = pool.DEFAULT_POOLS) -> None:
+        """`owner` is the data directory."""
+        self.publishing = find_publishing()
+        self._nft = self.publishing.nft
+        self._alias = (_ALIAS + str(owner.resolve()))[-_ALIAS_BYTES:]
+        self._pools = pools
+        self._lock = threading.Lock()
+        self._vigil = Vigil() if self._nft is not None else None
+        self._netlink = Netlink()
+        self._bridge: Link | None = None
+        self._subnet: IPv4Network | None = None
+        self._endpoints: dict[str, Endpoint] = {}
+        self._sharing = Sharing()
+
+    def reopen(
+        self,
+        endpoints: Mapping[str, IPv4Address],
+        published: Mapping[str, tuple[PublishedPort, ...]],
+        closed: Set[str] = frozenset(),
+    ) -> None:
+        """After a restart: hold exactly `endpoints` and `published` (both by endpoint name), sweep all else that is ours. Those
+        in `closed` take no new connections."""
+        with self._lock:
+            links = self._netlink.links()
+            self._bridge = next((link for link in links if link.alias == self._alias), None)
+            self._endpoints = {name: Endpoint(name, address) for name, address in endpoints.items()}
+            self._sharing.clear()
+            if self._bridge is None:
+                self._endpoints.clear()  # the bridge is gone, and with it every connection; new tasks make a new one
+                return
+            for name, held in published.items():
+                self._sharing.hold(name, str(endpoints[name]), held)
+                if name not in closed:
+                    self._sharing.open(name)
+            for link in links:
+                if link.master == self._bridge.index and link.name not in endpoints:
+                    self._netlink.delete(link.name)
+            if not endpoints:
+                self._take_down()
+                return
+            self._subnet = _subnet_around(next(iter(endpoints.values())), self._pools)
+            self._open_passages()
+
+    def allocate(self, name: str) -> Endpoint:
+        """An address for a new endpoint; makes the bridge with the first one. Raises TaskFault if there is no address."""
+        with self._lock:
+            if name in self._endpoints:
+                return self._endpoints[name]
+            subnet = self._bring_up()
+            taken = {endpoint.address for endpoint in self._endpoints.values()}
+            endpoint = Endpoint(name, pool.choose_address(subnet, taken))
+            self._endpoints[name] = endpoint
+            return endpoint
+
+    @property
+    def gateway(self) -> IPv4Address:
+        """Where endpoints reach the host; known once there is an endpoint."""
+        with self._lock:
+            assert self._subnet is not None
+            return pool.gateway(self._subnet)
+
+    def attach(self, endpoint: Endpoint, namespace: str, *, routed: bool = True) -> None:
+        """Give the network namespace (a path such as /proc/PID/ns/net) its interface and address, and, unless it isn't
+        `routed` and so reaches other endpoints only, the default route."""
+        with self._lock:
+            assert self._bridge is not None
+            assert self._subnet is not None
+            self._netlink.delete(endpoint.name)
+            descriptor = os.open(namespace, os.O_RDONLY)
+            try:
+                mac = pool.hardware_address(endpoint.address)
+                self._netlink.add_veth(endpoint.name, self._bridge.index, _INSIDE, descriptor, mac)
+            finally:
+                os.close(descriptor)
+            with Netlink.inside(namespace) as inner:
+                inner.set_up(inner.index("lo"))
+                index = inner.index(_INSIDE)
+                inner.add_address(index, IPv4Interface((endpoint.address, self._subnet.prefixlen)))
+                inner.set_up(index)
+                if routed:
+                    inner.add_default_route(index, pool.gateway(self._subnet))
+
+    def reserve(self, name: str, published: Sequence[PublishedPort]) -> tuple[PublishedPort, ...]:
+        """An endpoint is to have these ports, by rules: those that `publishing` relays are no matter of ours. Returns those
+        that no other endpoint here shares with it. Until `publish` none of them leads to it."""
+        with self._lock:
+            return self._sharing.hold(name, str(self._endpoints[name].address), published)
+
+    def publish(self, name: str) -> None:
+        """Lead new connections at the ports of an endpoint to it, and to all others that share them. Raises TaskFault."""
+        with self._lock:
+            assert self._bridge is not None
+            changed = self._sharing.open(name)
+            if not changed:
+                return
+            try:
+                if self._nft is None:
+                    raise NftFailed("they are gone since the task was prepared")
+                passage.grant(self._nft, self._bridge.name)
+                self._lead(changed)
+            except NftFailed as error:
+                self._sharing.close(name)
+                raise TaskFault("net.port.publish", f"the ports can't be published: {error.message}") from error
+            self._forget(changed, lambda flow: flow.answered_by == flow.address and is_local(flow.address))
+
+    def has_company(self, name: str) -> bool:
+        """Whether another endpoint has one of its ports too."""
+        with self._lock:
+            return self._sharing.has_company(name)
+
+    def withdraw(self, name: str) -> None:
+        """Lead no new connections to an endpoint; those that it has go on."""
+        with self._lock:
+            self._lead(self._sharing.close(name))
+
+    def vacate(self, name: str) -> None:
+        """Give back the ports of an endpoint that nobody answers at any more."""
+        with self._lock:
+            self._vacate(name)
+
+    def release(self, name: str) -> None:
+        """Remove an endpoint with its ports, and everything else with the last one."""
+        with self._lock:
+            if name not in self._endpoints:
+                return
+            self._vacate(name)
+            del self._endpoints[name]
+            self._netlink.delete(name)
+            if not self._endpoints:
+                self._take_down()
+
+    def mend(self) -> list[str]:
+        """Put back what somebody else has changed; what that was, in words. An endpoint's interface that is gone stays gone.
+        Raises OSError, NftFailed and TaskFault."""
+        with self._lock:
+            return [*self._mend_bridge(), *self._mend_rules()] if self._bridge is not None else []
+
+    def close(self) -> None:
+        """Let go; everything stays as it is in the kernel."""
+        self._netlink.close()
+        if self._vigil is not None:
+            self._vigil.close()
+
+    def _mend_bridge(self) -> Iterator[str]:
+        assert self._bridge is not None
+        assert self._subnet is not None
+        links = {link.name: link for link in self._netlink.links()}
+        found = links.get(self._bridge.name)
+        if found != self._bridge:
+            yield f"the bridge {self._bridge.name}"
+            self._remove_own()
+            self._make_bridge(self._subnet)
+        elif not found.is_up:
+            yield f"the bridge {found.name}, which was down"
+            self._netlink.set_up(found.index)
+        address = IPv4Interface((pool.gateway(self._subnet), self._subnet.prefixlen))
+        if (self._bridge.index, address) not in self._netlink.addresses():
+            yield f"the address {address} of {self._bridge.name}"
+            self._netlink.add_address(self._bridge.index, address)
+        for name in self._endpoints:
+            link = links.get(name)
+            if link is not None and not (link.is_up and link.master == self._bridge.index):
+                yield f"the connection of {name}"
+                self._netlink.join(link.index, self._bridge.index)
+
+    def _mend_rules(self) -> Iterator[str]:
+        assert self._bridge is not None
+        yield from (f"the setting {name}" for name in self._settings() if _write_setting(name))
+        if self._vigil is None or not self._vigil.is_disturbed():
+            return
+        before = self._listing()
+        self._load_table()
+        passage.grant(self._nft, self._bridge.name)
+        self._vigil.settle()
+        if self._listing() != before:
+            yield f"the rules of {self._bridge.name}"
+
+    def _listing(self) -> list[str]:
+        """Our table, whatever the order in it."""
+        assert self._bridge is not None
+        try:
+            return sorted(self._nft.run(f"list table ip {self._bridge.name}").splitlines()) if self._nft is not None else []
+        except NftFailed:
+            return []  # it is gone
+
+    def _vacate(self, name: str) -> None:
+        places = [port.place for port in self._sharing.published(name)]
+        self._lead(self._sharing.drop(name))
+        if places:
+            address = str(self._endpoints[name].address)
+            self._forget(places, lambda flow: flow.answered_by == address)
+
+    def _lead(self, places: Sequence[Place]) -> None:
+        """Bring to the kernel where these ports lead now."""
+        if places and self._bridge is not None:
+            self._change("".join(ports.lead(self._bridge.name, place, self._sharing.targets(place)) for place in places))
+
+    def _forget(self, places: Sequence[Place], is_stale: Callable[[Flow], bool]) -> None:
+        """Have UDP clients at these ports led anew whose flows are stale."""
+        numbers = {place.number for place in places if place.protocol == "udp"}
+        if not numbers:
+            return
+        try:
+            forget_flows(lambda flow: flow.port in numbers and is_stale(flow))
+        except OSError as error:
+            log.info("UDP clients may go on to where nobody answers, until they pause: error=%s", error)
+
+    def _change(self, change: str) -> None:
+        """Apply a change to our table; if the table isn't what we left (someone flushed the rules), load all of it."""
+        if self._nft is None:
+            self._load_table()
+            return
+        with self._changing():
+            try:
+                self._nft.run(change)
+            except NftFailed:
+                self._load_table()
+
+    def _changing(self) -> AbstractContextManager[None]:
+        return self._vigil.changing() if self._vigil is not None else nullcontext()
+
+    def _bring_up(self) -> IPv4Network:
+        """The bridge with address, forwarding and rules; its subnet. Made anew if someone has deleted it."""
+        if self._bridge is not None and self._subnet is not None:
+            if self._bridge not in self._netlink.links():
+                for what in self._mend_bridge():
+                    log.warning("network mended, somebody else has changed it: what=%s", what)
+            return self._subnet
+        self._remove_orphans()
+        subnet = pool.choose_subnet(self._netlink.routes(), self._pools)
+        self._make_bridge(subnet)
+        return subnet
+
+    def _make_bridge(self, subnet: IPv4Network) -> None:
+        self._bridge = self._new_bridge(pool.hardware_address(pool.gateway(subnet)))
+        self._subnet = subnet
+        self._netlink.add_address(self._bridge.index, IPv4Interface((pool.gateway(subnet), subnet.prefixlen)))
+        self._netlink.set_up(self._bridge.index)
+        self._open_passages()
+
+    def _new_bridge(self, hardware_address: bytes) -> Link:
+        for name in pool.bridge_names():
+            try:
+                index = self._netlink.add_bridge(name, hardware_address)
+            except OSError as error:
+                if error.errno == errno.EEXIST:
+                    continue
+                raise TaskFault("net.bridge", f"the bridge {name} can't be made: {error.strerror}") from error
+            self._netlink.set_alias(index, self._alias)
+            return Link(index, name, alias=self._alias)
+        raise TaskFault("net.bridge", "every bridge name from stackd0 on is taken", retry=Retry.LATER)
+
+    def _open_passages(self) -> None:
+        """Forwarding, and our rules."""
+        assert self._bridge is not None
+        for name in self._settings():
+            _write_setting(name)
+        with self._changing():
+            self._load_table()
+            passage.grant(self._nft, self._bridge.name)
+
+    def _settings(self) -> tuple[str, ...]:
+        """Those of the kernel that have to be on. Answers to clients on 127.0.0.1 come in over the bridge; the table's first
+        chain keeps others from abusing that."""
+        assert self._bridge is not None
+        return "net/ipv4/ip_forward", f"net/ipv4/conf/{self._bridge.name}/route_localnet"
+
+    def _load_table(self) -> None:
+        """Replace our table by what it should be: every port that is published. Without nftables that is the way out alone; a
+        table of theirs that still leads to tasks stays."""
+        assert self._bridge is not None
+        assert self._subnet is not None
+        if self._nft is None:
+            if self.publishing.way_out and not any(self._sharing.places()):
+                masquerade.load(self._bridge.name, self._subnet)
+            return
+        rules = ports.table(self._bridge.name, self._subnet)
+        for place in self._sharing.places():
+            rules += ports.lead(self._bridge.name, place, self._sharing.targets(place))
+        self._nft.run(rules)
+
+    def _take_down(self) -> None:
+        if self._bridge is None:
+            return
+        self._remove_own()
+        self._bridge = self._subnet = None
+        self._sharing.clear()
+
+    def _remove_orphans(self) -> None:
+        """Remove bridges whose data directory is gone: nobody is left who would."""
+        for link in self._netlink.links():
+            directory = link.alias.removeprefix(_ALIAS)
+            if link.alias.startswith(_ALIAS + "/") and not os.path.isdir(directory):
+                self._remove(link.name)
+
+    def _remove_own(self) -> None:
+        """Remove our bridge. Where somebody has deleted it, another daemon's may have its name by now: that one stays."""
+        assert self._bridge is not None
+        found = next((link for link in self._netlink.links() if link.name == self._bridge.name), self._bridge)
+        if found.alias == self._alias:
+            self._remove(found.name)
+
+    def _remove(self, bridge: str) -> None:
+        """Remove a bridge and all that goes with it."""
+        if self._nft is not None:
+            self._nft.run(ports.drop_table(bridge))
+        elif self.publishing.way_out:
+            masquerade.drop(bridge)
+        passage.revoke(self._nft, bridge)
+        self._netlink.delete(bridge)
+
+
+def open_loopback(namespace: str) -> None:
+    """Give a network namespace what every program expects, and nothing else: its own loopback."""
+    with Netlink.inside(namespace) as inner:
+        inner.set_up(inner.index("lo"))
+
+
+def _subnet_around(address: IPv4Address, pools: Sequence[IPv4Network]) -> IPv4Network:
+    """The bridge's subnet that an endpoint's address tells."""
+    return IPv4Network((address, pool.prefix_length(next((p for p in pools if address in p), pools[0]))), strict=False)
+
+
+def _write_setting(name: str) -> bool:
+    """Turn a kernel setting on; left alone where it is on already (it may be read-only in a container). Whether it was off."""
+    path = Path("/proc/sys", name)
+    if path.read_text().strip() == "1":
+        return False
+    path.write_text("1")
+    return True

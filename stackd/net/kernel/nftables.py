@@ -1,0 +1,205 @@
+"""nftables in process through libnftables (a transaction takes about a millisecond), else through the `nft` command (20 ms).
+
+A ruleset is text, the same for both, so what is loaded can be read and tested as text. A text is one transaction: all of
+it is applied or nothing.
+"""
+
+from __future__ import annotations
+
+import ctypes
+import errno
+import os
+import shutil
+import socket
+import struct
+import subprocess
+import threading
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
+from functools import cache
+from typing import Protocol
+
+from stackd.base.errors import StackdError
+from stackd.net.kernel import namespaces
+from stackd.net.kernel.low_fds import LowDescriptors
+
+_LIBRARY = "libnftables.so.1"
+
+_GET_GENERATION, _NEW_GENERATION = 0xA10, 0xA0F
+"""Of the subsystem nftables (linux/netfilter/nf_tables.h)."""
+
+_NETLINK_NETFILTER = 12
+_SOL_NETLINK, _NETLINK_CAP_ACK = 270, 10
+_ERROR = 2
+_RECEIVE_BYTES = 1 << 16
+
+_NEVER = -1
+"""The generation of rules before ours."""
+
+
+class NftFailed(StackdError):
+    """The kernel refused a ruleset; nothing of it was applied."""
+
+    def __init__(self, text: str) -> None:
+        super().__init__("net.nftables", f"nftables: {text.strip().splitlines()[0] if text.strip() else 'unknown error'}")
+
+
+class Nft(Protocol):
+    """One transaction at a time; not for use by two threads at once."""
+
+    def run(self, ruleset: str) -> str:
+        """Apply `ruleset` and return what it printed; raises NftFailed."""
+        ...
+
+    def close(self) -> None: ...
+
+
+def open_nft(namespace: str = "") -> Nft | None:
+    """The best way this host has; None if it has neither library nor command. For the rules of the caller's network namespace,
+    or of the one that the file `namespace` stands for; the file has to stay."""
+    try:
+        library = _library()
+    except OSError:
+        pass
+    else:
+        context = namespaces.inside(namespace, lambda: _context(library)) if namespace else _context(library)
+        if context is not None:
+            return _Library(library, context)
+    command = shutil.which("nft") or shutil.which("nft", path="/usr/sbin:/sbin")
+    return _Command(command, namespace) if command else None
+
+
+def generation(reader: socket.socket) -> int:
+    """Changes with every change of a namespace's rules, whoever makes it. `reader` is a netfilter socket there."""
+    reader.send(struct.pack("=IHHIIBBH", 20, _GET_GENERATION, 1, 1, 0, 0, 0, 0))
+    answer = reader.recv(4096)
+    if struct.unpack_from("=H", answer, 4)[0] != _NEW_GENERATION:
+        raise OSError(errno.EPROTO, "no generation of nftables")
+    return int(struct.unpack_from(">I", answer, 24)[0])
+
+
+class Vigil:
+    """Notices when somebody else changes the rules of the caller's network namespace. Raises OSError where there are none."""
+
+    def __init__(self) -> None:
+        self._reader = socket.socket(socket.AF_NETLINK, socket.SOCK_RAW, _NETLINK_NETFILTER)
+        self._reader.setsockopt(_SOL_NETLINK, _NETLINK_CAP_ACK, 1)  # what it refuses isn't sent back
+        self._reader.bind((0, 0))
+        self._known = _NEVER
+
+    def close(self) -> None:
+        self._reader.close()
+
+    def load(self, batch: bytes) -> None:
+        """Change rules by the kernel's own messages: all of it or nothing. Raises OSError.
+
+        This socket stays, because the kernel takes 10 ms to close one after a change."""
+        self._reader.send(batch)
+        codes = list(_codes(self._reader))  # it has answered by now
+        if failed := next(filter(None, codes), 0 if codes else errno.EPROTO):
+            raise OSError(failed, os.strerror(failed))
+
+    @contextmanager
+    def changing(self) -> Iterator[None]:
+        """Within it we change the rules ourselves. What somebody has changed before is still noticed."""
+        undisturbed = self._known == _NEVER or self._known == generation(self._reader)
+        yield
+        if undisturbed:
+            self._known = generation(self._reader)
+
+    def is_disturbed(self) -> bool:
+        """Whether somebody has changed rules since ours were loaded, whichever."""
+        return self._known != _NEVER and self._known != generation(self._reader)
+
+    def settle(self) -> None:
+        """All is as it should be now."""
+        self._known = generation(self._reader)
+
+
+def _codes(reader: socket.socket) -> Iterator[int]:
+    """The errors (0: none) in all answers that wait at a socket."""
+    with suppress(BlockingIOError):
+        while answers := reader.recv(_RECEIVE_BYTES, socket.MSG_DONTWAIT):
+            if struct.unpack_from("=H", answers, 4)[0] == _ERROR:
+                yield -struct.unpack_from("=i", answers, 16)[0]
+
+
+@cache
+def _library() -> ctypes.CDLL:
+    """libnftables(3), told once what its functions take. Raises OSError."""
+    library = ctypes.CDLL(_LIBRARY)
+    library.nft_ctx_new.restype = ctypes.c_void_p
+    library.nft_ctx_new.argtypes = [ctypes.c_uint32]
+    library.nft_run_cmd_from_buffer.argtypes = [ctypes.c_void_p, ctypes.c_char_p]
+    library.nft_ctx_free.argtypes = [ctypes.c_void_p]
+    for name in ("output", "error"):
+        getattr(library, f"nft_ctx_buffer_{name}").argtypes = [ctypes.c_void_p]
+        getter = getattr(library, f"nft_ctx_get_{name}_buffer")
+        getter.argtypes = [ctypes.c_void_p]
+        getter.restype = ctypes.c_char_p
+    return library
+
+
+_descriptors = LowDescriptors()
+
+_closers = threading.BoundedSemaphore(16)
+
+
+def _context(library: ctypes.CDLL) -> int | None:
+    """A context of the library in the network namespace of the calling thread; None if too many are open."""
+    return _descriptors.use(lambda: int(library.nft_ctx_new(0)), library.nft_ctx_free)
+
+
+class _Library:
+    """The library with one of its contexts."""
+
+    def __init__(self, library: ctypes.CDLL, context: int) -> None:
+        self._library = library
+        self._context = context
+        library.nft_ctx_buffer_output(self._context)
+        library.nft_ctx_buffer_error(self._context)
+
+    def run(self, ruleset: str) -> str:
+        code = self._library.nft_run_cmd_from_buffer(self._context, ruleset.encode())
+        output: bytes = self._library.nft_ctx_get_output_buffer(self._context)
+        error: bytes = self._library.nft_ctx_get_error_buffer(self._context)
+        if code != 0:
+            raise NftFailed(error.decode(errors="replace"))
+        return output.decode(errors="replace")
+
+    def close(self) -> None:
+        """In the background: after a change the kernel takes 10 ms for it. The caller waits if many are being closed: each
+        keeps a whole table in memory."""
+        if _closers.acquire(blocking=False):
+            threading.Thread(target=self._close, name="nftables", daemon=True).start()
+        else:
+            self._free()
+
+    def _close(self) -> None:
+        try:
+            self._free()
+        finally:
+            _closers.release()
+
+    def _free(self) -> None:
+        _descriptors.give_back(lambda: self._library.nft_ctx_free(self._context))
+
+
+class _Command:
+    """The same through a process per transaction."""
+
+    def __init__(self, command: str, namespace: str = "") -> None:
+        self._command = command
+        self._namespace = namespace
+
+    def run(self, ruleset: str) -> str:
+        return namespaces.inside(self._namespace, lambda: self._run(ruleset)) if self._namespace else self._run(ruleset)
+
+    def close(self) -> None:
+        """There is nothing to let go of."""
+
+    def _run(self, ruleset: str) -> str:
+        done = subprocess.run([self._command, "-f", "-"], input=ruleset, capture_output=True, text=True, check=False)
+        if done.returncode != 0:
+            raise NftFailed(done.stderr)
+        return done.stdout

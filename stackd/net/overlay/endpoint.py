@@ -1,0 +1,161 @@
+"""What is done inside a task's network namespace: its interfaces on networks, and the virtual addresses that it knows.
+
+An open `Endpoint` keeps the namespace alive, so it is closed as soon as the task has ended.
+"""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Container
+from contextlib import suppress
+from functools import partial
+from ipaddress import ip_interface
+from pathlib import Path
+
+from stackd.net.dns import sockets as names
+from stackd.net.kernel import namespaces
+from stackd.net.kernel.conntrack import Flow, forget_flows, has_flows, has_senders
+from stackd.net.kernel.netlink import Netlink
+from stackd.net.kernel.nftables import NftFailed, Vigil, open_nft
+from stackd.net.overlay import load_balancer as rules
+from stackd.net.overlay.load_balancer import Balance
+from stackd.net.overlay.load_balancer_netlink import moves
+from stackd.net.overlay.plan import Configure, Interface, subnet_of
+
+GATEWAY_INTERFACE = "eth0"
+"""The way out, and to published ports: not ours."""
+
+
+class Endpoint:
+    """The namespace that the file `namespace` stands for now."""
+
+    def __init__(self, namespace: str) -> None:
+        self.descriptor = os.open(namespace, os.O_RDONLY)
+        self._path = f"/proc/self/fd/{self.descriptor}"
+        self._netlink, self._vigil = namespaces.inside(self._path, lambda: (Netlink(), Vigil()))
+        self._balance: Balance | None = None
+        self._gate = ""
+        self._left: set[str] = set()
+        """The virtual addresses that have lost tasks, and whose UDP clients may still send to those."""
+
+    def close(self) -> None:
+        """Let go of the namespace; what is in it stays."""
+        self._netlink.close()
+        self._vigil.close()
+        os.close(self.descriptor)
+
+    def interfaces(self) -> dict[str, Interface]:
+        """Those that networks may have given it."""
+        links = {link.index: link for link in self._netlink.links() if link.name not in ("lo", GATEWAY_INTERFACE)}
+        addresses, subnets = self._netlink.addresses(), self._netlink.subnets()
+        return {
+            link.name: Interface(
+                is_up=link.is_up,
+                addresses=frozenset(str(address) for at, address in addresses if at == index),
+                subnets=frozenset(str(subnet) for at, subnet in subnets if at == index),
+            )
+            for index, link in links.items()
+        }
+
+    def resize(self, interface: str, mtu: int) -> None:
+        """Have an interface send packets of this size at most. Connections follow."""
+        self._netlink.set_mtu(self._netlink.index(interface), mtu)
+
+    def remove(self, interface: str) -> None:
+        self._netlink.delete(interface)
+
+    def configure(self, missing: Configure) -> None:
+        """Give an interface what it lacks. Once it is up, the kernel adds the routes of its addresses by itself."""
+        index = self._netlink.index(missing.plug.interface)
+        self._netlink.set_up(index)
+        if any(":" in address for address in missing.addresses):
+            namespaces.inside(self._path, partial(_allow_v6, missing.plug.interface))
+        for address in missing.addresses:
+            self._netlink.add_address(index, ip_interface(address))
+        for address in missing.plug.addresses:
+            if address not in missing.addresses and subnet_of(address) in missing.subnets:
+                with suppress(FileExistsError):
+                    self._netlink.add_subnet_route(index, ip_interface(address))
+
+    def balance(self, wanted: Balance, gate: str = "") -> None:
+        """Load these virtual addresses, and with them the chain of the gate. Raises NftFailed."""
+        before, former = self._balance, self._gate
+        if wanted == (before or {}) and gate == former:
+            return
+        self._balance, self._gate = None, ""  # unless it works
+        with self._vigil.changing():
+            has_place = before and wanted and bool(gate) == bool(former)
+            if not (has_place and self._change(before or {}, wanted, former, gate)):
+                self._run(rules.load(wanted, GATEWAY_INTERFACE, gate))
+        self._balance, self._gate = wanted, gate
+        changed = {address: tasks for address, tasks in (before or {}).items() if tasks != wanted.get(address)}
+        if left := {address for address, tasks in changed.items() if set(tasks) - set(wanted.get(address, ()))}:
+            self._left |= left
+            self.forget_flows(thoroughly=False)
+
+    def forget_flows(self, *, thoroughly: bool = True) -> None:
+        """Have UDP clients no longer send to tasks that have gone. The kernel takes milliseconds to look for them; if it isn't
+        done `thoroughly`, that is left for later where no program has a socket to go on with."""
+        if self._left:
+            with suppress(OSError):  # the kernel doesn't tell: they are forgotten after two minutes
+                namespaces.inside(self._path, partial(self._forget_flows, thoroughly))
+
+    def _forget_flows(self, thoroughly: bool) -> None:
+        if has_flows():
+            if not (thoroughly or has_senders()):
+                return
+            forget_flows(partial(_is_stale, self._balance or {}, self._left))
+        self._left = set()
+
+    def clear(self) -> None:
+        """Remove all rules of ours, those for names as well. What fails stays, and does no harm without a network."""
+        for table in (rules.TABLE, names.TABLE):
+            with suppress(NftFailed):
+                self._run(f"add table {table}\ndelete table {table}\n")
+
+    def mend(self) -> bool:
+        """Load virtual addresses and gate again if somebody has changed them; whether that was so. Raises NftFailed."""
+        if not self._vigil.is_disturbed():
+            return False
+        before = self._listing()
+        self._run(rules.load(self._balance or {}, GATEWAY_INTERFACE, self._gate))
+        self._vigil.settle()
+        return self._listing() != before
+
+    def _change(self, before: Balance, wanted: Balance, former: str, gate: str) -> bool:
+        """False if the tables aren't what we left: then all of it has to be loaded."""
+        try:
+            if gate == former and (batch := moves(before, wanted)):
+                self._vigil.load(batch)
+            else:
+                self._run(rules.change(before, wanted) + (rules.change_gate(gate) if gate != former else ""))
+        except (NftFailed, OSError):
+            return False
+        return True
+
+    def _listing(self) -> str:
+        try:
+            return self._run(f"list table {rules.TABLE}")
+        except NftFailed:
+            return ""  # it is gone, or there never was one
+
+    def _run(self, text: str) -> str:
+        """Opens the rules for just this: they would keep the whole table in memory, megabytes if there are many services."""
+        nft = open_nft(self._path)
+        if nft is None:
+            raise NftFailed("nftables are gone")
+        try:
+            return nft.run(text)
+        finally:
+            nft.close()
+
+
+def _allow_v6(interface: str) -> None:
+    """Docker turns IPv6 off in containers; left alone where it is on (the setting may be read-only)."""
+    setting = Path("/proc/sys/net/ipv6/conf", interface, "disable_ipv6")
+    if setting.exists() and setting.read_text().strip() != "0":
+        setting.write_text("0")
+
+
+def _is_stale(balance: Balance, addresses: Container[str], flow: Flow) -> bool:
+    return flow.address in addresses and flow.answered_by not in balance.get(flow.address, ())

@@ -1,0 +1,163 @@
+"""Virtual addresses: who is behind them, and that as nftables text for the network namespace of a task. Pure.
+
+A client's own namespace chooses who answers it, so no packet makes a detour and the server sees the client's address. Each
+virtual address has a chain, found by a map: a change of one service touches nothing else, and costs as much as the service has
+tasks. Connections stay with the task that they were made to, whatever changes. An address that nobody answers refuses at once.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import dataclass
+from ipaddress import ip_address
+
+import msgspec
+
+from stackd.base.ids import NetworkId, TaskId
+from stackd.net.desired_state import Member, NetworkIntent, NetworkService
+
+Balance = Mapping[str, tuple[str, ...]]
+"""The tasks' addresses behind each virtual address."""
+
+TABLE = "inet stackd"
+
+
+@dataclass(frozen=True, slots=True)
+class Presence:
+    """What the node knows of a task of its own: whether it `serves` (runs and is healthy), the networks that it has an
+    interface on, its address in the node's own network ("" for none), and its host name if no manager knows that."""
+
+    serves: bool
+    networks: frozenset[NetworkId]
+    address: str = ""
+    hostname: str = ""
+
+
+ABSENT = Presence(serves=False, networks=frozenset())
+
+
+def as_found(network: NetworkIntent, own: Mapping[TaskId, Presence]) -> NetworkIntent:
+    """A network as a task on it finds it now, by what the node knows of its `own` tasks."""
+    services = tuple(_service_as_found(network.id, service, own) for service in network.services)
+    return msgspec.structs.replace(network, services=services)
+
+
+def _service_as_found(network: NetworkId, service: NetworkService, own: Mapping[TaskId, Presence]) -> NetworkService:
+    members = tuple(_member_as_found(network, member, own.get(member.task_id, ABSENT)) for member in service.members)
+    return msgspec.structs.replace(service, members=members) if members != service.members else service
+
+
+def _member_as_found(network: NetworkId, member: Member, presence: Presence) -> Member:
+    """A task without an interface on the network, as those of earlier versions, is reached through the node's own. Of tasks on
+    other nodes no more is known than what managers say."""
+    if member.host:
+        return member
+    balanced = member.balanced and presence.serves
+    if presence.hostname and not member.hostname:
+        member = msgspec.structs.replace(member, hostname=presence.hostname)
+    if network not in presence.networks:
+        return msgspec.structs.replace(member, v4=presence.address, v6="", balanced=balanced)
+    return msgspec.structs.replace(member, balanced=balanced) if balanced != member.balanced else member
+
+
+def balance_of(found: NetworkIntent) -> Balance:
+    """Who is behind the virtual addresses of a network."""
+    balance: dict[str, tuple[str, ...]] = {}
+    for service in found.services:
+        serving = [member for member in service.members if member.balanced]
+        if service.v4:
+            balance[service.v4] = tuple(sorted(member.v4 for member in serving if member.v4))
+        if service.v6:
+            balance[service.v6] = tuple(sorted(member.v6 for member in serving if member.v6))
+    return balance
+
+
+def load(balance: Balance, way_out: str, gate: str = "") -> str:
+    """The whole table, with the chain of the task's `gate` if it has one; replaces a table that exists."""
+    return f"""\
+add table {TABLE}
+delete table {TABLE}
+table {TABLE} {{
+{gate}\
+{_virtual(balance, way_out) if balance else ""}\
+}}
+"""
+
+
+def change_gate(gate: str) -> str:
+    """Another gate in a loaded table."""
+    return f"flush chain {TABLE} gate\ntable {TABLE} {{\n{gate}}}\n"
+
+
+def _virtual(balance: Balance, way_out: str) -> str:
+    """A task without an interface on the network is reached through `way_out`, the interface to the node's own; its answers
+    have to find the way back."""
+    chains = "".join(_chain_with_rules(address, balance[address]) for address in balance)
+    return f"""\
+{chains}\
+{_map("services4", "ipv4_addr", [one for one in balance if ":" not in one])}\
+{_map("services6", "ipv6_addr", [one for one in balance if ":" in one])}\
+    chain output {{
+        type nat hook output priority -100
+        ip daddr vmap @services4
+        ip6 daddr vmap @services6
+    }}
+    chain postrouting {{
+        type nat hook postrouting priority srcnat
+        oifname "{way_out}" ct status dnat masquerade
+    }}
+"""
+
+
+def change(before: Balance, after: Balance) -> str:
+    """From one loaded table to another; "" if nothing has changed.
+    Neither may be empty: such a table has no place for others."""
+    return "".join(_changes(before, after))
+
+
+def _changes(before: Balance, after: Balance) -> Iterator[str]:
+    for address in before:
+        if address not in after:
+            chain = f"{TABLE} {chain_of(address)}"
+            yield f"delete element {TABLE} {_map_of(address)} {{ {address} }}\nflush chain {chain}\ndelete chain {chain}\n"
+    for address, backends in after.items():
+        if before.get(address) == backends:
+            continue
+        chain = chain_of(address)
+        yield f"flush chain {TABLE} {chain}\n" if address in before else f"add chain {TABLE} {chain}\n"
+        yield from (f"add rule {TABLE} {chain} {rule}\n" for rule in _rules(address, backends))
+        if address not in before:
+            yield f"add element {TABLE} {_map_of(address)} {{ {address} : goto {chain} }}\n"
+
+
+def _chain_with_rules(address: str, backends: Sequence[str]) -> str:
+    rules = "".join(f"        {rule}\n" for rule in _rules(address, backends))
+    return f"    chain {chain_of(address)} {{\n{rules}    }}\n"
+
+
+def _rules(address: str, backends: Sequence[str]) -> Sequence[str]:
+    """Random, not in turn: each client counts for itself, and all would begin with the same task. The rule without a map
+    takes packets that meet a change of the chain, as in `ports.lead`."""
+    if not backends:
+        return "meta l4proto tcp reject with tcp reset", "reject"
+    family = "ip6" if ":" in address else "ip"
+    to_first = f"dnat {family} to {backends[0]}"
+    if len(backends) == 1:
+        return (to_first,)
+    choice = ", ".join(f"{number} : {backend}" for number, backend in enumerate(backends))
+    return (f"dnat {family} to numgen random mod {len(backends)} map {{ {choice} }}", to_first)
+
+
+def _map(name: str, kind: str, addresses: Sequence[str]) -> str:
+    elements = ", ".join(f"{address} : goto {chain_of(address)}" for address in addresses)
+    content = f"        elements = {{ {elements} }}\n" if elements else ""
+    return f"    map {name} {{\n        type {kind} : verdict\n{content}    }}\n"
+
+
+def _map_of(address: str) -> str:
+    return "services6" if ":" in address else "services4"
+
+
+def chain_of(address: str) -> str:
+    """The chain to which the map of a virtual address leads."""
+    return f"to_{ip_address(address).packed.hex()}"

@@ -1,0 +1,185 @@
+"""How large packets may be on the way to other hosts.
+
+The kernel knows the limits of this host's interfaces and routes, and of hops that complain. Some networks drop what is too
+large without a word: then small answers arrive and large ones never do. So each host is sent echo requests of several sizes
+(ICMP, not to be fragmented), and the largest that is answered counts. Where nobody answers at all, the kernel's word does.
+"""
+
+from __future__ import annotations
+
+import os
+import select
+import socket
+import struct
+import time
+from collections.abc import Collection, Mapping
+from contextlib import ExitStack, suppress
+from dataclasses import dataclass
+from ipaddress import ip_address
+
+from stackd.net.overlay.tunnel import PORT, USUAL_MTU
+
+SIZES = (8900, 4000, 1500, 1492, 1480, 1472, 1460, 1450, 1440, 1420, 1400, 1380, 1360, 1340, 1320, 1300, 1280)
+"""What ways are usually limited to. The largest packet that the kernel would send is tried as well."""
+
+FIRST_SECONDS = 0.05
+"""How long the largest one is waited for, before others are sent."""
+
+SECONDS = 0.2
+
+_DISCOVER, _V6_DISCOVER, _PROBE = 10, 23, 3
+_IP_MTU, _IPV6_MTU = 14, 24
+"""linux/in.h, linux/in6.h"""
+
+_ANSWER_BYTES = 128
+
+
+@dataclass(frozen=True, slots=True)
+class _Version:
+    """What echo requests need in one IP version. `head` is the size of its header, `skipped` what raw sockets give of it."""
+
+    family: int
+    protocol: int
+    request: int
+    answer: int
+    head: int
+    skipped: int
+    discover: tuple[int, int]
+    mtu: tuple[int, int]
+
+
+_V4 = _Version(
+    family=socket.AF_INET,
+    protocol=socket.IPPROTO_ICMP,
+    request=8,
+    answer=0,
+    head=20,
+    skipped=20,
+    discover=(socket.IPPROTO_IP, _DISCOVER),
+    mtu=(socket.IPPROTO_IP, _IP_MTU),
+)
+_V6 = _Version(
+    family=socket.AF_INET6,
+    protocol=socket.IPPROTO_ICMPV6,
+    request=128,
+    answer=129,
+    head=40,
+    skipped=0,
+    discover=(socket.IPPROTO_IPV6, _V6_DISCOVER),
+    mtu=(socket.IPPROTO_IPV6, _IPV6_MTU),
+)
+
+
+class Paths:
+    """What was found out of the ways to other hosts. A way is tried again when the kernel thinks otherwise of it."""
+
+    def __init__(self) -> None:
+        self._known: dict[str, tuple[int, int]] = {}
+        """The kernel's word, and what came of trying."""
+
+    def largest(self, hosts: Collection[str]) -> int:
+        """The largest packet that arrives at all of these hosts. Takes a moment where it isn't known yet."""
+        said = {host: kernels_word(host) for host in hosts}
+        news = {host: size for host, size in said.items() if self._known.get(host, (0, 0))[0] != size}
+        found = tried(news) if news else {}
+        self._known = {host: (size, found.get(host) or self._known[host][1]) for host, size in said.items()}
+        return min((size for _, size in self._known.values()), default=USUAL_MTU)
+
+
+def kernels_word(host: str) -> int:
+    """The largest packet that the kernel would send to another host."""
+    version = _version_of(host)
+    with socket.socket(version.family, socket.SOCK_DGRAM) as probe:
+        try:
+            probe.connect((host, PORT))
+            return probe.getsockopt(*version.mtu)
+        except OSError:
+            return USUAL_MTU  # no way there now
+
+
+def tried(sizes: Mapping[str, int]) -> dict[str, int]:
+    """For each host the largest packet that it answers, up to what the kernel says."""
+    with ExitStack() as stack:
+        echoes = {host: _Echo(host, size) for host, size in sizes.items()}
+        for echo in echoes.values():
+            stack.callback(echo.close)
+            echo.send([echo.most])
+        _listen(echoes.values(), FIRST_SECONDS)
+        silent = [echo for echo in echoes.values() if not echo.is_done]
+        for echo in silent:
+            echo.send([echo.most, *(size for size in SIZES if size < echo.most)])
+        _listen(silent, SECONDS)
+        return {host: echo.answered or echo.most for host, echo in echoes.items()}
+
+
+class _Echo:
+    """Echo requests to one host. `most` is the largest size, `answered` the largest that came back; 0 for none."""
+
+    def __init__(self, host: str, most: int) -> None:
+        self.most = most
+        self.answered = 0
+        self._version = _version_of(host)
+        self._id = int.from_bytes(os.urandom(2))
+        self.socket: socket.socket | None = None
+        with suppress(OSError):  # no right
+            self.socket = socket.socket(self._version.family, socket.SOCK_RAW, self._version.protocol)
+            try:
+                self.socket.setblocking(False)
+                self.socket.setsockopt(*self._version.discover, _PROBE)
+                self.socket.connect((host, 0))
+            except OSError:  # no way there
+                self.close()
+
+    def close(self) -> None:
+        if self.socket is not None:
+            self.socket.close()
+        self.socket = None
+
+    @property
+    def is_done(self) -> bool:
+        return self.answered == self.most or self.socket is None
+
+    def send(self, sizes: Collection[int]) -> None:
+        """The size of a request is its number, so that the answer tells it."""
+        for size in sizes:
+            room = size - self._version.head - 8
+            head = struct.pack("!BBHHH", self._version.request, 0, 0, self._id, size)
+            checked = struct.pack("!BBHHH", self._version.request, 0, _checksum(head), self._id, size)
+            with suppress(OSError):
+                if self.socket is not None:
+                    self.socket.send(checked + bytes(room))
+
+    def hear(self) -> None:
+        with suppress(OSError):
+            while self.socket is not None:
+                kind, _, _, id, size = struct.unpack_from("!BBHHH", self.socket.recv(_ANSWER_BYTES), self._version.skipped)
+                if (kind, id) == (self._version.answer, self._id):
+                    self.answered = max(self.answered, size)
+
+
+def _listen(echoes: Collection[_Echo], seconds: float) -> None:
+    """Take in answers until all have come, or for so long."""
+    deadline = time.monotonic() + seconds
+    waiting = {echo.socket.fileno(): echo for echo in echoes if echo.socket is not None}
+    poll = select.poll()
+    for descriptor in waiting:
+        poll.register(descriptor, select.POLLIN)
+    is_over = False
+    while waiting and not is_over:
+        left = max(0.0, deadline - time.monotonic())
+        is_over = not left  # what has come while a busy host held us up counts all the same
+        for descriptor, _ in poll.poll(left * 1000):
+            waiting[descriptor].hear()
+            if waiting[descriptor].is_done:
+                poll.unregister(descriptor)
+                del waiting[descriptor]
+
+
+def _checksum(head: bytes) -> int:
+    """That of RFC 1071; what follows the header is all zeros. The kernel writes that of ICMPv6 itself."""
+    total: int = sum(struct.unpack("!4H", head))
+    return ~((total & 0xFFFF) + (total >> 16)) & 0xFFFF
+
+
+def _version_of(host: str) -> _Version:
+    return _V6 if ip_address(host).version == 6 else _V4

@@ -1,0 +1,234 @@
+"""Keeps the way of published ports to tasks on other nodes as managers say, whatever happens to it.
+
+A port on which the host itself listens stays the host's, as long as no task of the service is here: that one was there first.
+Rules and routes outlive the daemon, as the tasks do.
+"""
+
+from __future__ import annotations
+
+import logging
+import socket
+import threading
+from collections import deque
+from collections.abc import Callable, Collection, Mapping, Sequence
+from concurrent.futures import Future
+from pathlib import Path
+
+from stackd.net.kernel import forward_chain as passage
+from stackd.net.kernel.conntrack import forget_flows
+from stackd.net.kernel.nftables import Nft, NftFailed, generation, open_nft
+from stackd.net.overlay.path_mtu import Paths
+from stackd.net.overlay.tunnel import inner_mtu
+from stackd.net.routing_mesh import rules
+from stackd.net.routing_mesh.desired_state import NOWHERE, Entrance, NodeEntrances, entrances_after
+from stackd.net.routing_mesh.routes import Routes
+from stackd.net.waiters import tell
+
+log = logging.getLogger(__name__)
+
+LOOK_SECONDS = 2.0
+"""How often the kernel is compared with what is wanted though nothing has changed."""
+
+_ALIAS = "stackd "
+_ALIAS_BYTES = 240
+_NETLINK_NETFILTER = 12
+_TRIAL = ("192.0.2.1", "192.0.2.2")
+"""Examples (RFC 5737)."""
+
+Holders = Callable[[Collection[tuple[str, int]]], Mapping[tuple[str, int], str]]
+"""Who of the host itself listens at some of these ports. stackd, which listens for its tasks, isn't meant."""
+
+
+class Mesh:
+    """That of one data directory, `owner`. Safe to call from any thread."""
+
+    def __init__(self, owner: Path, holders: Holders, leads_past: Callable[[str], bool] = lambda _service: False) -> None:
+        """`leads_past`: of these services the ports are theirs, whoever listens there."""
+        self.mended = 0
+        """How often something had to be put back that was there before."""
+        self.clashes: dict[str, str] = {}
+        """The ports that stay the host's, with who has them."""
+        self._alias = (_ALIAS + str(owner.resolve()))[-_ALIAS_BYTES:]
+        self._holders = holders
+        self._leads_past = leads_past
+        self._known = NOWHERE
+        self._is_expecting = False
+        self._news: deque[NodeEntrances] = deque()
+        self._waiting: deque[Future[None]] = deque()
+        self._due = threading.Event()
+        self._closed = threading.Event()
+        self._routes = Routes()
+        self._reader = socket.socket(socket.AF_NETLINK, socket.SOCK_RAW, _NETLINK_NETFILTER)
+        self._nft: Nft | None = None
+        self._has_zones = True
+        self._loaded = self._listing = ""
+        self._entrances: Sequence[Entrance] = ()
+        """Those of the loaded table."""
+        self._generation = -1
+        self._said = ""
+        self._thread = threading.Thread(target=self._keep, name="mesh", daemon=True)
+
+    def open(self) -> str:
+        """Begin, if this host can have it; else why it can't."""
+        self._nft = open_nft()
+        if self._nft is None:
+            return "neither libnftables nor the nft command is installed"
+        device = self._routes.device()
+        if device is not None and device.alias != self._alias and Path(device.alias.removeprefix(_ALIAS)).is_dir():
+            return f"another daemon of this host has {rules.DEVICE}"
+        try:
+            self._nft.run(rules.zone_trial())
+        except NftFailed as error:
+            self._has_zones = False
+            log.info("clients that ask several nodes from one port may be mistaken for each other: reason=%s", error)
+        try:
+            trial = rules.table(_TRIAL[:1], (), _TRIAL[1], has_zones=self._has_zones) + rules.drop_table()
+            self._nft.run(trial if device is None else "list tables")
+            self._reader.bind((0, 0))
+            generation(self._reader)
+        except (NftFailed, OSError) as error:
+            return f"the kernel refuses: {error}"
+        self._thread.start()
+        return ""
+
+    def heed(self, message: NodeEntrances) -> None:
+        """A manager says which ports there are. Returns at once."""
+        self._news.append(message)
+        self._due.set()
+
+    def expect(self) -> None:
+        """Be ready for clients from other hosts before there is a port: some ask already, as a swarm answers them still."""
+        self._is_expecting = True
+        self._due.set()
+
+    def settled(self) -> Future[None]:
+        """Done once all that managers have said so far is in the kernel, or can't be."""
+        future: Future[None] = Future()
+        self._waiting.append(future)
+        self._due.set()
+        return future
+
+    def close(self) -> None:
+        """Let go; everything stays as it is in the kernel."""
+        self._end()
+        if self._nft is not None:
+            self._nft.close()
+            self._nft = None
+        self._reader.close()
+        self._routes.close()
+
+    def remove(self) -> None:
+        """End, and leave nothing behind."""
+        self._end()
+        self._clear()
+
+    def _end(self) -> None:
+        self._closed.set()
+        self._due.set()
+        if self._thread.is_alive():
+            self._thread.join()
+
+    def _keep(self) -> None:
+        while not self._closed.is_set():
+            is_news = self._due.wait(LOOK_SECONDS)
+            self._due.clear()
+            waiting = [self._waiting.popleft() for _ in range(len(self._waiting))]
+            while self._news:
+                self._known = entrances_after(self._known, self._news.popleft())
+            if not self._closed.is_set() and self._known != NOWHERE:
+                self._try_to_settle(counts=not is_news)
+            tell(waiting)
+
+    def _try_to_settle(self, *, counts: bool) -> None:
+        try:
+            self._settle(counts=counts)
+            self._said = ""
+        except (OSError, NftFailed) as error:
+            if self._said != str(error):
+                self._said = str(error)
+                log.warning("published ports lead to this node's tasks alone: error=%s", error)
+
+    def _settle(self, *, counts: bool) -> None:
+        """Bring the kernel to what is wanted."""
+        known = self._known
+        hosts = tuple(host for host in known.hosts if host != known.here)
+        is_there = self._routes.has(rules.DEVICE)
+        if not known.here or not hosts or not (known.entrances or is_there or self._is_expecting):
+            self._clear()
+            return  # without a port left it stays: tasks that are stopping still answer
+        if not is_there:
+            was_there = bool(self._loaded)
+            if not was_there:  # others may send clients as soon as there is a device: these need their marks and zones
+                self._load(hosts, (), known.here, counts=False)
+            self._routes.clear()
+            self._routes.add_device(known.here, inner_mtu(Paths().largest(hosts), 4), self._alias)
+            counts = self._count("the device", counts and was_there)
+        if self._routes.settle(hosts):
+            self._count("a way to another host", counts)
+        self._load(hosts, self._without_clashes(known), known.here, counts=counts)
+
+    def _load(self, hosts: Sequence[str], entrances: Sequence[Entrance], here: str, *, counts: bool) -> None:
+        assert self._nft is not None
+        text = rules.table(hosts, entrances, here, has_zones=self._has_zones)
+        if text == self._loaded and generation(self._reader) == self._generation:
+            return
+        is_intact = bool(self._loaded) and self._list() == self._listing
+        if text != self._loaded or not is_intact:
+            has_same_hosts = is_intact and self._loaded == rules.table(hosts, self._entrances, here, has_zones=self._has_zones)
+            self._nft.run(rules.change(hosts, self._entrances, entrances, here) if has_same_hosts else text)
+            passage.grant(self._nft, rules.DEVICE)
+            if text == self._loaded:
+                self._count("rules of published ports", counts)
+            self._loaded, self._listing, self._entrances = text, self._list(), entrances
+            self._forget_flows(entrances, here)
+        self._generation = generation(self._reader)
+
+    def _list(self) -> str:
+        assert self._nft is not None
+        try:
+            return self._nft.run(f"list table {rules.TABLE}")
+        except NftFailed:
+            return ""  # it is gone
+
+    def _clear(self) -> None:
+        if self._nft is not None and (self._loaded or self._routes.has(rules.DEVICE)):
+            self._nft.run(rules.drop_table())
+            passage.revoke(self._nft, rules.DEVICE)
+            self._routes.clear()
+        self._loaded = self._listing = ""
+        self.clashes = {}
+
+    def _without_clashes(self, known: NodeEntrances) -> list[Entrance]:
+        """The ports that aren't the host's own."""
+        elsewhere = [
+            one
+            for one in known.entrances
+            if all(share.host != known.here for share in one.shares) and not self._leads_past(one.service)
+        ]
+        holders = self._holders([(one.protocol, one.number) for one in elsewhere])
+        clashes = {
+            str(one): f"port {one} of {one.service} is taken here by {holder}"
+            for one in elsewhere
+            if (holder := holders.get((one.protocol, one.number)))
+        }
+        for port in clashes.keys() - self.clashes.keys():
+            log.warning("%s: it leads to no task from this node", clashes[port])
+        self.clashes = clashes
+        return [one for one in known.entrances if str(one) not in clashes]
+
+    def _forget_flows(self, entrances: Sequence[Entrance], here: str) -> None:
+        """UDP clients would go on sending to hosts that have no task any more."""
+        led = {one.number: {share.host for share in one.shares} for one in entrances if one.protocol == "udp"}
+        if not led:
+            return
+        others = set(self._known.hosts) - {here}
+        try:
+            forget_flows(lambda flow: flow.port in led and flow.answered_by in others - led[flow.port])
+        except OSError as error:
+            log.info("UDP clients may go on to where nobody answers, until they pause: error=%s", error)
+
+    def _count(self, what: str, counts: bool) -> bool:
+        if counts:
+            self.mended += 1
+            log.warning("network mended, somebody else has changed it: what=%s", what)
+        return False

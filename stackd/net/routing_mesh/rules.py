@@ -1,0 +1,171 @@
+"""Who gets a connection that comes in at a published port, and how its answers find back, as nftables text. Pure.
+
+A connection is led on once at most: what comes from another host goes to a task of this one. Its mark names the other host, so
+its answers leave by the way that it came, and the task sees the client itself. Only clients whose address means something
+else to the other host, or is its own, get this host's.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Sequence
+from ipaddress import IPv4Address
+
+from stackd.net.overlay.tunnel import hardware_address
+from stackd.net.routing_mesh.desired_state import Entrance, Share
+
+DEVICE = "stackd-mesh"
+
+TABLE = "ip stackd_mesh"
+
+MOST_CHOICES = 128
+"""Among how many a connection is drawn; with more tasks than that each host gets its part of them."""
+
+_MARKS = 0x53000000
+"""The marks that are ours: these eight bits, and the last three bytes of the other host's address."""
+
+_Port = tuple[str, int]
+
+
+def mark_of(host: str) -> int:
+    """What marks the connections between this host and another one. It is also the number of the route there."""
+    return _MARKS | int(IPv4Address(host)) & 0xFFFFFF
+
+
+def zone_of(host: str) -> int:
+    """The zone of connections that come from another host."""
+    return int(IPv4Address(host)) & 0xFFFF
+
+
+def zone_trial() -> str:
+    """What a kernel without zones refuses. It changes nothing."""
+    trial = f"{TABLE}_trial"
+    return f"""\
+table {trial} {{
+    chain trial {{
+        type filter hook prerouting priority raw
+        ct original zone set 1
+    }}
+}}
+delete table {trial}
+"""
+
+
+def table(hosts: Collection[str], entrances: Sequence[Entrance], here: str, *, has_zones: bool = True) -> str:
+    """The whole table; replaces one that exists."""
+    led_on = _doors(hosts, entrances, here)
+    ways = "".join(_way(host) for host in hosts)
+    doors = "".join(led_on.values())
+    elements = ", ".join(map(_element, led_on))
+    origins = ", ".join(f"{_hardware(host)} : {mark_of(host):#x}" for host in hosts)
+    zones = ", ".join(f"{_hardware(host)} : {zone_of(host)}" for host in hosts)
+    return f"""\
+{drop_table()}\
+table {TABLE} {{
+{ways}\
+{doors}\
+    map entrances {{
+        type inet_proto . inet_service : verdict
+{f"        elements = {{ {elements} }}{chr(10)}" if elements else ""}\
+    }}
+    chain martians {{
+        type filter hook prerouting priority raw
+        iifname "{DEVICE}" ip daddr 127.0.0.0/8 drop
+{f'        iifname "{DEVICE}" ct original zone set ether saddr map {{ {zones} }}{chr(10)}' if has_zones else ""}\
+    }}
+    chain arriving {{
+        type filter hook prerouting priority mangle
+        iifname "{DEVICE}" ct state new ct mark set ether saddr map {{ {origins} }}
+        iifname != "{DEVICE}" ct mark & 0xff000000 == {_MARKS:#x} meta mark set ct mark
+    }}
+    chain sending {{
+        type route hook output priority mangle
+        ct mark & 0xff000000 == {_MARKS:#x} meta mark set ct mark
+    }}
+    chain prerouting {{
+        type nat hook prerouting priority dstnat - 10
+        iifname "{DEVICE}" accept
+        fib daddr type local meta l4proto {{ tcp, udp }} meta l4proto . th dport vmap @entrances
+    }}
+    chain output {{
+        type nat hook output priority -110
+        fib daddr type local meta l4proto {{ tcp, udp }} meta l4proto . th dport vmap @entrances
+    }}
+    chain leaving {{
+        type filter hook postrouting priority mangle
+        oifname "{DEVICE}" tcp flags syn / syn,rst tcp option maxseg size set rt mtu
+        oifname "{DEVICE}" meta mark set 0
+    }}
+    chain postrouting {{
+        type nat hook postrouting priority srcnat - 10
+        oifname "{DEVICE}" fib saddr type local masquerade
+        oifname "{DEVICE}" ip saddr . ip daddr {{ {", ".join(f"{host} . {host}" for host in hosts)} }} masquerade
+    }}
+}}
+"""
+
+
+def change(hosts: Collection[str], before: Sequence[Entrance], after: Sequence[Entrance], here: str) -> str:
+    """From one loaded table to another with the same hosts. While a whole table is replaced, a packet can slip past both."""
+    old, new = _doors(hosts, before, here), _doors(hosts, after, here)
+    text = ""
+    for port in old:
+        if port not in new:
+            text += f"delete element {TABLE} entrances {{ {port[0]} . {port[1]} }}\n"
+            text += f"flush chain {TABLE} {_chain(port)}\ndelete chain {TABLE} {_chain(port)}\n"
+    for port, door in new.items():
+        if port not in old:
+            text += f"table {TABLE} {{\n{door}}}\nadd element {TABLE} entrances {{ {_element(port)} }}\n"
+        elif door != old[port]:
+            text += f"flush chain {TABLE} {_chain(port)}\ntable {TABLE} {{\n{door}}}\n"
+    return text
+
+
+def drop_table() -> str:
+    """Remove everything, also if there is nothing."""
+    return f"add table {TABLE}\ndelete table {TABLE}\n"
+
+
+def _way(host: str) -> str:
+    mark = f"{mark_of(host):#x}"
+    return f"    chain {_to(host)} {{\n        ct mark set {mark} meta mark set {mark} dnat to {host}\n    }}\n"
+
+
+def _doors(hosts: Collection[str], entrances: Sequence[Entrance], here: str) -> dict[_Port, str]:
+    """The chains of the ports that lead to other hosts, too."""
+    led_on = (one for one in entrances if any(share.host != here for share in one.shares))
+    return {(one.protocol, one.number): _door(one, here, hosts) for one in led_on}
+
+
+def _door(entrance: Entrance, here: str, hosts: Collection[str]) -> str:
+    """The rule without a map takes packets that meet a change of the chain, as in `ports.lead`."""
+    verdicts = [
+        "accept" if share.host == here else f"goto {_to(share.host)}"
+        for share in _scaled([one for one in entrance.shares if one.host == here or one.host in hosts])
+        for _ in range(share.tasks)
+    ]
+    choices = ", ".join(f"{number} : {verdict}" for number, verdict in enumerate(verdicts))
+    choose = f"        numgen random mod {len(verdicts)} vmap {{ {choices} }}\n        {verdicts[0]}\n" if verdicts else ""
+    return f"    chain {_chain((entrance.protocol, entrance.number))} {{\n{choose}    }}\n"
+
+
+def _scaled(shares: Sequence[Share]) -> list[Share]:
+    total = sum(share.tasks for share in shares)
+    if total <= MOST_CHOICES:
+        return list(shares)
+    return [Share(host=share.host, tasks=max(1, share.tasks * MOST_CHOICES // total)) for share in shares]
+
+
+def _hardware(host: str) -> str:
+    return hardware_address(IPv4Address(host).packed).hex(":")
+
+
+def _to(host: str) -> str:
+    return f"to_{IPv4Address(host).packed.hex()}"
+
+
+def _element(port: _Port) -> str:
+    return f"{port[0]} . {port[1]} : goto {_chain(port)}"
+
+
+def _chain(port: _Port) -> str:
+    return f"{port[0]}_{port[1]}"

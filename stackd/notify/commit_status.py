@@ -1,0 +1,111 @@
+"""The status of a commit as forges take it: what GitHub, GitLab, Gitea and Forgejo document. Pure.
+
+It goes to the host of the repository and nowhere else, whatever the settings in it say.
+"""
+
+from __future__ import annotations
+
+import enum
+import posixpath
+from dataclasses import dataclass
+from urllib.parse import quote, urlsplit
+
+from stackd.base.errors import StackdError
+from stackd.notify.http_post import Post
+
+MOST_CHARACTERS = 140
+"""What GitHub takes as a description; others take more."""
+
+
+class Forge(enum.StrEnum):
+    GITHUB = "github"
+    GITLAB = "gitlab"
+    GITEA = "gitea"
+    FORGEJO = "forgejo"
+
+
+class Outcome(enum.StrEnum):
+    """How a commit stands."""
+
+    WAITING = "waiting"
+    ROLLING = "rolling"
+    DONE = "done"
+    FAILED = "failed"
+    SUPERSEDED = "superseded"
+
+
+_WORDS = {
+    Forge.GITHUB: ("pending", "pending", "success", "failure", "error"),
+    Forge.GITLAB: ("pending", "running", "success", "failed", "canceled"),
+    Forge.GITEA: ("pending", "pending", "success", "failure", "warning"),
+    Forge.FORGEJO: ("pending", "pending", "success", "failure", "warning"),
+}
+"""What each calls an `Outcome`, in their order."""
+
+_KNOWN = {
+    "github.com": Forge.GITHUB,
+    "gitlab.com": Forge.GITLAB,
+    "codeberg.org": Forge.GITEA,
+    "gitea.com": Forge.GITEA,
+}
+
+
+@dataclass(frozen=True, slots=True)
+class CommitStatus:
+    commit: str
+    outcome: Outcome
+    description: str = ""
+
+
+def forge_of(location: str, said: str) -> Forge:
+    """What the host of a repository runs: what is `said`, else what is known of it. Raises StackdError("news.forge")."""
+    if said:
+        return Forge(said)
+    if (known := _KNOWN.get(_address(location)[1])) is not None:
+        return known
+    hint = "name it in the source's settings: commit_status: {forge: gitlab}"
+    raise StackdError("news.forge", "nobody knows which forge this host runs", hint=hint)
+
+
+def status_post(forge: Forge, location: str, token: str, source: str, status: CommitStatus) -> Post:
+    """The request that sets a commit's status. `location` is the URL of the repository, as git has it."""
+    base, host, path = _address(location)
+    state = _WORDS[forge][list(Outcome).index(status.outcome)]
+    name, description = f"stackd/{source}", status.description[:MOST_CHARACTERS]
+    if forge is Forge.GITLAB:
+        url = f"{base}/api/v4/projects/{quote(path, safe='')}/statuses/{status.commit}"
+        return Post(url, {"state": state, "name": name, "description": description}, {"PRIVATE-TOKEN": token})
+    folder, repository = posixpath.split(path)
+    above, owner = posixpath.split(folder)
+    place = f"repos/{quote(owner)}/{quote(repository)}/statuses/{status.commit}"
+    body = {"state": state, "context": name, "description": description}
+    if forge is not Forge.GITHUB:
+        root = f"{base}/{above}" if above else base  # it may stand in a folder of its host
+        return Post(f"{root}/api/v1/{place}", body, {"Authorization": f"token {token}"})
+    root = "https://api.github.com" if host == "github.com" else f"{base}/api/v3"
+    headers = {
+        "Authorization": f"Bearer {token}",
+        "Accept": "application/vnd.github+json",
+        "X-GitHub-Api-Version": "2022-11-28",
+    }
+    return Post(f"{root}/{place}", body, headers)
+
+
+def is_known_already(refusal: StackdError) -> bool:
+    """Whether a forge refuses a status because the commit has it: GitLab does, where others take it twice."""
+    return refusal.code == "news.refused" and "Cannot transition status" in refusal.message
+
+
+def _address(location: str) -> tuple[str, str, str]:
+    """The web address of the host, its name, and the repository's path there. Raises StackdError("news.forge")."""
+    if "://" in location:
+        parts = urlsplit(location)
+        host, path = parts.hostname or "", parts.path
+        base = f"{parts.scheme}://{parts.netloc.rpartition('@')[2]}" if parts.scheme in ("https", "http") else f"https://{host}"
+    else:
+        place, _, path = location.partition(":")
+        host = "" if place.startswith("/") else place.rpartition("@")[2]
+        base = f"https://{host}"
+    if not host:
+        raise StackdError("news.forge", "a repository on this host belongs to no forge")
+    return base, host, path.strip("/").removesuffix(".git")

@@ -1,0 +1,178 @@
+"""A program for a network namespace of its own: public host names get their certificates from pebble, whatever comes between.
+
+The state is that of a small cluster in this process; the proxy, the authority and its DNS are real. Prints what became of it.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import json
+import os
+import subprocess
+import sys
+import time
+from pathlib import Path
+from typing import Any
+
+import msgspec
+from stackd.base.errors import Unavailable
+from stackd.base.ids import NodeId
+from stackd.base.records import pairs
+from stackd.base.time import SECOND, Instant
+from stackd.engine.admit.inputs import Input, UpdateCluster, UpdateNode
+from stackd.engine.state.model import ENTRY_LABEL
+from stackd.engine.state.values import Acme
+from stackd.ingress import dns_check as zone
+from stackd.ingress.acme import new_key
+from stackd.ingress.reconciler import Proxy
+from stackd.manager.ingress.acme_orders import Claims
+from stackd.manager.ingress.key_labels import ACCOUNT
+from stackd.manager.ingress.routes import Sites
+from stackd.security.keys import RootKey
+from stackd.spec.stack import Route
+
+from engine_builders import SOMEBODY, ToyCluster, settings
+from entry_place import Place
+from network_builders import FRONT, joining
+from public_authority import PublicAuthority, public_authority
+
+NODE, AUTHORITY, NOWHERE = "192.0.2.1", "192.0.2.9", "192.0.2.77"
+HOST, REFUSED, BY_TLS, STAR = HOSTS = "app.example.com", "refused.example.com", "tls.example.com", "*.example.com"
+
+HOOK = """#!/bin/sh
+cd "$(dirname "$0")"
+echo "$1" >> calls
+[ -e key ] || { echo "no key for the zone"; exit 1; }
+if [ "$1" = present ]; then echo "$2 $3" >> zone; else grep -vF -e "$3" zone > rest; mv rest zone; fi
+"""
+"""Changes the zone of the server below, once it has a key for that."""
+
+
+class Story:
+    """`dies_after`: the leader is lost once it has stored so many steps."""
+
+    def __init__(self, folder: Path, authority: PublicAuthority) -> None:
+        self.authority = authority
+        self.time = Instant(time.time_ns())
+        self.key = RootKey.generate()
+        self.cluster = ToyCluster(1, checked=False)
+        self.cluster.join(1, address=NODE)
+        self.sites = Sites(self.cluster.view, self.key.open_blob)
+        self.proxy = Proxy(Place(folder))
+        self.proxy.open()
+        self.address = NODE
+        self.dies_after = -1
+        self.is_deaf = False
+        """Whether the entry node never hears what the authority is to be shown."""
+        self.account = Acme(
+            email="ops@example.com",
+            directory=authority.directory,
+            sealed_key=self.key.seal_blob(new_key(), ACCOUNT),
+            roots=authority.roots.read_bytes(),
+        )
+        self.prove()
+        self.cluster.submit(UpdateNode(id=NodeId("node1"), labels=pairs({ENTRY_LABEL: "on"}), principal=SOMEBODY))
+        wanted = settings(routes=tuple(Route(host=host, port=80) for host in HOSTS))
+        self.cluster.deploy(("web", joining("shop_front"), wanted), objects={"networks": (FRONT,)})
+        self.tell()
+
+    def prove(self, **how: str) -> None:
+        """From now on the authority sees in another way that names are ours."""
+        self.cluster.submit(UpdateCluster(acme=msgspec.structs.replace(self.account, **how), principal=SOMEBODY))
+
+    def tell(self) -> None:
+        """The entry node hears what there is, as it would from a dispatcher."""
+        for changes in self.cluster.history:
+            self.sites.notice(changes)
+        for message in self.sites.told(NodeId("node1")):
+            self.proxy.heed(msgspec.structs.replace(message, answers=()) if self.is_deaf else message)
+        self.proxy.settled().result(20)
+
+    async def submit(self, given: Input) -> Any:
+        if self.dies_after == 0:
+            raise Unavailable("manager.no_leader", "the leader is lost")
+        self.dies_after -= 1
+        reply = self.cluster.submit(given)
+        await asyncio.to_thread(self.tell)
+        return reply
+
+    def look(self, host: str = HOST) -> dict[str, Any]:
+        """One try of a manager that has just become the leader."""
+        view, index = (lambda: self.cluster.view), (lambda: self.cluster.store.index)
+        claims = Claims(view, self.submit, self.key, self, index, index, lambda _host: [self.address], in_dns)
+        with contextlib.suppress(Unavailable):
+            asyncio.run(claims.claim(host))
+        self.dies_after = -1
+        order, certificate = self.cluster.view.name_orders.get(host), self.cluster.view.certificates.get(host)
+        return {
+            "certificate": certificate is not None,
+            "trouble": order.trouble if order is not None else "",
+            "attempts": order.attempts if order is not None else 0,
+            "wait": round((order.next_try - self.time) / SECOND) if order is not None and order.next_try else 0,
+            "ordered": self.authority.orders,
+        }
+
+    def now(self) -> Instant:
+        return self.time
+
+    def later(self, seconds: int) -> None:
+        self.time = Instant(self.time + seconds * SECOND)
+
+
+def in_dns(name: str, text: str) -> bool | None:
+    return zone.shows(name, text, [AUTHORITY])
+
+
+def main(folder: str) -> None:
+    os.chdir(folder)
+    hook = Path(folder, "hook")
+    hook.write_text(HOOK)
+    hook.chmod(0o755)
+    for address in (f"{NODE}/32", f"{AUTHORITY}/32"):
+        subprocess.run(["ip", "address", "add", address, "dev", "lo"], check=True)
+    found: dict[str, Any] = {}
+    with public_authority(Path(folder), AUTHORITY, NODE) as authority:
+        story = Story(Path(folder), authority)
+        try:
+            story.address = NOWHERE
+            found["elsewhere"] = story.look()
+            story.later(31)
+            story.address = NODE
+            for steps in (1, 2, 3):
+                story.dies_after = steps
+                found[f"died_after_{steps}"] = story.look()
+            found["renewed"] = story.look()
+            found["https"] = served()
+            story.is_deaf = True
+            found["refused"] = story.look(REFUSED)
+            story.is_deaf = False
+            found["too_early"] = story.look(REFUSED)
+            story.later(61)
+            found["again"] = story.look(REFUSED)
+            story.prove(challenge="tls-alpn-01")
+            story.tell()
+            found["https_while_asked_by_tls"] = served()
+            found["by_tls"] = story.look(BY_TLS)
+            story.prove(hook=str(hook))
+            found["hook_fails"] = story.look(STAR)
+            Path("key").touch()
+            story.later(301)
+            found["by_dns"] = story.look(STAR)
+            found["hook"] = Path("calls").read_text().split()
+            found["left_in_dns"] = Path("zone").read_text()
+            found["star"] = served("any.example.com")
+        finally:
+            story.proxy.remove()
+    print(json.dumps(found))
+
+
+def served(host: str = HOST) -> str:
+    """Who has signed what the entry node shows for the name."""
+    shown = f"echo | openssl s_client -connect {NODE}:443 -servername {host} 2>/dev/null"
+    command = f"{shown} | openssl x509 -noout -issuer -ext subjectAltName"
+    return subprocess.run(command, shell=True, capture_output=True, text=True, check=False).stdout
+
+
+if __name__ == "__main__":
+    main(sys.argv[1])

@@ -1,0 +1,57 @@
+"""What an engine says about a container reaches whoever asks its task, in either direction."""
+
+from __future__ import annotations
+
+import asyncio
+from pathlib import Path
+
+from stackd.agent.executor.docker.engine.container_api import EngineAnswer
+from stackd.api.agent.task_request import AnswerHead, read_request
+from stackd.http.messages import Request, Response, Takeover
+from stackd.http.server import serve_unix
+from stackd.http.stream import Stream
+
+from opened_tasks import said
+
+STAT = {"X-Docker-Container-Path-Stat": "e30="}
+
+
+async def engine(request: Request) -> Response | Takeover:
+    head = request.head
+    match head.method, head.path:
+        case "GET", "/containers/c1/archive":
+            assert head.parameters == {"path": "/a b"}
+            return Response(200, b"files" * 100_000, {"Content-Type": "application/x-tar", "X-Other": "x", **STAT})
+        case "PUT", "/containers/c1/archive":
+            return Response(200, b"%d" % len(await request.body(10_000_000)))
+        case "POST", "/containers/c1/attach":
+
+            async def carry(stream: Stream) -> None:
+                await stream.write(b"HTTP/1.1 101 UPGRADED\r\nContent-Type: application/vnd.docker.raw-stream\r\n\r\nready ")
+                while data := await stream.read():
+                    await stream.write(data.upper())
+
+            return Takeover(carry)
+    return Response(404, b'{"message":"no such thing"}', {"Content-Type": "application/json"})
+
+
+def answers(folder: Path, *texts: str, given: bytes = b"") -> list[tuple[AnswerHead, bytes]]:
+    async def main() -> list[tuple[AnswerHead, bytes]]:
+        async with serve_unix(folder / "engine", engine):
+            address = f"unix://{folder}/engine"
+            return [await said(await EngineAnswer.begin(address, "c1", read_request(text)), given) for text in texts]
+
+    return asyncio.run(main())
+
+
+def test_answers_come_whole_with_what_their_head_means(tmp_path: Path) -> None:
+    files, missing = answers(tmp_path, "GET archive?path=%2Fa+b", "GET top")
+    assert files == (AnswerHead(status=200, headers={"Content-Type": "application/x-tar", **STAT}), b"files" * 100_000)
+    assert missing == (AnswerHead(status=404, headers={"Content-Type": "application/json"}), b'{"message":"no such thing"}')
+
+
+def test_what_is_given_reaches_the_engine(tmp_path: Path) -> None:
+    given = b"abc" * 300_000
+    written, attached = answers(tmp_path, "PUT archive?path=/", "POST attach?stdin=1&stream=1", given=given)
+    assert written == (AnswerHead(status=200), b"900000")
+    assert attached[1] == b"ready " + given.upper()

@@ -1,0 +1,91 @@
+"""Commands in containers, against a server that answers as the engine's documentation says."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+import tempfile
+from pathlib import Path
+from typing import Any
+
+import pytest
+from stackd.agent.executor.docker.engine.exec import EngineCommand
+from stackd.agent.executor.exec import Command
+from stackd.base.errors import TaskFault
+from stackd.http.messages import Request, Response, Takeover
+from stackd.http.server import serve_unix
+from stackd.http.stream import Stream
+
+SECONDS = 10
+
+
+class Engine:
+    """It has one container, `there`, in which every command says its arguments and gives its input back."""
+
+    def __init__(self) -> None:
+        self.asked: list[tuple[str, Any]] = []
+        self.made: dict[str, Any] = {}
+        self.looks = 0
+
+    async def answer(self, request: Request) -> Response | Takeover:
+        body = await request.body(10_000)
+        self.asked.append((f"{request.head.method} {request.head.path}?{request.head.query}", json.loads(body or b"null")))
+        match request.head.path:
+            case "/containers/there/exec":
+                self.made = json.loads(body)
+                return Response(201, b'{"Id":"e1"}\n')
+            case "/exec/e1/start":
+                return Takeover(self._run)
+            case "/exec/e1/json":
+                self.looks += 1
+                return Response(200, json.dumps({"Running": self.looks < 2, "ExitCode": 7, "Pid": 0}).encode())
+            case "/exec/e1/resize":
+                return Response(200)
+        return Response(404, b'{"message":"No such container: gone"}\n')
+
+    async def _run(self, client: Stream) -> None:
+        def said(stream: int, data: bytes) -> bytes:
+            return data if self.made["Tty"] else bytes((stream, 0, 0, 0)) + len(data).to_bytes(4, "big") + data
+
+        head = b"HTTP/1.1 101 UPGRADED\r\nContent-Type: application/vnd.docker.raw-stream\r\nUpgrade: tcp\r\n\r\n"
+        await client.write(head + said(1, " ".join(self.made["Cmd"]).encode()))  # in one piece: nothing of it may be lost
+        while data := await client.read():
+            await client.write(said(2, data))
+            if self.made["Tty"]:
+                return
+
+
+def run(command: Command, given: bytes, container: str = "there") -> tuple[Engine, list[tuple[str, bytes]], int]:
+    engine = Engine()
+
+    async def main() -> tuple[list[tuple[str, bytes]], int]:
+        with tempfile.TemporaryDirectory() as folder:
+            path = Path(folder) / "engine.sock"
+            async with asyncio.timeout(SECONDS), serve_unix(path, engine.answer):
+                running = await EngineCommand.begin(f"unix://{path}", container, command)
+                await running.write(given)
+                await running.write(b"")
+                output = [piece async for piece in running.output()]
+                code = await running.ended()
+                await running.close()
+                return output, code
+
+    return engine, *asyncio.run(main())
+
+
+def test_a_command_has_two_outputs_and_an_exit_code() -> None:
+    engine, output, code = run(Command(argv=("cat", "-"), env=("A=1",), user="33"), b"given")
+    assert output == [("stdout", b"cat -"), ("stderr", b"given")]
+    assert code == 7
+    assert (engine.made["Env"], engine.made["User"], engine.made["AttachStdin"]) == (["A=1"], "33", True)
+
+
+def test_a_terminal_has_one_output_and_a_size() -> None:
+    engine, output, _ = run(Command(argv=("sh",), terminal=True, rows=20, columns=80), b"typed")
+    assert b"".join(data for _, data in output) == b"shtyped"
+    assert ("POST /exec/e1/resize?h=20&w=80", None) in engine.asked
+
+
+def test_a_container_that_has_gone_is_told_in_the_engines_words() -> None:
+    with pytest.raises(TaskFault, match="No such container: gone"):
+        run(Command(argv=("sh",)), b"", container="gone")

@@ -1,0 +1,141 @@
+"""Which ports of containers stackd publishes itself, and what is left to the engine."""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from collections.abc import Set
+from pathlib import Path
+
+import pytest
+from stackd.agent.executor.docker.engine import host_network as home
+from stackd.agent.executor.docker.engine.container_config import create_body, fronted
+from stackd.agent.executor.docker.engine.host_network import Home, home_of
+from stackd.agent.executor.docker.engine.records import container_of
+from stackd.agent.executor.docker.network import shared_ports as front
+from stackd.agent.executor.docker.network.shared_ports import Front, Listening
+from stackd.agent.executor.network.listeners import UNDER_WAY_SECONDS
+from stackd.spec.stack import NetworkAttachment, Port, PublishMode, TaskSpec
+
+from docker_builders import a_context
+
+WEB = Port(target=80, published=8080)
+ADMIN = Port(target=81, published=8081, mode=PublishMode.HOST)
+
+
+def a_spec(*ports: Port, network: str = "") -> TaskSpec:
+    return a_context(task={"ports": ports, "networks": (NetworkAttachment(network=network),) if network else ()}).spec
+
+
+def a_front(tmp_path: Path, found: Home | None) -> Front:
+    front = Front(tmp_path, "data1")
+    front.home = found
+    return front
+
+
+def test_ports_in_ingress_mode_are_shared_and_others_left_to_the_engine(tmp_path: Path) -> None:
+    front = a_front(tmp_path, Home())
+    unnumbered, sctp = Port(target=82), Port(target=83, published=8083, protocol="sctp")
+    assert front.of(a_spec(WEB, ADMIN, unnumbered, sctp)) == (WEB,)
+    assert front.of(a_spec(Port(target=80, published=80), network="host")) == ()
+    assert a_front(tmp_path, None).of(a_spec(WEB)) == ()
+
+
+def test_of_a_service_that_moves_here_ports_in_host_mode_are_shared_too(tmp_path: Path) -> None:
+    front = a_front(tmp_path, Home())
+    front.listening_of = lambda service: Listening.ASIDE if service == "shop_web" else Listening.OWN
+    assert front.of(a_spec(WEB, ADMIN), "shop_web") == (WEB, ADMIN)
+    assert front.of(a_spec(WEB, ADMIN), "shop_api") == (WEB,)
+
+
+@pytest.mark.parametrize(
+    ("forwarded", "expected"), [(False, {}), (True, {"80/tcp": [{"HostIp": "127.0.0.1", "HostPort": ""}]})]
+)
+def test_the_engine_publishes_a_shared_port_only_where_its_rules_are_needed(
+    forwarded: bool, expected: dict[str, object]
+) -> None:
+    body = fronted(create_body(a_context(task={"ports": (WEB, ADMIN)}), "data1", ()), [WEB], forwarded=forwarded)
+    assert body["HostConfig"]["PortBindings"] == {"81/tcp": [{"HostIp": "", "HostPort": "8081"}], **expected}
+    assert body["Labels"]["stackd.ports"] == "shared"
+
+
+def test_a_container_without_shared_ports_says_so() -> None:
+    before = create_body(a_context(task={"ports": (ADMIN,)}), "data1", ())
+    body = fronted(before, [], forwarded=True)
+    assert body["HostConfig"] == before["HostConfig"]
+    assert body["Labels"]["stackd.ports"] == "alone"
+
+
+def bridge(gateway: str, **options: str) -> dict[str, object]:
+    return {"IPAM": {"Config": [{"Subnet": "127.0.0.0/8", "Gateway": gateway}]}, "Options": options}
+
+
+@pytest.fixture
+def as_root(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("os.geteuid", lambda: 0)
+    monkeypatch.setattr(home, "_has_rules", lambda: False)
+
+
+@pytest.mark.usefixtures("as_root")
+def test_containers_are_reached_if_the_engines_bridge_is_on_this_host() -> None:
+    assert home_of({}, bridge("127.0.0.1")) is not None
+    assert home_of({}, bridge("192.0.2.1")) is None
+    assert home_of({}, None) is None
+    assert home_of({}, []) is None
+    assert home_of({"SecurityOptions": ["name=seccomp,profile=default", "name=rootless"]}, bridge("127.0.0.1")) is None
+
+
+@pytest.mark.usefixtures("as_root")
+def test_who_cannot_lead_clients_on_as_the_engine_does_leaves_all_ports_to_it(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(home, "_has_rules", lambda: True)
+    monkeypatch.setattr(home, "open_nft", lambda: None)
+    assert home_of({}, bridge("127.0.0.1")) is None
+    monkeypatch.setattr(home, "open_nft", object)
+    assert home_of({}, bridge("127.0.0.1")) == Home(forwards=True)
+    monkeypatch.setattr("os.geteuid", lambda: 1000)
+    assert home_of({}, bridge("127.0.0.1")) is None
+
+
+@pytest.mark.usefixtures("as_root")
+@pytest.mark.parametrize(("said", "expected"), [("0.0.0.0", ""), ("127.0.0.5", "127.0.0.5")])
+def test_the_engines_own_default_address_is_kept(said: str, expected: str) -> None:
+    found = home_of({}, bridge("127.0.0.1", **{"com.docker.network.bridge.host_binding_ipv4": said}))
+    assert found is not None
+    assert found.default_ip == expected
+
+
+def test_the_addresses_of_a_container_are_those_of_its_networks() -> None:
+    networks = {"a": {"IPAddress": "10.1.0.2", "IPPrefixLen": 16, "Gateway": "10.1.0.1"}, "b": {"IPAddress": ""}}
+    state = {
+        "Status": "running",
+        "Pid": 1,
+        "ExitCode": 0,
+        "OOMKilled": False,
+        "Error": "",
+        "FinishedAt": "0001-01-01T00:00:00Z",
+    }
+    inspected = {"Id": "c1", "State": state, "Config": {"Labels": {}}, "NetworkSettings": {"Networks": networks}}
+    assert container_of(inspected).addresses == (("10.1.0.2/16", "10.1.0.1"),)
+
+
+def test_containers_begin_with_a_program_of_ours_on_docker_alone(tmp_path: Path) -> None:
+    assert home.runs_ours({"OSType": "linux"}, tmp_path)
+    assert not home.runs_ours({"OSType": "linux", "BuildahVersion": "1.28.2"}, tmp_path)
+    assert not home.runs_ours({"OSType": "linux", "SecurityOptions": ["name=seccomp", "name=selinux"]}, tmp_path)
+
+
+def test_clients_may_be_under_way_when_no_new_ones_are_let_in(monkeypatch: pytest.MonkeyPatch) -> None:
+    looked: list[float] = []
+
+    async def scenario() -> None:
+        def has_clients(_pid: int, _ports: Set[int]) -> bool:
+            looked.append(time.monotonic() - began)
+            return len(looked) < 3
+
+        monkeypatch.setattr(front, "has_clients", has_clients)
+        began = time.monotonic()
+        await front.until_left(1, {80}, 5.0)
+
+    asyncio.run(scenario())
+    assert len(looked) == 3
+    assert looked[0] >= UNDER_WAY_SECONDS

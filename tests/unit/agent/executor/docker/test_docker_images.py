@@ -1,0 +1,184 @@
+"""Images that a task lacks: with which credentials they are pulled, and what is said if that fails."""
+
+from __future__ import annotations
+
+import asyncio
+import base64
+import json
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+from stackd.agent.executor.docker import DockerExecutor
+from stackd.agent.executor.docker.engine.client import EngineRefused, ping
+from stackd.agent.executor.docker.registry_logins import EngineLogins
+from stackd.base.errors import TaskFault
+from stackd.images.logins import RegistryLogin
+from stackd.spec.stack import ContainerSpec
+
+from docker_builders import a_context
+from fake_engine import FakeEngine, fake_engine
+
+IMAGE = "registry.example.org/shop:1"
+
+
+@pytest.fixture
+def settings(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
+    """The docker command's settings of whoever runs the daemon."""
+    monkeypatch.setenv("DOCKER_CONFIG", str(tmp_path))
+    return tmp_path / "config.json"
+
+
+@pytest.fixture
+def engine(tmp_path: Path, settings: Path) -> Iterator[FakeEngine]:
+    with fake_engine(tmp_path / "docker.sock") as engine:
+        yield engine
+
+
+def log_in(settings: Path, password: str) -> None:
+    """What `docker login` leaves behind."""
+    auth = base64.b64encode(f"ann:{password}".encode()).decode()
+    settings.write_text(json.dumps({"auths": {"registry.example.org": {"auth": auth}}}))
+
+
+async def prepare(executor: DockerExecutor) -> None:
+    async with asyncio.timeout(30):
+        await executor.controller(a_context(image=IMAGE)).prepare()
+
+
+def play(engine: FakeEngine, tmp_path: Path) -> None:
+    """Prepare one task on a new executor."""
+
+    async def main() -> None:
+        executor = DockerExecutor(engine.url, tmp_path / "state")
+        try:
+            await executor.start()
+            await prepare(executor)
+        finally:
+            await executor.close()
+
+    asyncio.run(main())
+
+
+def test_who_logs_in_while_the_daemon_runs_is_logged_in(engine: FakeEngine, settings: Path, tmp_path: Path) -> None:
+    async def main() -> None:
+        executor = DockerExecutor(engine.url, tmp_path / "state")
+        try:
+            await executor.start()
+            for password in ("", "of the morning", "of the evening"):
+                if password:
+                    log_in(settings, password)
+                engine.images.clear()
+                await prepare(executor)
+        finally:
+            await executor.close()
+
+    asyncio.run(main())
+    assert [login.get("password", "") for login in engine.logins] == ["", "of the morning", "of the evening"]
+
+
+def test_the_clusters_login_counts_before_the_nodes_own(engine: FakeEngine, settings: Path, tmp_path: Path) -> None:
+    log_in(settings, "of the node")
+
+    async def main() -> None:
+        executor = DockerExecutor(engine.url, tmp_path / "state")
+        try:
+            await executor.start()
+            for given in ((RegistryLogin(registry="registry.example.org", user="ann", password="of the cluster"),), ()):
+                executor.logins.heed(given)
+                engine.images.clear()
+                await prepare(executor)
+        finally:
+            await executor.close()
+
+    asyncio.run(main())
+    assert [login["password"] for login in engine.logins] == ["of the cluster", "of the node"]
+
+
+def test_certificates_of_registries_lie_where_engines_look_while_they_are_needed(tmp_path: Path) -> None:
+    theirs = tmp_path / "a.test" / "ca.crt"
+    theirs.parent.mkdir()
+    theirs.write_text("of people")
+    logins = EngineLogins("1234", tmp_path)
+    logins.heed((RegistryLogin(registry="a.test", authority="A"), RegistryLogin(registry="b.test:5000", authority="B")))
+    assert (tmp_path / "a.test/stackd-1234.crt").read_text() == "A"
+    assert (tmp_path / "b.test:5000/stackd-1234.crt").read_text() == "B"
+    EngineLogins("1234", tmp_path).heed((RegistryLogin(registry="b.test:5000", authority="C"),))  # another life
+    assert sorted(str(path.relative_to(tmp_path)) for path in tmp_path.glob("*/*")) == [
+        "a.test/ca.crt",
+        "b.test:5000/stackd-1234.crt",
+    ]
+    assert (tmp_path / "b.test:5000/stackd-1234.crt").read_text() == "C"
+
+
+BROKEN = {
+    "helper": ('{"credsStore": "of-another-machine"}', "docker-credential-of-another-machine not installed"),
+    "no colon": ('{"auths": {"registry.example.org": {"auth": "YW5u"}}}', "not enough values"),
+    "no mapping": ('{"auths": {"registry.example.org": "ann"}}', "Invalid configuration for registry"),
+    "no json": ('{"auths": ', "Expecting value"),
+}
+
+
+@pytest.mark.filterwarnings("ignore:docker-credential")
+@pytest.mark.parametrize(("text", "cause"), BROKEN.values(), ids=BROKEN)
+def test_credentials_that_can_not_be_had_only_matter_to_a_registry_that_wants_some(
+    engine: FakeEngine, settings: Path, tmp_path: Path, text: str, cause: str
+) -> None:
+    settings.write_text(text)
+    assert ping(engine.url)
+    play(engine, tmp_path)
+    engine.images.clear()
+    engine.refuses = {"errorDetail": {"message": "pull access denied"}}
+    with pytest.raises(TaskFault, match="pull access denied") as caught:
+        play(engine, tmp_path)
+    assert caught.value.code == "agent.docker.image"
+    assert "no credentials for registry.example.org: " in caught.value.message
+    assert cause in caught.value.message
+
+
+@pytest.mark.parametrize(
+    "answer", [{"error": "denied"}, {"errorDetail": {"message": "denied"}}, {"error": "", "errorDetail": {"message": "denied"}}]
+)
+def test_a_failure_in_the_middle_of_a_pull_is_seen_in_the_form_of_every_engine(
+    engine: FakeEngine, tmp_path: Path, answer: dict[str, object]
+) -> None:
+    engine.refuses = answer
+    with pytest.raises(TaskFault, match="denied"):
+        play(engine, tmp_path)
+
+
+@pytest.mark.parametrize(
+    "words",
+    [
+        f"No such image: {IMAGE}",
+        f"image with reference {IMAGE} was found but does not match the specified platform: wanted linux/arm64",
+        f"image with reference {IMAGE} was found but does not provide the specified platform (linux/arm64)",
+    ],
+)
+def test_an_image_that_is_there_for_another_platform_only_is_pulled(engine: FakeEngine, tmp_path: Path, words: str) -> None:
+    engine.missing = words
+    play(engine, tmp_path)
+    assert len(engine.logins) == 1
+
+
+def test_what_a_tag_stood_for_gives_way_to_what_is_here_under_it(tmp_path: Path, settings: Path) -> None:
+    """A node may have its images from an archive, and reach no registry."""
+    digest = f"sha256:{'a' * 64}"
+    wanted = ContainerSpec(image=f"shop/web:1@{digest}", digest=digest)
+
+    async def found(url: str) -> str:
+        executor = DockerExecutor(url, tmp_path / "state")
+        try:
+            await executor.start()
+            return (await executor._host.images.when_missing(wanted, EngineRefused(404, "No such image"))).image
+        finally:
+            await executor.close()
+
+    with fake_engine(tmp_path / "docker.sock") as engine:
+        assert asyncio.run(found(engine.url)) == wanted.image
+        engine.refuses = {"error": "the registry is away"}
+        engine.images = {"shop/web:1"}
+        assert asyncio.run(found(engine.url)) == "shop/web:1"
+        engine.images.clear()
+        with pytest.raises((EngineRefused, TaskFault), match="away"):
+            asyncio.run(found(engine.url))

@@ -1,0 +1,40 @@
+"""What was taken over is known to the next daemon, and offers don't last."""
+
+from __future__ import annotations
+
+import time
+from pathlib import Path
+
+from stackd.agent.executor.docker.adoption.records import OFFER_SECONDS, Ledger, Offer, Replaced, Taken
+from stackd.base.ids import TaskId
+
+WEB = Taken(task=TaskId("t1"), stack="shop", container="c1", name="shop-web-1", restart={"Name": "always"}, networks=("n",))
+DB = Replaced(task=TaskId("t2"), stack="shop", container="c2", name="shop-db-1", restart={"Name": "no"})
+
+
+def test_the_next_daemon_reads_what_was_written(tmp_path: Path) -> None:
+    ledger = Ledger(tmp_path / "taken.json")
+    ledger.offer({"shop_web.1": Offer(container="c1", at=time.time()), "shop_db.1": Offer(container="c2", at=time.time())})
+    ledger.take("shop_web.1", WEB)
+    ledger.replace("shop_db.1", DB)
+    for known in (ledger, Ledger(tmp_path / "taken.json")):
+        assert (known.of_task(WEB.task), known.replaced_by(DB.task)) == (WEB, DB)
+        assert known.containers == {"c1", "c2"}
+        assert (known.offered("shop_web.1"), known.offered("shop_db.1")) == (None, None)
+
+
+def test_an_offer_is_for_the_tasks_of_the_moment(tmp_path: Path) -> None:
+    ledger = Ledger(tmp_path / "taken.json")
+    ledger.offer({"shop_web.1": Offer(container="c1", at=time.time() - OFFER_SECONDS)})
+    assert ledger.offered("shop_web.1") is None
+
+
+def test_only_the_stack_that_is_released_is_let_go(tmp_path: Path) -> None:
+    ledger = Ledger(tmp_path / "taken.json")
+    ledger.take("shop_web.1", WEB)
+    ledger.release("other", True)
+    assert ledger.taken == (WEB,)
+    ledger.release("shop", True)
+    assert [one.released for one in ledger.taken] == [True]
+    ledger.forget("c1")
+    assert Ledger(tmp_path / "taken.json").taken == ()

@@ -1,0 +1,84 @@
+"""A task that stands in for one of Swarm's doesn't start beside it, where both would write to the same data."""
+
+from __future__ import annotations
+
+import asyncio
+from pathlib import Path
+from typing import Any
+
+import pytest
+from stackd.agent.executor.docker.adoption import swarm_migration as moves
+from stackd.agent.executor.docker.adoption.swarm_migration import Moves
+from stackd.agent.executor.docker.engine.events import ContainerWatch
+from stackd.agent.executor.docker.engine.records import ContainerEvent
+from stackd.agent.executor.docker.network.shared_ports import Front, Listening
+from stackd.api.control.swarm_migration import SwarmRequest
+from stackd.base.errors import Retry, TaskFault
+from stackd.base.time import Instant
+
+LABELS = {"com.docker.swarm.service.id": "s1", "com.docker.swarm.service.name": "shop_db"}
+
+
+class Engine:
+    """One with a container of Swarm's, as long as it `runs`; in no swarm any more, so that it needs no manager."""
+
+    runs = True
+
+    async def running(self, _labels: dict[str, str]) -> list[dict[str, Any]]:
+        return [{"Id": "c1", "Config": {"Labels": LABELS}}] if self.runs else []
+
+    async def inspect(self, _container: str) -> dict[str, Any]:
+        return {"State": {"Running": self.runs}}
+
+    async def named(self, _labels: dict[str, str], **_: bool) -> list[str]:
+        return []
+
+    async def ask(self, _operation: object) -> dict[str, Any]:
+        return {}
+
+
+@pytest.fixture
+def watch() -> ContainerWatch:
+    return ContainerWatch()
+
+
+def a_move(tmp_path: Path, engine: Engine, watch: ContainerWatch) -> Moves:
+    return Moves(engine, watch, Front(tmp_path, "data1"), tmp_path / "moves.json", "data1")
+
+
+def take(*services: str, beside: tuple[str, ...] = ()) -> SwarmRequest:
+    return SwarmRequest(step="take", stacks=("shop",), services=services, beside=beside)
+
+
+def test_it_starts_when_swarm_s_task_has_ended(tmp_path: Path, watch: ContainerWatch) -> None:
+    async def scenario() -> None:
+        engine = Engine()
+        found = a_move(tmp_path, engine, watch)
+        await found.make_way("shop_db")  # nobody has agreed on anything
+        await found.take_step(take("shop_db"))
+        waiting = asyncio.create_task(found.make_way("shop_db"))
+        _, still = await asyncio.wait([waiting], timeout=0.05)
+        assert still == {waiting}
+        engine.runs = False
+        watch.event(ContainerEvent(container_id="c1", action="die", at=Instant(1)))
+        await asyncio.wait_for(waiting, 10)
+
+    asyncio.run(scenario())
+
+
+def test_it_never_starts_beside_it(tmp_path: Path, watch: ContainerWatch, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(moves, "WAIT_SECONDS", 0.0)
+
+    async def scenario() -> None:
+        engine = Engine()
+        await a_move(tmp_path, engine, watch).take_step(take("shop_db", "shop_web", beside=("shop_web",)))
+        later = a_move(tmp_path, engine, watch)
+        with pytest.raises(TaskFault, match="Swarm still runs shop_db on this host") as caught:
+            await later.make_way("shop_db")
+        assert caught.value.retry is Retry.LATER
+        await later.make_way("shop_web")
+        assert later.listening_of("shop_web") is Listening.ASIDE
+        engine.runs = False
+        await later.make_way("shop_db")
+
+    asyncio.run(scenario())

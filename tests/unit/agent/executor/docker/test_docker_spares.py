@@ -1,0 +1,42 @@
+"""Which containers may be started before their turn."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import pytest
+from stackd.agent.executor.docker.prestart import is_probed_by_image, may_wait
+from stackd.spec.stack import Healthcheck, Mount, MountType, NetworkAttachment, Port
+
+from docker_builders import a_context
+
+WEB = Port(target=80, published=8080)
+
+
+@pytest.mark.parametrize(
+    ("container", "task", "expected"),
+    [
+        ({}, {}, True),
+        ({"healthcheck": Healthcheck(test=("NONE",))}, {}, True),
+        ({"healthcheck": Healthcheck(test=("CMD", "true"))}, {}, False),
+        ({"mounts": (Mount(type=MountType.VOLUME, source="data", target="/data"),)}, {}, True),
+        ({"mounts": (Mount(type=MountType.VOLUME, source="data", target="/data", driver="disks"),)}, {}, False),
+        ({"mounts": (Mount(type=MountType.BIND, source="/srv", target="/data"),)}, {}, False),
+        ({"runtime": "other"}, {}, False),
+        ({}, {"networks": (NetworkAttachment(network="bridge"),)}, True),
+        ({}, {"networks": (NetworkAttachment(network="lan"),)}, False),
+        ({}, {"ports": (WEB,)}, True),
+        ({}, {"ports": (WEB, Port(target=81, published=8081))}, False),
+    ],
+)
+def test_a_container_waits_inside_only_if_nobody_else_notices(
+    container: dict[str, Any], task: dict[str, Any], expected: bool
+) -> None:
+    assert may_wait(a_context(task=task, **container).spec, (WEB,)) is expected
+
+
+def test_the_health_check_of_an_image_counts() -> None:
+    assert is_probed_by_image({"Healthcheck": {"Test": ["CMD", "true"]}})
+    assert not is_probed_by_image({"Healthcheck": {"Test": ["NONE"]}})
+    assert not is_probed_by_image({"Healthcheck": None})
+    assert not is_probed_by_image({})

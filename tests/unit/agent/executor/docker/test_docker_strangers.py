@@ -1,0 +1,40 @@
+"""Which containers of an engine are said to belong to nobody."""
+
+from __future__ import annotations
+
+import subprocess
+import sys
+from pathlib import Path
+
+from stackd.agent.executor.docker.orphans import in_words
+
+USUAL = "unix:///var/run/docker.sock"
+
+
+def of(*data_ids: str) -> list[dict[str, str]]:
+    return [{"stackd.data": data_id} for data_id in data_ids]
+
+
+def test_a_nodes_own_containers_are_nothing_to_remark() -> None:
+    assert in_words(of("ours", "ours"), "ours", USUAL) == ""
+
+
+def test_those_of_another_data_directory_are_named_with_the_command_for_the_nodes_engine() -> None:
+    said = in_words(of("ours", "lost", "lost"), "ours", USUAL)
+    assert said.startswith("2 containers of an earlier life")
+    assert "`docker rm -f $(docker ps -q --filter label=stackd.data=lost)` removes them" in said
+    assert "docker -H tcp://east:2375 ps -q" in in_words(of("lost"), "ours", "tcp://east:2375")
+
+
+def test_those_of_a_daemon_that_lives_are_its_own_business(tmp_path: Path) -> None:
+    (tmp_path / "docker").mkdir()
+    (tmp_path / "docker/id").write_text("theirs\n")
+    holds = f"import sys; lock = open({str(tmp_path / 'lock')!r}, 'w'); print(flush=True); sys.stdin.read()"
+    with subprocess.Popen(
+        [sys.executable, "-c", holds, "stackd"], stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True
+    ) as daemon:
+        assert daemon.stdout is not None
+        daemon.stdout.readline()
+        assert in_words(of("theirs"), "ours", USUAL) == ""
+        daemon.communicate()
+    assert in_words(of("theirs"), "ours", USUAL)

@@ -1,0 +1,31 @@
+"""At which address neighbours are found while no daemon answers: on the shared network if both have one there."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+from stackd.agent.executor.network.hosts_files import Member, Neighbours
+from stackd.base.ids import TaskId
+
+
+def a_member(directory: Path, name: str, number: int, *, front: str = "") -> Member:
+    names = {"front": (name, f"tasks.{name}")}
+    addresses = {"front": front} if front else {}
+    return Member("shop", f"10.213.0.{number}", names, directory / name, "", addresses=addresses)
+
+
+def test_tasks_meet_on_their_network_and_those_of_earlier_versions_in_the_nodes_own(tmp_path: Path) -> None:
+    neighbours = Neighbours()
+    for number, name in enumerate(("api", "web", "old"), start=2):
+        neighbours.enter(TaskId(name), a_member(tmp_path, name, number, front=f"10.0.0.{number}" if name != "old" else ""))
+        neighbours.announce(TaskId(name))
+    assert (tmp_path / "api").read_text().splitlines() == [
+        "10.0.0.2\tapi tasks.api",
+        "10.0.0.3\tweb tasks.web",
+        "10.213.0.4\told tasks.old",
+    ]
+    assert (tmp_path / "old").read_text().splitlines() == [
+        "10.213.0.2\tapi tasks.api",
+        "10.213.0.3\tweb tasks.web",
+        "10.213.0.4\told tasks.old",
+    ]

@@ -1,0 +1,33 @@
+"""Where others reach a process, whichever way the kernel is asked: only root may go to the network of another one."""
+
+from __future__ import annotations
+
+import os
+import socket
+from contextlib import ExitStack
+
+import pytest
+from stackd.agent.executor.network import listeners
+from stackd.net.kernel import sock_diag as listening
+
+ADDRESSES = ("0.0.0.0", "127.0.0.1", "::", "::1", "::ffff:127.0.0.1")
+
+
+def refused(_namespace: str) -> set[int]:
+    raise PermissionError
+
+
+@pytest.mark.parametrize("is_root", [True, False])
+def test_ports_on_the_loopback_are_nobody_elses(is_root: bool, monkeypatch: pytest.MonkeyPatch) -> None:
+    if not is_root:
+        monkeypatch.setattr(listening, "open_ports", refused)
+    with ExitStack() as stack:
+        ports = {}
+        for address in ADDRESSES:
+            family = socket.AF_INET6 if ":" in address else socket.AF_INET
+            server = stack.enter_context(socket.socket(family, socket.SOCK_STREAM))
+            server.bind((address, 0))
+            server.listen()
+            ports[address] = server.getsockname()[1]
+        found = listeners.open_ports(os.getpid())
+        assert {address for address, port in ports.items() if port in found} == {"0.0.0.0", "::"}

@@ -1,0 +1,119 @@
+"""What process tasks find under a name, by the tasks that run beside them. The rules are those of their hosts files."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+from msgspec.structs import replace
+from stackd.agent.executor.network.dns import Resolving
+from stackd.agent.executor.task_dir import NetworkRecord, ResolverRecord, TaskRecord
+from stackd.base.ids import NetworkId, TaskId
+from stackd.engine.state.values import Attachment
+from stackd.net.dns.message import wire_name
+
+from dns_builders import a_network, a_service
+
+
+class Node:
+    """Tasks named like `shop-db`, each on `front` and on its stack's own network."""
+
+    def __init__(self, place: Path) -> None:
+        self.place = place
+        self.names = Resolving(place / "notes")
+        self.records: dict[str, TaskRecord] = {}
+
+    def enter(self, task: str, address: str, *, asks: bool = True, attachments: tuple[Attachment, ...] = ()) -> None:
+        stack, _, short = task.partition("-")
+        service = f"{stack}_{short}"
+        names = (short, service, f"tasks.{short}", f"tasks.{service}")
+        self.records[task] = TaskRecord(
+            name=f"{service}.1.{task}",
+            stack=stack,
+            service=service,
+            address=address,
+            networks=tuple(NetworkRecord(network=network, names=names) for network in ("front", f"{stack}_default")),
+            hosts="own\n",
+            resolver=ResolverRecord() if asks else None,
+            attachments=attachments,
+        )
+        (self.place / task).mkdir(exist_ok=True)
+        self.names.enter(TaskId(task), self.records[task], self.place / task)
+
+    def run(self, task: str, address: str) -> None:
+        self.enter(task, address)
+        self.names.announce(TaskId(task))
+
+    def found(self, by: str, name: str) -> list[str] | None:
+        """Addresses; None if nobody has the name."""
+        entries = self.names.view(self.records[by]).find(wire_name(name))
+        return [".".join(map(str, target.v4)) for entry in entries for target in entry.targets] if entries else None
+
+
+@pytest.fixture
+def node(tmp_path: Path) -> Node:
+    return Node(tmp_path)
+
+
+def test_a_name_leads_to_every_running_task_of_the_service(node: Node) -> None:
+    node.run("shop-db", "10.0.0.2")
+    node.run("shop-web", "10.0.0.3")
+    assert node.found("shop-web", "db") == node.found("shop-web", "tasks.shop_db") == ["10.0.0.2"]
+    assert node.found("shop-web", "shop_db.1.shop-db") == ["10.0.0.2"]
+    node.names.withdraw(TaskId("shop-db"))
+    assert node.found("shop-web", "db") == []
+
+
+def test_a_name_that_two_stacks_have_means_ones_own(node: Node) -> None:
+    """Staging must never write into production's database, also while its own is away."""
+    for number, task in enumerate(("one-app", "one-db", "two-app"), start=1):
+        node.run(task, f"10.0.0.{number}")
+    assert node.found("two-app", "db") == ["10.0.0.2"]  # whose else
+    node.run("two-db", "10.0.0.4")
+    assert (node.found("one-app", "db"), node.found("two-app", "db")) == (["10.0.0.2"], ["10.0.0.4"])
+    assert node.found("two-app", "one_db") == ["10.0.0.2"]
+    node.names.withdraw(TaskId("two-db"))
+    assert node.found("two-app", "db") == []
+    node.names.leave(TaskId("two-db"))
+    assert node.found("two-app", "db") == ["10.0.0.2"]
+    node.names.leave(TaskId("one-db"))
+    assert node.found("two-app", "db") is None
+
+
+def test_the_hosts_file_of_a_task_that_asks_has_itself_alone(node: Node) -> None:
+    node.run("shop-db", "10.0.0.2")
+    node.enter("shop-web", "10.0.0.3")
+    node.enter("shop-old", "10.0.0.4", asks=False)  # prepared by an earlier version
+    line = "10.0.0.2\tdb shop_db tasks.db tasks.shop_db shop_db.1.shop-db\n"
+    assert (node.place / "shop-web" / "hosts").read_text() == "own\n"
+    assert (node.place / "shop-old" / "hosts").read_text() == f"own\n{line}"
+
+
+def test_on_networks_of_the_cluster_names_are_what_managers_say(node: Node) -> None:
+    front = NetworkId("front")
+    node.run("shop-web", "10.213.0.2")
+    node.records["shop-api"] = replace(node.records["shop-web"], attachments=(Attachment(network=front, v4="10.0.0.3/20"),))
+    assert node.found("shop-api", "db") is None
+    node.names.heed({front: a_network(a_service("shop", "db", "10.0.0.4", v4="10.0.0.9"))})
+    assert node.found("shop-api", "db") == ["10.0.0.9"]
+    assert node.found("shop-api", "tasks.db") == ["10.0.0.4"]
+    assert node.found("shop-web", "db") is None
+    node.names.heed({})
+    assert node.found("shop-api", "db") is None
+
+
+def test_what_is_on_file_for_a_task_is_what_it_finds(node: Node) -> None:
+    """Also if a network has the id that another one has as its name."""
+    node.run("shop-db", "10.213.0.2")
+    node.enter("shop-web", "10.213.0.3")
+    node.names.heed({NetworkId("front"): a_network(a_service("shop", "db", "10.0.0.4", v4="10.0.0.9"))})
+    node.enter("shop-api", "10.213.0.4", attachments=(Attachment(network=NetworkId("front"), v4="10.0.0.3/20"),))
+
+    def on_file(task: str) -> set[str]:
+        stack, *paths = (node.place / task / "names").read_text().splitlines()
+        assert stack == ".shop"
+        lines = [line.split() for path in paths for line in (node.place / task / path).read_text().splitlines()]
+        return {addresses for _, addresses, *names in lines if "db" in names}
+
+    assert on_file("shop-web") == {"10.213.0.2"}
+    assert on_file("shop-api") == {"10.0.0.9"}

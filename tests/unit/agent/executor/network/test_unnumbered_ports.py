@@ -1,0 +1,52 @@
+"""Which numbers tasks get for ports that are published without one."""
+
+from __future__ import annotations
+
+import socket
+
+from stackd.agent.executor.network.dynamic_ports import choose_ports, listens_nobody
+from stackd.engine.allocate.endpoints import DYNAMIC_LAST
+from stackd.spec.stack import ContainerSpec, NetworkAttachment, Port, TaskSpec
+
+LASTING = (Port(target=80, published=30_000),)
+NOTHING: frozenset[tuple[str, int]] = frozenset()
+
+
+def numbers(*ports: Port, others: frozenset[tuple[str, int]] = NOTHING) -> list[int]:
+    spec, chosen = choose_ports(TaskSpec(container=ContainerSpec(image="a"), ports=ports), LASTING, NOTHING, others, is_free)
+    assert set(chosen) <= set(spec.ports)
+    return [port.published for port in spec.ports]
+
+
+def is_free(listener: tuple[str, int]) -> bool:
+    """Somebody else has the last one of the range."""
+    return listener not in {("tcp", DYNAMIC_LAST)}
+
+
+def test_the_first_task_gets_the_lasting_number_of_its_service() -> None:
+    assert numbers(Port(target=80), Port(target=443, published=8443)) == [30_000, 8443]
+
+
+def test_a_successor_takes_over_what_the_task_before_it_holds() -> None:
+    spec = TaskSpec(container=ContainerSpec(image="a"), ports=(Port(target=80),))
+    after, _ = choose_ports(spec, LASTING, {("tcp", 30_000)}, NOTHING, lambda listener: False)
+    assert after.ports[0].published == 30_000
+
+
+def test_another_task_on_the_node_gets_a_number_that_is_free() -> None:
+    assert numbers(Port(target=80), Port(target=81), others=frozenset({("tcp", 30_000)})) == [
+        DYNAMIC_LAST - 1,
+        DYNAMIC_LAST - 2,
+    ]
+
+
+def test_a_task_in_the_hosts_network_publishes_nothing() -> None:
+    spec = TaskSpec(container=ContainerSpec(image="a"), ports=(Port(target=80),), networks=(NetworkAttachment(network="host"),))
+    assert choose_ports(spec, LASTING, NOTHING, NOTHING, is_free) == (spec, ())
+
+
+def test_a_port_that_somebody_listens_on_is_not_free() -> None:
+    with socket.create_server(("127.0.0.1", 0)) as server:
+        number = server.getsockname()[1]
+        assert not listens_nobody(("tcp", number))
+        assert listens_nobody(("udp", number))

@@ -1,0 +1,115 @@
+"""What a task that is a process answers to Docker's calls about a container."""
+
+from __future__ import annotations
+
+import asyncio
+import io
+import json
+import os
+import subprocess
+import sys
+import tarfile
+from collections.abc import AsyncIterator, Sequence
+from pathlib import Path
+
+import pytest
+from stackd.agent.executor.process.container_api import Subject, answer_of
+from stackd.agent.executor.process.stats import processes_of, usage_of
+from stackd.api.agent.messages import LogLine
+from stackd.api.agent.task_request import AnswerHead, read_request
+from stackd.base.time import Instant
+
+from opened_tasks import said
+
+
+async def logs(*, follow: bool, tail: int, since: Instant) -> AsyncIterator[Sequence[LogLine]]:
+    yield [LogLine(at=Instant(1), stream="stderr", line=b"oh")]
+
+
+async def ended() -> int:
+    return 4
+
+
+def a_task(root: Path | str = "", *, terminal: bool = False) -> Subject:
+    return Subject(os.getpid(), "t1", "web.1.t1", str(root), "", terminal, 1 << 30, logs, ended)
+
+
+def answer(text: str, task: Subject, given: bytes = b"") -> tuple[AnswerHead, bytes]:
+    return asyncio.run(said(answer_of(read_request(text), task), given))
+
+
+def test_what_it_writes_comes_in_frames_unless_it_has_a_terminal() -> None:
+    assert answer("POST attach?stream=1&stderr=1", a_task())[1] == b"\x02\0\0\0\0\0\0\x03oh\n"
+    assert answer("POST attach?stream=1&stdout=1", a_task())[1] == b""
+    assert answer("POST attach?stream=1&stdout=1", a_task(terminal=True))[1] == b"oh\r\n"
+
+
+def test_its_processes_and_what_they_use_are_told() -> None:
+    child = subprocess.Popen(["sleep", "60"])
+    try:
+        assert {os.getpid(), child.pid} <= set(processes_of(os.getpid()))
+        head, body = answer("GET top?ps_args=-o+pid,args+-e", a_task())
+        told = json.loads(body)
+        assert (head.status, told["Titles"]) == (200, ["PID", "COMMAND"])
+        assert [str(child.pid), "sleep 60"] in told["Processes"]
+        figures = json.loads(answer("GET stats?stream=0&one-shot=1", a_task())[1])
+        assert figures["memory_stats"]["limit"] == 1 << 30
+        assert figures["memory_stats"]["usage"] > 1_000_000
+        assert 0 < figures["cpu_stats"]["cpu_usage"]["total_usage"] < figures["cpu_stats"]["system_cpu_usage"]
+        assert usage_of(2**30).threads == 0
+    finally:
+        child.kill()
+        child.wait()
+
+
+@pytest.mark.parametrize(
+    ("text", "status", "words"),
+    [
+        ("GET top?ps_args=--nonsense", 400, "ps: "),
+        ("GET top?ps_args=-eo+args", 400, "no column PID"),
+        ("POST kill?signal=SIGNOTHING", 400, "invalid signal"),
+        ("POST resize?h=1&w=1", 501, "no such thing"),
+        ("POST wait", 200, '"StatusCode":4'),
+    ],
+)
+def test_refusals_have_a_status_and_words(text: str, status: int, words: str) -> None:
+    head, body = answer(text, a_task())
+    assert (head.status, words in body.decode()) == (status, True), body
+
+
+@pytest.mark.needs("root")
+def test_files_are_those_below_its_root_whatever_links_say(tmp_path: Path) -> None:
+    root = tmp_path / "root"
+    (root / "data").mkdir(parents=True)
+    (root / "data/page").write_text("hello")
+    (root / "up").symlink_to("../../../../../../etc")
+    (tmp_path / "secret").write_text("secret")
+    task = a_task(root)
+    head, body = answer("GET archive?path=data/page", task)
+    assert head.status == 200
+    with tarfile.open(fileobj=io.BytesIO(body)) as archive:
+        assert [(one.name, archive.extractfile(one).read()) for one in archive] == [("page", b"hello")]  # type: ignore[union-attr]
+        sent = body
+    for path in ("/../secret", "/up/passwd", str(tmp_path / "secret")):
+        assert answer(f"GET archive?path={path}", task)[0].status == 404, path
+    assert answer("PUT archive?path=/", task, sent)[0].status == 200
+    assert (root / "page").read_text() == "hello"
+    assert answer("PUT archive?path=/data/page", task, sent)[0].status == 400
+    assert answer("PUT archive?path=/up", task, sent)[0].status == 404
+    assert answer("PUT archive?path=/", task, b"no archive" * 100)[0].status == 400
+
+
+@pytest.mark.needs("root")
+def test_nothing_is_loaded_from_the_files_of_a_task(tmp_path: Path) -> None:
+    """They may hold what looks like a part of Python."""
+    trap = "open('/trapped', 'w').close()\n"
+    for folder in {Path(place) for place in sys.path if place} | {Path(os.__file__).parent}:
+        inside = tmp_path / folder.relative_to("/")
+        inside.mkdir(parents=True, exist_ok=True)
+        for name in ("pwd", "grp", "stringprep", "linecache", "traceback", "encodings/idna", "encodings/cp437"):
+            (inside / f"{name}.py").parent.mkdir(exist_ok=True)
+            (inside / f"{name}.py").write_text(trap)
+    task = a_task(tmp_path)
+    for text in ("GET archive?path=/", "GET archive?path=/missing", "PUT archive?path=/missing"):
+        answer(text, task)
+    assert not (tmp_path / "trapped").exists()

@@ -1,0 +1,86 @@
+"""The node's own look at what a task asks of it."""
+
+from __future__ import annotations
+
+import asyncio
+from dataclasses import replace
+from pathlib import Path
+from typing import Any
+
+import msgspec
+import pytest
+from stackd.agent.executor.host_policy import check_host
+from stackd.agent.executor.templates import expanded
+from stackd.base.errors import TaskFault
+from stackd.engine.state.values import NodeDescription
+from stackd.spec.stack import Mount, MountType
+
+from docker_builders import a_context
+
+NODE = NodeDescription(hostname="host-1")
+
+
+class Host:
+    """A host with a folder that is allowed, one that isn't, and the daemon's data."""
+
+    def __init__(self, root: Path) -> None:
+        self.open, self.closed, self.data = root / "open", root / "closed", root / "lib" / "stackd"
+        for folder in (self.open / "app", self.closed, self.data):
+            folder.mkdir(parents=True)
+
+    def check(self, source: Path | str, *allowed: Path | str, labels: tuple[tuple[str, str], ...] = (), **fields: Any) -> None:
+        mount = Mount(type=MountType.BIND, source=str(source), target="/there")
+        context = a_context(mounts=(mount,), **fields)
+        rights = tuple(map(str, allowed or (self.open,)))
+        assignment = msgspec.structs.replace(context.assignment, allowed=rights, service_labels=labels)
+        asyncio.run(check_host(expanded(replace(context, assignment=assignment), NODE), self.data))
+
+
+@pytest.fixture
+def host(tmp_path: Path) -> Host:
+    return Host(tmp_path)
+
+
+def test_what_lies_in_an_allowed_folder_may_be_used(host: Host) -> None:
+    host.check(host.open / "app")
+    host.check(host.open / "not there yet")
+
+
+def test_a_link_counts_as_where_it_leads(host: Host) -> None:
+    (host.open / "inside").symlink_to(host.open / "app")
+    (host.open / "outside").symlink_to(host.closed)
+    host.check(host.open / "inside")
+    with pytest.raises(TaskFault, match=f"outside, which leads to {host.closed}"):
+        host.check(host.open / "outside")
+
+
+def test_an_allowed_path_may_be_a_link_itself(host: Host) -> None:
+    link = host.closed / "link"
+    link.symlink_to(host.open)
+    host.check(link / "app", link)
+
+
+def test_a_link_that_a_task_could_have_made_allows_nothing(host: Host) -> None:
+    (host.open / "mine").symlink_to("/")
+    with pytest.raises(TaskFault):
+        host.check(host.closed, host.open, host.open / "mine")
+
+
+def test_a_template_leads_nowhere_else(host: Host) -> None:
+    path = f"{host.open}/{{{{.Service.Labels.where}}}}"
+    host.check(path, labels=(("where", "app"),))
+    with pytest.raises(TaskFault):
+        host.check(path, labels=(("where", "../closed"),))
+
+
+@pytest.mark.parametrize("folder", ["", "lib", "lib/stackd", "lib/stackd/tls"])
+def test_no_path_in_the_list_covers_the_data_of_the_daemon(host: Host, tmp_path: Path, folder: str) -> None:
+    host.check(host.closed, "/")
+    with pytest.raises(TaskFault, match="stackd keeps its own data"):
+        host.check(tmp_path / folder, "/")
+    host.check(tmp_path / folder, "host")
+
+
+def test_rights_over_the_host_are_looked_at_too(host: Host) -> None:
+    with pytest.raises(TaskFault, match="asks for privileged"):
+        host.check(host.open, privileged=True)

@@ -1,0 +1,97 @@
+"""Files of stacks from git on a node: there before a task is prepared, gone with the last one that mounts them."""
+
+from __future__ import annotations
+
+import asyncio
+import os
+from collections.abc import AsyncGenerator
+from pathlib import Path
+
+import pytest
+from stackd.agent.tasks.mounted_files import FetchedFiles
+from stackd.base.errors import Retry, StackdError, Unavailable
+from stackd.content.archive import pack
+from stackd.content.carrier import Carrier, Piece
+from stackd.content.store import ContentStore
+from stackd.spec.files import PackedFile
+from stackd.spec.stack import ContainerSpec, Mount, MountType, TaskSpec
+
+
+class Node:
+    """A node beside one manager, which may be away."""
+
+    def __init__(self, root: Path, *, is_manager: bool = False) -> None:
+        self.manager = ContentStore(root / "manager")
+        self.store = ContentStore(root / "content")
+        self.files = FetchedFiles(root / "files", Carrier(self.store, self._fetch), lambda: is_manager)
+        self.is_away = False
+
+    async def _fetch(self, digest: str, offset: int) -> AsyncGenerator[Piece]:
+        if self.is_away:
+            raise Unavailable("content.nowhere", "no manager answers")
+        data = self.manager.path(digest).read_bytes()
+        yield Piece(data[offset:], len(data))
+
+    def spec(self, text: str) -> TaskSpec:
+        """A task that mounts a folder with this text in it."""
+        digest = self.manager.add(lambda file: pack((PackedFile("index.html", text.encode()),), file)).digest
+        mounts = (
+            Mount(type=MountType.BIND, target="/www", source="./html", read_only=True, content=digest),
+            Mount(type=MountType.BIND, target="/etc/ssl", source="/etc/ssl"),
+        )
+        return TaskSpec(container=ContainerSpec(image="x", mounts=mounts))
+
+
+def shown(spec: TaskSpec) -> str:
+    return (Path(spec.container.mounts[0].source) / "index.html").read_text()
+
+
+@pytest.mark.parametrize("is_manager", [False, True])
+def test_a_task_mounts_what_was_fetched_from_a_manager(tmp_path: Path, is_manager: bool) -> None:
+    node = Node(tmp_path, is_manager=is_manager)
+    spec = node.spec("hello")
+    placed = node.files.placed(spec)
+    asyncio.run(node.files.lay_out(spec))
+    assert shown(placed) == "hello"
+    assert placed.container.mounts[1] == spec.container.mounts[1]
+    assert node.store.has(spec.container.mounts[0].content) == is_manager  # others may fetch it there
+
+
+def test_while_no_manager_answers_the_task_waits_unless_the_files_are_there(tmp_path: Path) -> None:
+    node = Node(tmp_path)
+    spec = node.spec("hello")
+    node.is_away = True
+    with pytest.raises(StackdError) as caught:
+        asyncio.run(node.files.lay_out(spec))
+    assert caught.value.retry is Retry.LATER
+    assert caught.value.message == "./html can't be fetched: no manager answers"
+    node.is_away = False
+    asyncio.run(node.files.lay_out(spec))
+    node.is_away = True
+    asyncio.run(node.files.lay_out(spec))
+
+
+def test_what_came_half_way_for_a_task_that_has_gone_is_removed(tmp_path: Path) -> None:
+    node = Node(tmp_path)
+    node.store.append("a1" * 32, 0, b"half", 8)
+    (part,) = (tmp_path / "content").iterdir()
+    asyncio.run(node.files.keep(lambda: ()))
+    assert part.exists()  # it may still be coming
+    os.utime(part, (0, 0))
+    asyncio.run(node.files.keep(lambda: ()))
+    assert not part.exists()
+
+
+def test_files_go_with_the_last_task_that_mounts_them(tmp_path: Path) -> None:
+    node = Node(tmp_path)
+    old, new = node.spec("old"), node.spec("new")
+
+    async def story() -> None:
+        await node.files.keep(lambda: ())  # nothing was ever fetched
+        for spec in (old, new):
+            await node.files.lay_out(spec)
+        await node.files.keep(lambda: (new,))
+
+    asyncio.run(story())
+    assert [path.name for path in (tmp_path / "files").iterdir()] == [new.container.mounts[0].content]
+    assert shown(node.files.placed(new)) == "new"

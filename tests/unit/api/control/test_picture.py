@@ -1,0 +1,29 @@
+"""What a page is told: of a change only what is new or gone."""
+
+from __future__ import annotations
+
+import msgspec
+from stackd.api.control.dashboard import Picture, news, table
+
+from cli_control import a_node
+
+
+def nodes(*states: tuple[str, str], before: Picture | None = None) -> Picture:
+    views = [msgspec.structs.replace(a_node(), id=name, hostname=name, state=state) for name, state in states]
+    return {"nodes": table("nodes", views, before or {})}
+
+
+def test_a_record_that_has_not_changed_is_the_one_before() -> None:
+    first = nodes(("east", "ready"), ("west", "ready"))
+    second = nodes(("east", "ready"), ("west", "down"), before=first)
+    assert second["nodes"]["east"] is first["nodes"]["east"]
+    assert second["nodes"]["west"].state == "down"  # type: ignore[attr-defined]  # a node's
+    assert nodes(("east", "ready"), ("west", "down"), before=second)["nodes"] is second["nodes"]
+
+
+def test_news_are_what_is_new_and_what_is_gone() -> None:
+    first = nodes(("east", "ready"), ("west", "ready"))
+    second = nodes(("east", "ready"), ("north", "ready"), before=first)
+    assert news(first, second) == {"nodes": [second["nodes"]["north"]], "gone": {"nodes": ["west"]}}
+    assert news(second, nodes(("east", "ready"), ("north", "ready"), before=second)) == {}
+    assert news({}, first) == {"nodes": list(first["nodes"].values())}

@@ -1,0 +1,156 @@
+"""Calls without any door: who may, who answers, what is counted. Nothing here knows gRPC."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import AsyncGenerator, AsyncIterator, Coroutine
+from contextlib import AbstractAsyncContextManager, nullcontext
+from typing import Any
+
+import msgspec
+import pytest
+from stackd.api.control.service import (
+    EVENTS,
+    INSPECT,
+    SERVICES,
+    VERSION,
+    EventsRequest,
+    ListRequest,
+    NameRequest,
+    Services,
+    VersionResponse,
+)
+from stackd.api.rpc.method import AnyMethod, Caller, Empty
+from stackd.api.rpc.router import Calls, answers, handlers_of
+from stackd.api.views import EventView
+from stackd.base.errors import NotFound, Refused, StackdError, Unavailable
+from stackd.engine.state.values import Principal, PrincipalKind
+
+ANN = Caller(principal=Principal(kind=PrincipalKind.CERTIFICATE, name="ann"))
+BOB = Caller(principal=Principal(kind=PrincipalKind.CERTIFICATE, name="bob"))
+
+
+class OnlyAnn:
+    """Access for one."""
+
+    def check(self, caller: Caller, method: AnyMethod) -> None:
+        if caller.principal != ANN.principal:
+            raise Refused("api.access.denied", f"{caller.principal} may not call {method.name}")
+
+    def scope(self, caller: Caller, method: AnyMethod) -> AbstractAsyncContextManager[None]:
+        return nullcontext()
+
+
+class Manager:
+    """Handlers, and the way to another manager while `follows` is set: also calls, without a network between them."""
+
+    def __init__(self, name: str) -> None:
+        self.name = name
+        self.follows: Manager | None = None
+        self.counted: list[tuple[str, str, str]] = []
+        self.ended = False
+        self.calls = Calls(handlers_of(self), access=OnlyAnn(), leader=self.leader, called=self.called)
+
+    def called(self, method: str, outcome: str, answered: str, _seconds: float) -> None:
+        self.counted.append((method, outcome, answered))
+
+    def leader(self) -> Way | None:
+        return Way(self.follows.calls) if self.follows is not None else None
+
+    @answers(VERSION)
+    async def version(self, request: Empty, caller: Caller) -> VersionResponse:
+        return VersionResponse(version=self.name, data_dir="", pid=1)
+
+    @answers(SERVICES)
+    async def services(self, request: ListRequest, caller: Caller) -> Services:
+        return Services(items=(), index=len(self.name))
+
+    @answers(EVENTS)
+    async def events(self, request: EventsRequest, caller: Caller) -> AsyncIterator[EventView]:
+        try:
+            for seq in range(request.limit):
+                yield EventView(
+                    seq=seq, at="", kind="", subject="", stack="", message=self.name, principal=str(caller.principal)
+                )
+            raise NotFound("events.gone", "too late")
+        finally:
+            self.ended = True
+
+
+class Way:
+    def __init__(self, calls: Calls) -> None:
+        self._calls = calls
+
+    async def call(self, method: AnyMethod, payload: bytes, caller: Caller) -> bytes:
+        return await self._calls.answer(method, payload, lambda: msgspec.structs.replace(caller, carried=True))
+
+    def stream(self, method: AnyMethod, payload: bytes, caller: Caller) -> AsyncGenerator[bytes]:
+        return self._calls.answer_stream(method, payload, lambda: msgspec.structs.replace(caller, carried=True))
+
+
+@pytest.fixture
+def leader() -> Manager:
+    return Manager("leader")
+
+
+@pytest.fixture
+def follower(leader: Manager) -> Manager:
+    manager = Manager("follower")
+    manager.follows = leader
+    return manager
+
+
+def refusal(call: Coroutine[Any, Any, object]) -> StackdError:
+    with pytest.raises(StackdError) as caught:
+        asyncio.run(call)
+    return caught.value
+
+
+async def heard(manager: Manager, number: int, limit: int) -> list[EventView]:
+    """The first events, after which nobody listens any more."""
+    found: list[EventView] = []
+    events = manager.calls.stream(EVENTS, EventsRequest(limit=limit), ANN)
+    async for event in events:
+        found.append(event)
+        if len(found) == number:
+            break
+    await events.aclose()
+    return found
+
+
+def test_a_call_is_answered_by_the_leader_unless_it_is_about_the_node_that_is_asked(leader: Manager, follower: Manager) -> None:
+    assert asyncio.run(follower.calls.call(SERVICES, ListRequest(), ANN)).index == len("leader")
+    assert asyncio.run(follower.calls.call(VERSION, Empty(), ANN)).version == "follower"
+    assert follower.counted == [("Control.Services", "ok", "leader"), ("Control.Version", "ok", "here")]
+    assert leader.counted == [("Control.Services", "ok", "here")]
+
+
+def test_a_stream_comes_from_the_leader_and_ends_there_when_nobody_listens(leader: Manager, follower: Manager) -> None:
+    assert [event.message for event in asyncio.run(heard(follower, 2, limit=9))] == ["leader", "leader"]
+    assert leader.ended
+    assert refusal(heard(follower, 2, limit=1)).code == "events.gone"
+    assert follower.counted[1] == ("Control.Events", "events.gone", "leader")
+
+
+def test_who_may_not_call_reaches_neither_handler_nor_leader(leader: Manager, follower: Manager) -> None:
+    assert refusal(follower.calls.call(SERVICES, ListRequest(), BOB)).code == "api.access.denied"
+    assert follower.counted == [("Control.Services", "api.access.denied", "here")]
+    assert leader.counted == []
+
+
+def test_managers_that_take_each_other_for_the_leader_pass_nothing_round(leader: Manager, follower: Manager) -> None:
+    leader.follows = follower
+    error = refusal(follower.calls.call(SERVICES, ListRequest(), ANN))
+    assert isinstance(error, Unavailable)
+    assert error.code == "manager.no_leader"
+
+
+def test_what_has_no_handler_is_refused_in_the_words_of_the_node(leader: Manager) -> None:
+    assert refusal(leader.calls.call(INSPECT, NameRequest(name="x"), ANN)).code == "api.method.unknown"
+    worker = Calls({}, otherwise=Refused("daemon.not_a_manager", "this node is a worker"))
+    assert refusal(worker.call(SERVICES, ListRequest(), ANN)).code == "daemon.not_a_manager"
+
+
+def test_two_handlers_of_one_call_are_a_defect() -> None:
+    with pytest.raises(AssertionError, match="has two handlers"):
+        handlers_of(Manager("one"), Manager("two"))

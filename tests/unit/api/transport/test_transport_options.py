@@ -1,0 +1,27 @@
+"""gRPC ignores an option that it doesn't know, in silence."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+from grpc._cython import cygrpc
+from stackd.api.transport import client, server
+from stackd.api.transport import mtls as secure
+
+OPTIONS = {name for name, _ in (*secure.SERVER_OPTIONS, *secure.CLIENT_OPTIONS, *server.OPTIONS, *client.OPTIONS)}
+
+
+@pytest.fixture(scope="module")
+def library() -> bytes:
+    return Path(cygrpc.__file__).read_bytes()
+
+
+@pytest.mark.parametrize("option", sorted(OPTIONS))
+def test_the_library_knows_each_option_that_is_set(option: str, library: bytes) -> None:
+    assert option.encode() + b"\0" in library
+
+
+def test_a_server_lets_clients_ask_as_often_as_they_do() -> None:
+    allowed = dict(secure.SERVER_OPTIONS)["grpc.http2.min_ping_interval_without_data_ms"]
+    assert allowed < dict(secure.CLIENT_OPTIONS)["grpc.keepalive_time_ms"]

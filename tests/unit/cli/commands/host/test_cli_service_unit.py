@@ -1,0 +1,173 @@
+"""The unit, the file with its options, and what systemctl is asked for, by a stand-in that notes each call."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+from stackd.api.control.service import VERSION, VersionResponse
+from stackd.api.rpc.method import Empty
+from stackd.cli.commands.host import service_unit as serviceunit
+from stackd.cli.commands.host import unit_file as unitfile
+
+from cli_runner import Stackd
+
+SHIPPED = Path(__file__).parents[5] / "packaging" / "stackd.service"
+
+
+class Host:
+    """The home of a user whose `systemctl` writes its arguments down, and says `words` and fails where it has some."""
+
+    def __init__(self, folder: Path) -> None:
+        self.unit = folder / ".config/systemd/user/stackd.service"
+        self.options = folder / ".config/stackd/daemon.env"
+        self._calls = folder / "calls"
+        self.unknown = "nothing"
+        self._program = folder / "bin/systemctl"
+        self._program.parent.mkdir()
+        self.says("")
+
+    def says(self, words: str) -> None:
+        failing = f"echo '{words}' >&2; exit 1" if words else ""
+        self._program.write_text(f'#!/bin/sh\necho "$@" >> {self._calls}\n{failing}\ntest "$2" != "{self.unknown}"\n')
+        self._program.chmod(0o755)
+
+    def calls(self) -> list[str]:
+        """What was asked for since the last look."""
+        lines = self._calls.read_text().splitlines() if self._calls.exists() else []
+        self._calls.unlink(missing_ok=True)
+        return lines
+
+
+@pytest.fixture
+def host(tmp_path: Path, stackd: Stackd, monkeypatch: pytest.MonkeyPatch) -> Host:
+    host = Host(tmp_path)
+    monkeypatch.setenv("PATH", f"{tmp_path}/bin:/usr/bin:/bin")
+    stackd.environment = {"HOME": str(tmp_path)}
+    return host
+
+
+def test_the_unit_for_hands_is_the_one_that_the_command_writes() -> None:
+    assert SHIPPED.read_text() == unitfile.unit_text(unitfile.ON_THE_PATH), (
+        "change both: the text is in cli/commands/host/unit_file.py"
+    )
+
+
+def test_the_unit_names_the_program_that_runs_by_its_whole_path(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
+    monkeypatch.chdir(tmp_path)
+    assert unitfile.program("bin/stackd", "/opt/python") == (f"{tmp_path}/bin/stackd",)
+    assert unitfile.program("/lib/stackd/cli/__main__.py", "/opt/python") == ("/opt/python", "-P", "-m", "stackd.cli")
+    assert 'ExecStart="/srv/my tools/100%%/stackd" daemon ' in unitfile.unit_text(("/srv/my tools/100%/stackd",))
+
+
+@pytest.mark.parametrize(
+    "options", [("--log-level", "debug"), ("--data-dir", '/srv/a "b" $c\\d `e'), ("--data-dir", "it's"), ()]
+)
+def test_options_come_out_of_their_file_as_they_went_in(options: tuple[str, ...]) -> None:
+    assert unitfile.options_in(unitfile.with_options("", options)) == options
+
+
+def test_new_options_replace_the_old_ones_and_nothing_else() -> None:
+    before = '# proxies\nHTTPS_PROXY=http://proxy:3128\nSTACKD_OPTIONS="--log-level \\\n  debug"\nMORE_STACKD_OPTIONS=x'
+    after = unitfile.with_options(before, ("--metrics-addr", "10.0.0.1:9323"))
+    assert after == (
+        '# proxies\nHTTPS_PROXY=http://proxy:3128\nMORE_STACKD_OPTIONS=x\nSTACKD_OPTIONS="--metrics-addr 10.0.0.1:9323"\n'
+    )
+
+
+def test_installing_starts_the_service_and_says_which_daemon_answers(stackd: Stackd, host: Host) -> None:
+    ended = stackd("service-unit", "install", "--user", "--metrics-addr", "127.0.0.1:9323")
+    assert ended.code == 0, ended.err
+    assert "runs as a service (pid " in ended.out
+    assert "WantedBy=default.target" in host.unit.read_text()
+    assert host.options.read_text() == 'STACKD_OPTIONS="--metrics-addr 127.0.0.1:9323"\n'
+    assert host.calls() == [
+        "--user show-environment",
+        "--user is-active stackd.service",
+        "--user daemon-reload",
+        "--user enable stackd.service",
+        "--user restart stackd.service",
+    ]
+
+
+def test_installing_again_restarts_only_what_has_changed_and_keeps_the_options(stackd: Stackd, host: Host) -> None:
+    stackd("service-unit", "install", "--user", "--log-level", "debug")
+    host.calls()
+    assert stackd("service-unit", "install", "--user").code == 0
+    assert host.calls()[-1] == "--user start stackd.service"
+    assert host.options.read_text() == 'STACKD_OPTIONS="--log-level debug"\n'
+
+    host.unit.write_text("[Service]\nExecStart=/bin/mine\n")
+    assert stackd("service-unit", "install", "--user").code == 0
+    assert host.calls()[-1] == "--user restart stackd.service"
+    assert host.unit.with_name("stackd.service~").read_text() == "[Service]\nExecStart=/bin/mine\n"
+
+
+def test_a_daemon_that_was_started_by_hand_is_not_taken_for_the_service(stackd: Stackd, host: Host) -> None:
+    host.unknown = "is-active"
+    host.says("")
+    ended = stackd("service-unit", "install", "--user")
+    assert ended.code == 3
+    assert "error[cli.unit.second]: a daemon that is no service runs on " in ended.err
+    assert "stackd down --keep-tasks" in ended.err
+    assert not host.unit.exists()
+
+
+@pytest.mark.parametrize("wrong", [["--log-level", "loud"], ["--nothing"], ["--data-dir", "here"], ["word"]])
+def test_what_the_daemon_would_not_take_is_refused_before_anything_is_written(
+    stackd: Stackd, host: Host, wrong: list[str]
+) -> None:
+    assert stackd("service-unit", "install", "--user", *wrong).code == 64
+    assert (host.unit.exists(), host.options.exists(), host.calls()) == (False, False, [])
+
+
+def test_without_systemd_nothing_is_written_and_the_hint_says_what_to_do(stackd: Stackd, host: Host) -> None:
+    host.says("System has not been booted with systemd")
+    ended = stackd("service-unit", "install", "--user")
+    assert ended.code == 1
+    assert "error[cli.unit.no_systemd]" in ended.err
+    assert "let it run `stackd daemon`" in ended.err
+    assert not host.unit.exists()
+
+
+def test_a_service_whose_daemon_never_answers_is_an_error_that_names_its_log(
+    stackd: Stackd, host: Host, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(serviceunit, "START_SECONDS", 0.0)
+    stackd.control.answers[VERSION] = _nobody
+    ended = stackd("service-unit", "install", "--user", "--data-dir", "/srv/elsewhere")
+    assert ended.code == 1
+    assert "no daemon answers on /srv/elsewhere" in ended.err
+    assert "journalctl --user --unit stackd.service" in ended.err
+
+
+def _nobody(_request: Empty) -> VersionResponse:
+    from stackd.base.errors import Unavailable
+
+    raise Unavailable("api.no_daemon", "no daemon answers")
+
+
+def test_a_dry_run_prints_the_unit_and_changes_nothing(stackd: Stackd, host: Host) -> None:
+    ended = stackd("service-unit", "install", "--dry-run", "--root", str(host.unit.parents[4]))
+    assert (ended.code, ended.err) == (0, "")
+    assert "WantedBy=multi-user.target" in ended.out
+    assert host.calls() == []
+
+
+def test_the_tree_of_another_host_gets_the_unit_and_nothing_is_started(stackd: Stackd, host: Host, tmp_path: Path) -> None:
+    root = tmp_path / "image"
+    root.mkdir()
+    assert stackd("service-unit", "install", "--root", str(root), "--log-level", "debug").code == 0
+    assert "WantedBy=multi-user.target" in (root / "etc/systemd/system/stackd.service").read_text()
+    assert (root / "etc/default/stackd").read_text() == 'STACKD_OPTIONS="--log-level debug"\n'
+    assert host.calls() == [f"--root {root} --version", f"--root {root} enable stackd.service"]
+
+
+def test_removing_ends_the_service_and_may_be_repeated(stackd: Stackd, host: Host) -> None:
+    stackd("service-unit", "install", "--user")
+    host.calls()
+    assert stackd("service-unit", "remove", "--user").out == f"{host.unit} is removed.\n"
+    assert host.calls() == ["--user show-environment", "--user disable --now stackd.service", "--user daemon-reload"]
+    assert not host.unit.exists()
+    assert stackd("service-unit", "remove", "--user").out == f"There is no {host.unit}.\n"
+    assert host.calls() == []

@@ -1,0 +1,20 @@
+"""Invitations to the page."""
+
+from __future__ import annotations
+
+import json
+
+from stackd.api.node import INVITE, Invitation, InviteRequest
+
+from cli_runner import Stackd
+
+URL = "https://stackd.example.com/#c0de"
+
+
+def test_an_invitation_is_a_link_for_a_user(stackd: Stackd) -> None:
+    stackd.control.answers[INVITE] = lambda _: Invitation(url=URL, role="viewer")
+    shown = stackd("ui", "invite", "ann", "--for", "30m").out
+    assert shown == f"{URL}\nIt works once, within an hour, and shows the page as ann (viewer).\n"
+    assert stackd.control.requests == [InviteRequest(user="ann", stay_seconds=1800.0)]
+    assert json.loads(stackd("ui", "invite", "ann", "-o", "json").out)["url"] == URL
+    assert stackd("ui", "invite", "ann", "--for", "0").code == 64

@@ -1,0 +1,182 @@
+"""`stackd secret keygen|encrypt|edit`, on files of a working tree."""
+
+from __future__ import annotations
+
+import json
+import os
+import stat
+from pathlib import Path
+
+import pytest
+from stackd.api.control.service import ADD_FILE_KEY, FILE_KEYS, OPEN_FILE_KEY, AddFileKeyRequest, FileKeys, OpenedFileKey
+from stackd.api.views import FileKeyView
+from stackd.base.errors import Unavailable
+from stackd.security import age
+from stackd.security.sops.file import EncryptedFile
+
+from cli_runner import Stackd
+
+CLUSTER, MINE = age.new_identity(), age.new_identity()
+PLAIN = "db:\n  password: hunter2  # of the shop\n  port: 5432\n"
+
+
+@pytest.fixture
+def keeper(stackd: Stackd, tmp_path: Path) -> Stackd:
+    """A cluster that has a key; the user has none."""
+    keys = FileKeys(items=(FileKeyView(recipient=age.recipient_of(CLUSTER), created_at="2026-05-01T11:00:00.000Z"),))
+    stackd.control.answers[FILE_KEYS] = stackd.control.answers[ADD_FILE_KEY] = lambda _: keys
+    stackd.control.answers[OPEN_FILE_KEY] = lambda asked: OpenedFileKey(key=age.decrypt(asked.messages, [CLUSTER]) or b"")
+    stackd.environment |= {"HOME": str(tmp_path / "home"), "PATH": os.environ["PATH"]}
+    return stackd
+
+
+def an_editor(tmp_path: Path, script: str) -> str:
+    """A program that edits the file that it is given."""
+    path = tmp_path / "editor"
+    path.write_text(f'#!/bin/sh\nls -l "$1" > {tmp_path}/seen; echo "$1" >> {tmp_path}/seen\n{script}\n')
+    path.chmod(0o755)
+    return str(path)
+
+
+def opened(path: Path, identity: str = CLUSTER) -> str:
+    file = EncryptedFile(path.read_bytes(), str(path))
+    key = file.data_key([identity])
+    assert key is not None
+    return file.open(key).content.decode()
+
+
+def test_the_key_is_printed_alone_and_made_only_if_there_is_none(keeper: Stackd) -> None:
+    key = age.recipient_of(CLUSTER)
+    assert keeper("secret", "keygen").out == f"{key}\n"
+    assert keeper("secret", "keygen", "--new").out == f"{key}\n"
+    assert keeper.control.requests == [AddFileKeyRequest(only_first=True), AddFileKeyRequest()]
+    assert keeper("secret", "keygen", "--show").out == f"{key}\n"
+    assert keeper.control.requests[-1] is FILE_KEYS
+    assert json.loads(keeper("secret", "keygen", "--show", "-o", "json").out)["items"][0]["recipient"] == key
+    assert keeper("secret", "keygen", "--show", "--new").code == 64
+
+
+def test_a_cluster_without_a_key_says_how_to_make_one(keeper: Stackd) -> None:
+    keeper.control.answers[FILE_KEYS] = lambda _: FileKeys(items=())
+    ended = keeper("secret", "keygen", "--show")
+    assert (ended.code, ended.out) == (3, "")
+    assert "`stackd secret keygen` makes one" in ended.err
+
+
+def test_own_keys_are_imported(keeper: Stackd, tmp_path: Path) -> None:
+    keys = tmp_path / "keys.txt"
+    keys.write_text(f"# created: today\n# public key: {age.recipient_of(MINE)}\n{MINE}\n")
+    assert keeper("secret", "keygen", "--import", str(keys)).code == 0
+    assert keeper.control.requests == [AddFileKeyRequest(identity=MINE)]
+    keys.write_text("nothing\n")
+    ended = keeper("secret", "keygen", "--import", str(keys))
+    assert (ended.code, "no private key" in ended.err) == (1, True)
+
+
+def test_a_file_is_encrypted_in_place_for_the_cluster_and_whom_else_one_names(keeper: Stackd, tmp_path: Path) -> None:
+    file = tmp_path / "db.yaml"
+    file.write_text(PLAIN)
+    file.chmod(0o640)
+    ended = keeper("secret", "encrypt", str(file), "--for", age.recipient_of(MINE))
+    assert ended.code == 0, ended.err
+    assert "hunter2" not in file.read_text()
+    assert opened(file) == opened(file, MINE) == PLAIN
+    assert stat.S_IMODE(file.stat().st_mode) == 0o640
+    assert [one.name for one in tmp_path.iterdir()] == ["db.yaml"]
+
+
+def test_a_file_that_cannot_be_encrypted_stays_as_it_is(keeper: Stackd, tmp_path: Path) -> None:
+    file = tmp_path / "db.yaml"
+    file.write_text("- a\n- b\n")
+    ended = keeper("secret", "encrypt", str(file))
+    assert ended.code == 1
+    assert f"{file}:1:1: error[secret.file.damaged]" in ended.err
+    assert file.read_text() == "- a\n- b\n"
+
+
+def test_the_repository_says_for_whom_and_what(keeper: Stackd, tmp_path: Path) -> None:
+    (tmp_path / ".sops.yaml").write_text(
+        f"""keys: [&me {age.recipient_of(MINE)}]
+creation_rules:
+  - path_regex: ^stacks/.*\\.yaml$
+    encrypted_regex: ^password$
+    key_groups: [{{age: [*me]}}]
+  - path_regex: legacy
+    pgp: ABCDEF
+"""
+    )
+    keeper.control.failure = Unavailable("api.unreachable", "no cluster is needed")
+    file = tmp_path / "stacks/shop/db.yaml"
+    file.parent.mkdir(parents=True)
+    file.write_text(PLAIN)
+    assert keeper("secret", "encrypt", str(file)).code == 0
+    assert "port: 5432" in file.read_text()
+    assert opened(file, MINE) == PLAIN
+    (tmp_path / "legacy.yaml").write_text(PLAIN)
+    ended = keeper("secret", "encrypt", str(tmp_path / "legacy.yaml"))
+    assert (ended.code, "keys of pgp" in ended.err) == (1, True)
+
+
+def test_an_encrypted_file_is_encrypted_anew_for_others_alone(keeper: Stackd, tmp_path: Path) -> None:
+    file = tmp_path / "db.yaml"
+    file.write_text(PLAIN)
+    keeper("secret", "encrypt", str(file))
+    before = file.read_bytes()
+    assert keeper("secret", "encrypt", str(file)).code == 0
+    assert file.read_bytes() == before
+    assert keeper("secret", "encrypt", str(file), "--for", age.recipient_of(MINE)).code == 0
+    assert opened(file, MINE) == opened(file) == PLAIN
+    keeper("secret", "encrypt", str(file))
+    assert opened(file, MINE) == PLAIN, "whoever could open it still can"
+    (tmp_path / ".sops.yaml").write_text(f"creation_rules: [{{age: {age.recipient_of(CLUSTER)}}}]")
+    keeper("secret", "encrypt", str(file))
+    assert EncryptedFile(file.read_bytes(), "db.yaml").data_key([MINE]) is None
+    assert opened(file) == PLAIN
+
+
+def test_an_edited_file_keeps_what_did_not_change(keeper: Stackd, tmp_path: Path) -> None:
+    file = tmp_path / "db.yaml"
+    file.write_text(PLAIN)
+    keeper("secret", "encrypt", str(file))
+    before = file.read_text().splitlines()
+    keeper.environment["EDITOR"] = an_editor(tmp_path, 'sed -i s/hunter2/hunter3/ "$1"')
+    ended = keeper("secret", "edit", str(file))
+    assert ended.code == 0, ended.err
+    assert opened(file) == PLAIN.replace("hunter2", "hunter3")
+    after = file.read_text().splitlines()
+    assert sum(old != new for old, new in zip(before, after, strict=True)) == 2, "the value and the checksum"
+    rights, path = (tmp_path / "seen").read_text().splitlines()
+    assert rights.startswith("-rw-------")
+    assert path.startswith("/dev/shm/")
+    assert not Path(path).parent.exists()
+
+
+def test_a_key_of_ones_own_needs_no_cluster(keeper: Stackd, tmp_path: Path) -> None:
+    file = tmp_path / "db.env"
+    file.write_text("A=1\n")
+    keeper("secret", "encrypt", str(file), "--for", age.recipient_of(MINE))
+    keeper.control.failure = Unavailable("api.unreachable", "no cluster is needed")
+    keeper.environment |= {"EDITOR": an_editor(tmp_path, 'echo B=2 >> "$1"'), "SOPS_AGE_KEY": MINE}
+    assert keeper("secret", "edit", str(file)).code == 0
+    assert opened(file) == "A=1\nB=2\n"
+
+
+def test_nothing_is_written_if_nothing_was_changed_or_the_editor_fails(keeper: Stackd, tmp_path: Path) -> None:
+    file = tmp_path / "db.yaml"
+    file.write_text(PLAIN)
+    keeper("secret", "encrypt", str(file))
+    before = file.read_bytes()
+    for script, code in (("true", 0), ('echo x >> "$1"; exit 3', 1), ('echo "- : x" > "$1"', 1)):
+        keeper.environment["EDITOR"] = an_editor(tmp_path, script)
+        ended = keeper("secret", "edit", str(file))
+        assert ended.code == code, ended.err
+        assert file.read_bytes() == before
+    keeper.environment["EDITOR"] = "/no/such/editor"
+    assert "can't be started" in keeper("secret", "edit", str(file)).err
+
+
+def test_a_file_that_is_not_there_is_begun(keeper: Stackd, tmp_path: Path) -> None:
+    file = tmp_path / "new.yaml"
+    keeper.environment["EDITOR"] = an_editor(tmp_path, 'echo "a: 1" > "$1"')
+    assert keeper("secret", "edit", str(file)).code == 0
+    assert opened(file) == "a: 1\n"

@@ -1,0 +1,163 @@
+"""`stackd service create` and `update` with Docker's options: what is sent, and the stack file that it amounts to."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import msgspec
+import pytest
+from stackd.api.control.docker_api import READ_DOCKER, WRITE_DOCKER, DockerAnswer, DockerRequest
+from stackd.api.control.service import ApplyRequest, ApplyResponse
+from stackd.cli.commands.services.option_table import applied
+
+from cli_control import a_service
+from cli_runner import Stackd
+
+SPEC: dict[str, Any] = {
+    "Name": "web",
+    "TaskTemplate": {
+        "ContainerSpec": {
+            "Image": "nginx:1",
+            "Env": ["A=1", "B=2"],
+            "Mounts": [{"Type": "volume", "Source": "old", "Target": "/data"}],
+            "Hosts": ["10.0.0.7 db"],
+        },
+        "Placement": {"Constraints": ["node.role==worker"]},
+        "Networks": [{"Target": "front"}],
+    },
+    "Labels": {"tier": "front"},
+    "Mode": {"Replicated": {"Replicas": 3}},
+    "UpdateConfig": {"Parallelism": 1},
+    "EndpointSpec": {"Ports": [{"Protocol": "tcp", "TargetPort": 80, "PublishedPort": 8080, "PublishMode": "ingress"}]},
+}
+
+
+def created(stackd: Stackd, *options: str) -> Any:
+    """The service of the stack that is deployed."""
+    stackd.control.apply_response = ApplyResponse(revision="r1", changed=True, services=("web",))
+    stackd.control.service_list = (a_service("web"),)
+    ended = stackd("service", "create", "--detach", "--name", "web", *options)
+    assert (ended.code, ended.out) == (0, "web\n"), ended.err
+    (request,) = [one for one in stackd.control.requests if isinstance(one, ApplyRequest)]
+    assert request.alone
+    (stack,) = request.stacks
+    (service,) = stack.services
+    assert (stack.name, service.name) == ("web", "web")
+    return service
+
+
+def test_a_service_is_made_as_the_options_say(stackd: Stackd) -> None:
+    stackd.environment["HERE"] = "yes"
+    options = "--replicas 2 -e A=1 -e HERE -e GONE -p 8080:80 --limit-cpu 0.5 --update-delay 10s --tty=true --read-only=false"
+    service = created(stackd, *options.split(), "nginx:1", "sh", "-c", "echo $HOME")
+    container = service.task.container
+    assert (container.image, container.command, container.env) == ("nginx:1", ("sh", "-c", "echo $HOME"), ("A=1", "HERE=yes"))
+    assert (container.tty, container.read_only, service.task.executor) == (True, False, "container")
+    assert (service.settings.replicas, service.settings.update.parallelism) == (2, 1)
+    assert (service.settings.update.delay_ns, service.task.limits.nano_cpus) == (10 * 10**9, 5 * 10**8)
+    assert [(port.published, port.target) for port in service.task.ports] == [(8080, 80)]
+
+
+@pytest.mark.parametrize(
+    ("options", "key", "value"),
+    [
+        (("--mount", "type=tmpfs,target=/t,tmpfs-size=1m"), "container.mounts.0.size_bytes", 1 << 20),
+        (("--mount", "type=bind,source=/a,target=/b,ro"), "container.mounts.0.read_only", True),
+        (("--mount", "source=data,target=/b,volume-driver=nfs"), "container.mounts.0.driver", "nfs"),
+        (("--network", "name=front,alias=www"), "networks.0.aliases", ["web", "www"]),
+        (("--config", "source=page,target=/page,mode=0400"), "container.configs.0.mode", 0o400),
+        (("--secret", "key"), "container.secrets.0.target", "/run/secrets/key"),
+        (("--placement-pref", "spread=node.labels.zone"), "placement.spread.0", "node.labels.zone"),
+        (("--ulimit", "nofile=10:20"), "container.ulimits.0.hard", 20),
+        (("--generic-resource", "gpu=2"), "reservations.generic.0.amount", 2),
+        (("--add-host", "db:10.0.0.7"), "container.hosts.0", "10.0.0.7 db"),
+        (("--cap-drop", "chown"), "container.cap_drop.0", "CAP_CHOWN"),
+        (("--no-healthcheck",), "container.healthcheck.test.0", "NONE"),
+        (("--health-cmd", "true", "--health-interval", "5s"), "container.healthcheck.interval_ns", 5 * 10**9),
+        (("--restart-condition", "none"), "restart.condition", "none"),
+        (("--entrypoint", "sh -c"), "container.entrypoint.1", "-c"),
+        (("--log-driver", "none", "--log-opt", "a=b"), "log.options.0.1", "b"),
+        (("--stop-grace-period", "1m"), "container.stop_grace_ns", 60 * 10**9),
+    ],
+)
+def test_each_option_comes_to_the_task(stackd: Stackd, options: tuple[str, ...], key: str, value: object) -> None:
+    current: Any = created(stackd, *options, "nginx").task
+    for part in key.split("."):
+        current = current[int(part)] if part.isdecimal() else getattr(current, part)
+    assert (list(current) if isinstance(current, tuple) else current) == value
+
+
+@pytest.mark.parametrize(
+    "options",
+    [
+        ("-p", "80:99999"),
+        ("-p", "127.0.0.1:80:80"),
+        ("--mount", "type=bind,source=a,target=/a"),
+        ("--mount", "target=/a,bogus=1"),
+        ("--ulimit", "nofile"),
+        ("--mode", "global", "--replicas", "2"),
+        ("--with-registry-auth",),
+        ("--limit-memory", "much"),
+    ],
+)
+def test_what_makes_no_sense_is_wrong_usage(stackd: Stackd, options: tuple[str, ...]) -> None:
+    assert stackd("service", "create", *options, "nginx").code == 64
+    assert stackd.control.requests == []
+
+
+def test_the_stack_file_that_it_amounts_to_is_printed(stackd: Stackd) -> None:
+    ended = stackd("service", "create", "--print-stack", "-p", "8080:80", "registry.example.org/shop/web:1", "echo", "$HOME")
+    assert ended.out == (
+        "name: web\nservices:\n  web:\n    image: registry.example.org/shop/web:1\n    command:\n      - echo\n"
+        '      - "$$HOME"\n    ports:\n      - "8080:80"\n    x-stackd:\n      executor: container\n'
+    )
+    assert stackd.control.requests == []
+
+
+def test_the_rest_of_a_spec_is_changed_as_dockers_clients_do(stackd: Stackd) -> None:
+    stackd.control.service_list = (a_service("web"),)
+    job = {**SPEC, "Mode": {"ReplicatedJob": {"TotalCompletions": 4, "MaxConcurrent": 4}}}
+    networks = [{"Id": "n1", "Name": "front"}]
+    sent: list[DockerRequest] = []
+
+    def read(request: DockerRequest) -> DockerAnswer:
+        told = networks if request.path == ("networks",) else {"ID": "s1", "Version": {"Index": 7}, "Spec": job}
+        return DockerAnswer(status=200, body=msgspec.json.encode(told))
+
+    def write(request: DockerRequest) -> DockerAnswer:
+        sent.append(request)
+        return DockerAnswer(status=200 if len(sent) == 1 else 400, body=b'{"message":"no"}')
+
+    stackd.control.answers |= {READ_DOCKER: read, WRITE_DOCKER: write}
+    options = ("--max-concurrent", "2", "--args", "echo a", "--log-opt", "a=b", "--no-resolve-image", "--detach")
+    assert stackd("service", "update", "web", *options).code == 0
+    spec = msgspec.json.decode(sent[0].body)
+    assert (sent[0].path, sent[0].query, sent[0].as_written) == (("services", "s1", "update"), {"version": "7"}, True)
+    assert spec["Mode"]["ReplicatedJob"] == {"TotalCompletions": 4, "MaxConcurrent": 2}
+    assert spec["TaskTemplate"]["ContainerSpec"]["Args"] == ["echo", "a"]
+    refused = stackd("service", "update", "web", "--user", "33")
+    assert (refused.code, refused.err) == (3, "error[service.refused]: no\n")
+
+
+def test_an_update_adds_replaces_and_removes() -> None:
+    said = {
+        "env_add": ("A=9", "C=3"),
+        "env_rm": ("B",),
+        "mount_add": ("source=new,target=/data",),
+        "publish_add": ("8081:80",),
+        "network_rm": ("front",),
+        "host_rm": ("db:10.0.0.7",),
+        "label_add": ("a=b",),
+        "label_rm": ("tier",),
+        "constraint_rm": ("node.role==worker",),
+        "update_parallelism": "0",
+    }
+    changed = applied(SPEC, said)
+    container = changed["TaskTemplate"]["ContainerSpec"]
+    assert (container["Env"], container["Hosts"]) == (["A=9", "C=3"], [])
+    assert [mount["Source"] for mount in container["Mounts"]] == ["new"]
+    assert [port["PublishedPort"] for port in changed["EndpointSpec"]["Ports"]] == [8080, 8081]
+    assert (changed["TaskTemplate"]["Networks"], changed["TaskTemplate"]["Placement"]["Constraints"]) == ([], [])
+    assert (changed["Labels"], changed["UpdateConfig"]) == ({"a": "b"}, {"Parallelism": 0})
+    assert applied(changed, {"publish_rm": ("80",)})["EndpointSpec"]["Ports"] == []
+    assert applied(SPEC, {}) == SPEC

@@ -1,0 +1,81 @@
+"""`stackd history`."""
+
+from __future__ import annotations
+
+import json
+
+from stackd.api.control.revisions import EvidenceView
+from stackd.api.control.service import HISTORY, HistoryRequest
+
+from cli_control import a_revision
+from cli_runner import Stackd
+
+
+def test_history_is_a_table_of_what_was_deployed_and_what_came_of_it(stackd: Stackd) -> None:
+    rolling = a_revision(result="rolling", finished_at=None, duration_seconds=None, commit="1ce9ea75932b5a95e19d")
+    stackd.control.revision_list = (rolling, a_revision(result="rolled_back"))
+    assert stackd("history", "--source", "main", "--limit", "2").out == (
+        "REVISION       SOURCE   DEPLOYED        RESULT        TOOK   AUTHOR   SUBJECT\n"
+        "1ce9ea75932b   main     2 minutes ago   rolling              ann      shop: web 1.26\n"
+        "8c0d2e1f9a7b   main     2 minutes ago   rolled back   7.0s   ann      shop: web 1.26\n"
+    )
+    assert stackd.control.asked == [(HISTORY, HistoryRequest(source="main", limit=2, passed=True))]
+
+
+def test_commits_of_which_nothing_was_deployed_are_there_too(stackd: Stackd) -> None:
+    nothing = {"id": "", "principal": "", "finished_at": None, "duration_seconds": None, "stacks": (), "changes": ()}
+    refused = a_revision(commit="1ce9ea75932b5a95", result="refused", message="shop.yaml:3:5: unknown key", **nothing)
+    passed = a_revision(commit="5a95e19d1ce9ea75", result="overtaken", newer="8c0d2e1f9a7b4c5d6e7f", message="late", **nothing)
+    stackd.control.revision_list = (refused, a_revision(), passed, a_revision(result="failed"))
+    first, second, third = stackd("history").out.splitlines()[1:]
+    assert first.split()[:6] == ["1ce9ea75932b", "main", "2", "minutes", "ago", "refused"]
+    assert second.endswith("shop: web 1.26 (with 1 earlier commit)")
+    assert "failed" in third
+    page = stackd("history", "1ce9").out
+    assert "Seen:          2 minutes ago\n" in page
+    assert page.endswith("Message:       shop.yaml:3:5: unknown key\n")
+    assert "Result:        overtaken\n" in stackd("history", "5a95").out
+    assert "Before that:   failed 2 minutes ago\n" in stackd("history", "8c0d").out
+
+
+def test_the_wide_table_has_who_approved(stackd: Stackd) -> None:
+    stackd.control.revision_list = (a_revision(approved_by="local-user:ben"),)
+    head, row = stackd("history", "-o", "wide").out.splitlines()
+    assert head.split()[-3:] == ["APPROVED", "BY", "STACKS"]
+    assert row.split()[-2:] == ["local-user:ben", "shop"]
+
+
+def test_one_revision_shows_its_changes_with_their_lines(stackd: Stackd) -> None:
+    stackd.control.revision_list = (a_revision(), a_revision(commit="8c0d", subject="an earlier one"))
+    out = stackd("history", "8c0d2e").out
+    assert "Subject:" in out
+    assert "an earlier one" not in out
+    assert out.endswith(" ~ shop_web  image: nginx:1.25 -> nginx:1.26  (shop/stack.yaml:6)\n - shop_old\n")
+    assert json.loads(stackd("history", "8c0d2e", "-o", "json").out)["changes"][0]["line"] == 6
+
+
+def test_a_revision_that_failed_shows_what_its_tasks_said_last(stackd: Stackd) -> None:
+    failed = EvidenceView(
+        task="shop_web.1",
+        node="host1",
+        at=None,
+        message="task: non-zero exit (1)",
+        exit_code=1,
+        last_lines=("starting", "no such table: carts"),
+    )
+    stackd.control.revision_list = (a_revision(result="failed", evidence=(failed,)),)
+    assert stackd("history", "8c0d2e").out.endswith(
+        "Evidence:\n shop_web.1 on host1: task: non-zero exit (1)\n   | starting\n   | no such table: carts\n"
+    )
+
+
+def test_a_revision_is_found_by_what_apply_prints_of_its_id(stackd: Stackd) -> None:
+    stackd.control.revision_list = (a_revision(), a_revision(id="n15ipl8t1nlk3x7yq0w2c9d4e", subject="by hand"))
+    assert "by hand" in stackd("history", "n15ipl8t1nlk").out
+
+
+def test_a_revision_that_nobody_knows_is_an_error(stackd: Stackd) -> None:
+    ended = stackd("history", "beef")
+    assert ended.code == 1
+    assert "error[revision.unknown]" in ended.err
+    assert json.loads(stackd("history", "-o", "json").out)["items"] == []

@@ -1,0 +1,56 @@
+"""`stackd diff` and `stackd rollback`."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Sequence
+
+from stackd.api.control.revisions import DIFF, GO_BACK, DiffRequest, DiffView, GoBackRequest, GoneBack
+
+from cli_control import a_revision, a_service
+from cli_runner import Stackd
+
+NEWER = "3f2a91c0aa7b4c5d6e7f"
+
+
+def gone_back(*services: str, **fields: object) -> GoneBack:
+    return GoneBack(revision=a_revision(back_from=NEWER), left=NEWER, changed=True, services=services, **fields)
+
+
+def pushed(stackd: Stackd, snapshots: Sequence[object]) -> None:
+    stackd.control.pushed = [snapshots]
+
+
+def test_a_difference_is_a_line_for_each_change(stackd: Stackd) -> None:
+    before, after = a_revision(), a_revision(commit=NEWER)
+    stackd.control.answers[DIFF] = lambda _: DiffView(before=before, after=after, changes=before.changes)
+    assert stackd("diff", "8c0d", "3f2a").out == (
+        "8c0d2e1f9a7b -> 3f2a91c0aa7b: 2 changes\n"
+        " ~ shop_web  image: nginx:1.25 -> nginx:1.26  (shop/stack.yaml:6)\n"
+        " - shop_old\n"
+    )
+    assert stackd.control.requests == [DiffRequest(before="8c0d", after="3f2a")]
+    assert len(json.loads(stackd("diff", "8c0d", "-o", "json").out)["changes"]) == 2
+
+
+def test_going_back_says_how_long_it_holds_and_waits_for_the_services(stackd: Stackd) -> None:
+    stackd.control.answers[GO_BACK] = lambda _: gone_back("shop_web", submissions=(7,))
+    pushed(stackd, (a_service(spec_version=7),))
+    done = stackd("rollback", "8c0d")
+    assert done.code == 0, done.err
+    assert "Back at 8c0d2e1f9a7b. Source main stays there until it has a newer commit than 3f2a91c0aa7b.\n" in done.err
+    assert "Converged: 1 service" in done.out
+    assert GoBackRequest(revision="8c0d") in stackd.control.requests
+
+
+def test_going_back_isnt_done_if_somebody_changes_the_service_meanwhile(stackd: Stackd) -> None:
+    stackd.control.answers[GO_BACK] = lambda _: gone_back("shop_web", submissions=(7,))
+    pushed(stackd, (a_service(spec_version=8),))
+    assert stackd("rollback").code != 0
+    assert stackd("rollback", "--detach").code == 0
+
+
+def test_history_says_who_went_back_from_where(stackd: Stackd) -> None:
+    stackd.control.revision_list = (a_revision(back_from=NEWER),)
+    assert "(back from 3f2a91c0aa7b) shop: web 1.26" in stackd("history").out
+    assert f"Back from: {NEWER}" in " ".join(stackd("history", "8c0d").out.split())

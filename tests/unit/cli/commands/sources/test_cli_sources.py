@@ -1,0 +1,223 @@
+"""`stackd source`: what the cluster follows."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import msgspec
+from stackd.api.control.service import SYNC, ListRequest, SyncRequest
+from stackd.api.control.sources import (
+    APPROVE_SOURCE,
+    PUT_SOURCE,
+    RESUME_SOURCE,
+    SOURCES,
+    SUSPEND_SOURCE,
+    TRY_NEWS,
+    ApproveSourceRequest,
+    PutSourceRequest,
+    RemoveSourceRequest,
+    SourcesView,
+    SuspendSourceRequest,
+    ToldView,
+    TryNewsView,
+)
+from stackd.api.node import InitRequest
+from stackd.api.views import SuspensionView, WaitView
+from stackd.base.errors import StackdError
+from stackd.base.time import HOUR
+from stackd.gitops.credentials import NO_CREDENTIALS, Credentials
+
+from cli_control import a_local_node, a_service, a_source, a_status
+from cli_runner import Stackd
+
+SUSPENDED = SuspensionView(
+    reason="moving", principal="local-user:ann", at="2026-05-01T11:55:00.000Z", until="2026-05-01T14:00:00.000Z"
+)
+
+
+def with_sources(stackd: Stackd, *sources: object) -> None:
+    stackd.control.answers |= {
+        SOURCES: lambda _: SourcesView(items=sources),
+        PUT_SOURCE: lambda _: sources[0],
+        SUSPEND_SOURCE: lambda _: sources[0],
+        RESUME_SOURCE: lambda _: sources[0],
+    }
+
+
+def test_sources_are_listed_with_where_they_lead_and_how_they_fare(stackd: Stackd) -> None:
+    with_sources(stackd, a_source(), a_source(name="site", path="", ref="", standing="suspended", suspended=SUSPENDED))
+    assert stackd("source", "ls").out == (
+        "NAME   KIND   LOCATION                                      REVISION       STATE       LAST LOOK\n"
+        "main   git    https://git.example.org/ops.git@main:stacks   8c0d2e1f9a7b   converged   10 seconds ago\n"
+        "site   git    https://git.example.org/ops.git               8c0d2e1f9a7b   suspended   10 seconds ago\n"
+    )
+    assert stackd("source", "ls", "-o", "name").out == "main\nsite\n"
+    page = stackd("source", "inspect", "site").out
+    assert "Suspended:         5 minutes ago by local-user:ann, until 2026-05-01T14:00:00.000Z: moving\n" in page
+    assert stackd("source", "inspect", "nothing").code == 1
+
+
+def test_adding_one_reads_keys_from_files_and_shows_the_first_look(stackd: Stackd, tmp_path: Path) -> None:
+    with_sources(stackd, a_source(credentials=("token",)))
+    (tmp_path / "token").write_text("t0k3n\n")
+    url = "https://git.example.org/ops.git"
+    done = stackd("source", "add", "main", "--git", url, "--path", "stacks", "--token-file", str(tmp_path / "token"))
+    assert done.code == 0, done.err
+    wanted = PutSourceRequest(name="main", new=True, git=url, path="stacks", credentials=Credentials(token="t0k3n"))
+    assert stackd.control.requests[:2] == [wanted, SyncRequest(source="main")]
+    assert "Credentials:       token\n" in done.out
+    assert "t0k3n" not in done.out + done.err
+
+
+def test_a_first_look_that_fails_is_an_error_though_the_source_is_stored(stackd: Stackd) -> None:
+    def fail(_: object) -> None:
+        raise StackdError("source.git.failed", "permission denied")
+
+    with_sources(stackd, a_source())
+    stackd.control.answers[SYNC] = fail
+    done = stackd("source", "add", "main", "--git", "https://git.example.org/ops.git")
+    assert done.code == 1
+    assert "source main is stored, but can't be deployed yet: permission denied" in done.err
+    assert stackd("source", "add", "main", "--git", "https://git.example.org/ops.git", "--detach").code == 0
+
+
+def test_a_change_asks_for_what_was_typed(stackd: Stackd) -> None:
+    with_sources(stackd, a_source())
+    assert stackd("source", "update", "main", "--no-credentials", "--ref", "live", "--detach").code == 0
+    assert stackd("source", "suspend", "main", "--until", "2h", "--reason", "moving").code == 0
+    assert stackd("source", "rm", "main", "--with-stacks").code == 0
+    assert stackd.control.requests == [
+        PutSourceRequest(name="main", ref="live", credentials=NO_CREDENTIALS),
+        SuspendSourceRequest(name="main", reason="moving", span_ns=2 * HOUR),
+        RemoveSourceRequest(name="main", with_stacks=True),
+    ]
+
+
+def test_a_source_may_have_a_list_of_its_own_for_hosts(stackd: Stackd) -> None:
+    with_sources(stackd, a_source())
+    assert stackd("source", "update", "main", "--allow", "/srv/", "--allow", "env:TAG", "--detach").code == 0
+    assert stackd("source", "update", "main", "--no-allow", "--detach").code == 0
+    assert stackd("source", "update", "main", "--no-allow", "--allow", "/srv").code == 64
+    assert stackd("source", "update", "main", "--allow", "srv").code == 64
+    assert stackd.control.requests == [
+        PutSourceRequest(name="main", allowed=("/srv", "env:TAG")),
+        PutSourceRequest(name="main", default_allowed=True),
+    ]
+
+
+def test_options_that_say_nothing_or_dont_belong_together_are_refused(stackd: Stackd) -> None:
+    with_sources(stackd, a_source())
+    for arguments in (
+        ("source", "update", "main"),
+        ("source", "suspend", "main", "--until", "2020-01-01"),
+        ("sync", "--adopt"),
+        ("cluster", "init", "--ref", "main"),
+    ):
+        assert stackd(*arguments).code == 64, arguments
+    assert stackd.control.requests == []
+
+
+def test_no_cluster_is_founded_if_the_node_follows_something_else_already(stackd: Stackd) -> None:
+    with_sources(stackd, a_source())
+    stackd.control.here = a_local_node("alone")
+    done = stackd("cluster", "init", "--git", "https://git.example.org/other.git")
+    assert done.code == 3
+    assert "`stackd source update main --git URL`" in done.err
+    assert not [one for one in stackd.control.requests if isinstance(one, InitRequest | PutSourceRequest)]
+
+
+def test_a_cluster_can_follow_git_from_its_first_minute(stackd: Stackd) -> None:
+    with_sources(stackd, a_source())
+    assert stackd("cluster", "init", "--git", "ext::sh").code != 0
+    assert stackd.control.requests == [], "nothing is founded with a repository that can't be followed"
+    done = stackd("cluster", "init", "--git", "https://git.example.org/ops.git", "--path", "stacks")
+    assert done.code == 0, done.err
+    asked = [one for one in stackd.control.requests if isinstance(one, PutSourceRequest)]
+    assert asked == [PutSourceRequest(name="main", new=True, git="https://git.example.org/ops.git", path="stacks")]
+    assert "It follows https://git.example.org/ops.git as the source main" in done.out
+    assert msgspec.json.decode(stackd("source", "inspect", "main", "-o", "json").out)["items"][0]["name"] == "main"
+
+
+def test_a_pipeline_can_wait_until_everything_runs_as_the_source_says(stackd: Stackd) -> None:
+    running, other = a_service(spec_version=7), a_service("blog_web", stack="blog", converged=False)
+    stackd.control.service_list = (running, other)
+    stackd.control.pushed = [(msgspec.structs.replace(running, converged=False),), (running,)]
+    done = stackd("sync", "main", "--wait")
+    assert done.code == 0, done.err
+    asked = [one for one in stackd.control.requests if isinstance(one, ListRequest) and one.names]
+    assert asked == [ListRequest(names=("shop_web",))], "services of others aren't waited for"
+
+    stackd.control.state = a_status(sources=(a_source(state="rolled_back"),))
+    stackd.control.pushed = [(running,)]
+    done = stackd("sync", "main", "--wait")
+    assert done.code == 6
+    assert "source main: 8c0d2e1f9a7b was rolled back" in done.err
+
+    wait = WaitView(stack="blog", reason="window", since=None, until=None)
+    stackd.control.state = a_status(sources=(a_source(waits=(wait,)),))
+    stackd.control.pushed = [(running,)]
+    done = stackd("sync", "main", "--wait")
+    assert (done.code, "source main: blog waits" in done.err) == (3, True)
+
+
+def test_what_is_approved_is_the_commit_that_was_shown(stackd: Stackd) -> None:
+    with_sources(stackd, a_source(awaits="3f2a91c0aa7b4c5d", standing="awaiting-approval"), a_source(name="other"))
+    stackd.control.answers[APPROVE_SOURCE] = lambda _: a_source()
+    assert stackd("approve", "main", "8c0d").code == 3
+    assert stackd("approve", "other").code == 1
+    done = stackd("approve", "--detach")
+    assert done.code == 0, done.err
+    assert "Approved: 3f2a91c0aa7b of main." in done.err
+    assert stackd.control.requests[-3:-1] == [
+        ApproveSourceRequest(name="main", commit="3f2a91c0aa7b4c5d"),
+        SyncRequest(source="main", only_news=True),
+    ]
+
+
+def test_what_waits_is_shown_with_its_reason_and_its_beginning(stackd: Stackd) -> None:
+    waits = (
+        WaitView(stack="shop", reason="approval", since="2026-01-01T00:00:00.000Z", until=None),
+        WaitView(stack="blog", reason="window", since="2026-01-01T00:00:00.000Z", until="2026-01-01T22:00:00.000Z"),
+    )
+    with_sources(stackd, a_source(awaits="3f2a91c0aa7b4c5d", standing="awaiting-approval", waits=waits))
+    page = stackd("source", "inspect", "main").out
+    assert "shop for `stackd approve main` (since " in page
+    assert "blog for its window at 2026-01-01T22:00:00.000Z (since " in page
+
+
+def test_a_window_is_opened_only_by_saying_now(stackd: Stackd) -> None:
+    wait = WaitView(stack="blog", reason="window", since=None, until=None)
+    with_sources(stackd, a_source(standing="waiting", waits=(wait,), seen="3f2a91c0aa7b4c5d"))
+    stackd.control.answers[APPROVE_SOURCE] = lambda _: a_source()
+    refused = stackd("approve")
+    assert (refused.code, "--now deploys at once" in refused.err) == (1, True)
+    assert stackd("approve", "--now", "--detach").code == 0
+    assert ApproveSourceRequest(name="main", commit="3f2a91c0aa7b4c5d", at_once=True) in stackd.control.requests
+
+
+def test_who_may_sign_is_read_from_a_file_that_names_somebody(stackd: Stackd, tmp_path: Path) -> None:
+    with_sources(stackd, a_source())
+    stackd.control.answers[PUT_SOURCE] = lambda _: a_source(needs_signature=True)
+    signers = tmp_path / "signers"
+    signers.write_text("\n")
+    assert stackd("source", "update", "main", "--signers", str(signers)).code == 64
+    signers.write_text("ann@example.org ssh-ed25519 AAAAC3Nza\n")
+    assert "needed" in stackd("source", "update", "main", "--detach", "--signers", str(signers)).out
+    assert PutSourceRequest(name="main", signers=signers.read_text()) in stackd.control.requests
+    assert stackd("source", "update", "main", "--detach", "--no-signers").code == 0
+    assert PutSourceRequest(name="main", signers="") in stackd.control.requests
+
+
+def test_a_source_may_go_back_by_itself_and_says_so(stackd: Stackd) -> None:
+    with_sources(stackd, a_source(reverts=True))
+    assert "goes back to the last commit that had converged" in stackd("source", "inspect", "main").out
+    stackd("source", "update", "main", "--on-failure", "revert", "--detach")
+    assert stackd.control.requests[-1] == PutSourceRequest(name="main", reverts=True)
+
+
+def test_a_test_message_fails_if_somebody_cannot_be_told(stackd: Stackd) -> None:
+    broken = ToldView(name="pager", error='there is no secret "pager"', error_code="news.secret", hint="make one")
+    stackd.control.answers[TRY_NEWS] = lambda _: TryNewsView(items=(ToldView(name="chat"), broken))
+    ended = stackd("source", "notify", "main")
+    assert ended.code == 1
+    assert ended.out == 'TARGET   RESULT\nchat     told\npager    there is no secret "pager" (make one)\n'

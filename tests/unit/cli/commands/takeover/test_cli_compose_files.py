@@ -1,0 +1,52 @@
+"""Compose's own file is taken as people save it, or it is said why not."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+from stackd.cli.commands.takeover.compose_file import own_file
+from stackd.takeover.answers import understood
+from stackd.takeover.compose import project_of
+from stackd.takeover.containers import Engine
+from stackd.takeover.found import FoundStack
+
+FILE = "services:\r\n  web:  # für alle\r\n    image: a\r\n    volumes: ['./html:/html']\r\n"
+
+
+def taken(folder: Path, files: str = "compose.yaml", environment: dict[str, str] | None = None, **labels: str) -> FoundStack:
+    """What comes of the project `shop` in `folder`, of which `web` runs."""
+    own = {"project": "shop", "service": "web", "project.working_dir": str(folder), "project.config_files": files, **labels}
+    config = {"Image": "a", "Labels": {f"com.docker.compose.{name}": value for name, value in own.items()}}
+    container = {"Id": "1" * 64, "Name": "/shop-web-1", "Image": "i", "State": {"Running": True}, "Config": config}
+    engine = understood({"containers": [container]}, Engine)
+    return own_file(engine, project_of(engine, "shop"), environment or {})
+
+
+@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16"])
+def test_a_file_of_windows_is_copied_as_well(tmp_path: Path, encoding: str) -> None:
+    (tmp_path / "compose.yaml").write_bytes(FILE.encode(encoding))
+    assert taken(tmp_path).text.decode() == FILE.replace("./html", f"{tmp_path}/html")
+
+
+@pytest.mark.parametrize(
+    ("text", "files", "why"),
+    [
+        (None, "compose.yaml", "compose.yaml"),
+        ("services: {web: {build: .}}", "compose.yaml", "image"),
+        ("services: {other: {image: a}}", "compose.yaml", "web runs, and isn't in it"),
+        ("services: {web: {image: a}}", "compose.yaml,more.yaml", "the project has 2 files"),
+        ("services: {web: {image: a, env_file: ../secret.env}}", "compose.yaml", "secret.env"),
+        ("services: [", "compose.yaml", ""),
+    ],
+)
+def test_otherwise_the_file_is_written_anew_and_the_reason_told(tmp_path: Path, text: str | None, files: str, why: str) -> None:
+    folder = tmp_path / "shop"
+    folder.mkdir()
+    (tmp_path / "secret.env").write_text("A=b\n")
+    if text is not None:
+        (folder / "compose.yaml").write_text(text)
+    stack = taken(folder, files)
+    assert stack.text == b""
+    assert stack.document == {"services": {"web": {"image": "a"}}}
+    assert why in stack.notes[0].message

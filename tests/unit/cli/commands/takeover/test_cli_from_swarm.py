@@ -1,0 +1,130 @@
+"""What becomes of the services of a swarm: who comes beside, who has to wait, and what can't be moved."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import pytest
+from msgspec.structs import replace
+from stackd.api.control.service import TASKS, Tasks
+from stackd.api.control.swarm_migration import SWARM, SwarmRequest, SwarmServiceView, SwarmTaskView, SwarmView, SwarmViews
+from stackd.base.errors import Refused
+from stackd.cli.commands.takeover.from_swarm import SwarmMove, SwarmReturn
+from stackd.cli.stack_files import StackFile
+from stackd.spec.files import DictFiles
+from stackd.spec.load import load_stack
+from stackd.spec.surroundings import Surroundings
+
+from cli_control import MemoryDaemon
+
+FILE = """
+services:
+  web: {image: web, ports: [{target: 80, published: 80, mode: host}], volumes: ["/etc/localtime:/etc/localtime:ro"]}
+  proxy: {image: proxy, volumes: ["/var/run/docker.sock:/var/run/docker.sock"]}
+  db: {image: db, volumes: ["data:/data"]}
+  files: {image: files, volumes: ["/srv/files:/files"]}
+volumes: {data: }
+"""
+
+
+def a_task(service: str, slot: int = 1, **fields: Any) -> SwarmTaskView:
+    name = f"{service}.{slot}.there"
+    return SwarmTaskView(service=service, slot=slot, container_id=name, name=name, started_at="2026-04-19T12:00:00Z", **fields)
+
+
+def a_service(name: str, *nodes: str, **fields: Any) -> SwarmServiceView:
+    return SwarmServiceView(name=name, wanted=len(nodes), nodes=nodes, **fields)
+
+
+class Nodes:
+    """Two hosts: the first one manages the swarm. Notes the steps that they are asked for."""
+
+    def __init__(self, *, ports: bool = True, manages: bool = True) -> None:
+        tasks = [a_task("shop_web"), a_task("shop_proxy"), a_task("shop_files")], [a_task("shop_db", volumes=("shop_data",))]
+        services = [a_service(one.service, "s1") for one in tasks[0]] + [a_service("shop_db", "s2")]
+        self.views = [
+            SwarmView(node=f"w{number}", node_id=f"n{number}", swarm_node=f"s{number}", leads_ports=ports, tasks=tuple(found))
+            for number, found in enumerate(tasks, 1)
+        ]
+        if manages:
+            self.views[0] = replace(self.views[0], manages=True, services=tuple(services))
+        self.steps: list[tuple[str, tuple[str, ...]]] = []
+        self.daemon = MemoryDaemon()
+        self.daemon.answers[SWARM] = self.answer
+        self.daemon.answers[TASKS] = lambda _: Tasks(items=())
+
+    def answer(self, asked: SwarmRequest) -> SwarmViews:
+        if asked.step != "look":
+            self.steps.append((asked.step, asked.services))
+        return SwarmViews(items=tuple(self.views))
+
+
+def files(text: str = FILE) -> list[StackFile]:
+    return [StackFile("shop.yaml", load_stack(text.encode(), Surroundings("shop.yaml", "shop", DictFiles({}), {})))]
+
+
+def test_who_keeps_data_is_replaced_and_others_are_followed() -> None:
+    move = SwarmMove(Nodes().daemon, files())
+    fates = {(one.service, one.node): one.fate for one in move.containers}
+    assert fates == {
+        ("shop_web", "w1"): "followed",
+        ("shop_proxy", "w1"): "followed",
+        ("shop_files", "w1"): "replaced",
+        ("shop_db", "w2"): "replaced",
+    }
+    assert [(one.volume, one.service, one.slot, one.node_id) for one in move.homes] == [("shop_data", "shop_db", 1, "n2")]
+
+
+def test_published_ports_are_waited_for_where_nobody_can_lead_past_them() -> None:
+    move = SwarmMove(Nodes(ports=False).daemon, files())
+    assert {one.service for one in move.containers if one.fate == "followed"} == {"shop_proxy"}
+
+
+def test_a_swarm_that_nobody_manages_here_is_left_alone() -> None:
+    with pytest.raises(Refused, match="no node here manages the swarm"):
+        SwarmMove(Nodes(manages=False).daemon, files())
+
+
+def test_all_hosts_of_a_service_have_to_be_here() -> None:
+    nodes = Nodes()
+    nodes.views[0] = replace(nodes.views[0], services=(a_service("shop_web", "s1", "s9"),))
+    with pytest.raises(Refused, match="shop_web also runs on hosts that are no nodes"):
+        SwarmMove(nodes.daemon, files())
+
+
+def test_clients_of_a_host_s_own_port_are_not_left_alone() -> None:
+    nodes = Nodes()
+    with pytest.raises(Refused, match="shop_web has no task on w1"):
+        SwarmMove(nodes.daemon, files()).finish()
+    assert nodes.steps == []
+
+
+def test_a_deployment_that_is_refused_leaves_nothing_behind() -> None:
+    nodes = Nodes()
+    with pytest.raises(Refused), SwarmMove(nodes.daemon, files()).agreed():
+        raise Refused("x", "no")
+    assert [step for step, _ in nodes.steps] == ["take", "forget"]
+
+
+def test_a_move_that_was_broken_off_can_be_taken_back() -> None:
+    nodes = Nodes()
+    assert SwarmReturn(nodes.daemon, "shop").services == ()
+    nodes.views[1] = replace(nodes.views[1], beside=("shop_web",))
+    back = SwarmReturn(nodes.daemon, "shop")
+    assert back.services == ("shop_web",)
+    back.begin()
+    assert back.go_on() == ()
+    assert nodes.steps == [("forget", ())]
+
+
+def test_a_service_comes_back_when_its_last_task_here_is_gone() -> None:
+    nodes = Nodes()
+    silent = tuple(a_service(name, "s1", silent=True) for name in ("shop_db", "shop_web"))
+    nodes.views = [SwarmView(node="w1", node_id="n1", swarm_node="s1", manages=True, services=silent)]
+    nodes.views = [replace(nodes.views[0], own=("shop_db.1.x", "shop_web.1.x"), running=("shop_db.1.x",))]
+    back = SwarmReturn(nodes.daemon, "shop")
+    assert back.services == ("shop_db", "shop_web")
+    assert back.go_on() == ("shop_db.1.x", "shop_web.1.x")
+    nodes.views = [replace(nodes.views[0], own=(), running=())]
+    assert back.go_on() == ()
+    assert nodes.steps == [("wake", ("shop_web",)), ("wake", ("shop_db", "shop_web")), ("forget", ())]

@@ -1,0 +1,108 @@
+"""`stackd backup target` and the commands of `stackd volume` that use it."""
+
+from __future__ import annotations
+
+import io
+import json
+from pathlib import Path
+
+import pytest
+from stackd.api.control.backups import (
+    ADD_BACKUP_TARGET,
+    BACK_UP_VOLUME,
+    BACKUP_TARGETS,
+    RESTORE_VOLUME,
+    SNAPSHOTS,
+    AddTargetRequest,
+    BackupNews,
+    BackupRequest,
+    BackupTargets,
+    BackupTargetView,
+    RestoredView,
+    RestoreNews,
+    RestoreRequest,
+    Snapshots,
+    SnapshotView,
+    TargetRequest,
+)
+from stackd.api.views import BackupView
+from stackd.backup.repository import Repository
+
+from cli_runner import Stackd
+
+AT = "2026-05-01T11:55:00.000Z"
+NAS = BackupTargetView(name="nas", location="/mnt/nas", credentials=("password",), changed_at=AT)
+MADE = BackupView(
+    volume="shop_data",
+    node="east",
+    target="nas",
+    at=AT,
+    snapshot="5f3a2b1c",
+    size_bytes=384 * 1024**2,
+    added_bytes=6 * 1024**2,
+    held_seconds=1.84,
+    failed_at=None,
+    error="",
+)
+
+
+@pytest.fixture(autouse=True)
+def _answers(stackd: Stackd) -> None:
+    restored = RestoredView(volume="shop_data", node="east", snapshot="5f3a2b1c", at=AT, kept="shop_data.before-5f3a2b1c")
+    stackd.control.answers |= {
+        ADD_BACKUP_TARGET: lambda _: NAS,
+        BACKUP_TARGETS: lambda _: BackupTargets(items=(NAS,)),
+        BACK_UP_VOLUME: lambda _: [BackupNews(step="reads the volume: 40%"), BackupNews(backup=MADE)],
+        SNAPSHOTS: lambda _: Snapshots(
+            items=(SnapshotView(id="5f3a2b1c", volume="shop_data", target="nas", at=AT, node="east"),)
+        ),
+        RESTORE_VOLUME: lambda _: [RestoreNews(step="restores"), RestoreNews(restored=restored)],
+    }
+
+
+def test_a_password_is_piped_in_or_stands_in_a_file_and_is_shown_nowhere(
+    stackd: Stackd, monkeypatch: pytest.MonkeyPatch, tmp_path: Path
+) -> None:
+    monkeypatch.setattr("sys.stdin", io.TextIOWrapper(io.BytesIO(b"s3 cret\n")))
+    done = stackd("backup", "target", "add", "nas", "/mnt/nas")
+    assert done.out == "nas: /mnt/nas (password)\n"
+    file = tmp_path / "offsite.env"
+    file.write_text("# keys\nexport AWS_ACCESS_KEY_ID=id\nAWS_SECRET_ACCESS_KEY=key\nRESTIC_PASSWORD='s3 cret'\n")
+    assert stackd("backup", "target", "add", "offsite", "s3:https://s3.test/b", "--credentials", str(file)).code == 0
+    keys = (("AWS_ACCESS_KEY_ID", "id"), ("AWS_SECRET_ACCESS_KEY", "key"))
+    assert stackd.control.requests == [
+        AddTargetRequest(name="nas", repository=Repository(location="/mnt/nas", password="s3 cret")),
+        AddTargetRequest(
+            name="offsite", repository=Repository(location="s3:https://s3.test/b", password="s3 cret", variables=keys)
+        ),
+    ]
+    assert "s3 cret" not in repr(stackd.control.requests)
+
+
+def test_a_bucket_without_its_keys_is_an_error_of_usage(stackd: Stackd) -> None:
+    assert stackd("backup", "target", "add", "offsite", "s3:https://s3.test/b").code == 64
+    assert stackd.control.requests == []
+
+
+def test_targets_are_listed_and_forgotten(stackd: Stackd) -> None:
+    assert stackd("backup", "target", "ls").out == (
+        "NAME   LOCATION   CREDENTIALS   CHANGED\nnas    /mnt/nas   password      5 minutes ago\n"
+    )
+    assert stackd("backup", "target", "rm", "nas").out == "nas\n"
+    assert stackd.control.requests[-1] == TargetRequest(name="nas")
+
+
+def test_a_backup_says_what_came_of_it_and_how_long_the_service_was_held(stackd: Stackd) -> None:
+    done = stackd("volume", "backup", "shop_data", "--to", "nas", "--stop")
+    assert done.out == "shop_data: snapshot 5f3a2b1c in nas (384MiB, 6MiB new, held for 1.8s)\n"
+    assert stackd.control.requests == [BackupRequest(volume="shop_data", to="nas", stops=True)]
+    assert json.loads(stackd("volume", "backup", "shop_data", "-o", "json").out)["held_seconds"] == 1.84
+    assert stackd("volume", "backup", "shop_data", "--stop", "--before", "sync").code == 64
+
+
+def test_a_restore_says_where_the_content_before_it_is(stackd: Stackd) -> None:
+    assert stackd("volume", "snapshots", "shop_data", "-o", "name").out == "5f3a2b1c\n"
+    done = stackd("volume", "restore", "shop_data", "--to", "west", "--snapshot", "5f3a")
+    assert done.out == "shop_data on east: snapshot 5f3a2b1c, made 5 minutes ago\n"
+    assert "`stackd volume rm shop_data.before-5f3a2b1c` deletes it" in done.err
+    assert RestoreRequest(volume="shop_data", to="west", snapshot="5f3a") in stackd.control.requests

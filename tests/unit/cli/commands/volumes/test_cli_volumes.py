@@ -1,0 +1,59 @@
+"""`stackd volume`: where data is, and who decides what becomes of it."""
+
+from __future__ import annotations
+
+import json
+
+from stackd.api.control.service import ReleaseVolumeRequest, RemoveVolumeRequest
+from stackd.api.views import VolumeView
+
+from cli_control import a_node
+from cli_runner import Stackd
+
+
+def a_copy(node: str = "east", **fields: object) -> VolumeView:
+    given = {"name": "shop_data", "node_state": "ready", "state": "current", "used_by": ("shop_db.1",), "since": None} | fields
+    return VolumeView(node=node, node_id=node * 5, **given)
+
+
+def test_volumes_are_listed_with_their_nodes_and_whose_data_they_have(stackd: Stackd) -> None:
+    stackd.control.volume_list = (a_copy(node_state="down"), a_copy("west", state="stale", used_by=()))
+    assert stackd("volume", "ls").out == (
+        "NAME        NODE          STATE     USED BY     WRITTEN SINCE   LAST BACKUP\n"
+        "shop_data   east (down)   current   shop_db.1\n"
+        "shop_data   west          stale\n"
+    )
+    assert stackd("volume", "ls", "-o", "name").out == "shop_data\n"
+    assert [one["node"] for one in json.loads(stackd("volume", "inspect", "shop_data", "-o", "json").out)["items"]] == [
+        "east",
+        "west",
+    ]
+
+
+def test_an_unknown_volume_is_an_error(stackd: Stackd) -> None:
+    ended = stackd("volume", "inspect", "nothing")
+    assert ended.code == 1
+    assert "no volume named" in ended.err
+
+
+def test_releasing_and_removing_ask_for_what_was_typed(stackd: Stackd) -> None:
+    assert stackd("volume", "release", "shop_data", "--to", "west").code == 0
+    assert stackd("volume", "rm", "shop_data", "--node", "east").code == 0
+    assert stackd.control.requests[-2:] == [
+        ReleaseVolumeRequest(name="shop_data", to="west"),
+        RemoveVolumeRequest(name="shop_data", node="east"),
+    ]
+
+
+def test_a_drain_says_beforehand_what_stops_with_the_node(stackd: Stackd) -> None:
+    west, away = a_node(id="west" * 5, hostname="west"), a_node(id="away" * 5, hostname="away", state="down")
+    stackd.control.node_list = (a_node(id="east" * 5, hostname="east"), away, west)
+    other, theirs = a_copy(name="shop_mail", used_by=("shop_mail.1", "shop_mail.2")), a_copy("west", used_by=("shop_db.2",))
+    stackd.control.volume_list = (a_copy(name="agent", used_by=("shop_agent",)), a_copy(), other, theirs)
+    ended = stackd("node", "update", "--availability", "drain", "east", "--detach")
+    assert ended.code == 0
+    assert ended.err == (
+        "These stop until east takes tasks again, unless you move their data first:\n"
+        "  shop_db.1: `stackd volume move shop_data --to west`\n"
+        "  shop_mail.1, shop_mail.2: `stackd volume move shop_mail --to west`\n"
+    )

@@ -1,0 +1,104 @@
+"""Whoever comes from Docker types Docker's commands: they do the same here, or say what does."""
+
+from __future__ import annotations
+
+import re
+import shlex
+from pathlib import Path
+
+import click
+import pytest
+from stackd.api.control.service import ApplyRequest, ApplyResponse, ListRequest
+from stackd.cli.core.docker_hints import _INSTEAD, instead_of
+from stackd.cli.core.docker_run_hint import stack_file_hint
+from stackd.cli.core.options import StackSelection
+from stackd.cli.main import cli
+from stackd.cli.stack_files import read_stacks
+
+from cli_control import a_plan, a_service, a_service_plan
+from cli_runner import Stackd
+
+
+def test_stack_deploy_is_apply_under_a_name(stackd: Stackd, tmp_path: Path) -> None:
+    file = tmp_path / "compose.yaml"
+    file.write_text("services:\n  web:\n    image: nginx\n")
+    stackd.control.planned = a_plan(a_service_plan(action="create"))
+    stackd.control.apply_response = ApplyResponse(revision="r1", changed=True, services=("shop_web",))
+    stackd.control.pushed = ([a_service()],)
+    for command in ("deploy", "up"):
+        stackd.control.asked.clear()
+        assert stackd("stack", command, "-c", str(file), "shop").code == 0
+        (request,) = [request for request in stackd.control.requests if isinstance(request, ApplyRequest)]
+        assert [stack.name for stack in request.stacks] == ["shop"]
+
+
+def test_an_option_that_holds_nothing_here_says_what_does(stackd: Stackd) -> None:
+    ended = stackd("stack", "deploy", "--with-registry-auth", "-c", "compose.yaml", "shop")
+    assert ended.code == 64
+    assert "`stackd registry login HOST`" in ended.err
+
+
+def test_ps_lists_what_runs_everywhere(stackd: Stackd) -> None:
+    assert stackd("ps").code == 0
+    assert ListRequest(service="", history=False) in stackd.control.requests
+
+
+@pytest.mark.parametrize("words", [("info",), ("swarm", "info"), ("service", "list"), ("stack", "list"), ("node", "list")])
+def test_second_names_do_the_same(stackd: Stackd, words: tuple[str, ...]) -> None:
+    assert stackd(*words, "--host", "unix:///run/stackd.sock").code == 0
+
+
+def test_a_command_of_another_group_is_found_with_what_was_typed(stackd: Stackd) -> None:
+    ended = stackd("scale", "shop_web=3")
+    assert ended.code == 64
+    assert ended.err == "error: No such command 'scale'.\n  hint: there is `stackd service scale shop_web=3`\n"
+
+
+def test_names_from_the_command_line_are_quoted() -> None:
+    found = instead_of(("restart",), ["-t", "x; rm -rf /"])
+    assert found is not None
+    assert "--force 'x; rm -rf /'`" in found.hint
+
+
+def test_every_command_that_is_named_exists() -> None:
+    named = [words for one in _INSTEAD.values() for words in re.findall(r"`stackd ([^`]*)`", one.hint)]
+    assert len(named) > 10
+    for words in named:
+        command: click.Command | None = cli
+        for word in shlex.split(words):
+            if not isinstance(command, click.Group) or word.startswith("-"):
+                break
+            command = command.get_command(click.Context(command), word)
+        assert command is not None, words
+
+
+def test_the_tutorials_service_becomes_a_stack_file(tmp_path: Path) -> None:
+    typed = "--name web -p published=8080,target=80 --replicas=2 -e PRICE=$5 --network all -v data:/srv nginx:1.27 -g x"
+    hint = stack_file_hint(typed.split())
+    assert hint.startswith("save this as web.yaml, then `stackd apply -f web.yaml`\n")
+    file = tmp_path / "web.yaml"
+    file.write_text("\n".join(line[4:] for line in hint.splitlines()[2:]))
+    (stack,) = read_stacks(StackSelection((str(file),)), {})
+    (service,) = stack.spec.services
+    assert (service.name, service.settings.replicas) == ("web", 2)
+    container = service.task.container
+    assert (container.image, container.command, container.env) == ("nginx:1.27", ("-g", "x"), ("PRICE=$5",))
+    assert [(port.published, port.target) for port in service.task.ports] == [(8080, 80)]
+
+
+@pytest.mark.parametrize("typed", ["--gpus all x", "", "--replicas many x", "--name"])
+def test_what_is_not_understood_is_not_left_out(typed: str) -> None:
+    assert "stackd new" in stack_file_hint(typed.split())
+
+
+@pytest.mark.parametrize("option", [("-d",), ("-f", "compose.yaml")])
+def test_up_as_compose_has_it_leads_to_apply(stackd: Stackd, option: tuple[str, ...]) -> None:
+    ended = stackd("up", *option)
+    assert ended.code == 64
+    assert "`stackd apply -f FILE`" in ended.err
+
+
+def test_the_name_that_is_typed_wins_over_the_file(stackd: Stackd, tmp_path: Path) -> None:
+    (tmp_path / "compose.yaml").write_text("name: shop\nservices: {web: {image: nginx}}\n")
+    assert stackd("stack", "deploy", "--detach", "-c", str(tmp_path / "compose.yaml"), "staging").code == 0
+    assert [stack.name for stack in stackd.control.requests[-1].stacks] == ["staging"]

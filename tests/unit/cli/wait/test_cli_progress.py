@@ -1,0 +1,87 @@
+"""Waiting for a change while connections come and go."""
+
+from __future__ import annotations
+
+import threading
+import time
+from collections.abc import Iterator
+
+import pytest
+from stackd.api.control.service import WATCH, ListRequest, Services
+from stackd.base.errors import Refused, StackdError, Unavailable
+from stackd.base.time import MINUTE, Duration
+from stackd.cli.core import reconnect as lasting
+from stackd.cli.core.errors import RolloutFailed
+from stackd.cli.wait.progress import NoLines, wait_for
+from stackd.cli.wait.verdict import Expectation
+
+from cli_control import MemoryDaemon, MemoryStream, a_problem, a_service
+
+EXPECTED = Expectation(services=("shop_web",))
+
+
+class Restarting(MemoryDaemon):
+    """Nobody answers the first `failures` times."""
+
+    def __init__(self, failures: int, error: StackdError) -> None:
+        super().__init__()
+        self.failures = failures
+        self.error = error
+        self.answers[WATCH] = self.watch
+
+    def watch(self, _request: ListRequest) -> list[Services]:
+        self.failures -= 1
+        if self.failures >= 0:
+            raise self.error
+        return [Services(items=(a_service(),))]
+
+
+@pytest.fixture(autouse=True)
+def _in_a_hurry(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(lasting, "AGAIN_SECONDS", 0.001)
+
+
+def test_a_manager_that_restarts_ends_no_waiting() -> None:
+    control = Restarting(3, Unavailable("manager.leader_lost", "the leader did not answer"))
+    wait_for(control, NoLines(), EXPECTED, Duration(MINUTE))
+    assert control.failures == -1
+
+
+def test_who_waits_for_a_failure_is_told_what_the_task_said_last_and_what_to_do() -> None:
+    control = MemoryDaemon()
+    failed = a_service(converged=False, health="failed", message="shop_web.1 failed and is not restarted", problem=a_problem())
+    control.pushed = ([failed],)
+    with pytest.raises(RolloutFailed) as caught:
+        wait_for(control, NoLines(), EXPECTED, Duration(MINUTE))
+    assert caught.value.message == 'shop_web.1 failed and is not restarted (its log ends with "no such table: carts")'
+    assert caught.value.hint == "`stackd service logs shop_web` shows its log"
+
+
+def cut_after_a_while() -> Iterator[Services]:
+    """A connection on which nothing is said for longer than a lost one is tried again, and that is lost then."""
+    yield Services(items=(a_service(converged=False, health="progressing", updated=0),))
+    time.sleep(2 * lasting.LOST_SECONDS)
+    raise Unavailable("api.no_daemon", "no daemon answers")
+
+
+def test_a_long_silence_before_the_restart_does_not_count(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(lasting, "LOST_SECONDS", 0.2)
+    control = MemoryDaemon()
+    control.pushed = ([a_service()],)
+    streams = [MemoryStream(cut_after_a_while, threading.Event()), control.stream(WATCH, ListRequest())]
+    monkeypatch.setattr(control, "stream", lambda _method, _request: streams.pop(0))
+    wait_for(control, NoLines(), EXPECTED, Duration(MINUTE))
+    assert not streams
+
+
+def test_one_that_stays_away_ends_it(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(lasting, "LOST_SECONDS", 0.01)
+    with pytest.raises(Unavailable, match="no daemon answers"):
+        wait_for(Restarting(10**6, Unavailable("api.no_daemon", "no daemon answers")), NoLines(), EXPECTED, Duration(MINUTE))
+
+
+def test_what_is_refused_is_not_asked_again() -> None:
+    control = Restarting(3, Refused("api.access.denied", "ann may not"))
+    with pytest.raises(Refused):
+        wait_for(control, NoLines(), EXPECTED, Duration(MINUTE))
+    assert control.failures == 2

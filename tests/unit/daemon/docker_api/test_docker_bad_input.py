@@ -1,0 +1,170 @@
+"""What Docker's API answers to clients that make mistakes, or leave: a status they act on, and nothing is left behind."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+import os
+import struct
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
+from pathlib import Path
+
+import pytest
+from stackd.daemon.docker_api.router import BODY_BYTES
+from stackd.spec.stack import ContainerSpec, ServiceSpec, StackSpec, TaskSpec
+
+from docker_clients import SECONDS, DockerHost, SmallEngine, with_docker
+from plain_tasks import PlainTasks, visits
+
+SHOP = StackSpec(name="shop", services=(ServiceSpec(name="web", task=TaskSpec(container=ContainerSpec(image="a:1"))),))
+DEEP = "[" * 100_000
+
+
+@asynccontextmanager
+async def a_task(host: DockerHost) -> AsyncIterator[str]:
+    async with asyncio.TaskGroup() as group:
+        host.manager.logs.commands = PlainTasks(group).session
+        await host.manager.apply(SHOP)
+        await host.manager.settle()
+        (task,) = host.manager.tasks()
+        yield f"shop_web.1.{task.id}"
+
+
+REFUSED = [
+    ("POST", "/services/create", "{", 400),
+    ("POST", "/services/create", "[]", 400),
+    ("POST", "/services/create", '"\\ud800"', 400),
+    ("POST", "/services/create", DEEP, 400),
+    ("POST", "/services/create", '{"Name": 7}', 400),
+    ("POST", "/services/create", '{"Name": "a", "TaskTemplate": {"ContainerSpec": 5}}', 400),
+    (
+        "POST",
+        "/services/create",
+        '{"Name":"a","TaskTemplate":{"ContainerSpec":{"Image":"a"}},"Mode":{"Replicated":{"Replicas":1e99}}}',
+        400,
+    ),
+    (
+        "POST",
+        "/services/create",
+        '{"Name":"a","TaskTemplate":{"ContainerSpec":{"Image":"a"}},"Mode":{"Replicated":{"Replicas":-1}}}',
+        400,
+    ),
+    ("POST", "/services/shop_web/update?version=x", "{}", 400),
+    ("POST", "/services/shop_web/update", "{}", 400),
+    ("POST", "/networks/create", DEEP, 400),
+    ("POST", "/networks/create", "null", 400),
+    ("POST", "/configs/create", '{"Name":"a","Data":"no base64"}', 400),
+    ("POST", "/secrets/create", "{", 400),
+    ("POST", "/nodes/host1/update?version=1", "{", 400),
+    ("GET", "/services?filters=%7B%22nothing%22%3A%5B%22a%22%5D%7D", "", 400),
+    ("GET", f"/services?filters={DEEP[:1000]}", "", 400),
+    ("GET", "/tasks?filters=%5B%5D", "", 400),
+    ("GET", "/events?since=yesterday", "", 400),
+    ("GET", "/services/shop_web/logs?stdout=1&tail=-5", "", 400),
+    ("GET", "/services/shop_web/logs", "", 400),
+    ("GET", "/services/%FF%00", "", 404),
+    ("POST", "/containers/TASK/exec", "{", 400),
+    ("POST", "/containers/TASK/exec", '{"Cmd": 7}', 400),
+    ("POST", "/containers/TASK/exec", '{"Cmd": ["ls"], "Privileged": true}', 400),
+    ("GET", "/networks?filters=%7B%22type%22%3A%5B%22odd%22%5D%7D", "", 400),
+    ("POST", "/networks/prune?filters=%7B%22until%22%3A%5B%22soon%22%5D%7D", "", 400),
+    ("POST", "/containers/TASK/exec", "{}", 400),
+    ("POST", "/containers/TASK/exec", DEEP, 400),
+    ("POST", "/containers/TASK/kill?signal=SIGNOTHING", "", 400),
+    ("GET", "/containers/TASK/top?ps_args=--nonsense", "", 400),
+    ("PUT", "/containers/TASK/archive?path=/nowhere/there", "no archive", 404),
+]
+
+
+def test_mistakes_get_a_status_and_a_sentence(caplog: pytest.LogCaptureFixture) -> None:
+    async def story(host: DockerHost) -> list[object]:
+        wrong: list[object] = []
+        async with a_task(host) as task:
+            for method, path, body, status in REFUSED:
+                head = f"{method} /v1.41{path.replace('TASK', task)} HTTP/1.1\nContent-Length: {len(body)}"
+                answer = await host.ask(head, body.encode())
+                if answer[0] != status or not json.loads(answer[1])["message"]:
+                    wrong.append((method, path, body[:60], status, answer))
+        return wrong
+
+    assert with_docker(story, SmallEngine()) == []
+    assert [record.getMessage() for record in caplog.records if record.levelname == "ERROR"] == []
+
+
+@pytest.mark.parametrize("path", ["/services/create", "/networks/create", "/containers/TASK/exec", "/secrets/create"])
+def test_a_body_that_is_too_large_is_refused_before_it_has_come(path: str) -> None:
+    async def story(host: DockerHost) -> None:
+        async with a_task(host) as task:
+            head = f"POST /v1.41{path.replace('TASK', task)} HTTP/1.1\nContent-Length: {BODY_BYTES + 1}"
+            status, body = await host.ask(head)
+            assert (status, b"more than" in body) == (413, True)
+
+    with_docker(story)
+
+
+def test_clients_that_leave_at_any_moment_leave_nothing_behind() -> None:
+    """Neither a descriptor nor a task nor a process, wherever they stop: in a head, in a body, or while they listen."""
+    number = f"1000.{os.getpid()}"
+    started = json.dumps({"Cmd": ["sleep", number], "AttachStdin": True, "AttachStdout": True})
+
+    async def story(host: DockerHost) -> None:
+        async with a_task(host) as task:
+
+            async def an_exec() -> str:
+                made = await host.ask(
+                    f"POST /v1.41/containers/{task}/exec HTTP/1.1\nContent-Length: {len(started)}", started.encode()
+                )
+                return str(json.loads(made[1])["Id"])
+
+            async def left(request: bytes, *, half: bool, reset: bool) -> None:
+                _, writer = await asyncio.open_unix_connection(str(host.socket))
+                writer.write(request)
+                if half:
+                    writer.write_eof()
+                await asyncio.sleep(0.05)
+                if reset:
+                    writer.transport.get_extra_info("socket").setsockopt(1, 13, struct.pack("ii", 1, 0))
+                writer.transport.abort()
+
+            await host.ask("GET /v1.41/services HTTP/1.1")
+            before = _held()
+            for half in (False, True):
+                for reset in (False, True):
+                    start = f"POST /v1.41/exec/{await an_exec()}/start HTTP/1.1\r\nHost: x\r\nUpgrade: tcp\r\n"
+                    for request in (
+                        "POST /v1.41/services/create HTTP/1.1\r\nHost: x\r\nContent-Length: 100\r\n\r\n{",
+                        "GET /v1.41/events HTTP/1.1\r\nHost: x\r\n\r\n",
+                        f"GET /v1.41/containers/{task}/stats HTTP/1.1\r\nHost: x\r\n\r\n",
+                        f"POST /v1.41/containers/{task}/attach?stream=1&stdout=1 HTTP/1.1\r\nHost: x\r\n\r\n",
+                        f"PUT /v1.41/containers/{task}/archive?path=/ HTTP/1.1\r\nHost: x\r\nContent-Length: 9999\r\n\r\nx",
+                        f"POST /v1.41/containers/{task}/wait HTTP/1.1\r\nHost: x\r\n\r\n",
+                        f"{start}Content-Length: 2\r\n\r\n{{}}",
+                    ):
+                        await left(request.encode(), half=half, reset=reset)
+            async with asyncio.timeout(SECONDS):
+                while visits() or _is_running(number) or not _is_below(_held(), before):
+                    await asyncio.sleep(0.05)
+
+    with_docker(story)
+
+
+def _held() -> tuple[int, int]:
+    """Descriptors and tasks of this process."""
+    return len(os.listdir("/proc/self/fd")), len(asyncio.all_tasks())
+
+
+def _is_below(now: tuple[int, int], before: tuple[int, int]) -> bool:
+    return now[0] <= before[0] and now[1] <= before[1]
+
+
+def _is_running(number: str) -> bool:
+    """Whether there is a `sleep` for so many seconds."""
+    return any(f"sleep\0{number}\0".encode() == _content(path) for path in Path("/proc").glob("[0-9]*/cmdline"))
+
+
+def _content(path: Path) -> bytes:
+    try:
+        return path.read_bytes()
+    except OSError:
+        return b""

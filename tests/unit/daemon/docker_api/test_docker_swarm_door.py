@@ -1,0 +1,179 @@
+"""`docker swarm` makes the calls that `stackd cluster` makes."""
+
+from __future__ import annotations
+
+import asyncio
+from typing import Any
+
+import msgspec
+import pytest
+from stackd.api.cluster import (
+    JOIN_TOKEN,
+    ROTATE_TOKEN,
+    SET_AUTOLOCK,
+    AutolockRequest,
+    JoinTokenRequest,
+    JoinTokenResponse,
+    UnlockKeyResponse,
+)
+from stackd.api.control.service import UPDATE_CLUSTER, ClusterRequest
+from stackd.api.node import (
+    INIT_CLUSTER,
+    JOIN_CLUSTER,
+    LEAVE_CLUSTER,
+    LOCAL_NODE,
+    InitRequest,
+    JoinClusterRequest,
+    LeaveClusterRequest,
+    LocalNodeView,
+)
+from stackd.api.rpc.method import Caller, Empty
+from stackd.api.rpc.router import Calls, answers, handlers_of
+from stackd.api.views import ClusterView
+from stackd.base.errors import Refused, Unavailable
+from stackd.daemon.docker_api.swarm import NO_TOKEN, SwarmDoor
+from stackd.docker_api.request import Asked
+from stackd.docker_api.swarm import NEW
+from stackd.http.messages import HttpError
+
+from cli_control import some_settings
+from control_builders import ANN
+
+HERE = LocalNodeView(node_id="n1", cluster="c1", state="manager")
+SHOWN = {"Version": {"Index": 7}, "Spec": NEW}
+
+
+class Both:
+    """This node and its cluster. `refusal` is what nodes are refused with that want to leave or to join."""
+
+    def __init__(self, refusal: Exception | None = None) -> None:
+        self.asked: list[Any] = []
+        self.refusal = refusal
+
+    @answers(LOCAL_NODE)
+    async def here(self, request: Empty, caller: Caller) -> LocalNodeView:
+        return HERE
+
+    @answers(INIT_CLUSTER)
+    async def init(self, request: InitRequest, caller: Caller) -> LocalNodeView:
+        self.asked.append(request)
+        return HERE
+
+    @answers(JOIN_CLUSTER)
+    async def join(self, request: JoinClusterRequest, caller: Caller) -> LocalNodeView:
+        self.asked.append(request)
+        refusal, self.refusal = self.refusal, None
+        if refusal is not None:
+            raise refusal
+        return HERE
+
+    @answers(LEAVE_CLUSTER)
+    async def leave(self, request: LeaveClusterRequest, caller: Caller) -> LocalNodeView:
+        self.asked.append(request)
+        if self.refusal is not None and not request.force:
+            raise self.refusal
+        return HERE
+
+    @answers(JOIN_TOKEN)
+    async def token(self, request: JoinTokenRequest, caller: Caller) -> JoinTokenResponse:
+        if self.refusal is not None:
+            raise self.refusal
+        return JoinTokenResponse(token=f"for a {request.role}", addresses=())
+
+    @answers(ROTATE_TOKEN)
+    async def rotate(self, request: JoinTokenRequest, caller: Caller) -> JoinTokenResponse:
+        self.asked.append(request)
+        return JoinTokenResponse(token="new", addresses=())
+
+    @answers(SET_AUTOLOCK)
+    async def autolock(self, request: AutolockRequest, caller: Caller) -> UnlockKeyResponse:
+        self.asked.append(request)
+        return UnlockKeyResponse(key="k")
+
+    @answers(UPDATE_CLUSTER)
+    async def update(self, request: ClusterRequest, caller: Caller) -> ClusterView:
+        self.asked.append(request)
+        return some_settings()
+
+
+def change(both: Both, command: str, body: object = None, *, from_afar: bool = False, **query: str) -> Any:
+    """What a client is answered."""
+    calls = Calls(handlers_of(both))
+
+    async def read(word: str) -> Any:
+        return SHOWN
+
+    async def main() -> Any:
+        door = SwarmDoor(None if from_afar else calls, lambda: calls)
+        return await door.change(Asked(path=("swarm", command), query=query), msgspec.json.encode(body), ANN, read)
+
+    return asyncio.run(main())
+
+
+def test_a_cluster_is_founded_with_its_settings() -> None:
+    both = Both()
+    body = {"ListenAddr": "0.0.0.0:2377", "AdvertiseAddr": "eth0", "AutoLockManagers": True, "SubnetSize": 26, "Spec": None}
+    assert change(both, "init", body) == "n1"
+    assert both.asked == [InitRequest(advertise="eth0"), ClusterRequest(subnet_bits=26), AutolockRequest(on=True)]
+
+
+@pytest.mark.parametrize(
+    "body", [{"ForceNewCluster": True}, {"Spec": {"CAConfig": {"ExternalCAs": [{}]}}}, {"Availability": "x"}]
+)
+def test_what_can_not_be_done_changes_nothing(body: dict[str, object]) -> None:
+    both = Both()
+    with pytest.raises(HttpError) as refused:
+        change(both, "init", body)
+    assert (refused.value.status, both.asked) == (400, [])
+
+
+def test_a_node_asks_one_manager_after_the_other_to_join() -> None:
+    both = Both(Unavailable("api.manager.unreachable", "nobody there"))
+    change(both, "join", {"RemoteAddrs": ["10.0.0.1:2377", "10.0.0.2"], "JoinToken": "t", "Availability": "drain"})
+    assert [(one.manager, one.availability) for one in both.asked] == [("10.0.0.1:2377", "drain"), ("10.0.0.2", "drain")]
+
+
+def test_who_leaves_by_force_asks_first() -> None:
+    polite, alone = Both(), Both(Refused("node.demote.last", "it is the last manager"))
+    change(polite, "leave", force="1")
+    change(alone, "leave", force="1")
+    assert polite.asked == [LeaveClusterRequest()]
+    assert alone.asked == [LeaveClusterRequest(), LeaveClusterRequest(force=True)]
+    with pytest.raises(HttpError, match="--force") as refused:
+        change(alone, "leave")
+    assert refused.value.status == 503
+
+
+def test_an_update_changes_what_differs_and_rotates() -> None:
+    both = Both()
+    spec = {**NEW, "Orchestration": {"TaskHistoryRetentionLimit": 3}}
+    change(both, "update", spec, version="7", rotateWorkerToken="true", rotateManagerToken="false")
+    assert both.asked == [ClusterRequest(history=3), JoinTokenRequest(role="worker")]  # type: ignore[arg-type]
+    for query in (
+        {"version": "6"},
+        {"version": "7", "rotateWorkerToken": "maybe"},
+        {"version": "7", "rotateManagerUnlockKey": "1"},
+    ):
+        with pytest.raises(HttpError):
+            change(both, "update", None, **query)
+
+
+def test_from_afar_nobody_founds_joins_or_leaves() -> None:
+    for command in ("init", "join", "leave", "unlock"):
+        with pytest.raises(HttpError) as refused:
+            change(Both(), command, {}, from_afar=True)
+        assert refused.value.status == 403
+
+
+@pytest.mark.parametrize(
+    ("refusal", "tokens"),
+    [
+        (None, {"Worker": "for a worker", "Manager": "for a manager"}),
+        (Refused("cluster.authority.missing", "alone"), {"Worker": NO_TOKEN, "Manager": NO_TOKEN}),
+        (Refused("api.access.denied", "a viewer"), None),
+    ],
+)
+def test_tokens_are_for_who_may_have_them(refusal: Refused | None, tokens: dict[str, str] | None) -> None:
+    calls = Calls(handlers_of(Both(refusal)))
+    shown = asyncio.run(SwarmDoor(calls, lambda: calls).shown({"ID": "c1"}, ANN))
+    assert shown.get("JoinTokens") == tokens

@@ -1,0 +1,103 @@
+"""The leader follows what the cluster knows, and nothing else, while that changes."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable, Callable
+from pathlib import Path
+
+import pytest
+from stackd.base.errors import NotFound, Refused
+from stackd.base.levels import FEATURE_LEVEL
+from stackd.base.time import SECOND, Duration
+from stackd.daemon.options import UpOptions
+from stackd.daemon.roles.sources import Following
+from stackd.engine.admit.inputs import PutSource, RaiseLevel, RemoveSource, SuspendSource
+from stackd.engine.state.model import Source
+from stackd.engine.state.values import SYSTEM, Outlets, SourceKind
+from stackd.simulation.loop import VirtualClock
+
+from control_builders import NODE, LiveManager
+from source_builders import Repository, a_stack_file
+
+pytestmark = pytest.mark.needs("git")
+
+HOUR = Duration(3600 * SECOND)
+
+
+def follow(
+    tmp_path: Path, story: Callable[[LiveManager, Following, Repository], Awaitable[None]], level: int = FEATURE_LEVEL
+) -> None:
+    """In real time, because git is a process."""
+
+    async def main() -> None:
+        repository = Repository(tmp_path / "ops")
+        repository.commit({"a/shop.yaml": a_stack_file(), "b/blog.yaml": a_stack_file()})
+        options = UpOptions(data_dir=tmp_path / "data")
+        async with LiveManager(threads=True).running() as manager, asyncio.timeout(60):
+            await manager.submit(RaiseLevel(level=level))
+            following = Following(options, NODE, manager.key, VirtualClock())
+            following.attach(manager.writer)
+            running = asyncio.create_task(following.run())
+            await story(manager, following, repository)
+            await following.stop_sources()
+            await running
+
+    asyncio.run(main())
+
+
+def put(repository: Repository, name: str, path: str) -> PutSource:
+    source = Source(name=name, kind=SourceKind.GIT, location=str(repository.path), path=path, interval_ns=HOUR)
+    return PutSource(source=source, principal=SYSTEM)
+
+
+async def sync(following: Following, source: str = "") -> None:
+    await following.sync_now(source, approve_prune=False, adopt=False, insist=True)
+
+
+def test_sources_come_change_and_go_while_the_others_go_on(tmp_path: Path) -> None:
+    async def story(manager: LiveManager, following: Following, repository: Repository) -> None:
+        await manager.submit(put(repository, "one", "a"))
+        await sync(following, "one")
+        assert list(manager.view.stacks) == ["shop"]
+        looked = following.last_looks()["one"]
+        await manager.submit(put(repository, "two", "b"))
+        await manager.until(lambda: len(manager.view.stacks) == 2)
+        assert following.last_looks()["one"] == looked, "another source is no reason to look again"
+        assert {path.name for path in (tmp_path / "data" / "git").iterdir()} == {"one", "two"}
+
+        await manager.submit(RemoveSource(name="two", principal=SYSTEM))
+        with pytest.raises(NotFound):
+            await sync(following, "two")
+        assert {path.name for path in (tmp_path / "data" / "git").iterdir()} == {"one"}, "nothing is left of it"
+
+    follow(tmp_path, story)
+
+
+def test_a_suspended_source_is_followed_again_when_its_time_has_come(tmp_path: Path) -> None:
+    async def story(manager: LiveManager, following: Following, repository: Repository) -> None:
+        await manager.submit(put(repository, "one", "a"))
+        await sync(following, "one")
+        await manager.submit(SuspendSource(name="one", principal=SYSTEM, span_ns=HOUR))
+        repository.commit({"a/wiki.yaml": a_stack_file()})
+        with pytest.raises(Refused, match="suspended"):
+            await sync(following, "one")
+        await sync(following)
+        assert list(manager.view.stacks) == ["shop"]
+        await manager.submit(SuspendSource(name="one", principal=SYSTEM, span_ns=Duration(SECOND)))
+        await manager.until(lambda: len(manager.view.stacks) == 2)
+        assert manager.view.sources["one"].suspension is None
+
+    follow(tmp_path, story)
+
+
+def test_what_an_older_manager_could_not_read_is_stored_once_all_can(tmp_path: Path) -> None:
+    async def story(manager: LiveManager, following: Following, repository: Repository) -> None:
+        repository.commit({"a/.stackd.yaml": "notify: [chat]"})
+        await manager.submit(put(repository, "one", "a"))
+        await sync(following, "one")
+        assert manager.view.source_statuses["one"].outlets == Outlets()
+        await manager.submit(RaiseLevel(level=FEATURE_LEVEL))
+        await manager.until(lambda: manager.view.source_statuses["one"].outlets != Outlets())
+
+    follow(tmp_path, story, level=3)

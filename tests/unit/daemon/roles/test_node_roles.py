@@ -1,0 +1,82 @@
+"""What the local API answers on a node that is no manager."""
+
+from __future__ import annotations
+
+import asyncio
+import socket
+from collections.abc import Coroutine
+from typing import Any
+
+import pytest
+from stackd.api.cluster import CLUSTER_METHODS
+from stackd.api.content import CONTENT_METHODS
+from stackd.api.control.service import DOWN, METHODS, SERVICES, VERSION, DownRequest, ListRequest, VersionResponse
+from stackd.api.node import NODE_METHODS
+from stackd.api.rpc.method import Empty
+from stackd.api.rpc.router import Calls, Handlers, handlers_of
+from stackd.base.errors import StackdError
+from stackd.daemon.listeners.dashboard import PagePort
+from stackd.daemon.local_api.node import LocalNode
+from stackd.daemon.main import local_caller
+from stackd.daemon.roles.base import NOT_A_MANAGER, Bystander
+from stackd.manager.cluster.handlers import ClusterControl
+from stackd.manager.images.content_replicator import Contents
+from stackd.manager.images.push import PushDesk
+from stackd.manager.networks.attached_containers import GuestDesk
+
+from control_builders import LiveManager, play
+
+CALLER = local_caller(0)
+
+
+class Daemon:
+    def __init__(self) -> None:
+        self.stopped = False
+        version = VersionResponse(version="1", data_dir="/d", pid=7, node_id="n1")
+        self.calls = Calls(handlers_of(Bystander(NOT_A_MANAGER, version, self.stop)), otherwise=NOT_A_MANAGER)
+
+    async def stop(self) -> None:
+        self.stopped = True
+
+    async def down(self, *, remove: bool) -> list[bool]:
+        return [progress.done async for progress in self.calls.stream(DOWN, DownRequest(remove=remove), CALLER)]
+
+
+def code_of(call: Coroutine[Any, Any, object]) -> str:
+    with pytest.raises(StackdError) as caught:
+        asyncio.run(call)
+    return caught.value.code
+
+
+def test_a_worker_says_who_it_is_and_refuses_everything_about_the_cluster() -> None:
+    calls = Daemon().calls
+    assert asyncio.run(calls.call(VERSION, Empty(), CALLER)).node_id == "n1"
+    assert code_of(calls.call(SERVICES, ListRequest(), CALLER)) == "daemon.not_a_manager"
+
+
+def test_a_worker_can_be_ended_but_what_runs_on_it_is_not_its_own_to_remove() -> None:
+    daemon = Daemon()
+    assert code_of(daemon.down(remove=True)) == "daemon.not_a_manager"
+    assert not daemon.stopped
+    assert asyncio.run(daemon.down(remove=False)) == [True]
+    assert daemon.stopped
+
+
+def test_each_call_has_one_handler() -> None:
+    """Those of a manager and of the local API: the parts of Control make theirs when it is built."""
+
+    async def handlers(manager: LiveManager) -> Handlers:
+        return manager.handlers
+
+    ours = [
+        play(handlers),
+        *(handlers_of(object.__new__(kind)) for kind in (ClusterControl, Contents, GuestDesk, LocalNode, PagePort, PushDesk)),
+    ]
+    assert sorted(one.full_name for part in ours for one in part) == sorted(
+        one.full_name for one in (*METHODS, *CLUSTER_METHODS, *CONTENT_METHODS, *NODE_METHODS)
+    )
+
+
+def test_who_comes_by_the_socket_is_called_by_user_and_node() -> None:
+    assert str(local_caller(0).principal) == f"local-user:root@{socket.gethostname()}"
+    assert str(local_caller(4_000_000_000).principal) == f"local-user:4000000000@{socket.gethostname()}"

@@ -1,0 +1,177 @@
+"""The sources a node follows, and how what they say reaches the writer."""
+
+from __future__ import annotations
+
+import asyncio
+from pathlib import Path
+from typing import Any
+
+import pytest
+from stackd.api.control.sources import MAIN
+from stackd.base.errors import Retry, StackdError
+from stackd.base.ids import NodeId
+from stackd.base.levels import FEATURE_LEVEL
+from stackd.base.time import SECOND, Duration, Instant
+from stackd.daemon.clock import SystemClock
+from stackd.daemon.options import UpOptions
+from stackd.daemon.roles.initial_source import Naming, asked_source
+from stackd.daemon.roles.sources import SeenFrom, followed_sources, origin_of, runner_of
+from stackd.engine.admit.inputs import Applied, PutSource, RaiseLevel, ReportSource, UpdateCluster
+from stackd.engine.state.model import Source
+from stackd.engine.state.values import SYSTEM, SourceKind
+from stackd.gitops.snapshot import SourceSnapshot
+from stackd.manager.sources.deployer import Proposals
+from stackd.security.keys import KEY_BYTES, RootKey
+
+from control_builders import LiveManager, play
+from source_builders import Repository, a_snapshot, a_stack_file
+
+ME = NodeId("me")
+NOW = Instant(1)
+
+
+def options(tmp_path: Path, **fields: Any) -> UpOptions:
+    return UpOptions(data_dir=tmp_path / "data", **fields)
+
+
+def git(location: str) -> Source:
+    return Source(name=MAIN, kind=SourceKind.GIT, location=location, ref="main")
+
+
+def test_no_source_is_asked_for_by_default(tmp_path: Path) -> None:
+    assert asked_source(options(tmp_path), ME) is None
+
+
+def test_a_directory_is_known_by_its_absolute_path(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.chdir(tmp_path)
+    source = asked_source(options(tmp_path, source_dir=Path("stacks")), ME)
+    assert source == Source(name=MAIN, kind=SourceKind.DIRECTORY, location=str(tmp_path / "stacks"), node=ME)
+
+
+@pytest.mark.parametrize("url", ["https://git.test/ops.git", "ssh://git@git.test/ops.git", "git@git.test:ops.git"])
+def test_a_repository_is_known_by_its_url(tmp_path: Path, url: str) -> None:
+    interval = Duration(5 * SECOND)
+    source = asked_source(options(tmp_path, git=url, ref="live", path="stacks", interval_ns=interval), ME)
+    assert source == Source(name=MAIN, kind=SourceKind.GIT, location=url, ref="live", path="stacks", interval_ns=interval)
+
+
+def test_a_repository_on_this_host_is_known_by_its_absolute_path(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.chdir(tmp_path)
+    source = asked_source(options(tmp_path, git="./ops"), ME)
+    assert source is not None
+    assert source.location == str(tmp_path / "ops")
+
+
+@pytest.mark.parametrize("fields", [{"git": "ext::sh -c id"}, {"git": "-x"}])
+def test_an_address_that_cannot_be_followed_is_an_error(tmp_path: Path, fields: dict[str, str]) -> None:
+    with pytest.raises(StackdError):
+        asked_source(options(tmp_path, **fields), ME)
+
+
+def test_the_source_that_the_command_line_names_takes_the_place_of_the_one_before_once(tmp_path: Path) -> None:
+    async def story(manager: LiveManager) -> None:
+        await manager.submit(PutSource(source=git("https://git.test/old"), principal=SYSTEM))
+        naming = Naming(asked_source(options(tmp_path, git="https://git.test/new"), ME))
+        await naming.record(manager.writer)
+        assert [source.location for source in manager.view.sources.values()] == ["https://git.test/new"]
+        await manager.submit(PutSource(source=git("https://git.test/newer"), principal=SYSTEM))
+        await naming.record(manager.writer)  # it leads once more, perhaps weeks later
+        assert [source.location for source in manager.view.sources.values()] == ["https://git.test/newer"]
+
+    play(story)
+
+
+def test_a_directory_is_followed_by_nobody_but_the_manager_that_named_it(tmp_path: Path) -> None:
+    async def story(manager: LiveManager) -> None:
+        other = Source(name=MAIN, kind=SourceKind.DIRECTORY, location=str(tmp_path), node=NodeId("another"))
+        runner = runner_of(other, options(tmp_path), manager.writer, manager.key, SystemClock(), ME)
+        with pytest.raises(StackdError) as refused:
+            await runner.sync_now()
+        assert refused.value.code == "source.elsewhere"
+
+    play(story)
+
+
+@pytest.mark.needs("git")
+@pytest.mark.parametrize(
+    ("allow", "shown", "warned"), [((), "", False), (("env:TOKEN",), "t0k3n", False), (("host",), "t0k3n", True)]
+)
+def test_a_repository_reads_what_the_cluster_lets_it_of_the_daemons_environment(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, allow: tuple[str, ...], shown: str, warned: bool
+) -> None:
+    monkeypatch.setenv("TOKEN", "t0k3n")
+    repository = Repository(tmp_path / "infra")
+    repository.commit({"shop.yaml": a_stack_file(extra="    hostname: x${TOKEN:-}\n")})
+
+    async def story(manager: LiveManager) -> Source:
+        await manager.submit(RaiseLevel(level=FEATURE_LEVEL))
+        await manager.submit(UpdateCluster(principal=SYSTEM, disallow=("host",), allow=allow))
+        await manager.submit(PutSource(source=git(str(repository.path)), principal=SYSTEM))
+        (source,) = followed_sources(manager.view)
+        return source
+
+    origin = origin_of(play(story), options(tmp_path), RootKey(bytes(KEY_BYTES)))
+    snapshot = asyncio.run(origin.snapshot())
+    (service,) = snapshot.stacks[0].spec.services
+    assert service.task.container.hostname == f"x{shown}"
+    assert any(one.code == "source.variable.unnamed" for one in snapshot.warnings) is warned
+
+
+class Unreachable:
+    """An origin that can't be reached."""
+
+    async def snapshot(self) -> SourceSnapshot:
+        raise StackdError("source.git.failed", "git fetch: permission denied", hint="add the key", retry=Retry.LATER)
+
+    async def changed(self) -> None:
+        pass
+
+    async def close(self) -> None:
+        pass
+
+
+@pytest.mark.parametrize(("place", "prefix"), [("box2", "on box2: "), ("", "")])
+def test_what_fails_on_one_of_several_managers_names_it(place: str, prefix: str) -> None:
+    with pytest.raises(StackdError) as caught:
+        asyncio.run(SeenFrom(lambda: place, Unreachable()).snapshot())
+    error = caught.value
+    assert (error.message, error.hint, error.retry) == (f"{prefix}git fetch: permission denied", "add the key", Retry.LATER)
+
+
+def test_a_snapshot_becomes_a_revision_of_its_source() -> None:
+    async def story(manager: LiveManager) -> None:
+        proposals = Proposals(manager.writer, manager.key)
+        reply, _ = await proposals.deploy("main", a_snapshot("shop", "blog", label="abc"), (), NOW)
+        assert isinstance(reply, Applied)
+        assert sorted(proposals.owned_stacks("main")) == ["blog", "shop"]
+        assert proposals.owned_stacks("another") == {}
+        revision = manager.view.revisions.get(reply.revision)
+        assert revision is not None
+        assert (revision.label, revision.source, str(revision.principal)) == ("abc", "main", "source:main")
+        again, _ = await proposals.deploy("main", a_snapshot("shop", "blog", label="abc"), (), NOW)
+        assert again == Applied(changed=False, revision=reply.revision)
+
+    play(story)
+
+
+def test_what_a_source_no_longer_has_is_pruned() -> None:
+    async def story(manager: LiveManager) -> None:
+        proposals = Proposals(manager.writer, manager.key)
+        await proposals.deploy("main", a_snapshot("shop", "blog"), (), NOW)
+        await proposals.deploy("main", a_snapshot("shop", label="two"), ("blog",), NOW)
+        assert list(proposals.owned_stacks("main")) == ["shop"]
+        async with asyncio.timeout(60):
+            await manager.until(lambda: {service.stack for service in manager.view.services.values()} == {"shop"})
+
+    play(story)
+
+
+def test_a_look_that_failed_is_on_record() -> None:
+    async def story(manager: LiveManager) -> None:
+        proposals = Proposals(manager.writer, manager.key)
+        await proposals.report(ReportSource(name="main", seen="abc", error="gone", error_code="source.git.failed"))
+        status = manager.view.source_statuses.get("main")
+        assert status is not None
+        assert (status.seen, status.error) == ("abc", "gone")
+
+    play(story)

@@ -1,0 +1,42 @@
+"""A manager asks registries what tags stand for, and troubles none that doesn't answer."""
+
+from __future__ import annotations
+
+import asyncio
+from pathlib import Path
+from types import SimpleNamespace
+from typing import Any
+
+import pytest
+from stackd.daemon.roles.tag_lookup import SWITCH, TagAsking
+from stackd.engine.state.store import Store
+
+from image_registry import Registry
+from node import free_port
+
+
+@pytest.fixture
+def asking(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> TagAsking:
+    monkeypatch.delenv(SWITCH)
+    monkeypatch.setenv("DOCKER_CONFIG", str(tmp_path))
+    home: Any = SimpleNamespace(known=None)
+    return TagAsking(home, lambda: Store().view, lambda sealed, _: sealed)
+
+
+def test_an_answer_counts_for_a_while(asking: TagAsking, monkeypatch: pytest.MonkeyPatch) -> None:
+    registry = Registry()
+    digest = registry.tag("1", registry.blobs.put_image([b"layer"], {}))
+    with registry.serving() as address:
+        image = f"{address}/shop/web:1"
+        assert [asyncio.run(asking.ask(image)) for _ in range(2)] == [digest, digest]
+        assert len(registry.asked) == 1
+        assert asyncio.run(asking.ask(f"{address}/shop/web:2")) == ""
+        monkeypatch.setenv(SWITCH, "never")
+        assert asyncio.run(asking.ask(f"{address}/shop/web:3")) == ""
+        assert len(registry.asked) == 2
+
+
+def test_a_registry_that_is_away_is_left_alone(asking: TagAsking) -> None:
+    address = f"127.0.0.1:{free_port()}"
+    assert asyncio.run(asking.ask(f"{address}/web:1")) == ""
+    assert list(asking._away) == [address]

@@ -1,0 +1,53 @@
+"""The list of services is what each of them is now, however much of it was made before."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+from typing import Any
+
+import msgspec
+from stackd.docker_api.request import Asked
+from stackd.docker_api.service_cache import ServiceList
+from stackd.docker_api.services import service_body
+from stackd.engine.admit.inputs import ScaleService
+from stackd.spec.stack import ContainerSpec, NetworkAttachment, NetworkSpec, ServiceSettings, ServiceSpec, StackSpec, TaskSpec
+
+from control_builders import ANN, LiveManager
+
+
+def a_stack(image: str) -> StackSpec:
+    task = TaskSpec(container=ContainerSpec(image=image, env=("KEY=secret",)), networks=(NetworkAttachment(network="shop_in"),))
+    names = ("web", "api")
+    services = tuple(ServiceSpec(name=name, task=task, settings=ServiceSettings(replicas=2)) for name in names)
+    return StackSpec(name="shop", services=services, networks=(NetworkSpec(name="shop_in"),))
+
+
+def test_a_list_holds_what_each_service_is_by_itself() -> None:
+    questions = [{}, {"status": "1"}, {"insertDefaults": "true", "status": "true"}, {"filters": '{"name":["shop_web"]}'}]
+
+    async def story() -> None:
+        async with LiveManager().running() as manager:
+            listed = ServiceList()
+
+            def check() -> list[Any]:
+                view = manager.view
+                for query in questions * 2:
+                    for sees in (True, False):
+                        asked = Asked(path=("services",), query=query, sees_values=sees)
+                        told = json.loads(msgspec.json.encode(listed.answer(view, asked)))
+                        wanted = [service_body(view, view.services[one["ID"]], asked) for one in told]
+                        assert told == json.loads(msgspec.json.encode(wanted))
+                        assert len(told) == (1 if "filters" in query else len(view.services))
+                return told
+
+            for image in ("a:1", "a:2"):
+                await manager.apply(a_stack(image))
+                check()
+                await manager.settle()
+                check()
+            await manager.submit(ScaleService(name="shop_web", replicas=5, principal=ANN.principal))
+            (web,) = check()
+            assert web["Spec"]["Mode"]["Replicated"]["Replicas"] == 5
+
+    asyncio.run(story())

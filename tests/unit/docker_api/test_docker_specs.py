@@ -1,0 +1,218 @@
+"""A service's spec as Docker's JSON and back, and what an update makes of one that says more than this JSON can."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import msgspec
+import pytest
+from stackd.base.errors import StackdError
+from stackd.docker_api.spec_from_json import Wanted, wanted_network, wanted_service
+from stackd.docker_api.spec_merge import merged
+from stackd.docker_api.spec_to_json import service_spec
+from stackd.docker_api.validation import nonsense_in
+from stackd.engine.state.store import Store
+from stackd.http.messages import HttpError
+from stackd.spec.stack import CONTAINER, ContainerSpec, Device, Mount, MountType, Pool, TaskSpec
+
+VIEW = Store().view
+
+WEB: dict[str, Any] = {
+    "Name": "shop_web",
+    "Labels": {"com.docker.stack.namespace": "shop", "tier": "front"},
+    "TaskTemplate": {
+        "ContainerSpec": {
+            "Image": "busybox:1",
+            "Labels": {"c": "1"},
+            "Command": ["/bin/sh"],
+            "Args": ["-c", "sleep 9"],
+            "Hostname": "h",
+            "Env": ["B=2", "A=1"],
+            "Dir": "/srv",
+            "User": "33",
+            "Groups": ["44"],
+            "Privileges": {
+                "CredentialSpec": None,
+                "SELinuxContext": {"Disable": False, "User": "u", "Role": "", "Type": "t", "Level": ""},
+                "Seccomp": {"Mode": "custom", "Profile": "e30="},
+                "AppArmor": {"Mode": "disabled"},
+                "NoNewPrivileges": True,
+            },
+            "Init": True,
+            "StopSignal": "SIGINT",
+            "TTY": True,
+            "OpenStdin": True,
+            "ReadOnly": True,
+            "Mounts": [
+                {"Type": "bind", "Source": "/a", "Target": "/b", "ReadOnly": True, "BindOptions": {"Propagation": "rslave"}},
+                {"Type": "volume", "Source": "v", "Target": "/v", "VolumeOptions": {"NoCopy": True, "Labels": {"l": "1"}}},
+                {"Type": "tmpfs", "Target": "/t", "TmpfsOptions": {"SizeBytes": 1024, "Mode": 448}},
+            ],
+            "StopGracePeriod": 1_000_000_000,
+            "Healthcheck": {"Test": ["CMD", "true"], "Interval": 5_000_000_000, "Retries": 2},
+            "Hosts": ["10.0.0.1 db"],
+            "DNSConfig": {"Nameservers": ["10.0.0.2"], "Search": ["lan"], "Options": ["ndots:1"]},
+            "Isolation": "default",
+            "Sysctls": {"net.core.somaxconn": "1024"},
+            "CapabilityAdd": ["CAP_NET_ADMIN"],
+            "CapabilityDrop": ["CAP_CHOWN"],
+            "Ulimits": [{"Name": "nofile", "Hard": 20, "Soft": 10}],
+            "OomScoreAdj": 5,
+        },
+        "Resources": {
+            "Limits": {"NanoCPUs": 500_000_000, "MemoryBytes": 1_048_576, "Pids": 10},
+            "Reservations": {"GenericResources": [{"DiscreteResourceSpec": {"Kind": "gpu", "Value": 1}}]},
+        },
+        "RestartPolicy": {"Condition": "on-failure", "Delay": 1, "MaxAttempts": 3, "Window": 7},
+        "Placement": {
+            "Constraints": ["node.role==worker"],
+            "Preferences": [{"Spread": {"SpreadDescriptor": "node.labels.zone"}}],
+            "MaxReplicas": 2,
+            "Platforms": [{"Architecture": "arm64", "OS": "linux"}],
+        },
+        "Networks": [{"Target": "host", "Aliases": ["w"]}],
+        "LogDriver": {"Name": "json-file", "Options": {"max-size": "1m"}},
+        "ForceUpdate": 4,
+        "Runtime": "container",
+    },
+    "Networks": [{"Target": "host", "Aliases": ["w"]}],
+    "Mode": {"Replicated": {"Replicas": 3}},
+    "UpdateConfig": {
+        "Parallelism": 2,
+        "Delay": 5,
+        "FailureAction": "rollback",
+        "Monitor": 6,
+        "MaxFailureRatio": 0.5,
+        "Order": "start-first",
+    },
+    "EndpointSpec": {
+        "Mode": "dnsrr",
+        "Ports": [{"Protocol": "udp", "TargetPort": 53, "PublishedPort": 5353, "PublishMode": "host"}],
+    },
+}
+
+
+def shown(wanted: Wanted, *, defaults: bool = False) -> dict[str, Any]:
+    return service_spec(VIEW, wanted.name, wanted.stack, wanted.spec, wanted.settings, defaults=defaults)
+
+
+def with_container(**fields: Any) -> dict[str, Any]:
+    container = {"Image": "busybox:1", **fields}
+    return {"Name": "web", "TaskTemplate": {"ContainerSpec": container}}
+
+
+def test_everything_that_the_json_says_comes_back() -> None:
+    assert shown(wanted_service(VIEW, WEB)) == WEB
+
+
+@pytest.mark.parametrize(
+    "mode",
+    [
+        {"Global": {}},
+        {"GlobalJob": {}},
+        {"ReplicatedJob": {"MaxConcurrent": 1, "TotalCompletions": 4}},
+        {"ReplicatedJob": {"MaxConcurrent": 4, "TotalCompletions": 4}},
+    ],
+)
+def test_modes_come_back(mode: dict[str, Any]) -> None:
+    assert shown(wanted_service(VIEW, {**WEB, "Mode": mode}))["Mode"] == mode
+
+
+def test_networks_may_stand_in_either_place() -> None:
+    def joined(told: dict[str, Any]) -> list[str]:
+        return [one.network for one in wanted_service(VIEW, told).spec.networks]
+
+    old = {**with_container(), "Networks": [{"Target": "host"}]}
+    assert joined(old) == ["host"]
+    for networks, found in ((None, ["host"]), ([], []), ([{"Target": "bridge"}], ["bridge"])):
+        assert joined({**old, "TaskTemplate": {**old["TaskTemplate"], "Networks": networks}}) == found
+
+
+def test_what_can_only_fail_is_named() -> None:
+    health = {"Test": ["CMD", "x"], "Interval": 5}
+    twice = [{"Type": "volume", "Target": "/a"}, {"Type": "tmpfs", "Target": "/a"}]
+    told = with_container(Mounts=twice, Healthcheck=health)
+    told["TaskTemplate"]["Resources"] = {"Limits": {"NanoCPUs": 1, "MemoryBytes": 1024}}
+    ports = [{"TargetPort": target, "PublishedPort": 80} for target in (1, 2)]
+    found = nonsense_in(wanted_service(VIEW, {**told, "EndpointSpec": {"Ports": ports}}).spec)
+    assert [sentence.partition(":")[0] for sentence in found] == [
+        "duplicate published ports provided",
+        "duplicate mount point",
+        "invalid cpu value 1e-09",
+        "invalid memory value 1024",
+        "Interval in HealthConfig cannot be less than 1ms",
+    ]
+    assert nonsense_in(wanted_service(VIEW, with_container()).spec) == ()
+
+
+def test_names_of_fields_may_have_any_case() -> None:
+    told = {**with_container(env=["A=1"], Labels={"Key": "Value"}), "mode": {"replicated": {"replicas": 3}}}
+    wanted = wanted_service(VIEW, told)
+    assert (wanted.settings.replicas, wanted.spec.container.env) == (3, ("A=1",))
+    assert wanted.spec.container.labels == (("Key", "Value"),)
+
+
+def test_what_is_left_out_means_what_is_usual() -> None:
+    wanted = wanted_service(VIEW, with_container(Env=None))
+    assert wanted_service(VIEW, shown(wanted, defaults=True)) == wanted
+    assert (wanted.settings.replicas, wanted.spec) == (
+        1,
+        TaskSpec(container=ContainerSpec(image="busybox:1"), executor=CONTAINER),
+    )
+
+
+@pytest.mark.parametrize(
+    "told",
+    [
+        {},
+        with_container(Image="Not An Image"),
+        with_container(Image=7),
+        with_container(Mounts=[{"Type": "bind", "Source": "a", "Target": "/a"}]),
+        with_container(Mounts=[{"Type": "floppy", "Target": "/a"}]),
+        with_container(Secrets=[{"SecretID": "x", "SecretName": "x", "File": {"Name": "x"}}]),
+        with_container(Privileges={"Seccomp": {"Mode": "loose"}}),
+        with_container(Privileges={"AppArmor": {"Mode": "loose"}}),
+        {**WEB, "Mode": {"Global": {}, "Replicated": {"Replicas": 1}}},
+        {**WEB, "Name": "no name"},
+        {**WEB, "Mode": {"Replicated": {"Replicas": -1}}},
+        {**WEB, "EndpointSpec": {"Ports": [{"TargetPort": 70000}]}},
+        {**WEB, "UpdateConfig": {"Order": "sideways"}},
+        {**WEB, "TaskTemplate": {**WEB["TaskTemplate"], "Placement": {"Constraints": ["node.role"]}}},
+        {**WEB, "TaskTemplate": {**WEB["TaskTemplate"], "Networks": [{"Target": "nowhere"}]}},
+    ],
+)
+def test_what_nobody_can_mean_is_refused(told: dict[str, Any]) -> None:
+    with pytest.raises((HttpError, StackdError)):
+        wanted_service(VIEW, told)
+
+
+def test_an_update_keeps_what_the_json_has_no_word_for() -> None:
+    web = wanted_service(VIEW, WEB)
+    mounts = (msgspec.structs.replace(web.spec.container.mounts[0], content="abc"), *web.spec.container.mounts[1:])
+    container = msgspec.structs.replace(web.spec.container, devices=(Device(source="/dev/fuse", target="/f"),), mounts=mounts)
+    stored = msgspec.structs.replace(web.spec, container=container, fence=True)
+    before = wanted_service(VIEW, service_spec(VIEW, "shop_web", "shop", stored, web.settings)).spec
+    more = Mount(type=MountType.TMPFS, target="/more")
+    sent = msgspec.structs.replace(
+        before, container=msgspec.structs.replace(before.container, image="busybox:2", mounts=(*before.container.mounts, more))
+    )
+    changed = merged(stored, before, sent)
+    assert changed == msgspec.structs.replace(
+        stored, container=msgspec.structs.replace(container, image="busybox:2", mounts=(*mounts, more))
+    )
+    assert merged(stored, before, before) is stored
+
+
+def test_a_network_has_its_pools_and_its_stack() -> None:
+    told = {
+        "Name": "shop_front",
+        "Driver": "overlay",
+        "Attachable": True,
+        "IPAM": {"Driver": "default", "Config": [{"Subnet": "10.9.0.0/24", "Gateway": "10.9.0.1"}]},
+        "Labels": {"com.docker.stack.namespace": "shop", "a": "b"},
+    }
+    spec, stack = wanted_network(told)
+    assert (stack, spec.labels, spec.attachable) == ("shop", (("a", "b"),), True)
+    assert spec.pools == (Pool(subnet="10.9.0.0/24", gateway="10.9.0.1"),)
+    with pytest.raises(HttpError):
+        wanted_network({**told, "Ingress": True})

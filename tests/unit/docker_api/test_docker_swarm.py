@@ -1,0 +1,85 @@
+"""What a client sends for the swarm as a whole, as the change that it means."""
+
+from __future__ import annotations
+
+import json
+from typing import Any
+
+import pytest
+from stackd.docker_api.swarm import (
+    NEW,
+    InitRequest,
+    JoinRequest,
+    SwarmChange,
+    check_data_path,
+    check_version,
+    swarm_change,
+    without_effect,
+)
+from stackd.http.messages import HttpError
+
+SHOWN = {**NEW, "EncryptionConfig": {"AutoLockManagers": True}}
+
+
+@pytest.mark.parametrize(
+    ("told", "change"),
+    [
+        (SHOWN, SwarmChange()),
+        (None, SwarmChange()),
+        ({"Name": "default", "Labels": None, "Raft": {"ElectionTick": 0}, "CAConfig": {}}, SwarmChange()),
+        ({"Orchestration": {"TaskHistoryRetentionLimit": 3}}, SwarmChange(history=3)),
+        ({"EncryptionConfig": {"AutoLockManagers": False}}, SwarmChange(autolock=False)),
+        ({"CAConfig": {"NodeCertExpiry": 7200 * 10**9}}, SwarmChange(certificate_life_ns=7200 * 10**9)),
+        ({"CAConfig": {"ForceRotate": 1, "SigningCACert": "x"}}, SwarmChange(new_root=1, root="x")),
+    ],
+)
+def test_only_what_differs_is_changed(told: Any, change: SwarmChange) -> None:
+    assert swarm_change(SHOWN, told) == change
+
+
+@pytest.mark.parametrize(
+    ("told", "says"),
+    [
+        ({"CAConfig": {"ExternalCAs": [{"URL": "https://ca.test"}]}}, "leave --external-ca out"),
+        ({"Dispatcher": {"HeartbeatPeriod": -9}}, "can't be negative"),
+        ({"Raft": {"SnapshotInterval": "often"}}, "has to be a number"),
+        ({"Labels": ["a"]}, "JSON object of texts"),
+        ({"Name": "other"}, "must be named"),
+        ({"Orchestration": {"TaskHistoryRetentionLimit": "many"}}, "invalid settings"),
+        (["a"], "JSON object"),
+    ],
+)
+def test_what_there_is_no_setting_for_is_refused(told: Any, says: str) -> None:
+    with pytest.raises(HttpError, match=says) as refused:
+        swarm_change(SHOWN, told)
+    assert refused.value.status == 400
+
+
+def test_what_only_clients_know_is_kept_for_them() -> None:
+    def after(shown: Any, told: Any) -> Any:
+        return {**shown, **json.loads(swarm_change(shown, told).kept or "{}")}
+
+    raft, dispatcher = {"SnapshotInterval": 5000, "KeepOldSnapshots": 3}, {"HeartbeatPeriod": 9}
+    changed = after(SHOWN, {"Labels": {"a": "b"}, "Raft": raft, "Dispatcher": dispatcher})
+    assert (changed["Labels"], changed["Raft"]) == ({"a": "b"}, {**NEW["Raft"], **raft})
+    (warning,) = without_effect(changed)
+    assert warning.endswith("no effect here: Raft.SnapshotInterval, Raft.KeepOldSnapshots, Dispatcher.HeartbeatPeriod")
+    assert after(changed, {"Raft": {"SnapshotInterval": 0, "KeepOldSnapshots": 0}})["Raft"]["KeepOldSnapshots"] == 0
+    assert after(changed, {"Labels": {}})["Labels"] == {}
+    assert swarm_change(changed, changed) == SwarmChange()
+    assert without_effect(SHOWN) == []
+
+
+def test_packets_between_tasks_go_to_the_address_of_the_node() -> None:
+    check_data_path(InitRequest(advertise_addr="10.0.0.1:2377", data_path_addr="10.0.0.1"))
+    for given in (JoinRequest(data_path_addr="eth1"), InitRequest(data_path_port=4789)):
+        with pytest.raises(HttpError):
+            check_data_path(given)
+
+
+@pytest.mark.parametrize(("version", "status"), [("6", 500), ("", 400), ("x", 400)])
+def test_who_has_read_other_settings_is_told_so(version: str, status: int) -> None:
+    check_version({"Version": {"Index": 7}}, "7")
+    with pytest.raises(HttpError) as refused:
+        check_version({"Version": {"Index": 7}}, version)
+    assert refused.value.status == status

@@ -1,0 +1,79 @@
+"""Certificates are renewed when their authority suggests it, else when a third of their life is left."""
+
+from __future__ import annotations
+
+import json
+import ssl
+import threading
+from collections.abc import Iterator
+from datetime import UTC, datetime, timedelta
+from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+from pathlib import Path
+
+import pytest
+from cryptography import x509
+from cryptography.hazmat.primitives import hashes, serialization
+from cryptography.hazmat.primitives.asymmetric import ec
+from stackd.base.time import DAY, SECOND, Instant
+from stackd.ingress.acme import AcmeClient, AcmeError, name_of, new_key
+from stackd.manager.ingress.acme_orders import renewal_of
+from stackd.security import names
+
+BEGIN = datetime(2026, 1, 1, tzinfo=UTC)
+
+
+def a_chain(serial: int, signer: str) -> bytes:
+    key, nobody = ec.generate_private_key(ec.SECP256R1()), x509.Name([])
+    builder = x509.CertificateBuilder(nobody, nobody, key.public_key(), serial, BEGIN, BEGIN + timedelta(days=90))
+    found = builder.add_extension(x509.AuthorityKeyIdentifier(bytes.fromhex(signer), None, None), critical=False)
+    return found.sign(key, hashes.SHA256()).public_bytes(serialization.Encoding.PEM)
+
+
+CHAIN = a_chain(0x87654321, "69885B6B87464041E1B37B847BA0AE2CDE01C8D4")
+NAME = "aYhba4dGQEHhs3uEe6CuLN4ByNQ.AIdlQyE"
+"""The example of RFC 9773, 4.1."""
+
+
+class Authority(BaseHTTPRequestHandler):
+    def do_GET(self) -> None:
+        window = {"start": "2026-01-30T00:00:00Z", "end": "2026-02-01T00:00:00Z"}
+        place = f"https://localhost:{self.server.server_address[1]}/renewal"
+        answers = {"/dir": {"renewalInfo": place}, "/plain": {}, f"/renewal/{NAME}": {"suggestedWindow": window}}
+        self.send_response(200 if self.path in answers else 404)
+        self.end_headers()
+        self.wfile.write(json.dumps(answers.get(self.path)).encode())
+
+    def log_message(self, *_: object) -> None:
+        pass
+
+
+@pytest.fixture(scope="module")
+def authority(tmp_path_factory: pytest.TempPathFactory) -> Iterator[tuple[str, bytes]]:
+    """Its address, and whom to trust for it."""
+    now = Instant(int(datetime.now(UTC).timestamp()) * SECOND)
+    root, key = names.new_root("c", now)
+    file = Path(tmp_path_factory.mktemp("authority"), "pair.pem")
+    file.write_bytes(b"".join(names.issue(root, key, "localhost", now)))
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    context.load_cert_chain(file)
+    with ThreadingHTTPServer(("127.0.0.1", 0), Authority) as server:
+        server.socket = context.wrap_socket(server.socket, server_side=True)
+        threading.Thread(target=server.serve_forever, daemon=True).start()
+        yield f"https://localhost:{server.server_address[1]}", root
+        server.shutdown()
+
+
+def test_an_authority_is_asked_by_the_certificates_own_name(authority: tuple[str, bytes]) -> None:
+    place, root = authority
+    assert name_of(CHAIN) == NAME
+    begin, end = AcmeClient(f"{place}/dir", new_key(), roots=root).suggested(CHAIN) or (0, 0)
+    assert [datetime.fromtimestamp(one / SECOND, UTC).day for one in (begin, end)] == [30, 1]
+    assert AcmeClient(f"{place}/plain", new_key(), roots=root).suggested(CHAIN) is None
+    with pytest.raises(AcmeError, match="404"):
+        AcmeClient(f"{place}/dir", new_key(), roots=root).suggested(a_chain(5, "69"))
+
+
+@pytest.mark.parametrize(("days", "after"), [(90, 60), (45, 30), (6, 3)])
+def test_without_a_suggestion_it_goes_by_the_life_of_the_certificate(days: int, after: int) -> None:
+    begin = Instant(1_000 * DAY)
+    assert renewal_of(begin, Instant(begin + days * DAY)) == begin + after * DAY

@@ -1,0 +1,297 @@
+"""Who may call what: by certificate and by what the state says now."""
+
+from __future__ import annotations
+
+import asyncio
+from contextlib import AsyncExitStack
+
+import pytest
+from stackd.api.cluster import BECOME_MANAGER, CLUSTER_METHODS, JOIN_TOKEN, RENEW
+from stackd.api.content import CONTENT_METHODS
+from stackd.api.control.service import APPLY, DOWN, EVENTS, METHODS, STATUS
+from stackd.api.rpc.method import AnyMethod, Caller
+from stackd.api.transport.mtls import Peer
+from stackd.base.errors import Refused
+from stackd.base.ids import NodeId
+from stackd.base.records import encode
+from stackd.base.time import Instant
+from stackd.engine.state.model import Authority, Node, Row, User
+from stackd.engine.state.store import Store, Transaction
+from stackd.engine.state.values import Principal, PrincipalKind, Role, UserRole
+from stackd.engine.state.view import TABLE_OF
+from stackd.manager.auth.authorization import STREAMS_PER_PERSON, Access
+from stackd.security.identity import Identity, NodeIdentity, Presented, UserIdentity
+
+METHOD = {method.full_name: method for method in (*METHODS, *CLUSTER_METHODS, *CONTENT_METHODS)}
+
+WORKER = Node(id=NodeId("w1"), created_at=Instant(0))
+MANAGER = Node(id=NodeId("m1"), created_at=Instant(0), role=Role.MANAGER)
+ANN = User(name="ann", role=UserRole.DEPLOYER, created_at=Instant(0))
+
+PEOPLE = (("vic", UserRole.VIEWER), ("ada", UserRole.ADMIN))
+
+
+class State:
+    def __init__(self) -> None:
+        self.store = Store()
+        self.access = Access(lambda: self.store.view)
+        authority = Authority(cluster="c1", root_pem=b"", issuer="k", sealed_key=b"", sealed_secrets=b"", created_at=Instant(0))
+        self.write(authority, WORKER, MANAGER, ANN)
+
+    def write(self, *rows: Row, delete: tuple[Row, ...] = ()) -> None:
+        deletes = tuple((TABLE_OF[type(row)], row.key) for row in delete)
+        entry = encode(Transaction(now=Instant(1), puts=rows, deletes=deletes))
+        self.access.notice(self.store.apply(self.store.index + 1, entry))
+
+    def caller(self, peer: Peer, method: AnyMethod, named: Caller | None = None) -> Caller:
+        """Who calls, if that is allowed."""
+        caller = self.access.identify(peer, named)
+        self.access.check(caller, method)
+        return caller
+
+    def allows(self, peer: Peer, method: AnyMethod, named: Caller | None = None) -> bool:
+        try:
+            self.caller(peer, method, named)
+        except Refused as refusal:
+            return refusal.code != "api.access.denied"
+        return True
+
+
+def a_peer(identity: Identity) -> Peer:
+    return Peer(Presented(identity, serial=1, not_before=Instant(0), not_after=Instant(9), issuer_key="k"), "10.0.0.1")
+
+
+def node(name: str, role: Role, cluster: str = "c1") -> Peer:
+    return a_peer(NodeIdentity(NodeId(name), role, cluster))
+
+
+def user(name: str, role: UserRole, cluster: str = "c1") -> Peer:
+    return a_peer(UserIdentity(name, role, cluster))
+
+
+def called_by(kind: PrincipalKind, name: str) -> Caller:
+    return Caller(principal=Principal(kind=kind, name=name))
+
+
+def named_by(peer: Peer) -> Caller:
+    """Whom another manager names when this one has called it."""
+    identity = peer.presented.identity
+    if isinstance(identity, NodeIdentity):
+        return called_by(PrincipalKind.NODE, identity.node_id)
+    return called_by(PrincipalKind.CERTIFICATE, identity.name)
+
+
+VIEWER = """
+    Control: Version Status Plan Events Stacks Services Watch Tasks Inspect Nodes Networks NetworkNodes Volumes Configs Secrets
+    Control: InspectConfig Logs History FileKeys Sources Diff Registries PushedImages ReadDocker
+    Control: FollowDocker Who Why Picture BackupTargets Snapshots NetworkKeys
+    Control: NamesRoot
+    Cluster: Info
+"""
+DEPLOYER = f"""{VIEWER}
+    Control: Apply Sync Scale Update Rollback RemoveService RemoveStack ReleaseVolume RemoveVolume CreateNetwork CreateConfig
+    Control: CreateSecret RemoveObject UpdateContent SuspendSource ResumeSource ApproveSource GoBack Pause
+    Control: PushImages UnpushImage TryNews WriteDocker BackUpVolume RestoreVolume MoveVolume
+    Content: Send
+"""
+ADMIN = f"""{DEPLOYER}
+    Control: UpdateCluster Down AddFileKey OpenFileKey PutSource RemoveSource LogIn LogOut Exec ExecInput
+    Control: AddBackupTarget RemoveBackupTarget RenewNetworkKeys Swarm
+    Cluster: JoinToken RotateToken UpdateNode RemoveNode ChangeCertificates RotateRoot SetAutolock UnlockKey IssueUser Users
+    Cluster: RemoveUser Backup
+"""
+A_WORKER = """
+    Cluster: Renew Leave AttachContainer DetachContainer
+    Content: Fetch
+"""
+A_MANAGER = f"""{A_WORKER}
+    Cluster: BecomeManager MoveManager NameSource
+    Content: Hold
+"""
+CALLERS = {
+    "viewer": (user("vic", UserRole.VIEWER), VIEWER),
+    "deployer": (user("ann", UserRole.DEPLOYER), DEPLOYER),
+    "admin": (user("ada", UserRole.ADMIN), ADMIN),
+    "worker": (node("w1", Role.WORKER), A_WORKER),
+    "manager": (node("m1", Role.MANAGER), A_MANAGER),
+    "removed user": (user("gone", UserRole.ADMIN), ""),
+    "removed node": (node("gone", Role.MANAGER), ""),
+}
+
+
+def calls(table: str) -> set[str]:
+    lines = (line.split(": ") for line in table.strip().splitlines() if line.strip())
+    return {f"{service.strip()}.{name}" for service, names in lines for name in names.split()}
+
+
+@pytest.mark.parametrize("who", CALLERS)
+@pytest.mark.parametrize("door", ["this manager", "another manager"])
+def test_each_role_may_make_its_own_calls_and_every_other_one_is_refused_and_logged(
+    who: str, door: str, caplog: pytest.LogCaptureFixture
+) -> None:
+    state, (peer, allowed) = State(), CALLERS[who]
+    state.write(*(User(name=name, role=role, created_at=Instant(0)) for name, role in PEOPLE))
+    named = None
+    if door == "another manager":
+        peer, named = node("m1", Role.MANAGER), named_by(peer)
+    assert {name for name, method in METHOD.items() if state.allows(peer, method, named)} == calls(allowed)
+    refused = [record.getMessage() for record in caplog.records]
+    assert len(refused) == len(METHOD) - len(calls(allowed))
+    name = (named or state.access.identify(peer)).principal
+    assert all(f"who={name} from=10.0.0.1" in line for line in refused)
+
+
+def test_nodes_call_only_what_is_for_nodes_of_their_role() -> None:
+    state = State()
+    allowed = {
+        (name, method.name)
+        for name, peer in (("worker", node("w1", Role.WORKER)), ("manager", node("m1", Role.MANAGER)))
+        for method in METHOD.values()
+        if state.allows(peer, method)
+    }
+    assert allowed == {
+        ("worker", "Renew"),
+        ("worker", "Leave"),
+        ("worker", "AttachContainer"),
+        ("worker", "DetachContainer"),
+        ("worker", "Fetch"),
+        ("manager", "Renew"),
+        ("manager", "Leave"),
+        ("manager", "AttachContainer"),
+        ("manager", "DetachContainer"),
+        ("manager", "Fetch"),
+        ("manager", "Hold"),
+        ("manager", "BecomeManager"),
+        ("manager", "MoveManager"),
+        ("manager", "NameSource"),
+    }
+
+
+def test_a_role_counts_only_if_state_and_certificate_both_give_it() -> None:
+    state = State()
+    assert not state.allows(node("w1", Role.MANAGER), BECOME_MANAGER)
+    assert not state.allows(node("m1", Role.WORKER), BECOME_MANAGER)
+
+
+def test_whoever_is_no_member_or_of_another_cluster_is_refused() -> None:
+    state = State()
+    assert not state.allows(node("stranger", Role.WORKER), RENEW)
+    assert not state.allows(node("w1", Role.WORKER, "c2"), RENEW)
+    assert not state.allows(user("ann", UserRole.DEPLOYER, "c2"), STATUS)
+    assert not state.allows(user("stranger", UserRole.ADMIN), STATUS)
+
+
+def test_a_person_may_do_what_record_and_certificate_both_reach() -> None:
+    state = State()
+    for certificate, reached in (
+        (UserRole.VIEWER, [STATUS]),
+        (UserRole.DEPLOYER, [STATUS, APPLY]),
+        (UserRole.ADMIN, [STATUS, APPLY]),  # the record makes her a deployer
+    ):
+        peer = user("ann", certificate)
+        assert [method for method in (STATUS, APPLY, DOWN, JOIN_TOKEN) if state.allows(peer, method)] == reached
+    assert not state.allows(user("ann", UserRole.ADMIN), RENEW)
+
+
+def test_a_caller_reaches_as_far_as_certificate_and_record_both_do_also_through_another_manager() -> None:
+    state, manager = State(), node("m1", Role.MANAGER)
+    for certificate, role in ((UserRole.VIEWER, UserRole.VIEWER), (UserRole.ADMIN, UserRole.DEPLOYER)):
+        caller = state.caller(user("ann", certificate), STATUS)
+        assert caller.role is role
+        assert state.caller(manager, STATUS, caller).role is role
+    of_an_older_manager = called_by(PrincipalKind.CERTIFICATE, "ann")
+    assert state.caller(manager, STATUS, of_an_older_manager).role is UserRole.DEPLOYER
+    assert state.caller(manager, STATUS, called_by(PrincipalKind.LOCAL_USER, "0")).role is UserRole.ADMIN
+
+
+def test_the_caller_is_named_by_the_certificate() -> None:
+    state = State()
+    assert str(state.caller(user("ann", UserRole.VIEWER), STATUS).principal) == "certificate:ann"
+    assert str(state.caller(node("w1", Role.WORKER), RENEW).principal) == "node:w1"
+
+
+def test_a_manager_calls_for_others_with_their_rights_and_nobody_else_does() -> None:
+    state, manager = State(), node("m1", Role.MANAGER)
+    ann = called_by(PrincipalKind.CERTIFICATE, "ann")
+    assert state.allows(manager, APPLY, ann)
+    assert not state.allows(manager, JOIN_TOKEN, ann)
+    assert not state.allows(node("w1", Role.WORKER), APPLY, ann)
+    assert not state.allows(node("w1", Role.MANAGER), APPLY, ann)
+    assert not state.allows(user("ann", UserRole.ADMIN), STATUS, ann)
+    assert state.allows(manager, JOIN_TOKEN, called_by(PrincipalKind.LOCAL_USER, "0"))
+    assert state.allows(manager, RENEW, called_by(PrincipalKind.NODE, "w1"))
+    assert not state.allows(manager, RENEW, called_by(PrincipalKind.NODE, "stranger"))
+    assert not state.allows(manager, APPLY, called_by(PrincipalKind.SYSTEM, "stackd"))
+    assert not state.allows(manager, APPLY, called_by(PrincipalKind.SOURCE, "main"))
+
+
+def test_a_demoted_manager_calls_for_nobody_any_more() -> None:
+    state = State()
+    state.write(Node(id=MANAGER.id, created_at=Instant(0), role=Role.WORKER))
+    assert not state.allows(node("m1", Role.MANAGER), APPLY, called_by(PrincipalKind.LOCAL_USER, "0"))
+
+
+def test_an_agent_opens_a_stream_as_the_node_of_its_certificate() -> None:
+    state = State()
+    assert state.access.agent(node("w1", Role.WORKER)) == "w1"
+    for peer in (node("stranger", Role.WORKER), user("ann", UserRole.ADMIN)):
+        with pytest.raises(Refused):
+            state.access.agent(peer)
+
+
+async def _stream(state: State, caller: Caller, method: AnyMethod) -> str:
+    try:
+        async with state.access.scope(caller, method):
+            await asyncio.Event().wait()
+    except Refused as refusal:
+        return refusal.code
+    return ""
+
+
+def test_streams_of_who_has_lost_the_right_are_cut_and_others_go_on() -> None:
+    state = State()
+
+    async def story() -> None:
+        ann = asyncio.create_task(_stream(state, called_by(PrincipalKind.CERTIFICATE, "ann"), APPLY))
+        other = asyncio.create_task(_stream(state, called_by(PrincipalKind.LOCAL_USER, "0"), APPLY))
+        await asyncio.sleep(0)
+        state.write(User(name="ann", role=UserRole.VIEWER, created_at=Instant(0)))
+        assert await ann == "api.access.denied"
+        state.write(delete=(ANN,))
+        await asyncio.sleep(0)
+        assert not other.done()
+        other.cancel()
+
+    asyncio.run(story())
+
+
+def test_whoever_goes_by_himself_was_not_cut_off() -> None:
+    state = State()
+
+    async def story() -> None:
+        with pytest.raises(TimeoutError):
+            async with state.access.scope(called_by(PrincipalKind.LOCAL_USER, "0"), STATUS):
+                raise TimeoutError("of the stream's own")
+
+    asyncio.run(story())
+
+
+def test_a_user_has_no_more_than_64_streams_and_other_people_and_nodes_notice_nothing(caplog: pytest.LogCaptureFixture) -> None:
+    async def main() -> None:
+        state = State()
+        state.write(User(name="bob", role=UserRole.VIEWER, created_at=Instant(0)))
+        ann, bob = user("ann", UserRole.DEPLOYER), user("bob", UserRole.VIEWER)
+        async with AsyncExitStack() as open_streams:
+            for _ in range(STREAMS_PER_PERSON):
+                await open_streams.enter_async_context(state.access.scope(state.caller(ann, EVENTS), EVENTS))
+            with pytest.raises(Refused) as refused:
+                await open_streams.enter_async_context(state.access.scope(state.caller(ann, EVENTS), EVENTS))
+            assert refused.value.code == "api.streams.too_many"
+            assert state.allows(ann, STATUS)
+            await open_streams.enter_async_context(state.access.scope(state.caller(bob, EVENTS), EVENTS))
+            assert state.access.agent(node("w1", Role.WORKER)) == "w1"
+        async with state.access.scope(state.caller(ann, EVENTS), EVENTS):
+            pass
+
+    asyncio.run(main())
+    assert "who=certificate:ann from=10.0.0.1 method=Events" in caplog.text

@@ -1,0 +1,43 @@
+"""The leader lets the state use what all managers can read, as soon as consensus says so."""
+
+from __future__ import annotations
+
+import asyncio
+
+from stackd.base.ids import NodeId
+from stackd.base.levels import FEATURE_LEVEL
+from stackd.engine.admit.inputs import Input, Reply
+from stackd.manager.cluster.role_manager import RoleManager
+from stackd.manager.core.peers import Managers
+from stackd.raft.consensus import Member
+
+from engine_builders import ToyCluster
+
+
+class Agreed:
+    """Consensus among one, as far as its members and their level go."""
+
+    known_leader = "manager1"
+
+    def __init__(self) -> None:
+        self.level = 1
+
+    def feature_level(self) -> int:
+        return self.level
+
+    async def members(self) -> tuple[Member, ...]:
+        return (Member(node="manager1", address="", is_voter=True, is_leader=True, is_connected=True),)
+
+
+def test_the_state_follows_the_level_of_consensus() -> None:
+    cluster, consensus = ToyCluster(level=1), Agreed()
+
+    async def submit(command: Input) -> Reply:
+        return cluster.submit(command)
+
+    roles = RoleManager(lambda: cluster.view, submit, consensus, Managers(NodeId("manager1"), consensus))
+    asyncio.run(roles.look())
+    assert cluster.view.cluster.feature_level == 1
+    consensus.level = FEATURE_LEVEL
+    asyncio.run(roles.look())
+    assert cluster.view.cluster.feature_level == FEATURE_LEVEL

@@ -1,0 +1,148 @@
+"""Services that Docker's clients make and change, on a live manager in virtual time."""
+
+from __future__ import annotations
+
+import json
+from typing import Any
+
+from stackd.api.control.docker_api import FOLLOW_DOCKER, READ_DOCKER, WRITE_DOCKER, DockerRequest
+from stackd.base.errors import StackdError
+from stackd.docker_api.errors import http_error
+from stackd.engine.check import check_state
+from stackd.spec.stack import ContainerSpec, ServiceSpec, StackSpec, TaskSpec
+
+from control_builders import ANN, LiveManager, play
+
+SHOP = StackSpec(
+    name="shop", services=(ServiceSpec(name="web", task=TaskSpec(container=ContainerSpec(image="a:1"), fence=True)),)
+)
+
+
+async def asked(live: LiveManager, method: str, path: str, told: Any = None, **query: str) -> tuple[int, Any]:
+    call = READ_DOCKER if method == "GET" else WRITE_DOCKER
+    body = json.dumps(told).encode() if told is not None else b""
+    request = DockerRequest(method=method, path=tuple(path.split("/")), query=query, body=body)
+    try:
+        answer = await live.calls.call(call, request, ANN)
+    except StackdError as error:
+        return http_error(error).status, {"message": http_error(error).text}
+    return answer.status, json.loads(answer.body or b"null")
+
+
+async def updated(live: LiveManager, name: str, **container: Any) -> tuple[int, Any]:
+    """Do as `docker service update` does: everything comes back, with something of the container changed."""
+    _, service = await asked(live, "GET", f"services/{name}", insertDefaults="true")
+    spec = service["Spec"]
+    spec["TaskTemplate"]["ContainerSpec"] |= container
+    return await asked(live, "POST", f"services/{service['ID']}/update", spec, version=str(service["Version"]["Index"]))
+
+
+def test_an_update_without_a_change_replaces_no_task_and_another_one_only_what_it_says() -> None:
+    async def story(live: LiveManager) -> None:
+        await live.apply(SHOP)
+        await live.settle()
+        before = live.service()
+        assert await updated(live, "shop_web") == (200, {"Warnings": None})
+        assert live.service() == before
+        assert (await updated(live, "shop_web", Image="a:2"))[0] == 200
+        spec = live.view.specs[live.service().spec].spec
+        assert (spec.container.image, spec.fence) == ("a:2", True)
+
+    play(story)
+
+
+def test_an_update_may_say_that_it_is_no_rollback_as_dockers_client_29_does() -> None:
+    async def story(live: LiveManager) -> None:
+        await live.apply(SHOP)
+        _, told = await asked(live, "GET", "services/shop_web")
+        told["Spec"]["TaskTemplate"]["ContainerSpec"]["Image"] = "a:2"
+        update = ("POST", "services/shop_web/update", told["Spec"])
+        version = str(told["Version"]["Index"])
+        assert (await asked(live, *update, version=version, rollback="next"))[0] == 400
+        assert (await asked(live, *update, version=version, rollback="none"))[0] == 200
+        assert live.view.specs[live.service().spec].spec.container.image == "a:2"
+
+    play(story)
+
+
+def test_a_service_without_a_stack_lives_and_goes() -> None:
+    async def story(live: LiveManager) -> None:
+        told = {"Name": "hello", "TaskTemplate": {"ContainerSpec": {"Image": "a:1"}}, "Mode": {"Replicated": {"Replicas": 2}}}
+        status, made = await asked(live, "POST", "services/create", told)
+        assert (status, live.service("hello").id) == (201, made["ID"])
+        assert (await asked(live, "POST", "services/create", told))[0] == 409
+        await live.until(lambda: live.running_tasks("hello") == 2)
+        assert check_state(live.view) == []
+        stale = await asked(live, "POST", "services/hello/update", told, version="1")
+        assert stale == (500, {"message": "rpc error: code = Unknown desc = update out of sequence"})
+        assert await asked(live, "DELETE", "services/hello") == (200, None)
+        assert await asked(live, "GET", "services") == (200, [])
+        await live.until(lambda: not live.view.services)
+
+    play(story)
+
+
+def test_a_job_desires_as_many_tasks_as_may_run_at_once() -> None:
+    async def story(live: LiveManager) -> None:
+        mode = {"ReplicatedJob": {"MaxConcurrent": 2, "TotalCompletions": 5}}
+        told = {"Name": "work", "TaskTemplate": {"ContainerSpec": {"Image": "a:1"}}, "Mode": mode}
+        assert (await asked(live, "POST", "services/create", told))[0] == 201
+        await live.until(lambda: live.running_tasks("work") == 2)
+        _, (listed,) = await asked(live, "GET", "services", status="true")
+        assert listed["ServiceStatus"] == {"RunningTasks": 2, "DesiredTasks": 2, "CompletedTasks": 0}
+
+    play(story)
+
+
+def test_the_counter_of_forced_updates_is_the_clients() -> None:
+    async def story(live: LiveManager) -> None:
+        await live.apply(SHOP)
+        for wanted in (1, 7):
+            _, told = await asked(live, "GET", "services/shop_web")
+            told["Spec"]["TaskTemplate"]["ForceUpdate"] = wanted
+            version = str(told["Version"]["Index"])
+            assert (await asked(live, "POST", "services/shop_web/update", told["Spec"], version=version))[0] == 200
+            _, after = await asked(live, "GET", "services/shop_web")
+            assert after["Spec"]["TaskTemplate"]["ForceUpdate"] == wanted
+
+    play(story)
+
+
+def test_what_a_source_owns_is_refused_with_the_file_to_edit() -> None:
+    async def story(live: LiveManager) -> None:
+        await live.deploy_from_source(SHOP)
+        status, said = await updated(live, "shop_web", Image="a:2")
+        assert status == 403
+        assert said["message"].endswith("edit shop.yaml there")
+        spec = {"Name": "shop_more", "Labels": {"com.docker.stack.namespace": "shop"}}
+        for path, told in (
+            ("services/create", {**spec, "TaskTemplate": {"ContainerSpec": {"Image": "a"}}}),
+            ("networks/create", {**spec, "Driver": "overlay"}),
+            ("configs/create", {**spec, "Data": "eA=="}),
+        ):
+            assert (await asked(live, "POST", path, told))[0] == 403
+        assert (await asked(live, "DELETE", "services/shop_web"))[0] == 403
+
+    play(story)
+
+
+def test_events_name_what_has_changed() -> None:
+    async def events(live: LiveManager, **filters: list[str]) -> list[dict[str, Any]]:
+        query = {"since": "1", "filters": json.dumps(filters)}
+        request = DockerRequest(method="GET", path=("events",), query=query, seconds=0)
+        return [json.loads(answer.body) async for answer in live.calls.stream(FOLLOW_DOCKER, request, ANN)]
+
+    async def story(live: LiveManager) -> None:
+        await live.apply(SHOP)
+        await live.settle()
+        await updated(live, "shop_web", Image="a:2")
+        service = live.service().id
+        await asked(live, "DELETE", "services/shop_web")
+        found = await events(live, type=["service"])
+        assert [event["Action"] for event in found] == ["create", "update", "remove"]
+        assert {event["Actor"]["ID"] for event in found} == {service}
+        assert found[1]["Actor"]["Attributes"] == {"name": "shop_web", "image.old": "a:1", "image.new": "a:2"}
+        assert "running" in {event["Action"] for event in await events(live, type=["task"], service=[service])}
+        assert await events(live, type=["container"]) == []
+
+    play(story)

@@ -1,0 +1,138 @@
+"""One picture for all who watch: what they are told adds up to what all other calls say."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+from collections.abc import AsyncIterator
+from typing import Any
+
+import msgspec
+from stackd.api.control.dashboard import PICTURE
+from stackd.api.control.service import EVENTS, NODES, SERVICES, STATUS, TASKS, Empty, EventsRequest, ListRequest, ScaleRequest
+from stackd.api.control.service import SCALE as SCALE_SERVICE
+from stackd.simulation.stacks import a_service, a_stack
+
+from control_builders import ANN, LiveManager, play
+
+
+class Page:
+    """Knows what it was told."""
+
+    def __init__(self, news: AsyncIterator[Any]) -> None:
+        self.tables: dict[str, dict[str, Any]] = {}
+        self.told = 0
+        self._news = news
+
+    async def hear(self) -> dict[str, Any]:
+        message = json.loads((await anext(self._news)).news)
+        self.told += 1
+        if message.get("whole"):
+            self.tables = {}
+        for name, records in message.items():
+            if isinstance(records, list):
+                key = {"tasks": "id", "services": "name", "nodes": "id", "events": "seq", "clusters": "cluster_id"}.get(name)
+                for record in records if key else ():
+                    self.tables.setdefault(name, {})[str(record[key])] = record
+        for name, keys in message.get("gone", {}).items():
+            for key in keys:
+                self.tables.get(name, {}).pop(key, None)
+        return message
+
+
+async def told_elsewhere(manager: LiveManager) -> dict[str, dict[str, Any]]:
+    def records(views: Any, key: str) -> dict[str, Any]:
+        return {str(record[key]): record for record in json.loads(msgspec.json.encode(views))}
+
+    calls = manager.calls
+    return {
+        "tasks": records((await calls.call(TASKS, ListRequest(), ANN)).items, "id"),
+        "services": records((await calls.call(SERVICES, ListRequest(), ANN)).items, "name"),
+        "nodes": records((await calls.call(NODES, Empty(), ANN)).items, "id"),
+        "events": records([event async for event in calls.stream(EVENTS, EventsRequest(limit=300), ANN)], "seq"),
+        "clusters": records([await calls.call(STATUS, Empty(), ANN)], "cluster_id"),
+    }
+
+
+async def caught_up(manager: LiveManager, page: Page) -> None:
+    """The page has heard everything once it says what the other calls say."""
+    until = asyncio.get_running_loop().time() + 60
+    while wrong := {
+        name: (page.tables.get(name, {}), rows)
+        for name, rows in (await told_elsewhere(manager)).items()
+        if page.tables.get(name, {}) != rows
+    }:
+        assert asyncio.get_running_loop().time() < until, wrong
+        await page.hear()
+
+
+def test_news_add_up_to_what_the_other_calls_say() -> None:
+    async def story(manager: LiveManager) -> None:
+        page = Page(manager.calls.stream(PICTURE, Empty(), ANN))
+        await caught_up(manager, page)
+        await manager.apply(a_stack("shop", a_service(replicas=3), a_service("db")))
+        await caught_up(manager, page)
+        await manager.settle()
+        await caught_up(manager, page)
+        await manager.calls.call(SCALE_SERVICE, ScaleRequest(name="shop_web", replicas=1), ANN)
+        await manager.settle()
+        await caught_up(manager, page)
+        await manager.apply(a_stack("shop", a_service(image="img:v2")))
+        await manager.settle()
+        await caught_up(manager, page)
+        assert "shop_db" not in page.tables["services"]
+
+    play(story)
+
+
+def test_tasks_that_no_entry_names_follow_their_service_and_their_node() -> None:
+    async def story(manager: LiveManager) -> None:
+        await manager.apply(a_stack("shop", a_service(replicas=20)))
+        await manager.settle()
+        page = Page(manager.calls.stream(PICTURE, Empty(), ANN))
+        await caught_up(manager, page)
+        known = manager.registration()
+        description = msgspec.structs.replace(known.description, hostname="renamed")
+        await manager.submit(msgspec.structs.replace(known, description=description))
+        await page.hear()
+        assert {task["node"] for task in page.tables["tasks"].values()} == {"renamed"}
+        await manager.apply(a_stack("shop", a_service(replicas=20, image="img:v2")))
+        await page.hear()
+        assert not any(task["current"] for task in page.tables["tasks"].values() if task["image"] != "img:v2")
+        await manager.settle()
+        await caught_up(manager, page)
+        await manager.calls.call(SCALE_SERVICE, ScaleRequest(name="shop_web", replicas=19), ANN)
+        await manager.settle()
+        await caught_up(manager, page)
+
+    play(story)
+
+
+def test_ten_pages_take_one_look() -> None:
+    async def story(manager: LiveManager) -> None:
+        await manager.apply(a_stack("shop", a_service(replicas=3)))
+        await manager.settle()
+        pages = [Page(manager.calls.stream(PICTURE, Empty(), ANN)) for _ in range(10)]
+        first = await asyncio.gather(*(page.hear() for page in pages))
+        assert all(message == first[0] for message in first)
+        assert first[0]["whole"]
+        await manager.apply(a_stack("shop", a_service(replicas=3, image="img:v2")))
+        await manager.settle()
+        began = asyncio.get_running_loop().time()
+        await asyncio.gather(*(caught_up(manager, page) for page in pages))
+        assert asyncio.get_running_loop().time() - began < 2, "they don't queue up for a look of their own"
+        assert pages[0].tables == pages[9].tables
+
+    play(story)
+
+
+def test_where_nothing_happens_a_page_hears_that_somebody_is_there() -> None:
+    async def story(manager: LiveManager) -> None:
+        await manager.settle()
+        page = Page(manager.calls.stream(PICTURE, Empty(), ANN))
+        await page.hear()
+        began = asyncio.get_running_loop().time()
+        assert await page.hear() == {}
+        assert asyncio.get_running_loop().time() - began <= 16
+
+    play(story)

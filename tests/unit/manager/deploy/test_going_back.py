@@ -1,0 +1,195 @@
+"""The way back to an earlier revision, with all its stacks and automatic sync on."""
+
+from __future__ import annotations
+
+import pytest
+from stackd.api.control.revisions import DIFF, GO_BACK, DiffRequest, GoBackRequest
+from stackd.api.control.service import HISTORY, STATUS, HistoryRequest
+from stackd.api.control.sources import (
+    APPROVE_SOURCE,
+    PUT_SOURCE,
+    RESUME_SOURCE,
+    SOURCES,
+    ApproveSourceRequest,
+    PutSourceRequest,
+    ResumeSourceRequest,
+)
+from stackd.api.rpc.method import Caller, Empty
+from stackd.base.errors import NotFound, Refused, Unavailable
+from stackd.engine.admit.inputs import PutSource, PutUser, UpdateCluster
+from stackd.engine.state.model import Source
+from stackd.engine.state.values import SYSTEM, Principal, PrincipalKind, SourceKind, UserRole
+from stackd.manager.deploy.revisions import RevisionDesk
+
+from committed import Repository
+from control_builders import ANN, LiveManager, play
+
+
+def test_all_stacks_of_a_commit_come_back_and_stay_until_a_newer_commit() -> None:
+    async def story(manager: LiveManager) -> None:
+        repository = Repository(manager)
+        await repository.follow()
+        await repository.push("aaaa1111", shop="v1", blog="v1")
+        await repository.push("bbbb2222", shop="v2", blog="v2", wiki="v1")
+
+        done = await manager.calls.call(GO_BACK, GoBackRequest(), ANN)
+        assert (done.revision.commit, done.left, done.changed) == ("aaaa1111", "bbbb2222", True)
+        assert done.gone == ("wiki_web",)
+        assert repository.images() == {"shop_web": "v1", "blog_web": "v1"}
+
+        await repository.look()  # also as a new leader, who knows of no look before
+        assert repository.images() == {"shop_web": "v1", "blog_web": "v1"}
+        status = await manager.calls.call(STATUS, Empty(), ANN)
+        (source,) = status.sources
+        assert (source.standing, source.label, source.hold.commit) == ("held", "aaaa1111", "bbbb2222")
+        assert "source main is held at aaaa1111" in [problem.what for problem in status.problems]
+        assert (source.error, status.sync) == ("", "out-of-sync")
+        latest = (await manager.calls.call(HISTORY, HistoryRequest(), ANN)).items[0]
+        assert (latest.commit, latest.back_from, latest.principal) == ("aaaa1111", "bbbb2222", "local-user:ann")
+
+        await repository.push("cccc3333", shop="v3", blog="v1")
+        assert repository.images() == {"shop_web": "v3", "blog_web": "v1"}
+        assert manager.view.sources.get("main").hold is None
+
+    play(story)
+
+
+def test_going_back_twice_leads_further_back_and_resuming_follows_the_present_commit() -> None:
+    async def story(manager: LiveManager) -> None:
+        repository = Repository(manager)
+        await repository.follow()
+        for number in (1, 2, 3):
+            await repository.push(f"commit{number}", shop=f"v{number}")
+        for expected in ("v2", "v1"):
+            await manager.calls.call(GO_BACK, GoBackRequest(), ANN)
+            assert repository.images() == {"shop_web": expected}
+            assert manager.view.sources.get("main").hold.commit == "commit3"
+        with pytest.raises(NotFound, match="no earlier revision"):
+            await manager.calls.call(GO_BACK, GoBackRequest(), ANN)
+        await manager.calls.call(RESUME_SOURCE, ResumeSourceRequest(name="main"), ANN)
+        await repository.look()
+        assert repository.images() == {"shop_web": "v3"}
+
+        await manager.calls.call(GO_BACK, GoBackRequest(revision="commit1"), ANN)
+        await manager.calls.call(GO_BACK, GoBackRequest(revision="commit3"), ANN)
+        assert manager.view.sources.get("main").hold is None, "it is where it was"
+
+    play(story)
+
+
+def test_a_revision_is_found_by_the_beginning_of_its_id_which_apply_prints() -> None:
+    async def story(manager: LiveManager) -> None:
+        repository = Repository(manager)
+        await repository.follow()
+        await repository.push("aaaa1111", shop="v1")
+        (first,) = manager.view.revisions.values()
+        await repository.push("bbbb2222", shop="v2")
+        assert len(first.id) > 12
+        done = await manager.calls.call(GO_BACK, GoBackRequest(revision=first.id[:12]), ANN)
+        assert done.revision.commit == "aaaa1111"
+
+    play(story)
+
+
+def test_most_stacks_go_only_when_somebody_approves_that() -> None:
+    async def story(manager: LiveManager) -> None:
+        repository = Repository(manager)
+        await repository.follow()
+        await repository.push("aaaa1111", shop="v1")
+        await repository.push("bbbb2222", shop="v1", blog="v1", wiki="v1")
+        with pytest.raises(Refused) as refused:
+            await manager.calls.call(GO_BACK, GoBackRequest(), ANN)
+        assert refused.value.code == "revision.prune"
+        assert len(repository.images()) == 3
+        await manager.calls.call(GO_BACK, GoBackRequest(approve_prune=True), ANN)
+        assert list(repository.images()) == ["shop_web"]
+
+    play(story)
+
+
+def test_nothing_changes_if_the_files_that_a_revision_mounts_are_gone() -> None:
+    """As after a restored backup."""
+
+    async def gone(_contents: object) -> None:
+        raise Unavailable("content.nowhere", "no manager gives the content")
+
+    async def story(manager: LiveManager) -> None:
+        repository = Repository(manager)
+        await repository.follow()
+        await repository.push("aaaa1111", shop="v1")
+        await repository.push("bbbb2222", shop="v2")
+        with pytest.raises(Unavailable):
+            await RevisionDesk(manager.writer, gone).go_back(GoBackRequest(), ANN)
+        assert repository.images() == {"shop_web": "v2"}
+
+    play(story)
+
+
+def test_a_difference_names_what_changed_over_all_stacks() -> None:
+    async def story(manager: LiveManager) -> None:
+        repository = Repository(manager)
+        await repository.follow()
+        await repository.push("aaaa1111", shop="v1", blog="v1")
+        await repository.push("bbbb2222", shop="v2", wiki="v1")
+        for request in (DiffRequest(before=""), DiffRequest(before="aaaa"), DiffRequest(before="aaaa1", after="bbbb")):
+            found = await manager.calls.call(DIFF, request, ANN)
+            told = [(one.service, one.action, one.field, one.before, one.after) for one in found.changes]
+            assert told == [
+                ("blog_web", "remove", "", "", ""),
+                ("shop_web", "update", "image", "v1", "v2"),
+                ("wiki_web", "create", "", "", ""),
+            ]
+        backwards = await manager.calls.call(DIFF, DiffRequest(before="bbbb", after="aaaa"), ANN)
+        assert [one.action for one in backwards.changes] == ["create", "update", "remove"]
+        for name in ("cccc", "aaa"):
+            with pytest.raises(NotFound):
+                await manager.calls.call(DIFF, DiffRequest(before=name), ANN)
+
+    play(story)
+
+
+def test_each_commit_waits_for_a_person_where_the_source_needs_that() -> None:
+    async def story(manager: LiveManager) -> None:
+        repository = Repository(manager)
+        await repository.follow()
+        await repository.push("aaaa1111", shop="v1")
+        signers = "ann@example.com ssh-ed25519 AAAAC3Nza\n"
+        manual = PutSourceRequest(name="main", git="https://git.test/ops.git", needs_approval=True, signers=signers)
+        await manager.calls.call(PUT_SOURCE, manual, ANN)
+        await repository.look()
+        assert not (await manager.calls.call(SOURCES, Empty(), ANN)).items[0].awaits, "what runs has needed none"
+
+        await repository.push("bbbb2222", shop="v2")
+        await manager.submit(PutSource(source=Source(name="main", kind=SourceKind.GIT, location="x"), principal=SYSTEM))
+        await repository.look()
+        assert repository.images() == {"shop_web": "v1"}, "a manager that is started again lets nothing through"
+        assert manager.view.sources.get("main").signers == signers
+        (source,) = (await manager.calls.call(SOURCES, Empty(), ANN)).items
+        assert (source.standing, source.awaits, source.error) == ("awaiting-approval", "bbbb2222", "")
+        with pytest.raises(Refused, match="another commit"):
+            await manager.calls.call(APPROVE_SOURCE, ApproveSourceRequest(name="main", commit="cccc"), ANN)
+
+        await manager.calls.call(APPROVE_SOURCE, ApproveSourceRequest(name="main", commit="bbbb2222"), ANN)
+        await repository.look()
+        assert repository.images() == {"shop_web": "v2"}
+        assert (await manager.calls.call(HISTORY, HistoryRequest(), ANN)).items[0].approved_by == "local-user:ann"
+
+    play(story)
+
+
+def test_a_deployer_goes_back_to_what_the_source_might_ask_of_hosts() -> None:
+    async def story(manager: LiveManager) -> None:
+        repository = Repository(manager)
+        await repository.follow()
+        wide = PutSourceRequest(name="main", git="https://git.test/ops.git", allowed=("host",))
+        await manager.calls.call(PUT_SOURCE, wide, ANN)
+        await manager.submit(UpdateCluster(principal=SYSTEM, disallow=("host",)))
+        await manager.submit(PutUser(name="dan", role=UserRole.DEPLOYER, principal=SYSTEM))
+        await repository.push("aaaa1111", shop="v1")
+        await repository.push("bbbb2222", shop="v2", privileged=True)
+        deployer = Caller(principal=Principal(kind=PrincipalKind.CERTIFICATE, name="dan"), role=UserRole.DEPLOYER)
+        for commit, image in (("aaaa1111", "v1"), ("bbbb2222", "v2")):
+            await manager.calls.call(GO_BACK, GoBackRequest(revision=commit), deployer)
+            assert repository.images() == {"shop_web": image}
+
+    play(story)

@@ -1,0 +1,147 @@
+"""Secrets that lie encrypted beside a stack file: opened by the manager that leads, in the clear nowhere else."""
+
+from __future__ import annotations
+
+import msgspec
+import pytest
+from stackd.api.control.service import ADD_FILE_KEY, FILE_KEYS, OPEN_FILE_KEY, AddFileKeyRequest, OpenFileKeyRequest
+from stackd.api.rpc.method import Empty
+from stackd.base.errors import Refused, StackdError
+from stackd.base.levels import FEATURE_LEVEL
+from stackd.engine.admit.inputs import RaiseLevel
+from stackd.security import age
+from stackd.security.sops.file import EncryptedFile, encrypt
+from stackd.simulation.stacks import a_service, a_stack
+from stackd.spec.stack import StackSpec
+
+from control_builders import ANN, LiveManager, play
+
+NOW = "2026-05-01T12:00:00Z"
+CONTENT = b"password: correct horse\nport: 5432\n"
+
+
+async def key_of(manager: LiveManager, **asked: object) -> str:
+    """The cluster's key for files, which is made."""
+    await manager.submit(RaiseLevel(level=FEATURE_LEVEL))
+    return (await manager.calls.call(ADD_FILE_KEY, AddFileKeyRequest(**asked), ANN)).items[0].recipient
+
+
+def a_secretive_stack(data: bytes, path: str = "db.yaml") -> StackSpec:
+    stack = a_stack("shop", a_service(secret="password"), secrets={"password": data})
+    (secret,) = stack.secrets
+    return msgspec.structs.replace(stack, secrets=(msgspec.structs.replace(secret, encrypted=path),))
+
+
+def content(manager: LiveManager) -> bytes:
+    (secret,) = manager.view.secrets.values()
+    blob = manager.view.blobs.get(secret.digest)
+    assert blob is not None
+    return manager.key.open_blob(blob.data, secret.digest)
+
+
+def test_an_encrypted_secret_is_opened_and_in_the_clear_nowhere() -> None:
+    async def story(manager: LiveManager) -> None:
+        data = encrypt(CONTENT, "db.yaml", [await key_of(manager)], NOW)
+        planned = await manager.plan(a_secretive_stack(data))
+        await manager.apply(a_secretive_stack(data))
+        assert content(manager) == CONTENT
+        assert b"correct horse" not in b"".join(entry.data for entry in manager.log.entries)
+        assert "correct horse" not in repr(planned)
+        assert not (await manager.apply(a_secretive_stack(data))).changed
+        again = encrypt(CONTENT, "db.yaml", [await key_of(manager)], NOW)
+        assert not (await manager.apply(a_secretive_stack(again))).changed, "the same content is the same secret"
+
+    play(story)
+
+
+def test_one_value_of_a_file_can_be_the_secret() -> None:
+    async def story(manager: LiveManager) -> None:
+        data = encrypt(CONTENT, "db.yaml", [await key_of(manager)], NOW)
+        await manager.apply(a_secretive_stack(data, "db.yaml#password"))
+        assert content(manager) == b"correct horse"
+        with pytest.raises(StackdError, match='no single value "pasword"') as caught:
+            await manager.apply(a_secretive_stack(data, "db.yaml#pasword"))
+        assert caught.value.hint == 'did you mean "password"?'
+        assert content(manager) == b"correct horse"
+
+    play(story)
+
+
+def test_a_file_that_was_changed_is_refused_with_its_place_and_changes_nothing() -> None:
+    async def story(manager: LiveManager) -> None:
+        data = encrypt(CONTENT, "db.yaml", [await key_of(manager)], NOW)
+        await manager.apply(a_secretive_stack(data))
+        lines = data.splitlines(keepends=True)
+        for damaged, code, line in (
+            (b"".join((lines[0], *lines[2:])), "secret.file.changed", 0),
+            (lines[0] + lines[1].replace(b"port", b"gate") + b"".join(lines[2:]), "secret.file.changed", 2),
+            (b"".join(lines[:2]), "secret.file.damaged", 0),
+        ):
+            with pytest.raises(StackdError) as caught:
+                await manager.apply(a_secretive_stack(damaged, "sub/db.yaml"))
+            assert caught.value.code == code
+            assert caught.value.position is not None
+            assert (caught.value.position.file, caught.value.position.line) == ("sub/db.yaml", line)
+        assert content(manager) == CONTENT
+
+    play(story)
+
+
+def test_a_cluster_without_the_key_says_whose_it_is() -> None:
+    async def story(manager: LiveManager) -> None:
+        mine = age.new_identity()
+        data = encrypt(CONTENT, "db.yaml", [age.recipient_of(mine)], NOW)
+        for said in ("no key for files yet", "another key"):
+            with pytest.raises(StackdError, match=f"{age.recipient_of(mine)}: .*{said}") as caught:
+                await manager.apply(a_secretive_stack(data))
+            assert caught.value.code == "secret.file.no_key"
+            await key_of(manager)
+        assert await key_of(manager, identity=mine) == age.recipient_of(mine)
+        await manager.apply(a_secretive_stack(data))
+        assert content(manager) == CONTENT
+
+    play(story)
+
+
+def test_keys_are_made_once_unless_another_is_asked_for_and_old_ones_still_open_files() -> None:
+    async def story(manager: LiveManager) -> None:
+        assert (await manager.calls.call(FILE_KEYS, Empty(), ANN)).items == ()
+        first = await key_of(manager, only_first=True)
+        assert await key_of(manager, only_first=True) == first
+        data = encrypt(CONTENT, "db.yaml", [first], NOW)
+        second = await key_of(manager)
+        assert [key.recipient for key in (await manager.calls.call(FILE_KEYS, Empty(), ANN)).items] == [second, first]
+        await manager.apply(a_secretive_stack(data))
+        assert content(manager) == CONTENT
+        assert not any(b"AGE-SECRET" in entry.data for entry in manager.log.entries)
+
+    play(story)
+
+
+def test_the_key_of_one_file_can_be_had_and_no_other() -> None:
+    async def story(manager: LiveManager) -> None:
+        data = encrypt(CONTENT, "db.yaml", [await key_of(manager)], NOW)
+        file = EncryptedFile(data, "db.yaml")
+        answer = await manager.calls.call(OPEN_FILE_KEY, OpenFileKeyRequest(messages=file.about.messages), ANN)
+        assert file.open(answer.key).content == CONTENT
+        assert str(answer.key) not in repr(answer)
+        strange = age.encrypt(b"x" * 32, age.recipient_of(age.new_identity()))
+        with pytest.raises(Refused) as caught:
+            await manager.calls.call(OPEN_FILE_KEY, OpenFileKeyRequest(messages=(strange,)), ANN)
+        assert caught.value.code == "secret.file.no_key"
+
+    play(story)
+
+
+def test_another_leader_opens_what_is_encrypted_for_the_cluster() -> None:
+    first, found = LiveManager(), []
+
+    async def make(manager: LiveManager) -> None:
+        found.append(await key_of(manager))
+
+    async def use(manager: LiveManager) -> None:
+        await manager.apply(a_secretive_stack(encrypt(CONTENT, "db.yaml", found, NOW)))
+        assert content(manager) == CONTENT
+
+    play(make, manager=first)
+    play(use, manager=LiveManager(first.log))

@@ -1,0 +1,107 @@
+"""What a tag stands for is settled when a service is defined, and stays so until it is defined anew."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import msgspec
+from stackd.api.control.docker_api import READ_DOCKER, WRITE_DOCKER, DockerRequest
+from stackd.api.control.service import STATUS, UPDATE, UpdateRequest
+from stackd.api.rpc.method import Empty
+from stackd.base.levels import FEATURE_LEVEL
+from stackd.engine.admit.inputs import RaiseLevel
+from stackd.manager.deploy.image_tags import Tags, with_digest
+from stackd.spec.stack import CONTAINER, ContainerSpec, ServiceSpec, StackSpec, TaskSpec
+
+from control_builders import ANN, LiveManager, play
+
+OLD, NEW = ("sha256:" + letter * 64 for letter in "ab")
+
+
+def a_service(name: str = "web", image: str = "nginx:1", **container: object) -> ServiceSpec:
+    return ServiceSpec(name=name, task=TaskSpec(container=ContainerSpec(image=image, **container), executor=CONTAINER))  # type: ignore[arg-type]
+
+
+def shop(*services: ServiceSpec) -> StackSpec:
+    return StackSpec(name="shop", services=services or (a_service(),))
+
+
+def digest(manager: LiveManager, name: str = "shop_web") -> str:
+    return manager.view.specs[manager.service(name).spec].spec.container.digest
+
+
+async def ready(manager: LiveManager) -> None:
+    await manager.submit(RaiseLevel(level=FEATURE_LEVEL))
+    manager.registry = {"nginx:1": OLD, "redis:7": OLD}
+
+
+def test_a_service_keeps_its_bytes_until_it_is_defined_anew() -> None:
+    async def story(manager: LiveManager) -> None:
+        await ready(manager)
+        await manager.apply(shop())
+        before = manager.service()
+        manager.registry["nginx:1"] = NEW
+        again = await manager.apply(shop(a_service(), a_service("db", "redis:7")))  # a change of something else
+        assert (again.changed, manager.service().spec, digest(manager)) == (True, before.spec, OLD)
+        assert not any(one.action != "unchanged" and one.name == "shop_web" for one in (await manager.plan(shop())).services)
+        await manager.apply(shop(a_service(env=("A=1",))))
+        assert digest(manager) == NEW
+
+    play(story)
+
+
+def test_what_nobody_can_tell_runs_by_its_tag() -> None:
+    async def story(manager: LiveManager) -> None:
+        await ready(manager)
+        services = (a_service("here", "local:1"), a_service("own", pull_policy="always"), a_service("fixed", f"nginx@{NEW}"))
+        await manager.apply(shop(*services))
+        assert {digest(manager, f"shop_{one.name}") for one in services} == {""}
+
+    play(story)
+
+
+def test_somebody_hears_of_a_newer_image_and_takes_it() -> None:
+    async def story(manager: LiveManager) -> None:
+        await ready(manager)
+        await manager.apply(shop())
+        manager.registry["nginx:1"] = NEW
+        tags = Tags(lambda: manager.view, manager._ask)
+        assert tags.newer() == {}
+        await tags.look()
+        assert tags.newer() == {"nginx:1": ("shop_web",)}
+        await manager.calls.call(UPDATE, UpdateRequest(name="shop_web", image="nginx:1"), ANN)
+        assert (digest(manager), tags.newer()) == (NEW, {})
+        assert (await manager.calls.call(STATUS, Empty(), ANN)).newer_images == ()
+
+    play(story)
+
+
+def test_dockers_clients_are_told_and_what_they_send_back_is_understood() -> None:
+    async def asked(manager: LiveManager, method: str, *path: str, body: object = None, **query: str) -> tuple[int, Any]:
+        request = DockerRequest(method=method, path=path, query=query, body=msgspec.json.encode(body))
+        answer = await manager.calls.call(READ_DOCKER if method == "GET" else WRITE_DOCKER, request, ANN)
+        return answer.status, msgspec.json.decode(answer.body)
+
+    async def story(manager: LiveManager) -> None:
+        await ready(manager)
+        assert (await asked(manager, "GET", "distribution", "redis:7", "json"))[1]["Descriptor"]["digest"] == OLD
+        assert (await asked(manager, "GET", "distribution", "own", "web:1", "json"))[0] == 404
+        spec = {"Name": "web", "TaskTemplate": {"ContainerSpec": {"Image": f"nginx:1@{OLD}"}}}
+        assert (await asked(manager, "POST", "services", "create", body=spec))[0] == 201
+        assert digest(manager, "web") == OLD
+        _, shown = await asked(manager, "GET", "services", "web")
+        assert shown["Spec"]["TaskTemplate"]["ContainerSpec"]["Image"] == "nginx:1"
+        manager.registry["nginx:1"] = NEW
+        for image, now in (("nginx:1", OLD), (f"nginx:1@{NEW}", NEW)):
+            shown["Spec"]["TaskTemplate"]["ContainerSpec"]["Image"] = image
+            version = str(manager.service("web").version)
+            assert (await asked(manager, "POST", "services", "web", "update", body=shown["Spec"], version=version))[0] == 200
+            assert digest(manager, "web") == now
+
+    play(story)
+
+
+def test_digests_come_with_specs_of_their_own() -> None:
+    spec = a_service().task
+    assert with_digest(spec, "") is spec
+    assert with_digest(spec, OLD).container == msgspec.structs.replace(spec.container, digest=OLD)

@@ -1,0 +1,90 @@
+"""Who hears of networks: agents that say that they know them, and each before it gets tasks there."""
+
+from __future__ import annotations
+
+import asyncio
+from typing import Any
+
+import msgspec
+from stackd.api.agent.messages import KNOWS_NETWORKS, Assignments, Hello, Welcome
+from stackd.api.rpc.stream import memory_pair
+from stackd.base.ids import NetworkId
+from stackd.engine.state.model import Network
+from stackd.engine.state.status import Endpoint, NetworkStatus
+from stackd.engine.state.taskstate import TaskState
+from stackd.engine.state.values import Attachment, NodeDescription
+from stackd.net.desired_state import NodeNetworks, known_after
+from stackd.simulation.loop import run
+from stackd.spec.digest import spec_digest
+from stackd.spec.stack import NetworkAttachment, NetworkSpec, Pool
+
+from manager_builders import NODE, NOW, Desk, a_service, a_spec, a_spec_row, a_task, a_task_status
+
+FRONT = NetworkId("front")
+SPEC = msgspec.structs.replace(a_spec(), networks=(NetworkAttachment(network="shop_front", aliases=("web",)),))
+ROWS = (
+    msgspec.structs.replace(a_service(), spec=spec_digest(SPEC)),
+    a_spec_row(SPEC),
+    Network(name="shop_front", id=FRONT, spec=NetworkSpec(name="shop_front"), created_at=NOW, updated_at=NOW),
+    NetworkStatus(id=FRONT, name="shop_front", pools=(Pool(subnet="10.0.0.0/24", gateway="10.0.0.1"),)),
+    Endpoint(service_id=a_service().id, virtual=(Attachment(network=FRONT, v4="10.0.0.2/24"),)),
+)
+
+
+def a_member(task_id: str, address: str, **more: Any) -> Any:
+    return msgspec.structs.replace(
+        a_task(task_id, spec=SPEC, **more), attachments=(Attachment(network=FRONT, v4=f"{address}/24"),)
+    )
+
+
+def heard(*features: str) -> list[Any]:
+    """What an agent with these features is sent: at first, then when a task comes, when it runs, and when it is to stop."""
+    messages: list[Any] = []
+
+    async def scenario() -> None:
+        desk = Desk(*ROWS, a_member("t1", "10.0.0.3"), a_task_status("t1"))
+        assert desk.dispatcher is not None
+        ours, theirs = memory_pair()
+        session = asyncio.create_task(desk.dispatcher.serve(theirs))
+        await ours.send(Hello(node_id=NODE, description=NodeDescription(hostname="n", features=features), version="1"))
+
+        async def listen() -> None:
+            while True:
+                messages.append(await ours.receive())
+
+        listening = asyncio.create_task(listen())
+        await asyncio.sleep(1)
+        desk.write(a_member("t2", "10.0.0.4"), a_task_status("t2"))
+        await asyncio.sleep(1)
+        desk.write(a_task_status("t2", TaskState.RUNNING))
+        await asyncio.sleep(1)
+        desk.write(a_member("t2", "10.0.0.4", desired=TaskState.SHUTDOWN))
+        await asyncio.sleep(1)
+        listening.cancel()
+        session.cancel()
+        await asyncio.wait([listening, session])
+
+    run(scenario())
+    return messages
+
+
+def test_an_agent_hears_of_a_network_before_it_gets_tasks_there() -> None:
+    messages = heard(KNOWS_NETWORKS)
+    assert [type(one) for one in messages] == [Welcome, *(3 * [NodeNetworks, Assignments])]
+    known, after = [], {}
+    for message in messages:
+        if isinstance(message, NodeNetworks):
+            after = known_after(after, message)
+            known.append(after[FRONT])
+    (service,) = known[0].services
+    assert (service.name, service.aliases, service.v4) == ("shop_web", ("web",), "10.0.0.2")
+    members = [[(one.v4, one.balanced) for one in network.services[0].members] for network in known]
+    assert members == [
+        [("10.0.0.3", True)],
+        [("10.0.0.3", True), ("10.0.0.4", True)],
+        [("10.0.0.3", True), ("10.0.0.4", False)],
+    ]
+
+
+def test_an_agent_of_an_earlier_version_hears_nothing_of_networks() -> None:
+    assert {type(one) for one in heard()} == {Welcome, Assignments}

@@ -1,0 +1,64 @@
+"""What becomes of what an agent says of its node beside its tasks."""
+
+from __future__ import annotations
+
+import asyncio
+
+import pytest
+from stackd.api.agent.messages import Heartbeat
+from stackd.api.rpc.stream import memory_pair
+from stackd.base.time import HOUR, SECOND, Instant
+from stackd.engine.admit.inputs import RegisterNode
+from stackd.engine.state.values import NodeTrouble
+from stackd.manager.dispatcher.session import remark_on
+from stackd.simulation.loop import run
+
+from manager_builders import Desk, a_hello
+
+NOON = Instant(1_800_000_000 * SECOND)
+
+
+@pytest.mark.parametrize(
+    ("off", "said"),
+    [
+        (0, ""),
+        (-30 * SECOND, ""),
+        (-90 * SECOND, "its clock is more than a minute behind the leader's"),
+        (5 * HOUR, "its clock is more than an hour ahead of the leader's"),
+    ],
+)
+def test_people_are_told_of_a_clock_that_is_far_off(off: int, said: str) -> None:
+    assert remark_on(Heartbeat(at=Instant(NOON + off)), lambda: NOON) == said
+
+
+def test_nothing_is_said_of_the_clock_of_an_agent_that_does_not_tell_the_time() -> None:
+    assert remark_on(Heartbeat(remark="a stranger"), lambda: NOON) == "a stranger"
+
+
+def test_troubles_are_handed_on_once_and_those_that_last_with_every_heartbeat() -> None:
+    async def main() -> None:
+        desk = Desk()
+        agent, manager = memory_pair()
+
+        def told() -> list[tuple[str, bool]]:
+            found = [one.trouble for one in desk.inputs if isinstance(one, RegisterNode) and one.trouble]
+            return [(one.reason, one.lasting) for one in found]
+
+        async def say(trouble: NodeTrouble | None) -> None:
+            await agent.send(Heartbeat(trouble=trouble))
+            await asyncio.sleep(0.1)
+
+        serving = asyncio.create_task(desk.dispatcher.serve(manager))
+        await agent.send(a_hello())
+        await asyncio.sleep(0.1)
+        for _ in range(2):
+            await say(NodeTrouble(reason="away"))
+        assert told() == [("away", False)]
+        for _ in range(2):
+            await say(NodeTrouble(reason="away", lasting=True))
+        assert told() == [("away", False), ("away", True), ("away", True)]
+        await say(None)
+        assert desk.inputs[-1].trouble is None
+        serving.cancel()
+
+    run(main())

@@ -1,0 +1,41 @@
+"""A port without a number: the service's lasting one goes to its tasks, and people see what each was given."""
+
+from __future__ import annotations
+
+import msgspec
+import pytest
+from stackd.api.agent.messages import Assignment
+from stackd.base.ids import NodeId
+from stackd.manager import views as present
+from stackd.manager.dispatcher.assignments import NodeAssignments
+from stackd.spec.stack import Port, UpdateConfig, UpdateOrder
+
+from engine_builders import ToyCluster, a_spec, settings
+from manager_builders import opened
+
+WEB = Port(target=80)
+
+
+def told(cluster: ToyCluster) -> list[Assignment]:
+    return [task for one in NodeAssignments(cluster.view, NodeId("node1"), opened).complete() for task in one.tasks]
+
+
+@pytest.mark.parametrize(("order", "numbers"), [(UpdateOrder.STOP_FIRST, {30_000}), (UpdateOrder.START_FIRST, {0, 30_000})])
+def test_a_task_that_starts_beside_the_one_before_it_is_not_offered_its_port(order: UpdateOrder, numbers: set[int]) -> None:
+    cluster = ToyCluster()
+    wanted = settings(update=UpdateConfig(order=order))
+    cluster.run(a_spec("v1", ports=(WEB,)), wanted)
+    cluster.settle()
+    cluster.run(a_spec("v2", ports=(WEB,)), wanted)
+    assert {sum(port.published for port in task.ports) for task in told(cluster)} == numbers
+
+
+def test_a_service_shows_the_ports_that_its_tasks_were_given() -> None:
+    cluster = ToyCluster(nodes=2)
+    cluster.run(a_spec(ports=(WEB, Port(target=443, published=8443))), settings(2))
+    cluster.settle()
+    for task, number in zip(cluster.tasks(), (32_767, 30_000), strict=True):
+        given = (msgspec.structs.replace(WEB, published=number),)
+        cluster.put(msgspec.structs.replace(cluster.view.status_of(task.id), ports=given))
+        assert [port.published for port in present.task_view(cluster.view, task).ports] == [number]
+    assert [port.published for port in present.service_view(cluster.view, cluster.service()).ports] == [30_000, 32_767, 8443]

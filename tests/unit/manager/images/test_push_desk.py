@@ -1,0 +1,78 @@
+"""Images that people push: what the state says of them, and when."""
+
+from __future__ import annotations
+
+import asyncio
+import hashlib
+import json
+from collections.abc import Collection
+from pathlib import Path
+from types import SimpleNamespace
+from typing import Any
+
+import pytest
+from stackd.api.control.images import PushImagesRequest, UnpushImageRequest
+from stackd.api.rpc.method import Empty
+from stackd.base.errors import Refused, StackdError
+from stackd.base.ids import NodeId
+from stackd.base.levels import FEATURE_LEVEL
+from stackd.content.store import ContentStore
+from stackd.engine.admit.inputs import RaiseLevel
+from stackd.manager.dispatcher.assignments import NodeAssignments
+from stackd.manager.images.content_replicator import needed_contents
+from stackd.manager.images.push import PushDesk
+
+from control_builders import ANN, LiveManager
+from image_archives import an_archive, docker_archive, settings_text, tar_of
+from manager_builders import opened
+
+FILES = tar_of({"a": b"1"})
+
+
+def test_the_state_names_a_pushed_image_once_managers_have_it(tmp_path: Path) -> None:
+    store = ContentStore(tmp_path / "content")
+    secured: list[str] = []
+
+    async def story() -> None:
+        async with LiveManager(threads=True).running() as manager, asyncio.timeout(60):
+            await manager.submit(RaiseLevel(level=FEATURE_LEVEL))
+
+            async def secure(digests: Collection[str]) -> None:
+                assert not {one.content for one in manager.view.cluster.images} & set(digests)
+                secured.extend(digests)
+
+            contents: Any = SimpleNamespace(store=store, secure=secure)
+            desk = PushDesk(contents, manager.writer)
+            session = NodeAssignments(manager.view, NodeId("node9"), opened)
+            session.complete()
+
+            first = store.add(lambda file: file.write(docker_archive(FILES, name="shop/web:1", Env=["A=1"]))).digest
+            (shown,) = (await desk.push(PushImagesRequest(content=first), ANN)).items
+            assert (shown.name, secured) == ("shop/web:1", [first])
+            (told,) = session.changes(())
+            (image,) = told.images
+            settings = json.dumps(settings_text([FILES], {"Env": ["A=1"]})).encode()
+            assert image.ids == (hashlib.sha256(settings).hexdigest(),), "by which a node knows that it has it"
+
+            second = store.add(lambda file: file.write(an_archive(FILES, name="1"))).digest
+            with pytest.raises(StackdError) as nameless:
+                await desk.push(PushImagesRequest(content=second), ANN)
+            assert nameless.value.code == "image.archive.nameless"
+            await desk.push(PushImagesRequest(content=second, name="shop/web:1"), ANN)
+            (image,) = manager.view.cluster.images
+            assert (image.content, image.renamed, len(image.ids)) == (second, True, 2), "it is for two platforms"
+            assert needed_contents(manager.view) == {second}
+
+            junk = store.add(lambda file: file.write(b"no archive")).digest
+            with pytest.raises(StackdError) as refused:
+                await desk.push(PushImagesRequest(content=junk), ANN)
+            assert refused.value.code == "image.archive.bad"
+            assert junk not in secured
+
+            await desk.unpush(UnpushImageRequest(name="docker.io/shop/web:1"), ANN)
+            assert (await desk.pushed(Empty(), ANN)).items == ()
+            with pytest.raises(Refused) as unknown:
+                await desk.unpush(UnpushImageRequest(name="shop/web:1"), ANN)
+            assert unknown.value.code == "image.not_pushed"
+
+    asyncio.run(story())

@@ -1,0 +1,163 @@
+"""Entry nodes are told of the tasks behind each name: those that run, aren't about to stop, and can be reached from there."""
+
+from __future__ import annotations
+
+import msgspec
+from stackd.api.agent.messages import KNOWS_NETWORKS, SPANS_NETWORKS, TAKES_NAMES
+from stackd.base.ids import BlobDigest, NodeId
+from stackd.base.records import pairs
+from stackd.base.time import DAY, MINUTE, Instant
+from stackd.engine.admit.inputs import PutCertificates, RegisterNode, UpdateCluster, UpdateNode
+from stackd.engine.state.model import ENTRY_LABEL, Blob, Certificate, NameOrder, Secret
+from stackd.engine.state.values import Acme
+from stackd.engine.state.view import View
+from stackd.ingress.desired_state import NOTHING, NodeEntry, known_after
+from stackd.manager.ingress.routes import ALL, Sites
+from stackd.manager.views.ingress import name_problems, name_views
+from stackd.security import names
+from stackd.spec.stack import Port, Route, ServiceSettings
+
+from engine_builders import SOMEBODY, ToyCluster, a_description, settings
+from manager_builders import NOW, opened
+from network_builders import FRONT, joining
+
+NODE1, NODE2 = NodeId("node1"), NodeId("node2")
+
+
+class Told:
+    """A cluster of two nodes that are on each other's networks, and what its entry nodes know of names."""
+
+    def __init__(self) -> None:
+        self.cluster = ToyCluster(2)
+        for number in (1, 2):
+            described = a_description(number)
+            words = (*described.features, KNOWS_NETWORKS, SPANS_NETWORKS, TAKES_NAMES)
+            described = msgspec.structs.replace(described, features=words)
+            self.cluster.submit(RegisterNode(id=NodeId(f"node{number}"), description=described, address=f"192.0.2.{number}"))
+        self.sites = Sites(self.cluster.view, opened)
+        self.seen = len(self.cluster.history)
+        self.known: dict[NodeId, NodeEntry] = {NODE1: NOTHING, NODE2: NOTHING}
+
+    @property
+    def view(self) -> View:
+        return self.cluster.view
+
+    def entry(self, node: NodeId, value: str = "on") -> None:
+        self.cluster.submit(UpdateNode(id=node, labels=pairs({ENTRY_LABEL: value}), principal=SOMEBODY))
+
+    def deploy(self, image: str = "v1", *routes: Route, **fields: object) -> None:
+        wanted: ServiceSettings = settings(2, routes=routes or (Route(host="app.test", port=80),), **fields)
+        self.cluster.deploy(("web", joining("shop_front", image=image), wanted), objects={"networks": (FRONT,)})
+
+    def servers(self, node: NodeId, host: str = "app.test") -> set[str]:
+        """The tasks that a node sends requests for a name to, once it has heard all news."""
+        changed: set[str] = set()
+        for changes in self.cluster.history[self.seen :]:
+            changed |= self.sites.notice(changes)
+        self.seen = len(self.cluster.history)
+        for one in self.known:
+            for message in self.sites.told(one, changed or ()) if changed else ():
+                self.known[one] = known_after(self.known[one], message)
+            complete = NOTHING
+            for message in self.sites.told(one, (ALL,)):
+                complete = known_after(complete, message)
+            assert self.known[one] == complete, "news and the whole are the same"
+        return {server.task for site in self.known[node].sites if site.host == host for server in site.servers}
+
+
+def test_a_name_leads_to_the_tasks_that_run_on_all_nodes_and_follows_updates() -> None:
+    told = Told()
+    told.deploy()
+    told.cluster.settle()
+    assert told.servers(NODE1) == set()
+    told.entry(NODE1)
+    assert told.servers(NODE1) == {task.id for task in told.cluster.running()}
+    assert len(told.servers(NODE1)) == 2
+    assert told.servers(NODE2) == set()
+    told.deploy("v2")
+    for _ in range(60):
+        told.cluster.round()
+        live = {task.id for task in told.cluster.running() if task in told.cluster.live()}
+        assert told.servers(NODE1) == live
+    told.cluster.crash(2)
+    assert told.servers(NODE1) <= {task.id for task in told.view.tasks_of_node(NODE1)}
+
+
+def test_certificates_go_where_their_names_are_served() -> None:
+    told = Told()
+    told.deploy()
+    told.entry(NODE1)
+    told.servers(NODE1)
+    certificate = Certificate(host="app.test", chain=b"chain", sealed_key=b"yek", issued_at=NOW, renew_at=NOW, until=NOW)
+    told.cluster.submit(PutCertificates(certificates=(certificate,)))
+    told.servers(NODE1)
+    assert [chain.pem for chain in told.known[NODE1].chains] == [b"keychain"]
+    assert told.known[NODE2].chains == ()
+    told.deploy("v1", Route(host="b.test", port=80))
+    told.servers(NODE1)
+    assert told.known[NODE1].chains == ()
+
+
+def test_a_certificate_of_ones_own_comes_from_a_secret_and_a_wrong_one_is_not_sent() -> None:
+    told = Told()
+    root, key = names.new_root("c", NOW)
+    pair = b"".join(names.issue(root, key, "app.test", NOW))
+    for name, data in (("good", pair), ("bad", b"nothing")):
+        blob = Blob(digest=BlobDigest(name), data=data[::-1], sealed=True)
+        told.cluster.put(blob, Secret(name=name, id=name, digest=blob.digest, created_at=NOW, updated_at=NOW))
+    told.entry(NODE1)
+    for name, sent in (("good", [pair]), ("bad", []), ("missing", [])):
+        told.deploy("v1", Route(host="app.test", port=80, tls=name))
+        told.servers(NODE1)
+        assert [chain.pem for chain in told.known[NODE1].chains] == sent
+
+
+def test_people_see_what_a_name_lacks() -> None:
+    told = Told()
+    told.deploy("v1", Route(host="app.test", port=80), Route(host="app.example.com", port=80))
+    assert [problem.next for problem in name_problems(told.view)] != []
+    told.entry(NODE1)
+    assert list(name_problems(told.view)) == []
+    assert [one.message for one in name_views(told.view)] == ["no task of shop_web runs"] * 2
+    told.cluster.settle()
+    public, own = name_views(told.view)
+    assert public.served
+    assert "http alone" in public.message
+    assert (own.name, own.port, own.https) == ("app.test", 80, False)
+
+
+def test_people_see_what_keeps_a_name_from_its_certificate_and_until_when_the_old_one_is_good() -> None:
+    told = Told()
+    told.entry(NODE1)
+    told.deploy("v1", Route(host="*.example.com", port=80), Route(host="app.example.com", port=80))
+    told.cluster.settle()
+    told.cluster.submit(UpdateCluster(acme=Acme(email="ops@example.com"), principal=SOMEBODY))
+    star, app = name_views(told.view)
+    assert "--acme-hook PROGRAM" in star.message
+    assert app.message == "its certificate is being asked for"
+
+    refused = NameOrder(
+        host="app.example.com", trouble='the authority refused: "no"', attempts=1, next_try=Instant(90 * MINUTE)
+    )
+    told.cluster.submit(PutCertificates(orders=(refused,)))
+    assert name_views(told.view)[1].message == 'the authority refused: "no". Next try 1970-01-01 01:30 UTC'
+    old = Certificate(host="app.example.com", chain=b"", sealed_key=b"", issued_at=NOW, renew_at=NOW, until=Instant(9 * DAY))
+    told.cluster.submit(PutCertificates(certificates=(old,)))
+    app = name_views(told.view)[1]
+    assert app.https
+    assert app.message.startswith('no new certificate: the authority refused: "no".')
+    assert app.message.endswith("The one in use is good until 1970-01-10")
+
+    told.cluster.submit(UpdateCluster(acme=Acme(email="ops@example.com", hook="/bin/dns"), principal=SOMEBODY))
+    assert told.view.name_orders["app.example.com"].next_try == 0, "what was wrong may be right now"
+    assert name_views(told.view)[0].message == "its certificate is being asked for"
+
+
+def test_a_service_that_publishes_an_entry_nodes_port_takes_its_requests_and_people_are_told() -> None:
+    told = Told()
+    told.entry(NODE1)
+    spec = joining("shop_front", ports=(Port(target=8000, published=80),))
+    told.cluster.deploy(("web", spec, settings()), objects={"networks": (FRONT,)})
+    assert [problem.what for problem in name_problems(told.view)] == ["shop_web publishes port 80"]
+    told.entry(NODE1, "8080:8443")
+    assert list(name_problems(told.view)) == []

@@ -1,0 +1,89 @@
+"""Which published ports a node answers for the others, and where they lead."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import msgspec
+import pytest
+from stackd.api.agent.messages import LEADS_PORTS_ON
+from stackd.base.ids import NodeId
+from stackd.base.records import encode
+from stackd.engine.state.model import Row
+from stackd.engine.state.status import Endpoint, NodeStatus
+from stackd.engine.state.store import Store, Transaction
+from stackd.engine.state.taskstate import TaskState
+from stackd.engine.state.values import NodeDescription, NodeState
+from stackd.manager.networks.routing_mesh import Entrances
+from stackd.net.routing_mesh.desired_state import NOWHERE, entrances_after
+from stackd.spec.digest import spec_digest
+from stackd.spec.stack import Port, PublishMode
+
+from manager_builders import NOW, a_service, a_spec, a_spec_row, a_task, a_task_status
+
+HERE = NodeId("n1")
+
+
+def a_node(node: str, *, features: tuple[str, ...] = (LEADS_PORTS_ON,), **more: Any) -> NodeStatus:
+    description = NodeDescription(hostname=node, features=features)
+    status = NodeStatus(id=NodeId(node), state=NodeState.READY, at=NOW, address=f"192.0.2.{node[1:]}", description=description)
+    return msgspec.structs.replace(status, **more)
+
+
+class Told:
+    """Two nodes, each with a running task; what the first one knows after each entry."""
+
+    def __init__(self, port: Port, *rows: Row) -> None:
+        self._store = Store()
+        spec = msgspec.structs.replace(a_spec(), ports=(port,))
+        self.tasks = [a_task("t1", spec=spec, node="n1"), a_task("t2", spec=spec, node="n2")]
+        self._write(
+            msgspec.structs.replace(a_service(), spec=spec_digest(spec)),
+            a_spec_row(spec),
+            a_node("n1"),
+            a_node("n2"),
+            *self.tasks,
+            *(a_task_status(task.id, TaskState.RUNNING) for task in self.tasks),
+            *rows,
+        )
+        self._entrances = Entrances(self._store.view)
+        self._known = entrances_after(NOWHERE, self._entrances.told(HERE))
+
+    def _write(self, *rows: Row) -> Any:
+        return self._store.apply(self._store.index + 1, encode(Transaction(now=NOW, puts=rows, deletes=())))
+
+    def after(self, *rows: Row) -> dict[str, dict[str, int]]:
+        """Tasks by host, for each port."""
+        if rows and (doors := self._entrances.notice(self._write(*rows))):
+            self._known = entrances_after(self._known, self._entrances.told(HERE, doors))
+        return {str(one): {share.host: share.tasks for share in one.shares} for one in self._known.entrances}
+
+
+def test_a_port_leads_to_the_running_tasks_of_all_nodes() -> None:
+    told = Told(Port(target=80, published=8080))
+    assert told.after() == {"8080/tcp": {"192.0.2.1": 1, "192.0.2.2": 1}}
+    assert told.after(msgspec.structs.replace(told.tasks[1], desired=TaskState.SHUTDOWN)) == {"8080/tcp": {"192.0.2.1": 1}}
+    assert told.after(a_task_status("t1", TaskState.FAILED)) == {}
+
+
+@pytest.mark.parametrize("node", [a_node("n2", state=NodeState.DOWN), a_node("n2", features=()), a_node("n2", address="")])
+def test_a_dead_node_and_one_of_an_earlier_version_get_nothing(node: NodeStatus) -> None:
+    told = Told(Port(target=80, published=8080))
+    assert told.after(node) == {"8080/tcp": {"192.0.2.1": 1}}
+    assert told.after(a_node("n2")) == {"8080/tcp": {"192.0.2.1": 1, "192.0.2.2": 1}}
+
+
+@pytest.mark.parametrize(
+    "port",
+    [Port(target=80, published=8080, mode=PublishMode.HOST), Port(target=80, published=8080, host_ip="127.0.0.1")],
+)
+def test_a_port_of_a_node_stays_there(port: Port) -> None:
+    assert Told(port).after() == {}
+
+
+def test_a_port_without_a_number_has_that_of_its_service_unless_a_task_could_not_have_it() -> None:
+    lasting, other = Port(target=80, published=30000), Port(target=80, published=30007)
+    told = Told(Port(target=80), Endpoint(service_id=a_service().id, ports=(lasting,)))
+    assert told.after() == {"30000/tcp": {"192.0.2.1": 1, "192.0.2.2": 1}}
+    moved = msgspec.structs.replace(a_task_status("t2", TaskState.RUNNING), ports=(other,))
+    assert told.after(moved) == {"30000/tcp": {"192.0.2.1": 1}}

@@ -1,0 +1,53 @@
+"""What is said of networks that a node doesn't have."""
+
+from __future__ import annotations
+
+import asyncio
+
+import pytest
+from stackd.api.agent.messages import KNOWS_NETWORKS, SPANS_NETWORKS
+from stackd.api.control.service import NameRequest
+from stackd.api.rpc.method import Caller
+from stackd.base.ids import NetworkId, NodeId
+from stackd.base.records import encode
+from stackd.engine.state.status import NodeStatus
+from stackd.engine.state.store import Store, Transaction
+from stackd.engine.state.values import SYSTEM, NodeDescription, NodeState
+from stackd.manager.networks import handlers as networkdesk
+from stackd.manager.networks.handlers import NetworkDesk
+from stackd.net.desired_state import Known, NetworkIntent, NetworkSight
+
+from manager_builders import NOW
+
+FRONT = NetworkId("front")
+
+
+class Nodes:
+    """All are to have a network, and none says that it has."""
+
+    def networks_of(self, _node: NodeId) -> Known:
+        return {FRONT: NetworkIntent(id=FRONT, name="shop_front")}
+
+    async def ask_networks(self, _node: NodeId) -> tuple[NetworkSight, ...]:
+        return ()
+
+
+@pytest.mark.parametrize(
+    ("executor", "words", "faults"),
+    [
+        ("process", (KNOWS_NETWORKS,), [("the network isn't there",)]),
+        ("docker", (KNOWS_NETWORKS, SPANS_NETWORKS), [("the network isn't there",)]),
+        ("docker", (KNOWS_NETWORKS,), []),  # its engine has it
+    ],
+)
+def test_a_network_is_missed_where_it_is_not_the_engines(
+    executor: str, words: tuple[str, ...], faults: list[tuple[str, ...]], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(networkdesk, "AGAIN_SECONDS", 0)
+    store = Store()
+    description = NodeDescription(hostname="node1", executors=(executor,), features=words)
+    node = NodeStatus(id=NodeId("n1"), state=NodeState.READY, at=NOW, address="192.0.2.1", description=description)
+    store.apply(1, encode(Transaction(now=NOW, puts=(node,))))
+    desk = NetworkDesk(lambda: store.view, Nodes())
+    found = asyncio.run(desk.network_nodes(NameRequest(name=""), Caller(principal=SYSTEM))).items
+    assert [one.faults for one in found] == faults

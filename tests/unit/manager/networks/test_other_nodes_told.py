@@ -1,0 +1,130 @@
+"""What a node hears of the tasks on others."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import msgspec
+import pytest
+from stackd.api.agent.messages import KNOWS_NETWORKS, SPANS_NETWORKS
+from stackd.base.ids import NetworkId, NodeId, TaskId
+from stackd.base.records import encode
+from stackd.engine.state.model import Guest, Network, Row, Task
+from stackd.engine.state.nodekeys import KEY
+from stackd.engine.state.status import Endpoint, NetworkStatus, NodeStatus
+from stackd.engine.state.store import Store, Transaction
+from stackd.engine.state.taskstate import TaskState
+from stackd.engine.state.values import Attachment, NodeDescription, NodeState
+from stackd.manager.networks.node_updates import Directory, NodeNews
+from stackd.net.desired_state import NodeNetworks, Peer, known_after
+from stackd.spec.digest import spec_digest
+from stackd.spec.stack import NetworkAttachment, NetworkSpec, Pool
+
+from manager_builders import NOW, a_service, a_spec, a_spec_row, a_task, a_task_status
+
+FRONT = NetworkId("front")
+SPEC = msgspec.structs.replace(a_spec(), networks=(NetworkAttachment(network="shop_front"),))
+HERE, THERE = "n1", "n2"
+
+
+def a_node(node: str, *, state: NodeState = NodeState.READY, features: tuple[str, ...] | None = None) -> NodeStatus:
+    words = (KNOWS_NETWORKS, SPANS_NETWORKS) if features is None else features
+    description = NodeDescription(hostname=node, features=words)
+    return NodeStatus(id=NodeId(node), state=state, at=NOW, address=f"192.0.2.{node[1:]}", description=description)
+
+
+def a_member(task_id: str, node: str, **more: Any) -> Task:
+    attachment = Attachment(network=FRONT, v4=f"10.0.0.{task_id[1:]}/24")
+    return msgspec.structs.replace(a_task(task_id, spec=SPEC, node=node, **more), attachments=(attachment,))
+
+
+class Told:
+    """Two nodes with a task each; what the first one knows of the second's after each entry."""
+
+    def __init__(self, *rows: Row, options: tuple[tuple[str, str], ...] = ()) -> None:
+        self._store = Store()
+        spec = NetworkSpec(name="shop_front", driver_options=options)
+        self._write(
+            msgspec.structs.replace(a_service(), spec=spec_digest(SPEC)),
+            a_spec_row(SPEC),
+            Network(name="shop_front", id=FRONT, spec=spec, created_at=NOW, updated_at=NOW),
+            NetworkStatus(id=FRONT, name="shop_front", vni=4096, pools=(Pool(subnet="10.0.0.0/24", gateway="10.0.0.1"),)),
+            Endpoint(service_id=a_service().id, virtual=(Attachment(network=FRONT, v4="10.0.0.9/24"),)),
+            a_node(HERE),
+            a_node(THERE),
+            *(a_member("t1", HERE), a_task_status("t1")),
+            *(a_member("t2", THERE), a_task_status("t2")),
+            *rows,
+        )
+        self._directory = Directory(self._store.view)
+        self._news = NodeNews(self._store.view, NodeId(HERE), self._directory)
+        opening = self._news.complete()
+        self.known, self.peers, self.guests = known_after({}, opening), opening.peers, opening.guests
+
+    def _write(self, *rows: Row) -> Any:
+        return self._store.apply(self._store.index + 1, encode(Transaction(now=NOW, puts=rows, deletes=())))
+
+    def after(self, *rows: Row) -> list[tuple[str, bool]]:
+        """Host and share in new connections of each task elsewhere."""
+        if rows:
+            self._news.mark(self._directory.notice(self._write(*rows)))
+            message: NodeNetworks | None = self._news.changes([row.id for row in rows if isinstance(row, Task)])
+            if message is not None:
+                self.known, self.peers = known_after(self.known, message), message.peers or self.peers
+        return [(one.host, one.balanced) for one in self.known[FRONT].services[-1].members if one.node_id != HERE]
+
+
+def test_a_task_elsewhere_is_known_from_its_assignment_on_and_gets_connections_while_it_runs() -> None:
+    told = Told()
+    assert told.after() == [("192.0.2.2", False)]
+    assert told.after(a_task_status("t2", TaskState.RUNNING)) == [("192.0.2.2", True)]
+    assert told.after(a_member("t2", THERE, desired=TaskState.SHUTDOWN)) == [("192.0.2.2", False)]
+    assert told.after(a_task_status("t2", TaskState.SHUTDOWN)) == []
+
+
+def test_the_tasks_of_a_dead_node_get_no_connections_until_it_is_back() -> None:
+    told = Told(a_task_status("t2", TaskState.RUNNING))
+    assert told.after(a_node(THERE, state=NodeState.DOWN)) == [("192.0.2.2", False)]
+    assert told.after(a_node(THERE, state=NodeState.UNKNOWN)) == [("192.0.2.2", True)]
+
+
+def test_a_change_of_leader_takes_nobody_out() -> None:
+    told = Told(a_task_status("t2", TaskState.RUNNING))
+    assert told.after(a_node(THERE, state=NodeState.UNKNOWN)) == [("192.0.2.2", True)]
+    assert told.after(a_node(HERE, state=NodeState.UNKNOWN)) == [("192.0.2.2", True)]
+
+
+@pytest.mark.parametrize("old", [HERE, THERE])
+def test_a_node_of_an_earlier_version_has_its_own_tasks_alone_until_it_is_upgraded(old: str) -> None:
+    told = Told(a_node(old, features=(KNOWS_NETWORKS,)))
+    assert told.after() == []
+    assert told.after(a_node(old)) == [("192.0.2.2", False)]
+
+
+def test_tasks_of_an_encrypted_network_are_on_the_encrypted_way_of_nodes_that_have_keys() -> None:
+    words = (KNOWS_NETWORKS, SPANS_NETWORKS)
+    with_keys = [a_node(node, features=(*words, f"{KEY}{node}")) for node in (HERE, THERE)]
+    told = Told(*with_keys, options=(("encrypted", ""),))
+    assert told.after() == [("fd53:7461:636b:6400::c000:202", False)]
+    assert told.peers == (Peer(host="192.0.2.1", key="n1"), Peer(host="192.0.2.2", key="n2"))
+    assert told.after(a_node(THERE)) == []
+    assert told.peers == (Peer(host="192.0.2.1", key="n1"),)
+
+
+def test_a_container_that_is_no_task_is_found_by_its_name_while_it_runs() -> None:
+    def a_guest(node: str, *, runs: bool = True) -> Guest:
+        held = (Attachment(network=FRONT, v4="10.0.0.50/24"),)
+        return Guest(id=TaskId("c0ffee"), name="shell", node_id=NodeId(node), created_at=NOW, attachments=held, runs=runs)
+
+    told = Told(a_guest(THERE))
+    found = {service.name: service for service in told.known[FRONT].services}["shell"]
+    assert [(one.v4, one.host, one.balanced) for one in found.members] == [("10.0.0.50", "192.0.2.2", True)]
+    assert told.guests == ()
+    told.after(a_guest(THERE, runs=False))
+    assert not {service.name: service for service in told.known[FRONT].services}["shell"].members[0].balanced
+    assert Told(a_guest(HERE)).guests == (a_guest(HERE),)
+
+
+def test_nothing_of_an_encrypted_network_is_sent_in_the_clear() -> None:
+    assert Told(options=(("encrypted", ""),)).after() == []
+    assert Told(options=(("encrypted", "false"),)).after() == [("192.0.2.2", False)]

@@ -1,0 +1,238 @@
+"""What people are told of a source: each failure once, its end, and again by nobody else."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable, Callable
+from typing import Any
+
+import pytest
+from stackd.api.control.service import CREATE_SECRET, STATUS, FileRequest
+from stackd.api.control.sources import TRY_NEWS, TryNewsRequest
+from stackd.api.rpc.method import Empty
+from stackd.base.errors import NotFound, Problem, Retry, StackdError
+from stackd.base.time import HOUR, MINUTE, Instant
+from stackd.engine.admit.inputs import PutSource, ReportNews
+from stackd.engine.state.model import Source
+from stackd.engine.state.values import SYSTEM, SourceKind, Told
+from stackd.gitops.settings import read_settings
+from stackd.gitops.snapshot import SourceSnapshot
+from stackd.manager.notify.pending import Situation, Topic, due
+from stackd.manager.notify.sender import Telling
+from stackd.notify.http_post import Post
+from stackd.notify.message import News
+from stackd.simulation.loop import VirtualClock
+
+from committed import FaultyNode, Repository
+from control_builders import ANN, LiveManager, play
+from web_builders import listening
+
+
+def a_topic(subject: str = "shop_web", commit: str = "aaaa") -> Topic:
+    return Topic(f"failing:{subject}:{commit}", subject, News(event="problem", subject=subject, what=f"{subject} fails"))
+
+
+def tell(
+    told: tuple[Told, ...], now: int, *topics: Topic, unsettled: tuple[str, ...] = ()
+) -> tuple[list[str], tuple[Told, ...]]:
+    """What is said, and what is on record afterwards."""
+    found = due(Situation(topics, frozenset(unsettled)), told, Instant(now))
+    return [news.what for news, _ in found.news], (*found.kept, *(record for _, record in found.news))
+
+
+def test_a_failure_is_told_once_and_its_end_too() -> None:
+    said, told = tell((), 0, a_topic())
+    assert said == ["shop_web fails"]
+    said, told = tell(told, 5 * HOUR, a_topic())
+    assert said == []
+    said, told = tell(told, 5 * HOUR, unsettled=("shop_web",))
+    assert said == [], "it is on its way, and nobody knows yet"
+    said, told = tell(told, 5 * HOUR)
+    assert said == ["shop_web is well again"]
+    assert tell(told, 5 * HOUR) == ([], ())
+
+
+def test_the_same_failure_is_told_once_an_hour_at_most() -> None:
+    _, told = tell((), 0, a_topic())
+    for minute in range(1, 59, 2):
+        said, told = tell(told, minute * MINUTE)
+        assert said == (["shop_web is well again"] if minute == 1 else [])
+        said, told = tell(told, (minute + 1) * MINUTE, a_topic())
+        assert said == []
+    assert tell(told, HOUR, a_topic())[0] == ["shop_web fails"]
+
+
+def test_another_commit_that_fails_is_another_failure_with_one_end() -> None:
+    _, told = tell((), 0, a_topic())
+    said, told = tell(told, MINUTE, a_topic(commit="bbbb"))
+    assert said == ["shop_web fails"]
+    assert tell(told, 2 * MINUTE)[0] == ["shop_web is well again"]
+
+
+class Targets:
+    """Who is told what. `broken` targets don't answer."""
+
+    def __init__(self) -> None:
+        self.heard: list[tuple[str, str]] = []
+        self.evidence: list[tuple[str, ...]] = []
+        self.posts: list[Post] = []
+        self.broken: set[str] = set()
+
+    def deliver(self, address: str, source: str, news: tuple[News, ...]) -> None:
+        if address in self.broken:
+            raise StackdError("news.unreachable", "nobody answers", retry=Retry.LATER)
+        self.heard += [(address, one.what) for one in news]
+        self.evidence += [one.evidence for one in news]
+
+    def send(self, post: Post, authority: str) -> None:
+        self.posts.append(post)
+
+    def telling(self, manager: LiveManager) -> Telling:
+        """As each new leader begins."""
+        return Telling(manager.writer, manager.key, VirtualClock(), deliver=self.deliver, send=self.send, off_loop=_at_once)
+
+
+async def _at_once(function: Callable[..., Any], *arguments: Any) -> None:
+    function(*arguments)
+
+
+Story = Callable[[LiveManager, Repository, Targets], Awaitable[None]]
+
+
+def play_with_targets(story: Story) -> None:
+    """Run the story with three secrets, each with its own name as an address or token."""
+
+    async def whole(manager: LiveManager) -> None:
+        repository, targets = Repository(manager), Targets()
+        await repository.follow()
+        for name in ("chat", "phone", "forge"):
+            await manager.calls.call(CREATE_SECRET, FileRequest(name=name, data=f"{name}\n".encode()), ANN)
+        await story(manager, repository, targets)
+
+    play(whole, FaultyNode())
+
+
+def test_who_is_named_for_a_stack_hears_of_it_whoever_leads() -> None:
+    async def story(manager: LiveManager, repository: Repository, targets: Targets) -> None:
+        repository.settings = read_settings(b"{notify: [chat], stacks: {shop: {notify: [chat, phone]}}}")
+        await repository.push("aaaa1111", shop="v1", blog="v1")
+        await targets.telling(manager).look()
+        assert targets.heard == []
+        await repository.push("bbbb2222", shop="bad", blog="v1", settle=False)
+        await asyncio.sleep(60)
+        for _ in range(2):
+            await targets.telling(manager).look()
+        assert [address for address, _ in targets.heard] == ["chat", "phone"]
+        assert targets.heard[0][1].startswith("shop_web")
+
+        repository.trouble = StackdError("source.git.failed", "git fetch: no route to host")
+        with pytest.raises(StackdError):
+            await repository.look()
+        await targets.telling(manager).look()
+        assert targets.heard[2:] == [("chat", "source main can't be followed")]
+        repository.trouble = None
+        await repository.push("cccc3333", shop="v2", blog="v1")
+        await targets.telling(manager).look()
+        await targets.telling(manager).look()
+        assert sorted(targets.heard[3:]) == [
+            ("chat", "shop_web is well again"),
+            ("chat", "source main is well again"),
+            ("phone", "shop_web is well again"),
+        ]
+
+    play_with_targets(story)
+
+
+def test_a_target_that_does_not_answer_is_tried_again_and_the_others_hear_once() -> None:
+    async def story(manager: LiveManager, repository: Repository, targets: Targets) -> None:
+        repository.settings = read_settings(b"{notify: [chat, phone, pager], stacks: {shop: {approval: manual}}}")
+        targets.broken = {"chat"}
+        await repository.push("aaaa1111", shop="v1")
+        telling = targets.telling(manager)
+        for _ in range(3):
+            await telling.look()
+        assert [address for address, _ in targets.heard] == ["phone"]
+        (source,) = (await manager.calls.call(STATUS, Empty(), ANN)).sources
+        assert source.untold == "chat: nobody answers"
+        targets.broken = set()
+        await asyncio.sleep(60)
+        await telling.look()
+        assert targets.heard == [(one, "changes of shop wait for an approval") for one in ("phone", "chat")]
+        (source,) = (await manager.calls.call(STATUS, Empty(), ANN)).sources
+        assert 'there is no secret "pager"' in source.untold
+
+    play_with_targets(story)
+
+
+def test_a_forge_hears_of_each_step_of_a_commit_once() -> None:
+    async def story(manager: LiveManager, repository: Repository, targets: Targets) -> None:
+        repository.settings = read_settings(b"commit_status: {forge: github, token: forge}")
+        source = Source(name="main", kind=SourceKind.GIT, location="https://git.test/ops/infra.git")
+        await manager.submit(PutSource(source=source, principal=SYSTEM))
+        await repository.push("aaaa1111", shop="v1", settle=False)
+        telling = targets.telling(manager)
+
+        async def states() -> list[tuple[str, str]]:
+            targets.posts.clear()
+            await telling.look()
+            await telling.look()
+            return [(post.url.rpartition("/")[2], post.body["state"]) for post in targets.posts]
+
+        assert await states() == [("aaaa1111", "success")]
+        assert await states() == []
+        await repository.push("bbbb2222", shop="bad", settle=False)
+        assert await states() == [("bbbb2222", "failure")]
+        manager.node_works = False
+        await repository.push("cccc3333", shop="v2", settle=False)
+        assert await states() == [("cccc3333", "pending")]
+        await repository.push("dddd4444", shop="v3", settle=False)
+        assert sorted(await states()) == [("cccc3333", "error"), ("dddd4444", "pending")]
+        repository.commit = SourceSnapshot(
+            label="eeee5555", problems=(Problem("spec.key.unknown", "unknown key"),), author="Ann"
+        )
+        with pytest.raises(StackdError):
+            await repository.look()
+        assert await states() == [("eeee5555", "failure")]
+        assert targets.posts[0].body["description"].startswith("unknown key")
+        assert targets.posts[0].headers["Authorization"] == "Bearer forge"
+
+    play_with_targets(story)
+
+
+def test_a_test_message_shows_who_can_be_told() -> None:
+    async def story(manager: LiveManager, repository: Repository, _: Targets) -> None:
+        request = TryNewsRequest(name="main")
+        with pytest.raises(NotFound, match="name nobody"):
+            await manager.calls.call(TRY_NEWS, request, ANN)
+        with listening() as listener:
+            await manager.calls.call(CREATE_SECRET, FileRequest(name="web", data=listener.address.encode()), ANN)
+            repository.settings = read_settings(b"notify: [web, pager]")
+            await repository.push("aaaa1111", shop="v1")
+            web, pager = (await manager.calls.call(TRY_NEWS, request, ANN)).items
+            assert (web.error, pager.error_code) == ("", "news.secret")
+            status = manager.view.source_statuses.get("main")
+            await manager.submit(ReportNews(name="main", told=status.told, untold="pager: nobody answers"))
+            await manager.calls.call(CREATE_SECRET, FileRequest(name="pager", data=listener.address.encode()), ANN)
+            await manager.calls.call(TRY_NEWS, request, ANN)
+            assert manager.view.source_statuses.get("main").untold == ""
+        assert listener.heard[0].body["news"][0]["event"] == "test"
+
+    play_with_targets(story)
+
+
+def test_a_commit_that_gave_way_is_told_with_what_its_tasks_said() -> None:
+    async def story(manager: LiveManager, repository: Repository, targets: Targets) -> None:
+        source = Source(name="main", kind=SourceKind.GIT, location="x", reverts=True)
+        await manager.submit(PutSource(source=source, principal=SYSTEM, with_credentials=True))
+        repository.settings = read_settings(b"notify: [chat]")
+        await repository.push("aaaa1111", shop="v1")
+        await repository.push("bbbb2222", shop="bad")
+        await manager.until(lambda: repository.images() == {"shop_web": "v1"} and repository.converged())
+        await targets.telling(manager).look()
+        assert targets.heard == [("chat", "source main is held at aaaa1111")]
+        assert targets.evidence[-1] == ("shop_web.1: exit 1", "no such table")
+        await repository.push("cccc3333", shop="v2")
+        await targets.telling(manager).look()
+        assert targets.heard[1:] == [("chat", "source main is well again")]
+
+    play_with_targets(story)

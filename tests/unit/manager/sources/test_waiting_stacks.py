@@ -1,0 +1,143 @@
+"""Stacks whose changes wait for an approval or a window, while the rest of their commit is deployed."""
+
+from __future__ import annotations
+
+import asyncio
+
+import pytest
+from stackd.api.control.revisions import GO_BACK, GoBackRequest
+from stackd.api.control.service import HISTORY, STATUS, HistoryRequest
+from stackd.api.control.sources import APPROVE_SOURCE, ApproveSourceRequest
+from stackd.api.rpc.method import Empty
+from stackd.api.views import SourceView, rfc3339
+from stackd.base.errors import Refused
+from stackd.gitops.settings import read_settings
+from stackd.simulation.loop import EPOCH
+
+from committed import Repository
+from control_builders import ANN, LiveManager, play
+
+
+async def source_of(manager: LiveManager) -> SourceView:
+    (source,) = (await manager.calls.call(STATUS, Empty(), ANN)).sources
+    return source
+
+
+async def approve(manager: LiveManager, commit: str, *, at_once: bool = False) -> None:
+    await manager.calls.call(APPROVE_SOURCE, ApproveSourceRequest(name="main", commit=commit, at_once=at_once), ANN)
+
+
+def test_a_stack_waits_for_its_approval_while_the_others_go_on() -> None:
+    async def story(manager: LiveManager) -> None:
+        repository = Repository(manager)
+        await repository.follow()
+        await repository.push("aaaa1111", shop="v1", blog="v1")
+        repository.settings = read_settings(b"stacks: {shop: {approval: manual}}")
+        await repository.push("bbbb2222", shop="v2", blog="v2")
+        assert repository.images() == {"shop_web": "v1", "blog_web": "v2"}
+        source = await source_of(manager)
+        assert (source.standing, source.awaits, [wait.stack for wait in source.waits]) == (
+            "awaiting-approval",
+            "bbbb2222",
+            ["shop"],
+        )
+        assert "shop waits for an approval" in [event.message for event in manager.view.events_after(0)]
+        began = source.waits[0].since
+        assert began is not None
+        latest = (await manager.calls.call(HISTORY, HistoryRequest(), ANN)).items[0]
+        assert (latest.commit, latest.stacks, latest.left) == ("bbbb2222", ("blog", "shop"), ("shop",))
+
+        await asyncio.sleep(60)
+        await repository.push("cccc3333", shop="v3", blog="v2")
+        source = await source_of(manager)
+        assert (source.awaits, source.waits[0].since) == ("cccc3333", began), "a newer commit doesn't begin the wait anew"
+        assert (await manager.calls.call(HISTORY, HistoryRequest(), ANN)).items[0].commit == "bbbb2222", "nothing was deployed"
+
+        await approve(manager, "cccc3333")
+        await repository.look()
+        assert repository.images() == {"shop_web": "v3", "blog_web": "v2"}
+        source = await source_of(manager)
+        assert (source.standing, source.awaits, source.waits) == ("rolling", "", ())
+        assert (await manager.calls.call(HISTORY, HistoryRequest(), ANN)).items[0].approved_by == "local-user:ann"
+
+    play(story)
+
+
+def test_a_stack_waits_for_its_window_unless_somebody_says_now() -> None:
+    async def story(manager: LiveManager) -> None:
+        repository = Repository(manager)
+        await repository.follow()
+        await repository.push("aaaa1111", shop="v1")
+        opens = rfc3339(EPOCH + 20 * 3600 * 10**9)  # type: ignore[arg-type]
+        assert opens is not None
+        start = opens[11:16]
+        repository.settings = read_settings(f'windows: [{{from: "{start}", to: "{start[:-1]}9"}}]'.encode())
+        await repository.push("bbbb2222", shop="v2", wiki="v1")
+        source = await source_of(manager)
+        assert (source.standing, source.awaits) == ("waiting", "")
+        assert [(wait.stack, wait.reason, wait.until) for wait in source.waits] == [
+            ("shop", "window", opens),
+            ("wiki", "window", opens),
+        ]
+        problems = [problem.what for problem in (await manager.calls.call(STATUS, Empty(), ANN)).problems or ()]
+        assert "changes of shop wait for their window" in problems
+
+        await approve(manager, "bbbb2222")
+        await repository.look()
+        assert repository.images() == {"shop_web": "v1"}, "an approval alone opens no window"
+        await approve(manager, "bbbb2222", at_once=True)
+        await repository.look()
+        assert repository.images() == {"shop_web": "v2", "wiki_web": "v1"}
+
+        await repository.push("cccc3333", shop="v3", wiki="v1")
+        assert repository.images()["shop_web"] == "v2", "what was said counts for one commit"
+        await asyncio.sleep(20 * 3600)
+        await repository.look()
+        assert repository.images()["shop_web"] == "v3"
+
+    play(story)
+
+
+def test_a_removal_waits_as_other_changes_do() -> None:
+    async def story(manager: LiveManager) -> None:
+        repository = Repository(manager)
+        await repository.follow()
+        await repository.push("aaaa1111", shop="v1", blog="v1", wiki="v1")
+        repository.settings = read_settings(b"stacks: {wiki: {approval: manual}, blog: {prune: manual}}")
+        await repository.push("bbbb2222", shop="v2", blog="v1")
+        assert repository.images() == {"shop_web": "v2", "blog_web": "v1", "wiki_web": "v1"}
+        await approve(manager, "bbbb2222")
+        await repository.look()
+        assert repository.images() == {"shop_web": "v2", "blog_web": "v1"}
+        await repository.push("cccc3333", shop="v2")
+        assert (await source_of(manager)).held_prune == ("blog",)
+        assert "blog_web" in repository.images()
+
+    play(story)
+
+
+def test_the_way_back_leads_to_a_revision_as_it_ran() -> None:
+    async def story(manager: LiveManager) -> None:
+        repository = Repository(manager)
+        await repository.follow()
+        await repository.push("aaaa1111", shop="v1", blog="v1")
+        repository.settings = read_settings(b"stacks: {shop: {approval: manual}}")
+        await repository.push("bbbb2222", shop="v2", blog="v2")
+        await approve(manager, "bbbb2222")
+        await repository.push("cccc3333", shop="v2", blog="v3")
+        assert repository.images() == {"shop_web": "v1", "blog_web": "v3"}, "the approval was for another commit"
+        await manager.calls.call(GO_BACK, GoBackRequest(revision="bbbb2222"), ANN)
+        assert repository.images() == {"shop_web": "v1", "blog_web": "v2"}
+
+    play(story)
+
+
+def test_nothing_is_approved_where_nothing_waits() -> None:
+    async def story(manager: LiveManager) -> None:
+        repository = Repository(manager)
+        await repository.follow()
+        await repository.push("aaaa1111", shop="v1")
+        with pytest.raises(Refused, match="needs no approval"):
+            await approve(manager, "aaaa1111")
+
+    play(story)

@@ -1,0 +1,153 @@
+"""What people are told of revisions."""
+
+from __future__ import annotations
+
+import msgspec
+from stackd.api.control.revisions import RevisionChangeView, RevisionView
+from stackd.api.control.service import APPLY, HISTORY, STATUS, ApplyRequest, HistoryRequest
+from stackd.api.rpc.method import Empty
+from stackd.base.errors import Position, Problem
+from stackd.base.levels import FEATURE_LEVEL
+from stackd.engine.admit.inputs import PutSource, RaiseLevel
+from stackd.engine.state.values import SYSTEM, PassedCommit
+from stackd.gitops.settings import NO_SETTINGS, Rules, Settings
+from stackd.manager.views import history
+from stackd.simulation.stacks import a_service, a_stack
+from stackd.spec.places import Place
+from stackd.spec.stack import ServiceSpec
+
+from committed import FaultyNode, Repository
+from control_builders import ANN, LiveManager, play
+from engine_builders import ToyCluster
+from engine_releases import migrated
+
+
+def with_environment(*variables: str) -> ServiceSpec:
+    service = a_service()
+    container = msgspec.structs.replace(service.task.container, env=variables)
+    return msgspec.structs.replace(service, task=msgspec.structs.replace(service.task, container=container))
+
+
+def test_history_tells_who_deployed_what_with_which_result_and_how_long_it_took() -> None:
+    async def story(manager: LiveManager) -> None:
+        await manager.submit(RaiseLevel(level=FEATURE_LEVEL))
+        await manager.deploy_from_source(a_stack("blog", a_service()))
+        await manager.settle()
+        await manager.apply(a_stack("shop", a_service(image="img:v1")))
+        await manager.settle()
+        place = Place(service="shop_web", key="image", file="shop.yaml", line=4)
+        stack = a_stack("shop", a_service(image="img:v2"))
+        await manager.calls.call(APPLY, ApplyRequest(stacks=(stack,), files=("shop.yaml",), places=(place,)), ANN)
+
+        latest, first, blog = (await manager.calls.call(HISTORY, HistoryRequest(), ANN)).items
+        assert (latest.result, latest.duration_seconds, latest.finished_at) == ("rolling", None, None)
+        assert latest.changes == (
+            RevisionChangeView(
+                service="shop_web",
+                action="update",
+                field="image",
+                before="img:v1",
+                after="img:v2",
+                file="shop.yaml",
+                line=4,
+            ),
+        )
+        assert (first.result, first.principal, first.stacks, first.kept) == ("converged", "local-user:ann", ("shop",), True)
+        assert first.duration_seconds is not None
+        assert (blog.source, blog.commit) == ("main", "commit of blog")
+        assert (await manager.calls.call(HISTORY, HistoryRequest(source="main"), ANN)).items == (blog,)
+        assert (await manager.calls.call(HISTORY, HistoryRequest(limit=1), ANN)).items == (latest,)
+
+    play(story)
+
+
+def test_no_history_tells_what_an_environment_holds() -> None:
+    async def story(manager: LiveManager) -> None:
+        await manager.submit(RaiseLevel(level=FEATURE_LEVEL))
+        for word in ("hunter2", "hunter3"):
+            await manager.apply(a_stack("shop", with_environment(f"PASSWORD={word}")))
+            await manager.settle()
+        found = (await manager.calls.call(HISTORY, HistoryRequest(), ANN)).items
+        assert [change.field for change in found[0].changes] == ["environment"]
+        assert "hunter" not in str(found)
+
+    play(story)
+
+
+def test_what_shows_why_a_revision_failed_outlives_its_tasks() -> None:
+    async def story(manager: LiveManager) -> None:
+        repository = Repository(manager)
+        await repository.follow()
+        await repository.push("aaaa1111", shop="v1")
+        await repository.push("bbbb2222", shop="bad")
+        await repository.push("cccc3333", shop="v2")
+        bad = next(one for one in (await manager.calls.call(HISTORY, HistoryRequest(), ANN)).items if one.commit == "bbbb2222")
+        assert bad.result == "failed"
+        (evidence,) = bad.evidence
+        assert (evidence.task, evidence.node, evidence.message) == ("shop_web.1", "host1", "exit 1")
+        assert evidence.last_lines == ("no such table",)
+
+    play(story, FaultyNode())
+
+
+def test_history_tells_what_a_revision_waits_for() -> None:
+    cluster = ToyCluster()
+    migrated(cluster, "v1")
+    cluster.settle()
+    migrated(cluster, "v2", image="never ends")
+    assert [one.message for one in history(cluster.view)] == [
+        "shop_web waits until shop_migrate has completed (0 of 1)",
+        "all services have converged",
+    ]
+
+
+def test_each_commit_has_its_place_in_the_history_also_if_nothing_came_of_it() -> None:
+    async def story(manager: LiveManager) -> None:
+        repository = Repository(manager)
+        await repository.follow()
+        await repository.push("aaaa1111", shop="v1")
+        bad = Problem("spec.key.unknown", 'unknown key "imaeg"', Position("shop.yaml", 3, 5))
+        await repository.refuse("bbbb2222", bad)
+        assert [one.result for one in await told(manager)] == ["refused", "converged"]
+        source = manager.view.sources["main"]
+        needy = msgspec.structs.replace(source, needs_approval=True)
+        await manager.submit(PutSource(source=needy, principal=SYSTEM, with_credentials=True))
+        assert (await manager.calls.call(STATUS, Empty(), ANN)).sources[0].awaits == "", "approving it would change nothing"
+        await manager.submit(PutSource(source=source, principal=SYSTEM, with_credentials=True))
+        repository.between = (PassedCommit(commit="cccc3333", author="Bob", subject="half of it", newer="dddd4444"),)
+        repository.settings = Settings(stacks={"shop": Rules(needs_approval=True)})
+        await repository.push("dddd4444", shop="v2")
+        repository.between = ()
+        assert [(one.commit, one.result) for one in await told(manager)][:2] == [
+            ("dddd4444", "waiting"),
+            ("cccc3333", "overtaken"),
+        ]
+        repository.settings = NO_SETTINGS
+        await repository.push("eeee5555", shop="v3")
+
+        found = await told(manager)
+        assert [(one.commit, one.result, one.newer) for one in found] == [
+            ("eeee5555", "converged", ""),
+            ("dddd4444", "overtaken", "eeee5555"),
+            ("cccc3333", "overtaken", "dddd4444"),
+            ("bbbb2222", "refused", ""),
+            ("aaaa1111", "converged", ""),
+        ]
+        assert (found[2].author, found[2].subject, found[2].id) == ("Bob", "half of it", "")
+        assert found[3].message == 'shop.yaml:3:5: unknown key "imaeg"'
+        assert await told(manager, limit=2) == found[:4]
+        assert [one.commit for one in (await manager.calls.call(HISTORY, HistoryRequest(), ANN)).items] == [
+            "eeee5555",
+            "aaaa1111",
+        ]
+
+        await repository.push("bbbb2222", shop="v4")
+        assert [one.result for one in await told(manager) if one.commit == "bbbb2222"] == ["converged"], (
+            "it could be read at last"
+        )
+
+    play(story)
+
+
+async def told(manager: LiveManager, limit: int = 0) -> tuple[RevisionView, ...]:
+    return (await manager.calls.call(HISTORY, HistoryRequest(limit=limit, passed=True), ANN)).items

@@ -1,0 +1,204 @@
+"""What is wrong, in the words that status, lists and `apply` share."""
+
+from __future__ import annotations
+
+import pytest
+from stackd.api.control.service import STATUS, Empty
+from stackd.api.views import ProblemView, rfc3339
+from stackd.base.time import SECOND
+from stackd.engine.admit.inputs import PauseService, PutSource, ReportSource, ScaleService
+from stackd.engine.slots.explain import service_trouble
+from stackd.engine.state.model import Source
+from stackd.engine.state.taskstate import TaskState
+from stackd.engine.state.values import SYSTEM, Availability, SourceKind
+from stackd.engine.state.view import View
+from stackd.manager import views as present
+from stackd.manager.views.problems import by_urgency, service_problem
+from stackd.manager.views.stacks import stack_view
+from stackd.simulation.stacks import a_service, a_stack
+from stackd.spec.stack import FailureAction, Placement, RestartCondition, RestartPolicy, UpdateConfig
+
+from control_builders import ANN, LiveManager, play
+from engine_builders import BAD, FLAPPING, SOMEBODY, ToyCluster, a_spec, settings
+from engine_releases import migrated
+
+ONCE = RestartPolicy(condition=RestartCondition.NONE)
+
+
+def problems_of(view: View) -> tuple[ProblemView, ...]:
+    found = present.status_view(view, leader="host1", version="1", looks={}).problems
+    assert found is not None
+    return found
+
+
+def the_problem(cluster: ToyCluster) -> ProblemView:
+    """The only one there is; the service tells the same."""
+    (found,) = problems_of(cluster.view)
+    assert present.service_view(cluster.view, cluster.service()).problem == found
+    return found
+
+
+def test_a_cluster_that_is_well_has_no_problems() -> None:
+    cluster = ToyCluster(nodes=2)
+    cluster.run(wanted=settings(3))
+    assert problems_of(cluster.view) == (), "what is on its way is none"
+    cluster.settle()
+    assert problems_of(cluster.view) == ()
+
+
+def test_a_service_that_fails_again_and_again_says_since_when_and_what_it_said_last() -> None:
+    cluster = ToyCluster()
+    cluster.run()
+    cluster.settle()
+    began = cluster.now
+    for _ in range(2):
+        (task,) = cluster.running()
+        cluster.report(task, TaskState.FAILED, error="task: non-zero exit (1)", exit_code=1, last_lines=("no such table",))
+        cluster.until(lambda: len(cluster.running()) == 1)
+    found = the_problem(cluster)
+    assert (found.level, found.kind, found.subject, found.stack) == ("know", "failing", "shop_web", "shop")
+    assert (found.what, found.why) == ("shop_web.1 failed 2 times", "task: non-zero exit (1)")
+    assert found.evidence == ("no such table",)
+    assert rfc3339(began) <= found.since <= rfc3339(cluster.now)  # type: ignore[operator]  # neither is 0
+    for _ in range(10):  # more than are kept on record
+        cluster.report(cluster.running()[0], TaskState.FAILED, error="task: non-zero exit (1)")
+        cluster.until(lambda: len(cluster.running()) == 1)
+    assert the_problem(cluster).since == found.since
+    assert "stackd service logs shop_web" in found.next
+    assert found.revision.startswith("commit-")
+
+
+def test_what_has_failed_three_times_needs_somebody() -> None:
+    cluster = ToyCluster()
+    cluster.run(a_spec(FLAPPING))
+    cluster.until(lambda: any(task.failures == 1 for task in cluster.tasks()))
+    assert the_problem(cluster).level == "know"
+    cluster.until(lambda: any(task.failures == 3 for task in cluster.tasks()))
+    assert the_problem(cluster).level == "act"
+
+
+def test_a_task_that_is_not_started_again_needs_somebody() -> None:
+    cluster = ToyCluster()
+    cluster.run(a_spec(FLAPPING, restart=ONCE))
+    cluster.until(lambda: cluster.health().health == "failed")
+    found = the_problem(cluster)
+    assert (found.level, found.kind, found.what) == ("act", "given-up", "shop_web.1 failed and is not restarted")
+
+
+@pytest.mark.parametrize(
+    ("placement", "level", "code", "then"),
+    [
+        (Placement(constraints=("node.labels.gpu == yes",)), "act", "schedule.constraints", "stackd node update --label-add"),
+        (Placement(max_per_node=1), "know", "schedule.max_per_node", "add a node"),
+    ],
+)
+def test_a_task_without_a_node_names_what_refused_it_and_what_would_help(
+    placement: Placement, level: str, code: str, then: str
+) -> None:
+    cluster = ToyCluster()
+    cluster.run(a_spec(placement=placement), settings(2))
+    cluster.until(lambda: cluster.health().health == "degraded")
+    found = the_problem(cluster)
+    assert (found.level, found.kind, found.code) == (level, "waiting", code)
+    assert found.what.endswith(" can't be placed")
+    assert found.why.startswith("no suitable node (")
+    assert then in found.next
+
+
+@pytest.mark.parametrize(
+    ("action", "kind", "level"), [(FailureAction.PAUSE, "paused", "act"), (FailureAction.ROLLBACK, "rolled-back", "know")]
+)
+def test_a_paused_update_and_one_that_was_rolled_back_say_why(action: FailureAction, kind: str, level: str) -> None:
+    cluster = ToyCluster()
+    wanted = settings(2, update=UpdateConfig(monitor_ns=SECOND, failure_action=action))
+    cluster.run(a_spec("v1"), wanted)
+    cluster.settle()
+    cluster.run(a_spec(BAD), wanted)
+    cluster.until(lambda: any(one.kind == kind for one in problems_of(cluster.view)))
+    found = the_problem(cluster)
+    assert found.level == level
+    assert "no such image" in found.why
+    assert found.since is not None
+
+
+@pytest.mark.parametrize(("source", "way_back"), [("", "`stackd service rollback shop_web`"), ("main", "`stackd rollback`")])
+def test_the_way_back_leads_where_the_file_leads(source: str, way_back: str) -> None:
+    cluster = ToyCluster()
+    wanted = settings(2, update=UpdateConfig(monitor_ns=SECOND, failure_action=FailureAction.PAUSE))
+    cluster.run(a_spec("v1"), wanted, source=source)
+    cluster.settle()
+    cluster.run(a_spec(BAD), wanted, source=source)
+    cluster.until(lambda: any(one.kind == "paused" for one in problems_of(cluster.view)))
+    assert the_problem(cluster).next.endswith(f"or go back: {way_back}")
+
+
+def test_a_change_by_hand_of_what_a_source_owns_is_told() -> None:
+    cluster = ToyCluster()
+    cluster.run(source="main")
+    cluster.settle()
+    cluster.submit(ScaleService(name="shop_web", replicas=2, principal=SOMEBODY, override=True))
+    cluster.settle()
+    found = the_problem(cluster)
+    assert (found.level, found.kind, found.what) == ("know", "by-hand", "shop_web was changed by hand")
+    assert "stackd sync main" in found.next
+
+
+def test_a_node_that_is_away_is_a_problem_and_a_drained_one_is_none() -> None:
+    cluster = ToyCluster(nodes=2)
+    cluster.drain(1, Availability.DRAIN)
+    assert problems_of(cluster.view) == ()
+    cluster.crash(2)
+    (found,) = problems_of(cluster.view)
+    assert (found.level, found.what, found.why) == ("act", "node host2 is down", "heartbeat expired")
+
+
+def test_sources_say_what_keeps_them_from_being_followed() -> None:
+    async def story(manager: LiveManager) -> None:
+        await manager.submit(PutSource(source=Source(name="main", kind=SourceKind.GIT, location="x"), principal=SYSTEM))
+        await manager.deploy_from_source(a_stack("shop", a_service()))
+        await manager.settle()
+        report = ReportSource(name="main", seen="abc", error="gone", error_code="source.git.failed", held_prune=("blog",))
+        await manager.submit(report)
+        error, held = (await manager.calls.call(STATUS, Empty(), ANN)).problems or ()
+        assert (error.code, error.what, error.why) == ("source.git.failed", "source main can't be followed", "gone")
+        assert (held.kind, held.what) == ("held-back", "source main no longer has blog")
+        assert "stackd sync main --approve-prune" in held.next
+        assert error.since
+
+    play(story)
+
+
+def test_what_needs_somebody_comes_first_and_then_the_latest() -> None:
+    def problem(level: str, since: str | None) -> ProblemView:
+        return ProblemView(level=level, kind="node", subject="", what="", since=since)
+
+    given = [problem("know", "2026-05"), problem("act", "2026-01"), problem("act", "2026-03"), problem("know", None)]
+    assert [(one.level, one.since) for one in by_urgency(given)] == [
+        ("act", "2026-03"),
+        ("act", "2026-01"),
+        ("know", "2026-05"),
+        ("know", None),
+    ]
+
+
+def test_a_rollout_that_somebody_has_paused_is_told_with_how_it_goes_on() -> None:
+    cluster = ToyCluster()
+    migrated(cluster, "v1")
+    cluster.settle()
+    migrated(cluster, "v2")
+    cluster.until(lambda: "rollout.updating" in cluster.kinds())
+    cluster.submit(PauseService(name="shop_web", principal=SOMEBODY))
+    service = cluster.service()
+    problem = service_problem(cluster.view, service, service_trouble(cluster.view, service))
+    assert problem is not None
+    assert (problem.level, problem.what, problem.why) == ("know", "shop_web: update paused", "by somebody")
+    assert "stackd service resume shop_web" in problem.next
+
+
+def test_a_stack_says_first_what_it_waits_for() -> None:
+    cluster = ToyCluster()
+    migrated(cluster, "v1")
+    cluster.settle()
+    migrated(cluster, "v2", image="never ends")
+    (stack,) = cluster.view.stacks.values()
+    assert stack_view(cluster.view, stack).message == "waits until shop_migrate has completed (0 of 1)"

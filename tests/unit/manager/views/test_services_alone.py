@@ -1,0 +1,56 @@
+"""A service that is made by itself: it is called as its stack, and its file finds it."""
+
+from __future__ import annotations
+
+import pytest
+from stackd.api.control.service import APPLY, INSPECT, ApplyRequest, NameRequest
+from stackd.base.errors import Refused
+from stackd.base.levels import FEATURE_LEVEL
+from stackd.engine.admit.inputs import RaiseLevel
+from stackd.spec.stack import ContainerSpec, Dependency, ServiceSettings, ServiceSpec, StackSpec, TaskSpec
+
+from control_builders import ANN, LiveManager, play
+
+
+def a_stack(image: str = "a:1", *more: ServiceSpec) -> StackSpec:
+    web = ServiceSpec(name="web", task=TaskSpec(container=ContainerSpec(image=image)))
+    return StackSpec(name="web", services=(web, *more))
+
+
+def alone(stack: StackSpec) -> ApplyRequest:
+    return ApplyRequest(stacks=(stack,), files=("web.yaml",), alone=True)
+
+
+def test_its_file_changes_nothing_and_then_goes_on_with_it() -> None:
+    async def story(manager: LiveManager) -> None:
+        await manager.submit(RaiseLevel(level=FEATURE_LEVEL))
+        made = await manager.calls.call(APPLY, alone(a_stack()), ANN)
+        assert made.services == ("web",)
+        await manager.settle()
+        before = manager.service("web")
+        again = await manager.apply(a_stack())
+        assert (again.changed, again.services, manager.service("web")) == (False, ("web",), before)
+        other = ServiceSpec(
+            name="db",
+            task=TaskSpec(container=ContainerSpec(image="b:1")),
+            settings=ServiceSettings(depends_on=(Dependency(service="web"),)),
+        )
+        await manager.apply(a_stack("a:2", other))
+        await manager.settle()
+        assert sorted(service.name for service in manager.view.services.values()) == ["web", "web_db"]
+        assert manager.service("web").id == before.id
+        detail = await manager.calls.call(INSPECT, NameRequest(name="web_web"), ANN)
+        assert (detail.service.name, detail.service.image) == ("web", "a:2")
+
+    play(story)
+
+
+def test_it_takes_nobodys_name() -> None:
+    async def story(manager: LiveManager) -> None:
+        await manager.submit(RaiseLevel(level=FEATURE_LEVEL))
+        await manager.apply(a_stack())
+        with pytest.raises(Refused, match='there is a stack "web" already'):
+            await manager.calls.call(APPLY, alone(a_stack("a:2")), ANN)
+        assert manager.service("web_web").name == "web_web"
+
+    play(story)

@@ -1,0 +1,184 @@
+"""Why a task runs nowhere, what would help, and what has become of others."""
+
+from __future__ import annotations
+
+import shlex
+
+import pytest
+from stackd.api.control.why import WHY, WhyRequest, WhyView
+from stackd.base.errors import NotFound
+from stackd.base.ids import NodeId
+from stackd.engine.admit.inputs import UpdateNode
+from stackd.engine.schedule.filters import FILTERS
+from stackd.engine.state.taskstate import TaskState
+from stackd.engine.state.values import Availability
+from stackd.manager.views.placement import _REASONS
+from stackd.manager.views.why import why_view
+from stackd.simulation.stacks import a_service, a_stack
+from stackd.spec.stack import Placement, Port, PublishMode, Resources, ServiceMode
+
+from control_builders import ANN, LiveManager, play
+from engine_builders import FLAPPING, SOMEBODY, ToyCluster, a_spec, settings
+
+GPU = Placement(constraints=("node.labels.gpu == yes",))
+
+
+def told(cluster: ToyCluster) -> WhyView:
+    return why_view(cluster.view, cluster.service())
+
+
+def do(cluster: ToyCluster, command: str) -> None:
+    """Carry out a `stackd node update` that was advised."""
+    *_, words = command.split("`")[:2]
+    options = shlex.split(words)
+    assert options[:3] == ["stackd", "node", "update"]
+    node = NodeId(options[-1].replace("host", "node"))
+    pairs = dict(zip(options[3:-1:2], options[4:-1:2], strict=True))
+    label = pairs.get("--label-add", "")
+    cluster.submit(
+        UpdateNode(
+            id=node,
+            availability=Availability(pairs["--availability"]) if "--availability" in pairs else None,
+            labels=(tuple(label.split("=", 1)),) if label else (),  # type: ignore[arg-type]  # two words
+            labels_removed=(pairs["--label-rm"],) if "--label-rm" in pairs else (),
+            principal=SOMEBODY,
+        )
+    )
+
+
+@pytest.mark.parametrize(
+    ("constraints", "drained", "change"),
+    [
+        (("node.labels.gpu == yes",), (), "`stackd node update --label-add gpu=yes host1`"),
+        (("node.labels.old != yes",), (), "`stackd node update --label-rm old host1`"),
+        ((), (1, 2), "`stackd node update --availability active host1`"),
+        (("node.labels.gpu == yes",), (1, 2), "`stackd node update --availability active --label-add gpu=yes host1`"),
+        (("node.labels.gpu == yes",), (1,), "`stackd node update --label-add gpu=yes host2`"),
+    ],
+)
+def test_the_change_that_is_advised_gives_the_task_a_node(
+    constraints: tuple[str, ...], drained: tuple[int, ...], change: str
+) -> None:
+    cluster = ToyCluster(nodes=0)
+    for number in (1, 2):
+        cluster.join(number, labels={"old": "yes"})
+    for number in drained:
+        cluster.drain(number)
+    cluster.run(a_spec(placement=Placement(constraints=constraints)))
+    (waiting,) = told(cluster).waiting
+    assert waiting.nearest == change
+    assert len(waiting.nodes) == 2
+    do(cluster, change)
+    cluster.settle()
+    assert told(cluster).waiting == ()
+
+
+def test_each_node_says_everything_that_it_has_against_the_task() -> None:
+    cluster = ToyCluster(nodes=3, cpus=4)
+    cluster.crash(2)
+    cluster.run(a_spec(placement=GPU, reservations=Resources(nano_cpus=6 * 10**9)), settings(2))
+    (waiting,) = told(cluster).waiting
+    assert waiting.more == 1
+    assert {node.node: node.reasons for node in waiting.nodes} == {
+        "host1": ("it has 4 of 4 CPUs free, and 6 are asked for", "node.labels.gpu == yes: it has nothing there"),
+        "host2": (
+            "it is down: heartbeat expired",
+            "it has 4 of 4 CPUs free, and 6 are asked for",
+            "node.labels.gpu == yes: it has nothing there",
+        ),
+        "host3": ("it has 4 of 4 CPUs free, and 6 are asked for", "node.labels.gpu == yes: it has nothing there"),
+    }
+    assert waiting.nearest == "`stackd node update --label-add gpu=yes host1` and reserve at most 4 CPUs"
+
+
+def test_a_port_that_is_taken_is_told_with_who_has_it() -> None:
+    cluster = ToyCluster()
+    web = a_spec(ports=(Port(target=80, published=8080, mode=PublishMode.HOST),))
+    cluster.deploy(("proxy", web, settings()), stack="edge")
+    cluster.settle()
+    cluster.run(web)
+    (waiting,) = told(cluster).waiting
+    assert waiting.nodes[0].reasons == ("8080/tcp is taken by edge_proxy.1",)
+    assert waiting.nearest == "publish another port than 8080"
+    problem = told(cluster).problem
+    assert problem is not None
+    assert problem.next.startswith("publish another port than 8080, or add a node")
+    assert problem.effect == "its task doesn't run"
+
+
+def test_a_global_service_says_where_it_is_not_and_why() -> None:
+    cluster = ToyCluster(nodes=0)
+    cluster.join(1, labels={"gpu": "yes"})
+    cluster.join(2)
+    cluster.run(a_spec(placement=GPU), settings(mode=ServiceMode.GLOBAL))
+    cluster.settle()
+    (waiting,) = told(cluster).waiting
+    assert [(node.node, node.change) for node in waiting.nodes] == [
+        ("host2", "`stackd node update --label-add gpu=yes host2`"),
+    ]
+
+
+def test_every_filter_has_its_words() -> None:
+    assert {one.code for one in FILTERS} - {"schedule.port_in_use"} == _REASONS.keys()
+
+
+def test_steps_say_why_tasks_were_restarted_moved_and_replaced() -> None:
+    cluster = ToyCluster(nodes=2)
+    cluster.run(a_spec("v1"))
+    cluster.settle()
+    (task,) = cluster.running()
+    cluster.report(task, TaskState.FAILED, error="task: non-zero exit (1)", exit_code=1, last_lines=("no such table",))
+    cluster.settle()
+    (task,) = cluster.running()
+    cluster.drain(int(task.node_id.removeprefix("node")))
+    cluster.settle()
+    cluster.run(a_spec("v2"), label="8c0d2e1f")
+    cluster.settle()
+    replaced, moved, *restarted, started = told(cluster).steps
+    assert (replaced.step, replaced.why, replaced.revision) == ("replaced", "the service has changed", "8c0d2e1f")
+    assert moved.step == "moved"
+    assert moved.before != moved.node
+    assert "the node is being drained" in moved.why
+    assert started.step == "started"
+    (again,) = restarted
+    assert again.step in ("restarted", "moved")  # another node may have been free
+    assert (again.ended, again.last_lines) == ("task: non-zero exit (1)", ("no such table",))
+
+
+def test_what_runs_as_it_should_says_so_and_what_shall_not_run_too() -> None:
+    cluster = ToyCluster()
+    cluster.run(wanted=settings(3))
+    cluster.settle()
+    assert told(cluster).sentence == "shop_web is as it was asked to be: 3 of 3 tasks run"
+    cluster.run(wanted=settings(0))
+    cluster.settle()
+    assert told(cluster).sentence == "shop_web is as it was asked to be: no tasks are asked for"
+
+
+def test_a_service_that_crashes_says_how_its_tasks_ended() -> None:
+    cluster = ToyCluster()
+    cluster.run(a_spec(FLAPPING))
+    cluster.until(lambda: any(task.failures == 3 for task in cluster.tasks()))
+    found = told(cluster)
+    assert found.problem is not None
+    assert found.problem.level == "act"
+    assert found.steps[0].ended == "task: non-zero exit (1)"
+
+
+def test_a_task_is_found_by_its_name_and_by_the_beginning_of_its_id() -> None:
+    async def story(manager: LiveManager) -> None:
+        await manager.apply(a_stack("shop", a_service()))
+        await manager.settle()
+        (task,) = manager.tasks()[:1]
+        for name in (f"shop_web.{task.slot}", task.id, task.id[:8]):
+            found = await manager.calls.call(WHY, WhyRequest(name=name), ANN)
+            assert found.name == f"shop_web.{task.slot}"
+            assert found.sentence.endswith("running")
+        for name in ("shop_web.99", "shop_db", "x"):
+            with pytest.raises(NotFound):
+                await manager.calls.call(WHY, WhyRequest(name=name), ANN)
+        with pytest.raises(NotFound) as raised:
+            await manager.calls.call(WHY, WhyRequest(name="web"), ANN)
+        assert raised.value.hint == 'did you mean "shop_web"?'
+
+    play(story)

@@ -1,0 +1,227 @@
+"""Backups as people ask for them: what is sealed, what a node is asked for, and what is on record afterwards."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+
+import msgspec
+import pytest
+from stackd.api.agent.volumes import (
+    MAKES_BACKUPS,
+    BackUp,
+    BackupMade,
+    ListSnapshots,
+    OpenRepository,
+    Restore,
+    VolumeReport,
+    VolumeRequest,
+)
+from stackd.api.control.backups import (
+    ADD_BACKUP_TARGET,
+    BACK_UP_VOLUME,
+    BACKUP_TARGETS,
+    MOVE_VOLUME,
+    REMOVE_BACKUP_TARGET,
+    RESTORE_VOLUME,
+    AddTargetRequest,
+    BackupRequest,
+    MoveRequest,
+    RestoreRequest,
+    TargetRequest,
+)
+from stackd.api.control.service import VOLUMES
+from stackd.api.rpc.method import Caller, Empty
+from stackd.backup.repository import Repository
+from stackd.backup.snapshots import WHOLE, Snapshot
+from stackd.base.errors import Refused, StackdError, Unavailable
+from stackd.base.ids import NodeId
+from stackd.base.levels import FEATURE_LEVEL
+from stackd.base.records import encode
+from stackd.base.time import Duration, Instant
+from stackd.engine.admit.inputs import RaiseLevel, RegisterNode
+from stackd.engine.state.store import Store
+from stackd.engine.state.values import UserRole
+from stackd.manager.dispatcher.volume_streams import VolumeWorks
+from stackd.manager.volumes.backups import VolumeBackups
+from stackd.spec.stack import ContainerSpec, Mount, MountType, ServiceSpec, StackSpec, TaskSpec
+
+from control_builders import ANN, LiveManager, play
+from engine_builders import a_node
+
+NAS = Repository(location="/mnt/nas", password="s3cret")
+MOUNTS = (Mount(type=MountType.VOLUME, source="shop_data", target="/data"),)
+SHOP = StackSpec(
+    name="shop", services=(ServiceSpec(name="web", task=TaskSpec(container=ContainerSpec(image="a:1", mounts=MOUNTS))),)
+)
+SNAPSHOTS = (
+    Snapshot(id="aaaa", at=Instant(1), tree="x", tags=(WHOLE,)),
+    Snapshot(id="bbbb", at=Instant(2), tree="y", tags=(WHOLE,)),
+    Snapshot(id="cccc", at=Instant(3), tree="z"),
+)
+
+
+class Node:
+    """The node's end: notes what is asked, and answers as restic would; `failure` is what it says of everything. `restoring` is
+    called when it is to restore."""
+
+    def __init__(self) -> None:
+        self.asked: list[object] = []
+        self.failure = ""
+        self.restoring: Callable[[], object] = lambda: None
+        self.works = VolumeWorks(self._hear)
+
+    def _hear(self, request: VolumeRequest) -> None:
+        self.asked.append(request.work)
+        report = VolumeReport(number=request.number, is_over=True)
+        if self.failure:
+            report = msgspec.structs.replace(report, code="backup.repository.failed", error=self.failure)
+            self.works.take_in(report)
+            return
+        match request.work:
+            case BackUp(leaves=leaves):
+                if leaves:
+                    self.works.take_in(VolumeReport(number=request.number, stops=True))
+                    report = msgspec.structs.replace(report, is_over=False)
+                made = BackupMade(snapshot="dddd", size_bytes=9, added_bytes=1, held_ns=Duration(5))
+                report = msgspec.structs.replace(report, made=made)
+            case ListSnapshots():
+                report = msgspec.structs.replace(report, snapshots=SNAPSHOTS)
+            case Restore():
+                self.restoring()
+                self.works.take_in(VolumeReport(number=request.number, step="waits", stops=True))
+                report = msgspec.structs.replace(report, kept=True)
+        self.works.take_in(report)
+
+
+def beside(story: Callable[..., object]) -> None:
+    async def main(manager: LiveManager) -> None:
+        await manager.submit(RaiseLevel(level=FEATURE_LEVEL))
+        description = manager.registration().description
+        able = msgspec.structs.replace(description, features=(*description.features, MAKES_BACKUPS))
+        await manager.submit(msgspec.structs.replace(manager.registration(), description=able))
+        node = manager.logs.volumes = Node()
+        await manager.apply(SHOP)
+        await manager.settle()
+        await manager.calls.call(ADD_BACKUP_TARGET, AddTargetRequest(name="nas", repository=NAS), ANN)
+        await story(manager, node)
+
+    play(main)
+
+
+def test_a_target_is_tried_and_sealed_and_shown_to_nobody() -> None:
+    async def story(manager: LiveManager, node: Node) -> None:
+        assert node.asked == [OpenRepository()]
+        (shown,) = (await manager.calls.call(BACKUP_TARGETS, Empty(), ANN)).items
+        assert (shown.location, shown.credentials) == ("/mnt/nas", ("password",))
+        for written in (encode(manager.view.cluster), msgspec.json.encode(shown), repr(VolumeRequest(repository=NAS)).encode()):
+            assert b"s3cret" not in written
+        node.failure = "no route to host"
+        with pytest.raises(StackdError) as refused:
+            await manager.calls.call(ADD_BACKUP_TARGET, AddTargetRequest(name="other", repository=NAS), ANN)
+        assert refused.value.message == "host1 can't use /mnt/nas: no route to host"
+        await manager.calls.call(REMOVE_BACKUP_TARGET, TargetRequest(name="nas"), ANN)
+        assert manager.view.cluster.backup_targets == ()
+
+    beside(story)
+
+
+def test_what_opens_a_target_is_in_the_clusters_own_backup() -> None:
+    async def story(manager: LiveManager, node: Node) -> None:
+        restored = Store.restore(b"".join(manager.writer.store.freeze().chunks())).view
+        backups = VolumeBackups(lambda: restored, manager.submit, manager.key, manager.logs)
+        assert backups.opened(backups.target("nas")) == NAS
+
+    beside(story)
+
+
+def test_a_backup_follows_on_the_last_one_and_a_failure_is_on_record() -> None:
+    async def story(manager: LiveManager, node: Node) -> None:
+        async def back_up(caller: Caller = ANN, **fields: str) -> None:
+            async for _ in manager.calls.stream(BACK_UP_VOLUME, BackupRequest(volume="shop_data", **fields), caller):
+                pass
+
+        await back_up()
+        await back_up()
+        assert node.asked[1:] == [
+            BackUp(volume="shop_data", label="shop_data"),
+            BackUp(volume="shop_data", label="shop_data", parent="dddd"),
+        ]
+        node.failure = "no route to host"
+        with pytest.raises(StackdError, match="no route"):
+            await back_up()
+        (shown,) = (await manager.calls.call(VOLUMES, Empty(), ANN)).items
+        assert shown.backup is not None
+        assert (shown.backup.snapshot, shown.backup.error) == ("dddd", "no route to host")
+        deployer = msgspec.structs.replace(ANN, role=UserRole.DEPLOYER)
+        with pytest.raises(Refused) as denied:
+            await back_up(deployer, before="cat /run/secrets/*")
+        assert denied.value.code == "api.access.denied"
+
+    beside(story)
+
+
+def test_a_restore_takes_the_latest_whole_snapshot_and_has_the_service_make_way() -> None:
+    async def story(manager: LiveManager, node: Node) -> None:
+        (before,) = manager.tasks()
+        news = [one async for one in manager.calls.stream(RESTORE_VOLUME, RestoreRequest(volume="shop_data"), ANN)]
+        kept = "shop_data.before-bbbb"
+        assert node.asked[-1] == Restore(snapshot="bbbb", into=kept, over="shop_data")
+        assert news[0].step == "waits"
+        assert news[-1].restored is not None
+        assert (news[-1].restored.snapshot, news[-1].restored.kept) == ("bbbb", kept)
+        await manager.settle()
+        assert manager.view.tasks.get(before.id).why_stopped == "its volume is restored"
+        states = {one.name: one.state for one in (await manager.calls.call(VOLUMES, Empty(), ANN)).items}
+        assert states == {"shop_data": "current", kept: "stale"}
+        request = RestoreRequest(volume="shop_data", snapshot="cccc")
+        with pytest.raises(StackdError) as unknown:
+            [one async for one in manager.calls.stream(RESTORE_VOLUME, request, ANN)]
+        assert unknown.value.code == "backup.snapshot.unknown"
+
+    beside(story)
+
+
+def test_a_restore_onto_a_node_that_is_away_names_it_and_the_way_out() -> None:
+    async def story(manager: LiveManager, node: Node) -> None:
+        manager.logs.volumes = None
+        with pytest.raises(Unavailable) as refused:
+            await anext(manager.calls.stream(RESTORE_VOLUME, RestoreRequest(volume="shop_data"), ANN))
+        assert refused.value.message == "host1 is not connected"
+        assert "`stackd volume restore NAME --to NODE`" in refused.value.hint
+
+    beside(story)
+
+
+def test_a_volume_moves_with_its_service_and_stays_where_it_was_if_that_fails() -> None:
+    async def story(manager: LiveManager, node: Node) -> None:
+        async def move(to: str) -> None:
+            async for _ in manager.calls.stream(MOVE_VOLUME, MoveRequest(volume="shop_data", to=to), ANN):
+                pass
+
+        with pytest.raises(Refused) as there:
+            await move("host1")
+        assert there.value.code == "volume.there"
+        west = msgspec.structs.replace(manager.view.node_statuses.get("node1").description, hostname="west")
+        await manager.submit(RegisterNode(id=NodeId("node2"), description=west, node=a_node(2)))
+
+        node.failure = "no route to host"
+        with pytest.raises(StackdError, match="no route"):
+            await move("west")
+        assert homes(manager) == {"shop_data@node1"}
+        node.failure = ""
+        node.restoring = lambda: setattr(manager.logs, "volumes", Node())
+        with pytest.raises(Unavailable, match="the connection to host1 was lost"):  # what it has written since is only there
+            await move("west")
+        assert homes(manager) == {"shop_data@node1"}
+        node = manager.logs.volumes
+        await move("west")
+        assert homes(manager) == {"shop_data@node2"}
+        left, laid_out, ended = node.asked
+        assert left == BackUp(volume="shop_data", label="shop_data", leaves=True)
+        assert laid_out == Restore(snapshot="dddd", into="shop_data.before-dddd-2", over="shop_data")
+        assert ended is None, "the node that had it is told that nobody needs it there"
+
+    def homes(manager: LiveManager) -> set[str]:
+        return {copy.key for copy in manager.view.volumes.values() if copy.holders}
+
+    beside(story)

@@ -1,0 +1,102 @@
+"""The leader has volumes backed up as their services say, and old snapshots go."""
+
+from __future__ import annotations
+
+import asyncio
+
+import msgspec
+from stackd.api.agent.volumes import MAKES_BACKUPS, BackUp, BackupMade, Tidy, VolumeReport, VolumeRequest
+from stackd.api.control.backups import ADD_BACKUP_TARGET, AddTargetRequest
+from stackd.backup.repository import Repository
+from stackd.base.levels import FEATURE_LEVEL
+from stackd.base.time import HOUR, SECOND, Duration
+from stackd.engine.admit.inputs import RaiseLevel
+from stackd.manager.core.reply import accepted
+from stackd.manager.dispatcher.volume_streams import VolumeWorks
+from stackd.manager.volumes.backup_scheduler import BackupSchedule
+from stackd.manager.volumes.backups import VolumeBackups
+from stackd.simulation.loop import VirtualClock
+from stackd.spec.stack import (
+    BackupSettings,
+    ContainerSpec,
+    Keep,
+    Mount,
+    MountType,
+    ServiceSettings,
+    ServiceSpec,
+    StackSpec,
+    TaskSpec,
+)
+
+from control_builders import ANN, LiveManager, play
+
+MAKING_SECONDS = 600
+
+
+class SlowNode:
+    """Takes ten minutes for each backup; those of `broken` fail, as their command does."""
+
+    broken = "shop_mail"
+
+    def __init__(self) -> None:
+        self.at_work = 0
+        self.made: list[tuple[float, str]] = []
+        self.tidied: list[tuple[int, Tidy]] = []
+        self.works = VolumeWorks(self._hear)
+
+    def _hear(self, request: VolumeRequest) -> None:
+        loop, over = asyncio.get_running_loop(), VolumeReport(number=request.number, is_over=True)
+        if isinstance(request.work, BackUp):
+            self.at_work += 1
+            self.made.append((loop.time(), request.work.volume))
+            if request.work.volume == self.broken:
+                over = msgspec.structs.replace(over, code="backup.before.failed", error="no such database")
+            loop.call_later(MAKING_SECONDS, self._finish, over)
+            return
+        if isinstance(request.work, Tidy):
+            self.tidied.append((self.at_work, request.work))
+        self.works.take_in(over)
+
+    def _finish(self, over: VolumeReport) -> None:
+        self.at_work -= 1
+        made = None if over.error else BackupMade(snapshot="a", size_bytes=1, added_bytes=1, held_ns=Duration(0))
+        self.works.take_in(msgspec.structs.replace(over, made=made))
+
+
+def a_service(name: str, schedule: str) -> ServiceSpec:
+    mounts = (Mount(type=MountType.VOLUME, source=f"shop_{name}", target="/data"),)
+    backup = BackupSettings(schedule=schedule, to="nas", keep=Keep(daily=7))
+    task = TaskSpec(container=ContainerSpec(image="a:1", mounts=mounts))
+    return ServiceSpec(name=name, task=task, settings=ServiceSettings(backup=backup))
+
+
+def test_each_volume_has_its_backups_and_the_repository_is_tidied_up_while_nobody_else_uses_it() -> None:
+    async def story(manager: LiveManager) -> None:
+        await manager.submit(RaiseLevel(level=FEATURE_LEVEL))
+        registration = manager.registration()
+        features = (*registration.description.features, MAKES_BACKUPS)
+        able = msgspec.structs.replace(registration.description, features=features)
+        await manager.submit(msgspec.structs.replace(registration, description=able))
+        node = manager.logs.volumes = SlowNode()
+        nas = AddTargetRequest(name="nas", repository=Repository(location="/nas", password="x"))
+        await manager.calls.call(ADD_BACKUP_TARGET, nas, ANN)
+        services = (a_service("db", "0 * * * *"), a_service("files", "5 */2 * * *"), a_service("mail", "0 * * * *"))
+        await manager.apply(StackSpec(name="shop", services=services))
+        await manager.settle()
+
+        async def command(*inputs: object) -> None:
+            for reply in await manager.submit(*inputs):
+                accepted(reply)
+
+        backups = VolumeBackups(lambda: manager.view, command, manager.key, manager.logs)
+        duty = asyncio.create_task(BackupSchedule(manager.writer, backups, VirtualClock()).run())
+        await asyncio.sleep(6.5 * HOUR / SECOND)
+        duty.cancel()
+        volumes = [name for _, name in node.made]
+        assert (volumes.count("shop_db"), volumes.count("shop_files")) == (6, 4)
+        assert "shop_mail" in volumes, "it fails, and so none of its snapshots goes"
+        assert {at_work for at_work, _ in node.tidied} == {0}
+        assert {work.label for _, work in node.tidied} == {"shop_db", "shop_files"}
+        assert all(work.keep == Keep(daily=7) and not work.prune for _, work in node.tidied)
+
+    play(story)

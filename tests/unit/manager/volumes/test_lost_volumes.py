@@ -1,0 +1,49 @@
+"""Which volumes are brought back from their backups when their node is lost, and where to."""
+
+from __future__ import annotations
+
+from msgspec.structs import replace
+from stackd.api.agent.volumes import MAKES_BACKUPS
+from stackd.base.levels import FEATURE_LEVEL
+from stackd.base.time import MINUTE, SECOND, Instant
+from stackd.engine.admit.inputs import RaiseLevel
+from stackd.engine.state.status import VolumeBackup
+from stackd.manager.volumes.auto_restore import lost, refuge
+from stackd.spec.stack import ContainerSpec, Mount, MountType, Placement, WhenLost
+
+from engine_builders import NO_WAIT, TaskSpec, ToyCluster, settings
+
+
+def a_cluster(when_lost: WhenLost = WhenLost.RESTORE, *, backed_up: bool = True) -> ToyCluster:
+    """A service with two volumes whose node has just gone down."""
+    cluster = ToyCluster(nodes=4)
+    cluster.submit(RaiseLevel(level=FEATURE_LEVEL))
+    mounts = tuple(Mount(type=MountType.VOLUME, source=name, target=f"/{name}") for name in ("data", "wal"))
+    placement = Placement(constraints=("node.hostname != host4",))
+    spec = TaskSpec(container=ContainerSpec(image="v1", mounts=mounts), restart=NO_WAIT, placement=placement)
+    cluster.run(spec, settings(1, when_lost=when_lost))
+    cluster.settle()
+    if backed_up:
+        for copy in list(cluster.view.volumes.values()):
+            cluster.put(replace(copy, backup=VolumeBackup(target="nas", at=Instant(1), snapshot="a")))
+    for number in (1, 2, 4):
+        cluster.describe_node(number, features=(MAKES_BACKUPS,))
+    (task,) = cluster.running()
+    cluster.crash(int(task.node_id.removeprefix("node")))
+    cluster.rounds(30, SECOND)
+    return cluster
+
+
+def test_all_volumes_of_a_service_come_back_together_once_nobody_expects_the_node_any_more() -> None:
+    cluster = a_cluster()
+    now = cluster.view.now
+    assert list(lost(cluster.view, now)) == []
+    (found,) = lost(cluster.view, Instant(now + 10 * MINUTE))
+    assert sorted(copy.name for copy in found.copies) == ["data", "wal"]
+    gone = {copy.node_id for copy in found.copies}
+    assert refuge(cluster.view, found.services) in {"node1", "node2"} - gone, "host4 doesn't suit, host3 has no restic"
+
+
+def test_without_a_backup_or_the_wish_the_service_waits() -> None:
+    for cluster in (a_cluster(WhenLost.WAIT), a_cluster(backed_up=False)):
+        assert list(lost(cluster.view, Instant(cluster.view.now + 60 * MINUTE))) == []

@@ -1,0 +1,121 @@
+"""Who answers a task while there is no daemon. dnspython reads the answers."""
+
+from __future__ import annotations
+
+import socket
+import subprocess
+import sys
+from collections.abc import Iterator
+from pathlib import Path
+
+import dns.message
+import dns.rcode
+import pytest
+import stackd
+from stackd.base.ids import NetworkId
+from stackd.net.dns.fallback import StandIn
+from stackd.net.dns.table_files import Notes
+
+from dns_builders import AAAA, A, a_question, a_service, a_table
+
+NETWORKS = {
+    "front": (a_service("shop", "web", "10.0.0.2", "10.0.0.3", v4="10.0.0.9"), a_service("blog", "db", "10.0.0.4")),
+    "back": (a_service("shop", "db", "10.0.1.2"), a_service("shop", "away")),
+}
+
+
+@pytest.fixture
+def client() -> Iterator[socket.socket]:
+    with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as asking:
+        asking.bind(("127.0.0.1", 0))
+        asking.settimeout(5)
+        yield asking
+
+
+@pytest.fixture
+def stand_in(tmp_path: Path, client: socket.socket) -> Iterator[StandIn]:
+    """For a task of the stack `shop`, without a way out."""
+    notes = Notes(tmp_path / "notes")
+    for name, services in NETWORKS.items():
+        notes.take(NetworkId(name), a_table(*services, name=name))
+    paths = "".join(f"{notes.path(NetworkId(name))}\n" for name in NETWORKS)
+    (tmp_path / "names").write_text(f".shop\n{paths}")
+    with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as questions:
+        questions.bind(("127.0.0.1", 0))
+        client.connect(questions.getsockname())
+        yield StandIn(questions, str(tmp_path / "names"), None, ())
+
+
+def asked(stand_in: StandIn, client: socket.socket, question: bytes) -> dns.message.Message:
+    client.send(question)
+    stand_in.hear()
+    return dns.message.from_wire(client.recv(512))
+
+
+@pytest.mark.parametrize(
+    ("name", "addresses"),
+    [
+        ("web", ["10.0.0.9"]),
+        ("TASKS.web", ["10.0.0.2", "10.0.0.3"]),
+        ("db", ["10.0.1.2"]),  # the own stack's
+        ("blog_db", ["10.0.0.4"]),
+        ("away", []),
+        (f"shop_web.2.{'web2'.ljust(25, '0')}", ["10.0.0.3"]),
+    ],
+)
+def test_names_are_those_that_the_daemon_knew_last(
+    stand_in: StandIn, client: socket.socket, name: str, addresses: list[str]
+) -> None:
+    answer = asked(stand_in, client, a_question(name, A))
+    assert answer.rcode() == dns.rcode.NOERROR
+    assert sorted(str(item) for group in answer.answer for item in group) == addresses
+
+
+def test_a_known_name_has_no_other_records(stand_in: StandIn, client: socket.socket) -> None:
+    answer = asked(stand_in, client, a_question("web", AAAA))
+    assert (answer.rcode(), answer.answer) == (dns.rcode.NOERROR, [])
+
+
+def test_without_a_way_out_other_names_fail(stand_in: StandIn, client: socket.socket) -> None:
+    assert asked(stand_in, client, a_question("a.example")).rcode() == dns.rcode.SERVFAIL
+
+
+@pytest.mark.parametrize("garbage", [b"", b"x", bytes(12), a_question("web")[:-5], b"\0\0\x80" + a_question("web")[3:]])
+def test_what_is_no_question_is_passed_over(stand_in: StandIn, client: socket.socket, garbage: bytes) -> None:
+    client.send(garbage)
+    stand_in.hear()
+    assert asked(stand_in, client, a_question("db", id=9)).id == 9
+
+
+def test_a_damaged_file_costs_an_answer_and_no_more(stand_in: StandIn, client: socket.socket, tmp_path: Path) -> None:
+    whole = (tmp_path / "names").read_text()
+    (tmp_path / "damaged").write_text(".shop x web\n.shop\n")
+    (tmp_path / "names").write_text(f".shop\n{tmp_path}/damaged\n")
+    client.send(a_question("web"))
+    stand_in.hear()
+    (tmp_path / "names").write_text(whole)
+    assert asked(stand_in, client, a_question("db", id=9)).id == 9
+
+
+def test_it_imports_nothing_that_costs_memory() -> None:
+    """It runs in each task's monitor."""
+    root = str(Path(stackd.__file__).parents[1])
+    program = f"import __future__, sys, socket; sys.path.insert(0, {root!r}); known = set(sys.modules)\n"
+    program += "import stackd.net.dns.fallback; print(*sorted(set(sys.modules) - known))"
+    done = subprocess.run([sys.executable, "-I", "-S", "-c", program], capture_output=True, text=True, check=True)
+    assert done.stdout.split() == ["stackd", "stackd.net", "stackd.net.dns", "stackd.net.dns.fallback"]
+
+
+def test_a_network_is_written_when_a_service_has_changed_and_goes_with_the_last_one(tmp_path: Path) -> None:
+    notes, front, table = Notes(tmp_path / "notes"), NetworkId("../front"), a_table(a_service("shop", "web", "10.0.0.2"))
+    notes.take(front, table)
+    (file,) = (tmp_path / "notes").iterdir()
+    file.write_text("")
+    notes.take(front, table)
+    assert file.read_text() == ""
+    table.put(a_service("shop", "web", "10.0.0.3"))
+    notes.take(front, table)
+    assert file.read_text().startswith(".shop 10.0.0.3 web shop_web\n")
+    table.remove(a_service("shop", "web").id)
+    notes.take(front, table)
+    assert not file.exists()

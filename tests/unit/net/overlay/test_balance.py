@@ -1,0 +1,74 @@
+"""Who is behind a virtual address, and the rules that say so."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+from stackd.base.ids import NetworkId, NodeId, ServiceId, TaskId
+from stackd.net.desired_state import Member, NetworkIntent, NetworkService
+from stackd.net.overlay.load_balancer import Presence, as_found, balance_of, change, change_gate, load
+from stackd.net.overlay.load_balancer_netlink import MOST_TASKS, moves
+
+FRONT = NetworkId("front")
+ON_IT = Presence(serves=True, networks=frozenset({FRONT}), address="10.213.0.9")
+
+
+def a_member(number: int, *, balanced: bool = True) -> Member:
+    v4, v6 = f"10.0.0.{number}", f"fd00::{number}"
+    return Member(task_id=TaskId(f"t{number}"), node_id=NodeId("n"), slot=number, v4=v4, v6=v6, balanced=balanced)
+
+
+def a_network(*members: Member) -> NetworkIntent:
+    web = NetworkService(id=ServiceId("web"), name="shop_web", stack="shop", v4="10.0.0.100", v6="fd00::100", members=members)
+    direct = NetworkService(id=ServiceId("db"), name="shop_db", stack="shop", members=members)
+    return NetworkIntent(id=FRONT, name="shop_front", services=(web, direct))
+
+
+def test_tasks_that_run_and_are_not_about_to_stop_are_behind_the_address() -> None:
+    members = a_member(2), a_member(3, balanced=False), a_member(4), a_member(5)
+    own = {TaskId("t2"): ON_IT, TaskId("t3"): ON_IT, TaskId("t4"): Presence(serves=False, networks=frozenset({FRONT}))}
+    assert balance_of(as_found(a_network(*members), own)) == {"10.0.0.100": ("10.0.0.2",), "fd00::100": ("fd00::2",)}
+
+
+def test_a_task_of_an_earlier_version_is_reached_through_the_nodes_own_network() -> None:
+    own = {TaskId("t2"): ON_IT, TaskId("t3"): Presence(serves=True, networks=frozenset(), address="10.213.0.3")}
+    balance = balance_of(as_found(a_network(a_member(2), a_member(3)), own))
+    assert balance == {"10.0.0.100": ("10.0.0.2", "10.213.0.3"), "fd00::100": ("fd00::2",)}
+
+
+def test_the_rules_are_as_reviewed() -> None:
+    balance = {"10.0.0.100": ("10.0.0.2", "10.0.0.3"), "10.0.0.101": (), "fd00::100": ("fd00::2",)}
+    assert load(balance, "eth0") == Path(__file__).with_name("balance.nft").read_text()
+
+
+def test_a_change_names_only_what_has_changed() -> None:
+    before = {"10.0.0.100": ("10.0.0.2",), "10.0.0.101": ("10.0.0.3",), "10.0.0.102": ("10.0.0.4",)}
+    after = {"10.0.0.100": ("10.0.0.2",), "10.0.0.101": (), "10.0.0.103": ("10.0.0.5",)}
+    text = change(before, after)
+    assert "10.0.0.100" not in text
+    assert "to_0a000064" not in text
+    assert text.splitlines()[:3] == [
+        "delete element inet stackd services4 { 10.0.0.102 }",
+        "flush chain inet stackd to_0a000066",
+        "delete chain inet stackd to_0a000066",
+    ]
+    assert text.count("flush chain inet stackd to_0a000065") == 1
+    assert "add element inet stackd services4 { 10.0.0.103 : goto to_0a000067 }" in text
+    assert change(after, after) == ""
+
+
+def test_messages_are_for_other_tasks_behind_the_same_addresses() -> None:
+    before = {"10.0.0.100": ("10.0.0.2",), "10.0.0.101": ()}
+    assert moves(before, before | {"10.0.0.101": ("10.0.0.3",)})
+    assert not moves(before, before)
+    assert not moves(before, before | {"10.0.0.100": ()})
+    assert not moves(before, before | {"10.0.0.102": ("10.0.0.3",)})
+    assert not moves(before, before | {"10.0.0.101": ("10.0.0.3",) * (MOST_TASKS + 1)})
+    assert moves(before, before | {"10.0.0.101": ("fd00::3",) * MOST_TASKS})
+
+
+def test_a_gate_is_a_chain_of_the_same_table() -> None:
+    gate = "    chain gate {\n        drop\n    }\n"
+    assert load({}, "eth0", gate) == f"add table inet stackd\ndelete table inet stackd\ntable inet stackd {{\n{gate}}}\n"
+    assert gate in load({"10.0.0.100": ()}, "eth0", gate)
+    assert change_gate(gate) == f"flush chain inet stackd gate\ntable inet stackd {{\n{gate}}}\n"

@@ -1,0 +1,25 @@
+"""Rules that lead clients past whoever has a port."""
+
+from __future__ import annotations
+
+from stackd.net.ports.rules import Place
+from stackd.net.ports.swarm_redirect import Detour, table
+
+
+def test_new_clients_of_a_port_go_to_another_one_ahead_of_an_engine() -> None:
+    text = table(
+        "moves",
+        [
+            Detour(Place("tcp", 80), 40001),
+            Detour(Place("udp", 53, "0.0.0.0"), 40002),
+            Detour(Place("tcp", 443, "192.0.2.1"), 40003),
+        ],
+    )
+    assert text.startswith("add table inet moves\ndelete table inet moves\ntable inet moves {")
+    for chain in ("prerouting priority dstnat - 4\n", "output priority -104\n"):
+        rules = text.partition(chain)[2].partition("}")[0].split("\n")
+        assert [rule.strip() for rule in rules if rule.strip()] == [
+            "fib daddr type local tcp dport 80 redirect to :40001",
+            "meta nfproto ipv4 fib daddr type local udp dport 53 redirect to :40002",
+            "ip daddr 192.0.2.1 tcp dport 443 dnat ip to 192.0.2.1:40003",
+        ]

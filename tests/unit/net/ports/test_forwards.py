@@ -1,0 +1,21 @@
+"""The table that leads other machines' clients to containers, as text."""
+
+from __future__ import annotations
+
+from stackd.net.ports.docker_dnat import Forward, table
+from stackd.net.ports.rules import Place
+
+
+def test_a_port_leads_to_its_containers_but_not_from_their_own_network() -> None:
+    forwards = [Forward(Place("tcp", 8080), f"172.17.0.{number}", 80, "172.17.0.0/16") for number in (2, 3)]
+    text = table("stackd-docker-1", forwards)
+    assert text.startswith("add table ip stackd-docker-1\ndelete table ip stackd-docker-1\ntable ip stackd-docker-1 {\n")
+    assert text.endswith(
+        "flush chain ip stackd-docker-1 tcp_8080\n"
+        "add rule ip stackd-docker-1 tcp_8080 ip saddr 172.17.0.0/16 accept\n"
+        "add rule ip stackd-docker-1 tcp_8080 meta l4proto tcp dnat ip to numgen random mod 2 map "
+        "{ 0 : 172.17.0.2 . 80, 1 : 172.17.0.3 . 80 }\n"
+        "add rule ip stackd-docker-1 tcp_8080 meta l4proto tcp dnat ip to 172.17.0.2:80\n"
+        "add element ip stackd-docker-1 published { tcp . 8080 : goto tcp_8080 }\n"
+    )
+    assert "hook output" not in text

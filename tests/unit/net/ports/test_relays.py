@@ -1,0 +1,255 @@
+"""Relays as processes of their own, between real sockets on this machine's loopback."""
+
+from __future__ import annotations
+
+import os
+import signal
+import socket
+import threading
+import time
+from collections.abc import Callable, Iterator
+from pathlib import Path
+
+import pytest
+from stackd.net.ports.relay_client import PortUnusable, Relays
+from stackd.net.ports.rules import PublishedPort
+
+PATIENCE = 10.0
+
+
+class Greeter:
+    """A task on an address of its own that says its name to each client."""
+
+    def __init__(self, number: int, port: int = 0, kind: int = socket.SOCK_STREAM) -> None:
+        self.name = f"t{number}"
+        self.address = f"127.0.1.{number}"
+        self.socket = socket.socket(type=kind)
+        self.socket.bind((self.address, port))
+        self.port = self.socket.getsockname()[1]
+        if kind == socket.SOCK_STREAM:
+            self.socket.listen()
+        threading.Thread(target=self._greet if kind == socket.SOCK_STREAM else self._answer, daemon=True).start()
+
+    def _greet(self) -> None:
+        while True:
+            try:
+                client, _ = self.socket.accept()
+            except OSError:
+                return
+            client.sendall(self.name.encode())
+            client.close()
+
+    def _answer(self) -> None:
+        while True:
+            try:
+                _, client = self.socket.recvfrom(99)
+                self.socket.sendto(self.name.encode(), client)
+            except OSError:
+                return
+
+
+@pytest.fixture
+def greeters() -> Iterator[list[Greeter]]:
+    first = Greeter(1)
+    made = [first, Greeter(2, first.port), Greeter(3, first.port)]
+    yield made
+    for one in made:
+        one.socket.close()
+
+
+@pytest.fixture
+def relays(tmp_path: Path) -> Iterator[Relays]:
+    made = Relays(tmp_path / "relays")
+    yield made
+    made.close()
+    Relays(tmp_path / "relays").reopen()  # of one that needs none
+    until(lambda: not running(tmp_path), "the relays have ended")
+
+
+def running(directory: Path) -> list[int]:
+    """The relays below a directory."""
+    found = []
+    for path in Path("/proc").glob("[0-9]*"):
+        try:
+            words = (path / "cmdline").read_bytes().decode(errors="replace").split("\0")
+        except OSError:
+            continue
+        if any(word.endswith("relay/__main__.py") for word in words) and any(str(directory) in word for word in words):
+            found.append(int(path.name))
+    return found
+
+
+def until(true: Callable[[], object], what: str) -> None:
+    deadline = time.monotonic() + PATIENCE
+    while not true():
+        assert time.monotonic() < deadline, what
+        time.sleep(0.02)
+
+
+def a_free_port(kind: int = socket.SOCK_STREAM) -> int:
+    with socket.socket(type=kind) as probe:
+        probe.bind(("", 0))
+        return int(probe.getsockname()[1])
+
+
+def join(relays: Relays, greeter: Greeter, port: int, protocol: str = "tcp") -> None:
+    relays.reserve(greeter.name, greeter.address, [PublishedPort(port, greeter.port, protocol, sharers="shop_web")])
+    relays.publish(greeter.name)
+
+
+def greeting(port: int) -> str:
+    with socket.create_connection(("127.0.0.1", port), PATIENCE) as client:
+        return client.recv(99).decode()
+
+
+def test_clients_are_led_to_all_open_tasks_in_turn(relays: Relays, greeters: list[Greeter], tmp_path: Path) -> None:
+    port = a_free_port()
+    for greeter in greeters:
+        join(relays, greeter, port)
+    assert sorted(greeting(port) for _ in range(6)) == ["t1", "t1", "t2", "t2", "t3", "t3"]
+    relays.withdraw("t1")
+    assert {greeting(port) for _ in range(6)} == {"t2", "t3"}
+    assert len(running(tmp_path)) == 1
+
+
+def test_a_port_without_open_tasks_is_kept_and_refuses(relays: Relays, greeters: list[Greeter]) -> None:
+    port = a_free_port()
+    join(relays, greeters[0], port)
+    assert greeting(port) == "t1"  # and the ended connection lingers
+    relays.withdraw("t1")
+    with pytest.raises(ConnectionRefusedError):
+        greeting(port)
+    with socket.socket() as other:
+        other.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+        with pytest.raises(OSError, match="in use"):
+            other.bind(("", port))
+    relays.publish("t1")
+    assert greeting(port) == "t1"
+
+
+def test_a_client_whom_a_task_refuses_gets_another_one(relays: Relays, greeters: list[Greeter]) -> None:
+    port = a_free_port()
+    for greeter in greeters:
+        join(relays, greeter, port)
+    for greeter in greeters[:2]:
+        greeter.socket.shutdown(socket.SHUT_RDWR)
+    assert {greeting(port) for _ in range(6)} == {"t3"}
+
+
+def test_no_client_is_lost_while_tasks_come_and_go(relays: Relays, greeters: list[Greeter]) -> None:
+    port = a_free_port()
+    join(relays, greeters[0], port)
+    over, heard = threading.Event(), []
+
+    def ask() -> None:
+        while not over.is_set():
+            heard.append(greeting(port))
+
+    asking = threading.Thread(target=ask)
+    asking.start()
+    for _ in range(50):
+        join(relays, greeters[1], port)
+        relays.withdraw("t1")
+        relays.vacate("t1")
+        join(relays, greeters[0], port)
+        relays.withdraw("t2")
+        relays.vacate("t2")
+    over.set()
+    asking.join()
+    assert len(heard) > 50
+    assert set(heard) <= {"t1", "t2"}
+
+
+def test_a_task_keeps_its_port_where_further_ones_are_taken(relays: Relays, greeters: list[Greeter]) -> None:
+    port, further = a_free_port(), socket.create_server(("", 0))
+    join(relays, greeters[0], port)
+    both = [PublishedPort(number, greeters[0].port, sharers="shop_web") for number in (port, further.getsockname()[1])]
+    with further, pytest.raises(PortUnusable):
+        relays.reserve("t1", greeters[0].address, both)
+    assert greeting(port) == "t1"
+    relays.reserve("t1", greeters[0].address, both)
+    assert [greeting(one.published) for one in both] == ["t1", "t1"]
+    relays.reserve("t1", greeters[0].address, both[1:])
+    assert greeting(both[1].published) == "t1"
+    with pytest.raises(ConnectionRefusedError):
+        greeting(port)
+
+
+def test_a_port_that_is_taken_is_said_and_others_go_on(relays: Relays, greeters: list[Greeter]) -> None:
+    port = a_free_port()
+    join(relays, greeters[0], port)
+    with socket.create_server(("", 0)) as other:
+        taken = other.getsockname()[1]
+        ports = [PublishedPort(number, greeters[1].port, sharers="shop_web") for number in (port, taken)]
+        with pytest.raises(PortUnusable, match=f"{taken}/tcp: Address already in use"):
+            relays.reserve("t2", greeters[1].address, ports)
+    assert {greeting(port) for _ in range(4)} == {"t1"}
+
+
+def test_a_later_daemon_finds_the_relay_and_says_what_is_true_now(
+    relays: Relays, greeters: list[Greeter], tmp_path: Path
+) -> None:
+    port = a_free_port()
+    for greeter in greeters[:2]:
+        join(relays, greeter, port)
+    before = running(tmp_path)
+    relays.close()
+    later = Relays(tmp_path / "relays")
+    later.restore("t2", greeters[1].address, [PublishedPort(port, greeters[1].port, sharers="shop_web")], is_open=True)
+    later.reopen()
+    assert {greeting(port) for _ in range(4)} == {"t2"}
+    assert running(tmp_path) == before
+    later.close()
+
+
+def test_a_relay_that_is_killed_is_started_again(relays: Relays, greeters: list[Greeter], tmp_path: Path) -> None:
+    port = a_free_port()
+    join(relays, greeters[0], port)
+    (process,) = running(tmp_path)
+    os.kill(process, signal.SIGKILL)
+    until(lambda: running(tmp_path) not in ([], [process]), "there is another one")
+    until(lambda: _answers(port), "it answers")
+
+
+def _answers(port: int) -> bool:
+    try:
+        return greeting(port) == "t1"
+    except OSError:
+        return False
+
+
+def test_a_udp_client_keeps_its_task_until_that_is_gone(relays: Relays) -> None:
+    first = Greeter(1, kind=socket.SOCK_DGRAM)
+    tasks = [first, Greeter(2, first.port, socket.SOCK_DGRAM)]
+    port = a_free_port(socket.SOCK_DGRAM)
+    for task in tasks:
+        join(relays, task, port, "udp")
+    with socket.socket(type=socket.SOCK_DGRAM) as client:
+        client.settimeout(PATIENCE)
+        client.connect(("127.0.0.1", port))
+
+        def heard() -> str:
+            client.send(b"?")
+            return client.recv(99).decode()
+
+        own = heard()
+        relays.withdraw(own)
+        assert {heard() for _ in range(5)} == {own}
+        relays.vacate(own)
+        assert heard() == ({"t1", "t2"} - {own}).pop()
+    for task in tasks:
+        task.socket.close()
+
+
+def test_a_relay_ends_when_its_directory_is_removed(relays: Relays, greeters: list[Greeter], tmp_path: Path) -> None:
+    join(relays, greeters[0], a_free_port())
+    relays.close()
+    (tmp_path / "relays").rename(tmp_path / "gone")
+    (socket_file,) = (tmp_path / "gone").glob("*/control")
+    for path in socket_file.parent.iterdir():
+        path.unlink()
+    socket_file.parent.rmdir()
+    deadline = time.monotonic() + 25
+    while running(tmp_path):
+        assert time.monotonic() < deadline
+        time.sleep(0.1)

@@ -1,0 +1,31 @@
+"""Published ports of the whole cluster as nftables text."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+from stackd.net.routing_mesh.desired_state import Entrance, Share
+from stackd.net.routing_mesh.rules import MOST_CHOICES, mark_of, table
+
+HERE, OTHER, THIRD = "192.0.2.1", "192.0.2.2", "192.0.2.3"
+
+
+def a_port(number: int, **tasks: int) -> Entrance:
+    hosts = {"here": HERE, "other": OTHER, "third": THIRD}
+    shares = tuple(Share(host=hosts[name], tasks=count) for name, count in tasks.items())
+    return Entrance(protocol="tcp", number=number, service="shop_web", shares=shares)
+
+
+def test_the_table_is_as_reviewed() -> None:
+    ports = [a_port(80, here=1), a_port(8080, here=1, other=2), a_port(8081, third=1)]
+    assert table((OTHER, THIRD), ports, HERE) == Path(__file__).with_name("mesh.nft").read_text()
+
+
+def test_many_tasks_are_drawn_from_in_the_proportion_of_their_hosts() -> None:
+    text = table((OTHER,), [a_port(80, here=3000, other=1000)], HERE)
+    assert text.count(": accept") == MOST_CHOICES * 3 // 4
+    assert text.count(": goto to_c0000202") == MOST_CHOICES // 4
+
+
+def test_hosts_have_marks_of_their_own() -> None:
+    assert [f"{mark_of(host):#x}" for host in (OTHER, "10.1.2.3")] == ["0x53000202", "0x53010203"]

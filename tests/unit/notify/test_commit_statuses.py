@@ -1,0 +1,89 @@
+"""Statuses of commits, as the documentation of each forge has them, against a server that takes them."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import pytest
+from stackd.base.errors import StackdError
+from stackd.notify.commit_status import CommitStatus, Forge, Outcome, forge_of, is_known_already, status_post
+from stackd.notify.http_post import send
+
+from web_builders import listening
+
+COMMIT = "8c0d2e1f9a7b5c3d8c0d2e1f9a7b5c3d8c0d2e1f"
+FAILED = CommitStatus(COMMIT, Outcome.FAILED, "shop_web: exit 1")
+
+
+@pytest.mark.parametrize(
+    ("forge", "repository", "path", "headers", "body"),
+    [
+        (
+            Forge.GITHUB,
+            "ops/infra.git",
+            f"/api/v3/repos/ops/infra/statuses/{COMMIT}",
+            {"authorization": "Bearer t0k3n", "accept": "application/vnd.github+json", "x-github-api-version": "2022-11-28"},
+            {"state": "failure", "context": "stackd/main", "description": "shop_web: exit 1"},
+        ),
+        (
+            Forge.GITLAB,
+            "group/team/infra.git",
+            f"/api/v4/projects/group%2Fteam%2Finfra/statuses/{COMMIT}",
+            {"private-token": "t0k3n"},
+            {"state": "failed", "name": "stackd/main", "description": "shop_web: exit 1"},
+        ),
+        (
+            Forge.GITEA,
+            "git/ops/infra",
+            f"/git/api/v1/repos/ops/infra/statuses/{COMMIT}",
+            {"authorization": "token t0k3n"},
+            {"state": "failure", "context": "stackd/main", "description": "shop_web: exit 1"},
+        ),
+    ],
+)
+def test_a_status_has_the_form_that_the_forge_documents(
+    forge: Forge, repository: str, path: str, headers: dict[str, str], body: dict[str, Any]
+) -> None:
+    with listening() as listener:
+        send(status_post(forge, f"{listener.address}/{repository}", "t0k3n", "main", FAILED))
+    (heard,) = listener.heard
+    assert (heard.path, heard.body) == (path, body)
+    assert headers.items() <= heard.headers.items()
+
+
+@pytest.mark.parametrize(
+    ("location", "address"),
+    [
+        ("https://github.com/ops/infra.git", "https://api.github.com/repos/ops/infra/statuses/"),
+        ("git@github.com:ops/infra.git", "https://api.github.com/repos/ops/infra/statuses/"),
+        ("ssh://git@codeberg.org:22/ops/infra", "https://codeberg.org/api/v1/repos/ops/infra/statuses/"),
+        ("https://ann@gitlab.com/ops/infra.git", "https://gitlab.com/api/v4/projects/ops%2Finfra/statuses/"),
+    ],
+)
+def test_known_hosts_need_no_name_of_their_forge(location: str, address: str) -> None:
+    assert status_post(forge_of(location, ""), location, "t0k3n", "main", FAILED).url == address + COMMIT
+
+
+@pytest.mark.parametrize("location", ["https://git.example.org/ops.git", "/srv/ops.git", "file:///srv/ops.git"])
+def test_an_unknown_host_has_to_be_named(location: str) -> None:
+    with pytest.raises(StackdError) as refused:
+        forge_of(location, "")
+    assert refused.value.code == "news.forge"
+    assert forge_of(location, "forgejo") is Forge.FORGEJO
+
+
+def test_a_status_that_gitlab_has_already_is_no_failure() -> None:
+    said = b'{"message": "Cannot transition status via :run from :running"}'
+    with listening() as listener:
+        listener.answers = [(400, {}, said), (400, {}, b'{"message": "ref is invalid"}')]
+        refusals = []
+        for _ in range(2):
+            with pytest.raises(StackdError) as refused:
+                send(status_post(Forge.GITLAB, f"{listener.address}/ops/infra", "t0k3n", "main", FAILED))
+            refusals.append(is_known_already(refused.value))
+    assert refusals == [True, False]
+
+
+def test_neither_token_nor_address_is_shown_by_accident() -> None:
+    post = status_post(Forge.GITLAB, "https://gitlab.com/ops/infra.git", "t0k3n", "main", FAILED)
+    assert "t0k3n" not in repr(post)

@@ -1,0 +1,97 @@
+"""Messages reach web addresses as JSON, and others through apprise; no error tells an address."""
+
+from __future__ import annotations
+
+import pytest
+from stackd.base.errors import Retry, StackdError
+from stackd.notify.message import News, body, document, title
+from stackd.notify.targets import deliver
+
+from web_builders import listening
+
+FAILED = News(
+    event="problem",
+    subject="shop_web",
+    stack="shop",
+    what="shop_web.1 failed and is not restarted",
+    why="task: non-zero exit (1)",
+    evidence=("starting", "no such table: carts"),
+    next="deploy a version that works",
+    commit="8c0d2e1f9a7b5c3d",
+)
+WELL = News(event="recovered", subject="blog_web", what="blog_web is well again")
+
+
+def test_a_message_says_what_why_and_what_to_do() -> None:
+    assert title("main", [FAILED]) == "[main] shop_web.1 failed and is not restarted"
+    assert body([FAILED]).splitlines() == [
+        "task: non-zero exit (1)",
+        "> starting",
+        "> no such table: carts",
+        "Next: deploy a version that works",
+        "Commit: 8c0d2e1f9a7b",
+    ]
+    assert title("main", [FAILED, WELL]) == "[main] shop_web.1 failed and is not restarted, and 1 more"
+    assert "blog_web is well again" in body([FAILED, WELL])
+
+
+def test_a_web_address_gets_json() -> None:
+    with listening() as listener:
+        deliver(f"{listener.address}/hooks/x7", "main", (FAILED, WELL))
+    (heard,) = listener.heard
+    assert (heard.path, heard.headers["content-type"]) == ("/hooks/x7", "application/json")
+    assert heard.body == {**document("main", [FAILED, WELL]), "news": heard.body["news"]}
+    assert [one["event"] for one in heard.body["news"]] == ["problem", "recovered"]
+    assert heard.body["news"][0]["evidence"] == ["starting", "no such table: carts"]
+    assert heard.body["text"].startswith("[main] shop_web.1 failed")
+
+
+@pytest.mark.parametrize(
+    ("answer", "message", "retry"),
+    [
+        ((403, {}, b'{"message": "invalid token"}'), "127.0.0.1 answers 403: invalid token", Retry.NEVER),
+        ((503, {}, b"<html>"), "127.0.0.1 answers 503", Retry.LATER),
+        ((429, {}, b"[]"), "127.0.0.1 answers 429", Retry.LATER),
+    ],
+)
+def test_a_refusal_says_why_but_not_where(answer: tuple[int, dict[str, str], bytes], message: str, retry: Retry) -> None:
+    with listening() as listener:
+        listener.answers = [answer]
+        with pytest.raises(StackdError) as refused:
+            deliver(f"{listener.address}/hooks/x7", "main", (WELL,))
+    assert (refused.value.code, refused.value.message, refused.value.retry) == ("news.refused", message, retry)
+
+
+def test_a_redirect_is_not_followed() -> None:
+    with listening() as other, listening() as listener:
+        for code in (302, 307, 308):
+            listener.answers = [(code, {"Location": f"{other.address}/hooks/x7"}, b"")]
+            with pytest.raises(StackdError, match=f"answers {code}"):
+                deliver(f"{listener.address}/", "main", (WELL,))
+    assert other.heard == []
+
+
+def test_who_does_not_answer_is_asked_again_later() -> None:
+    with listening() as listener:
+        address = listener.address
+    with pytest.raises(StackdError) as refused:
+        deliver(f"{address}/hooks/x7", "main", (WELL,))
+    assert (refused.value.code, refused.value.retry) == ("news.unreachable", Retry.LATER)
+    assert "x7" not in str(refused.value)
+
+
+def test_other_addresses_go_through_apprise() -> None:
+    pytest.importorskip("apprise")
+    with listening() as listener:
+        place = listener.address.removeprefix("http://")
+        deliver(f"json://{place}/hooks/x7", "main", (FAILED,))
+        listener.answers = [(500, {}, b"")]
+        with pytest.raises(StackdError) as refused:
+            deliver(f"json://{place}/hooks/x7", "main", (FAILED,))
+    heard = listener.heard[0]
+    assert (heard.path, heard.body["title"]) == ("/hooks/x7", title("main", [FAILED]))
+    assert "no such table: carts" in heard.body["message"]
+    assert refused.value.retry is Retry.LATER
+    with pytest.raises(StackdError) as unknown:
+        deliver("carrier-pigeon://loft", "main", (WELL,))
+    assert (unknown.value.code, "pigeon" in str(unknown.value)) == ("news.address", False)
