@@ -71,24 +71,24 @@ corpus: $(STAMP) ## CORPUS=FOLDER: real stack files mean the same here as to the
 	CORPUS=$(abspath $(or $(CORPUS),../shared/corpus/dev)) $(BIN)/pytest -q -s tests/corpus
 
 fuzz: $(STAMP)   ## N=200000 SEED=1: mutated stack files; nothing but errors with places may come of them
-	$(BIN)/python tests/fuzz_stack_files.py --count $(or $(N),20000) --seed $(or $(SEED),1)
+	$(BIN)/python -m tests.fuzz.stack_files --count $(or $(N),20000) --seed $(or $(SEED),1)
 
 soak-raft: $(STAMP)  ## SEED=1 COUNT=1000 JOBS=1: that many histories of consensus, each from its seed
-	$(BIN)/python tests/simulation/raft/soak.py --seed $(or $(SEED),1) --count $(or $(COUNT),1000) --jobs $(or $(JOBS),1)
+	$(BIN)/python -m tests.simulation.raft.soak --seed $(or $(SEED),1) --count $(or $(COUNT),1000) --jobs $(or $(JOBS),1)
 
 chaos-raft: $(STAMP)  ## SEED=7 DURATION=120: kill, cut off and starve a real cluster; needs root
-	$(BIN)/python -m benchmarks.chaos_raft --seed $(or $(SEED),1) --duration $(or $(DURATION),60)
+	$(BIN)/python -m tests.chaos.raft --seed $(or $(SEED),1) --duration $(or $(DURATION),60)
 
 chaos: $(STAMP)  ## SEED=7 DURATION=120: the same for a whole cluster that is worked with; needs root, and dockerd for one node
-	$(BIN)/python -m benchmarks.chaos --seed $(or $(SEED),1) --duration $(or $(DURATION),60) $(ARGS)
+	$(BIN)/python -m tests.chaos.cluster.run --seed $(or $(SEED),1) --duration $(or $(DURATION),60) $(ARGS)
 
 churn: $(STAMP)  ## EXECUTOR=docker CYCLES=500 SEED=7: tasks on networks come and go while daemons and engines are killed; nothing may be left; needs root
-	@place=$$(mktemp -d) && unshare --net $(BIN)/python tests/network_churn.py $(or $(EXECUTOR),process) $$place/state \
+	@place=$$(mktemp -d) && unshare --net $(BIN)/python -m tests.chaos.network_churn $(or $(EXECUTOR),process) $$place/state \
 	  $(or $(CYCLES),500) $(or $(SEED),7); \
 	  code=$$?; rm -r $$place; exit $$code
 
 attack: $(STAMP) ## CONNECTIONS=10000: silent connections against a manager's ports; needs root
-	$(BIN)/python -m benchmarks.attack --connections $(or $(CONNECTIONS),10000)
+	$(BIN)/python -m tests.chaos.connection_flood --connections $(or $(CONNECTIONS),10000)
 
 soak: $(STAMP)   ## SEED=1 COUNT=1000: random histories of a simulated cluster, on all cores; prints the seeds that fail
 	$(BIN)/python -m stackd.simulation --seed $(or $(SEED),1) --count $(or $(COUNT),1000) $(ARGS)
@@ -97,11 +97,11 @@ commits: $(STAMP) ## SEED=1 COUNT=10: histories of 200 commits with faults; the 
 	$(BIN)/python -m stackd.simulation.commits --seed $(or $(SEED),1) --count $(or $(COUNT),10) $(ARGS)
 
 mutants: $(STAMP) ## SEED=1 COUNT=60: plant bugs, by hand (each has to be found) and by program
-	$(BIN)/python tests/mutants/planted.py $(ARGS)
-	$(BIN)/python tests/mutants/generated.py --seed $(or $(SEED),1) --count $(or $(COUNT),60)
+	$(BIN)/python -m tests.mutants.planted $(ARGS)
+	$(BIN)/python -m tests.mutants.generated --seed $(or $(SEED),1) --count $(or $(COUNT),60)
 
 release-record: $(STAMP)  ## COMMIT=1234567: keep what that release offers, so that no later one takes it away; needs root
-	PYTHONPATH=tests $(BIN)/python tests/released/record.py $(COMMIT)
+	$(BIN)/python -m tests.released.record $(COMMIT)
 
 clean:           ## remove the environment and caches
 	rm -rf $(VENV) .mypy_cache .ruff_cache .pytest_cache .hypothesis build *.egg-info

@@ -8,14 +8,13 @@ from pathlib import Path
 
 
 def main() -> int:
-    """Run `benchmarks/<name>.py`; without a name, list what there is."""
-    here = Path(__file__).parent
+    """Run `benchmarks/suites/<name>.py`; without a name, list what there is."""
+    here = Path(__file__).parent / "suites"
     names = sorted(path.stem.replace("_", "-") for path in here.glob("*.py") if "\ndef main(" in path.read_text())
-    names.remove("run")
     if len(sys.argv) < 2 or sys.argv[1] not in names:
         print(f"usage: make bench NAME=<{'|'.join(names)}>", file=sys.stderr)
         return 64
-    module = importlib.import_module(f"benchmarks.{sys.argv[1].replace('-', '_')}")
+    module = importlib.import_module(f"benchmarks.suites.{sys.argv[1].replace('-', '_')}")
     return int(module.main(sys.argv[2:]) or 0)
 
 

@@ -11,8 +11,8 @@ import signal
 import hypothesis
 import pytest
 
-from needs import lack_of
-from own_registries import ask_none_but_own
+from tests.support.needs import lack_of
+from tests.support.registry_isolation import ask_none_but_own
 
 # In CI the same examples every time: a red build has to be about the change. New ones are looked for everywhere else.
 hypothesis.settings.register_profile("ci", derandomize=True, deadline=None)

@@ -1,7 +1,7 @@
 """The small port to a directory of files that only grow, and its real form.
 
 Log and snapshots do all their file operations through it, so that tests and the simulator can put an in-memory disk
-beneath them that fills up, fails, and loses what was not synced (`tests/memory_disk.py`). Names are plain file names.
+beneath them that fills up, fails, and loses what was not synced (`tests/support/raft/memory_disk.py`). Names are plain file names.
 All operations raise OSError; nothing here retries or translates.
 """
 

@@ -11,6 +11,7 @@ from collections.abc import Callable
 from pathlib import Path
 
 from jsonschema import Draft7Validator
+
 from stackd.base.errors import SpecErrors
 from stackd.spec.interpolate import interpolate
 from stackd.spec.load import parse
@@ -18,8 +19,7 @@ from stackd.spec.nodes import plain
 from stackd.spec.problems import Problems
 from stackd.spec.read.stack import read_stack
 from stackd.spec.schema import schema_text
-
-from official_client import (
+from tests.support.stack_files.official_client import (
     DELIBERATE,
     ENVIRONMENT,
     Answer,

@@ -14,6 +14,7 @@ from pathlib import Path
 
 import msgspec
 import pytest
+
 from stackd.agent.executor.process.plan.unsupported import check_supported
 from stackd.api.control.service import APPLY, REMOVE_STACK, ApplyRequest, NameRequest
 from stackd.base.errors import StackdError, TaskFault
@@ -21,13 +22,12 @@ from stackd.base.time import MILLISECOND, Duration
 from stackd.engine.state.values import NodeDescription
 from stackd.spec.resolve.stack import resolve
 from stackd.spec.stack import Mount, MountType, Placement, Resources, ServiceSpec, StackSpec, UpdateConfig
-from test_corpus import folders
-
-from dockerd import private_dockerd
-from image_archives import busybox_image, docker_archive, entry, layer
-from node import RunningNode, http, running_node
-from official_client import load_folder
-from process_host import a_task
+from tests.corpus.test_corpus import folders
+from tests.support.hosts.dockerd import private_dockerd
+from tests.support.hosts.node import RunningNode, http, running_node
+from tests.support.hosts.process_host import a_task
+from tests.support.images.archives import busybox_image, docker_archive, entry, layer
+from tests.support.stack_files.official_client import load_folder
 
 pytestmark = pytest.mark.needs("root", "docker", "net")
 

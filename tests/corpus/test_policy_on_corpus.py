@@ -10,9 +10,8 @@ from pathlib import Path
 from stackd.engine.state.policy import DATA_FOLDERS, Wish, refused, wishes_of
 from stackd.spec.load import LoadedDocument
 from stackd.spec.resolve.stack import resolve
-from test_corpus import folders
-
-from official_client import load_folder
+from tests.corpus.test_corpus import folders
+from tests.support.stack_files.official_client import load_folder
 
 SOCKET = "/var/run/docker.sock"
 

@@ -6,7 +6,7 @@ import subprocess
 
 import pytest
 
-from hosts import Host, network_of_hosts
+from tests.support.hosts.namespaces import Host, network_of_hosts
 
 pytestmark = pytest.mark.needs("root", "net")
 

@@ -21,6 +21,7 @@ from multiprocessing import get_context
 from typing import Any
 
 import msgspec
+
 from stackd.agent.tasks.lease import LeaseNote
 from stackd.base.time import seconds
 

@@ -11,9 +11,8 @@ from collections.abc import Iterable, Mapping, Sequence
 from typing import Any
 
 from stackd.api.cluster import UPDATE_NODE, UpdateNodeRequest
-
-from cluster import ClusterNode
-from node import RunningNode
+from tests.support.hosts.cluster import ClusterNode
+from tests.support.hosts.node import RunningNode
 
 STACK = """\
 name: shop

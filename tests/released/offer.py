@@ -12,9 +12,9 @@ from pathlib import Path
 from typing import Any
 
 import stackd
-from facts import Fact, gathered, written
-from offer_commands import command_facts, exit_code_facts
-from offer_records import record_facts
+from tests.released.facts import Fact, gathered, written
+from tests.released.offer_commands import command_facts, exit_code_facts
+from tests.released.offer_records import record_facts
 
 SOURCE = Path(stackd.__file__).parent
 PROJECT = SOURCE.parent

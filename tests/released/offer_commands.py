@@ -6,9 +6,10 @@ from collections.abc import Iterator
 from typing import Any
 
 import click
-from facts import REQUIRES, Fact
+
 from stackd.cli.core.errors import CHANGES, INTERRUPTED, USAGE, RolledBack, RolloutFailed, RolloutTimedOut, exit_code
 from stackd.cli.main import cli
+from tests.released.facts import REQUIRES, Fact
 
 _TEXTS = ("path", "file", "directory", "filename")
 """Kinds that differ from text only in what is checked."""

@@ -12,8 +12,9 @@ import importlib
 from collections.abc import Iterator
 from typing import Any
 
-from facts import REQUIRES, Fact
 from msgspec import NODEFAULT, Struct, inspect, structs
+
+from tests.released.facts import REQUIRES, Fact
 
 FILES = {
     "an entry of the log": "stackd.engine.state.store:Transaction",

@@ -18,10 +18,9 @@ import subprocess
 import tarfile
 from pathlib import Path
 
-from life import live, pages
-from releases import RECORDED, Release
-
-from cluster import ClusterNode, cluster_of
+from tests.released.life import live, pages
+from tests.released.releases import RECORDED, Release
+from tests.support.hosts.cluster import ClusterNode, cluster_of
 
 KEPT = ("data", "ann.json", "shop.backup")
 
@@ -40,9 +39,9 @@ def record(commit: str) -> Path:
     release, folder = Release(commit), RECORDED / commit
     folder.mkdir(exist_ok=True)
     (folder / "requirements.txt").write_text(release.packages())
-    for script, file in (("offer.py", "offer.txt"), ("samples.py", "samples.json"), ("python_names.py", "python_names.txt")):
+    for script, file in (("offer", "offer.txt"), ("samples", "samples.json"), ("python_names", "python_names.txt")):
         (folder / file).write_bytes(
-            subprocess.run([release.python, RECORDED / script], stdout=subprocess.PIPE, check=True).stdout
+            subprocess.run(release.script(f"tests.released.{script}"), stdout=subprocess.PIPE, check=True).stdout
         )
     with cluster_of(1, started=False) as cluster:
         node = cluster[0]

@@ -53,6 +53,11 @@ class Release:
         asked = "from stackd.raft.settings import DEFAULT_SETTINGS; print(DEFAULT_SETTINGS.feature_level)"
         return int(subprocess.run([self.python, "-I", "-c", asked], stdout=subprocess.PIPE, check=True).stdout)
 
+    def script(self, module: str) -> tuple[str, ...]:
+        """Return the command that runs a module of today's tests against this release's stackd."""
+        runner = f"import runpy, sys; sys.path.append({str(PROJECT)!r}); runpy.run_module({module!r}, run_name='__main__')"
+        return (str(self.python), "-I", "-c", runner)
+
     def packages(self) -> str:
         """What it runs with, as a file of requirements."""
         return self._pip("freeze")
@@ -80,7 +85,9 @@ class Release:
             why = f"the repository has no commit {self.commit}; a clone that lacks history gets it with `git fetch --unshallow`"
             raise NotToBeHad(why)
         archive = subprocess.run([*git, "archive", self.commit], stdout=subprocess.PIPE, check=True).stdout
-        subprocess.run(["tar", "--extract", "--directory", str(self.source)], input=archive, check=True)
+        subprocess.run(
+            ["tar", "--extract", "--anchored", "--exclude=tests", "--directory", str(self.source)], input=archive, check=True
+        )
 
     def _pip(self, *arguments: str) -> str:
         command = [sys.executable, "-m", "pip", "--python", str(self.python), "--disable-pip-version-check", "--quiet"]

@@ -12,7 +12,8 @@ from collections.abc import Iterator
 from typing import Any
 
 from msgspec import Struct, inspect, msgpack, structs, to_builtins
-from offer_records import FILES, WIRES, at
+
+from tests.released.offer_records import FILES, WIRES, at
 
 
 def written_samples() -> dict[str, Any]:

@@ -10,13 +10,14 @@ from typing import Any
 
 import click
 import pytest
-from facts import gathered, read, taken_away, written
 from msgspec import Struct, defstruct, inspect
-from offer import offer, stack_file_facts
-from offer_commands import command_facts
-from offer_records import Records
-from releases import RECORDED, RELEASES
+
 from stackd.cli.main import cli
+from tests.released.facts import gathered, read, taken_away, written
+from tests.released.offer import offer, stack_file_facts
+from tests.released.offer_commands import command_facts
+from tests.released.offer_records import Records
+from tests.released.releases import RECORDED, RELEASES
 
 CORRECTED = {
     "call /stackd.v1.Control/Logs": "lines come one by one as before, and in blocks for who asks for those",

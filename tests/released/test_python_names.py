@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 import pytest
-from python_names import public_names, why_broken
-from releases import RECORDED, RELEASES
+
+from tests.released.python_names import public_names, why_broken
+from tests.released.releases import RECORDED, RELEASES
 
 LOST_BEFORE_E7D1E62 = (
     "stackd.api.client:",

@@ -10,14 +10,14 @@ from fnmatch import fnmatch
 from typing import Any
 
 import pytest
-from life import pages, run
-from releases import RECORDED, RELEASES
-from samples import read_sample
+
 from stackd.api.control.service import NODES
 from stackd.api.rpc.method import Empty
 from stackd.base.errors import StackdError
-
-from cluster import ClusterNode, cluster_of
+from tests.released.life import pages, run
+from tests.released.releases import RECORDED, RELEASES
+from tests.released.samples import read_sample
+from tests.support.hosts.cluster import ClusterNode, cluster_of
 
 OF_THE_MOMENT = (
     "status.version",

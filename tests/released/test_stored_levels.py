@@ -6,12 +6,13 @@ import enum
 from typing import Any
 
 import pytest
-from facts import read
 from msgspec import structs
-from releases import RECORDED, RELEASES
+
 from stackd.base.levels import _WORDS, _kinds_in, _newer_fields
 from stackd.base.records import Record
 from stackd.engine.state.model import Row
+from tests.released.facts import read
+from tests.released.releases import RECORDED, RELEASES
 
 
 def stored_kinds() -> set[Any]:

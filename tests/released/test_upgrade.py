@@ -14,9 +14,7 @@ from functools import partial
 from pathlib import Path
 
 import pytest
-from applied import last_entry, state_at
-from life import run
-from releases import RECORDED, RELEASES, NotToBeHad, Release
+
 from stackd.api.cluster import SET_AUTOLOCK, AutolockRequest
 from stackd.api.node import UNLOCK, UnlockRequest
 from stackd.base.errors import StackdError
@@ -24,11 +22,13 @@ from stackd.base.levels import FEATURE_LEVEL
 from stackd.base.records import encode
 from stackd.engine.state.store import Store
 from stackd.engine.state.view import TABLE_OF
-
-from cluster import Cluster, ClusterNode, cluster_of
-from dockerd import NAMED
-from node import STACKD, WAIT_SECONDS, RunningNode, free_port, http, running_node
-from node_stacks import web, workers
+from tests.released.applied import last_entry, state_at
+from tests.released.life import run
+from tests.released.releases import RELEASES, NotToBeHad, Release
+from tests.support.builders.stack_files import web, workers
+from tests.support.hosts.cluster import Cluster, ClusterNode, cluster_of
+from tests.support.hosts.dockerd import NAMED
+from tests.support.hosts.node import STACKD, WAIT_SECONDS, RunningNode, free_port, http, running_node
 
 pytestmark = [pytest.mark.needs("root", "net", "git"), pytest.mark.timeout(400)]
 
@@ -80,6 +80,7 @@ class Upgrade:
 
     def __init__(self, cluster: Cluster, release: Release) -> None:
         self.cluster = cluster
+        self.release = release
         self.old = release.program
         self.unlock_key = ""
         self._changes = 0
@@ -172,7 +173,7 @@ class Upgrade:
     def _applied(self, node: ClusterNode, data_dir: Path, index: int) -> bytes:
         if node.program == STACKD:
             return state_at(data_dir, self.unlock_key, index)
-        command = [self.old[0], str(RECORDED / "applied.py"), str(data_dir), self.unlock_key, str(index)]
+        command = [*self.release.script("tests.released.applied"), str(data_dir), self.unlock_key, str(index)]
         return subprocess.run(command, stdout=subprocess.PIPE, check=True).stdout
 
 

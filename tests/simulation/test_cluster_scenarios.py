@@ -6,6 +6,7 @@ import asyncio
 from collections.abc import Awaitable, Callable
 
 import pytest
+
 from stackd.engine.admit.inputs import Applied, RemoveStack, RollbackService, ScaleService, UpdateNode
 from stackd.engine.state.model import Service, Task
 from stackd.engine.state.taskstate import TaskState

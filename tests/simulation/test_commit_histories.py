@@ -6,6 +6,7 @@
 from __future__ import annotations
 
 import pytest
+
 from stackd.simulation.commits import KINDS, commit_history
 from stackd.simulation.loop import run
 

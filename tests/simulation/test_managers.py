@@ -6,6 +6,7 @@ import asyncio
 from collections.abc import Awaitable, Callable
 
 import pytest
+
 from stackd.base.time import HOUR, SECOND, Duration
 from stackd.engine.admit.inputs import Applied, RemoveStack, ScaleService
 from stackd.engine.state.taskstate import TaskState

@@ -8,6 +8,7 @@ Each seed is a history of its own. A failure names its seed; to play one again: 
 from __future__ import annotations
 
 import pytest
+
 from stackd.simulation.corners import CORNERS
 from stackd.simulation.coverage import missing, table
 from stackd.simulation.history import CHANGES, FAULTS, Outcome

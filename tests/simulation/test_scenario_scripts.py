@@ -7,7 +7,8 @@ import os
 from pathlib import Path
 
 import pytest
-from scenario_script import played
+
+from tests.simulation.scenario_script import played
 
 SCENARIOS = sorted((Path(__file__).parent / "scenarios").glob("*.txt"))
 

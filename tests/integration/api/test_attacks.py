@@ -10,6 +10,7 @@ import time
 import grpc
 import grpc.aio
 import pytest
+
 from stackd.api.agent.messages import Goodbye, Hello
 from stackd.api.cluster import BecomeManagerRequest, JoinTokenRequest, RenewRequest, UpdateNodeRequest
 from stackd.api.rpc import codec
@@ -28,9 +29,8 @@ from stackd.raft import transport
 from stackd.security.authority import Authority
 from stackd.security.identity import NodeIdentity, NodeKey
 from stackd.security.tls import unverified_context
-
-from attacked import ANN, METHOD, Attacked, attack, drained, outcome
-from manager_cluster import CLUSTER, Host
+from tests.support.fakes.manager_cluster import CLUSTER, Host
+from tests.support.hosts.exposed_manager import ANN, METHOD, Attacked, attack, drained, outcome
 
 NOW = Instant(time.time_ns())
 MANY = 500

@@ -10,6 +10,7 @@ from collections.abc import Iterator
 from typing import Any
 
 import pytest
+
 from stackd.api.control.service import METHODS, NODES, Nodes
 from stackd.api.rpc.method import Caller, Empty
 from stackd.api.rpc.router import Calls, answers, handlers_of
@@ -22,9 +23,8 @@ from stackd.base.time import HOUR, Duration, Instant
 from stackd.engine.state.values import Principal, PrincipalKind, Role, UserRole
 from stackd.security.authority import Authority
 from stackd.security.identity import NodeIdentity, NodeKey, UserIdentity
-
-from cli_control import a_node
-from manager_cluster import SystemClock
+from tests.support.fakes.control_service import a_node
+from tests.support.fakes.manager_cluster import SystemClock
 
 WAIT_SECONDS = 30.0
 

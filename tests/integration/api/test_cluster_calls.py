@@ -7,6 +7,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+
 from stackd.api.cluster import (
     CLUSTER_METHODS,
     JOIN_TOKEN,
@@ -26,8 +27,7 @@ from stackd.api.transport.client import Client
 from stackd.api.transport.server import serve_unix
 from stackd.base.errors import Refused
 from stackd.engine.state.values import Role
-
-from control_server import local
+from tests.support.fakes.control_server import local
 
 
 class Cluster:

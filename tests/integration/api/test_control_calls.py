@@ -13,6 +13,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+
 from stackd.api.control.service import (
     DOWN,
     EVENTS,
@@ -43,8 +44,7 @@ from stackd.api.transport import server
 from stackd.api.transport.client import Client
 from stackd.api.views import EventView, LogLineView
 from stackd.base.errors import NotFound, Refused, StackdError, Unavailable
-
-from control_server import WAIT_SECONDS, Daemon
+from tests.support.fakes.control_server import WAIT_SECONDS, Daemon
 
 
 class Handler:

@@ -12,6 +12,7 @@ import grpc
 import grpc.aio
 import msgspec
 import pytest
+
 from stackd.api.control.service import (
     EVENTS,
     METHODS,

@@ -10,12 +10,12 @@ from pathlib import Path
 
 import grpc.aio
 import pytest
+
 from stackd.api.agent.messages import FromAgent, FromManager, Heartbeat
 from stackd.api.rpc.stream import Stream, StreamClosed
 from stackd.api.transport.agent_stream import ClientStream, dispatcher_handlers, open_session
 from stackd.base.errors import Unavailable
-
-from stream_contract import WAIT_SECONDS, Pair, StreamContract
+from tests.support.contracts.stream_contract import WAIT_SECONDS, Pair, StreamContract
 
 
 @asynccontextmanager

@@ -10,6 +10,7 @@ from contextlib import asynccontextmanager, suppress
 from dataclasses import dataclass, field
 
 import pytest
+
 from stackd.api.transport import join_protocol as joining
 from stackd.api.transport.join_protocol import (
     JoinAnswer,

@@ -7,11 +7,11 @@ from collections.abc import Awaitable, Callable
 
 import pytest
 from prometheus_client.parser import text_string_to_metric_families
+
 from stackd.base.errors import Refused
 from stackd.daemon.listeners.prometheus import Gauges, gather_state, serve_metrics
 from stackd.daemon.metrics import Metrics
-
-from engine_builders import ToyCluster, a_spec, settings
+from tests.support.builders.engine import ToyCluster, a_spec, settings
 
 
 async def ask(port: int, request: bytes) -> bytes:

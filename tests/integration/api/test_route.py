@@ -9,6 +9,7 @@ from contextlib import asynccontextmanager
 from typing import Any
 
 import grpc
+
 from stackd.api.control.service import SERVICES, ListRequest, Services
 from stackd.api.rpc import codec
 from stackd.api.rpc.method import Caller
@@ -21,8 +22,7 @@ from stackd.base.time import Instant
 from stackd.engine.state.values import Principal, PrincipalKind, Role
 from stackd.security.authority import Authority
 from stackd.security.identity import NodeIdentity, NodeKey
-
-from node import free_port
+from tests.support.hosts.node import free_port
 
 NOW = Instant(time.time_ns())
 AUTHORITY = Authority.create(NOW)

@@ -11,6 +11,7 @@ from typing import Any
 import grpc
 import grpc.aio
 import pytest
+
 from stackd.api.transport.mtls import Peer, TlsMaterial, peer_of, secure_channel, serve_tls
 from stackd.base.errors import Refused
 from stackd.base.ids import NodeId
@@ -18,7 +19,7 @@ from stackd.base.time import HOUR, Duration, Instant
 from stackd.engine.state.values import Role
 from stackd.security.authority import Authority
 from stackd.security.identity import NodeIdentity, NodeKey
-from tests.company_roots import a_root
+from tests.support.pki.company_roots import a_root
 
 NOW = Instant(time.time_ns())
 CALL_SECONDS = 30

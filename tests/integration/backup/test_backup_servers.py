@@ -12,12 +12,12 @@ from pathlib import Path
 
 import pytest
 from msgspec.structs import replace
+
 from stackd.backup.repository import Repository, check_repository
 from stackd.backup.restic import Restic
 from stackd.backup.snapshots import WHOLE
 from stackd.base.errors import StackdError
-
-from git_servers import SSH_PORT, ssh_server
+from tests.support.servers.git import SSH_PORT, ssh_server
 
 
 @pytest.mark.needs("root", "sshd", "restic")

@@ -16,6 +16,7 @@ from types import SimpleNamespace
 from typing import Any
 
 import pytest
+
 from stackd.agent.volumes.backups import VolumeKeeper
 from stackd.agent.volumes.paused_tasks import Holding
 from stackd.api.agent.volumes import BackUp, Restore

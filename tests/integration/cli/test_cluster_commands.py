@@ -9,10 +9,10 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
-from stackd.api.views import NodeView
 
-from cluster import Cluster, ClusterNode, cluster_of
-from node import STACKD, WAIT_SECONDS
+from stackd.api.views import NodeView
+from tests.support.hosts.cluster import Cluster, ClusterNode, cluster_of
+from tests.support.hosts.node import STACKD, WAIT_SECONDS
 
 pytestmark = pytest.mark.needs("root", "net")
 

@@ -11,6 +11,7 @@ from collections.abc import AsyncIterator, Iterator
 from pathlib import Path
 
 import pytest
+
 from stackd.api.control.service import (
     APPLY,
     EVENTS,
@@ -28,9 +29,8 @@ from stackd.api.control.service import (
 from stackd.api.rpc.method import Caller, Empty
 from stackd.api.rpc.router import answers
 from stackd.api.views import EventView, PlanView, ServiceView, StatusView
-
-from cli_control import a_plan, a_rollout, a_service, a_service_plan, a_status
-from control_server import WAIT_SECONDS, Daemon
+from tests.support.fakes.control_server import WAIT_SECONDS, Daemon
+from tests.support.fakes.control_service import a_plan, a_rollout, a_service, a_service_plan, a_status
 
 STACKD = str(Path(sys.executable).with_name("stackd"))
 

@@ -12,7 +12,7 @@ from pathlib import Path
 
 import pytest
 
-from node import free_port
+from tests.support.hosts.node import free_port
 
 LIMIT_SECONDS = 90.0
 

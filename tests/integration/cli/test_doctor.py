@@ -12,7 +12,7 @@ from typing import Any
 
 import pytest
 
-from node import NOBODY, running_node
+from tests.support.hosts.node import NOBODY, running_node
 
 STACKD = str(Path(sys.executable).with_name("stackd"))
 LIMIT_SECONDS = 60.0

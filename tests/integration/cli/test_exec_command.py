@@ -11,13 +11,13 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+
 from stackd.api.control.service import METHODS
 from stackd.api.transport.server import serve_unix
 from stackd.spec.stack import ContainerSpec, ServiceSpec, StackSpec, TaskSpec
-
-from control_builders import ANN, LiveManager
-from node import STACKD, Ended
-from plain_tasks import PlainTasks, visits
+from tests.support.builders.live_manager import ANN, LiveManager
+from tests.support.fakes.exec_node import PlainTasks, visits
+from tests.support.hosts.node import STACKD, Ended
 
 SECONDS = 30.0
 

@@ -9,11 +9,11 @@ from pathlib import Path
 
 import pytest
 
-from between_nodes import inside
-from cluster import Cluster, ClusterNode, cluster_of
-from dockerd import PrivateDockerd, private_dockerd
-from hosts import network_of_hosts
-from images import busybox_archive
+from tests.support.hosts.cluster import Cluster, ClusterNode, cluster_of
+from tests.support.hosts.cross_node_load import inside
+from tests.support.hosts.dockerd import PrivateDockerd, private_dockerd
+from tests.support.hosts.namespaces import network_of_hosts
+from tests.support.images.rootfs import busybox_archive
 
 pytestmark = [pytest.mark.needs("root", "net", "docker"), pytest.mark.timeout(300)]
 

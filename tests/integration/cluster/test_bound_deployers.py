@@ -8,10 +8,10 @@ from pathlib import Path
 
 import pytest
 
-from cluster import Cluster, cluster_of
-from dockerd import private_dockerd
-from images import busybox_archive
-from node import STACKD, WAIT_SECONDS
+from tests.support.hosts.cluster import Cluster, cluster_of
+from tests.support.hosts.dockerd import private_dockerd
+from tests.support.hosts.node import STACKD, WAIT_SECONDS
+from tests.support.images.rootfs import busybox_archive
 
 pytestmark = [pytest.mark.needs("root", "net", "docker"), pytest.mark.timeout(300)]
 

@@ -10,10 +10,10 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from benchmarks.chaos import run
-from benchmarks.chaos_commands import Ended
-from benchmarks.chaos_deployers import STEADY, Release
-from benchmarks.chaos_recorder import (
+
+from tests.chaos.cluster.commands import Ended
+from tests.chaos.cluster.deployers import STEADY, Release
+from tests.chaos.cluster.recorder import (
     Asked,
     Recorder,
     Start,
@@ -25,8 +25,8 @@ from benchmarks.chaos_recorder import (
     check_starts,
     latest_starts,
 )
-
-from spec_builders import load
+from tests.chaos.cluster.run import run
+from tests.support.builders.spec import load
 
 SECONDS = 40.0
 

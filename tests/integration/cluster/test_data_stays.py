@@ -6,7 +6,7 @@ from collections.abc import Iterator
 
 import pytest
 
-from cluster import Cluster, ClusterNode, cluster_of
+from tests.support.hosts.cluster import Cluster, ClusterNode, cluster_of
 
 pytestmark = [pytest.mark.needs("root", "net"), pytest.mark.timeout(240)]
 

@@ -6,6 +6,7 @@ import time
 from collections.abc import Iterator
 
 import pytest
+
 from stackd.api.cluster import UPDATE_NODE, UpdateNodeRequest
 from stackd.api.control.service import (
     NODES,
@@ -22,10 +23,9 @@ from stackd.api.control.service import (
 from stackd.api.rpc.method import Empty
 from stackd.api.views import ServiceView, TaskView
 from stackd.engine.state.values import Availability
-
-from cluster import Cluster, ClusterNode, cluster_of
-from node import alive
-from node_stacks import workers
+from tests.support.builders.stack_files import workers
+from tests.support.hosts.cluster import Cluster, ClusterNode, cluster_of
+from tests.support.hosts.node import alive
 
 pytestmark = [pytest.mark.needs("root", "net"), pytest.mark.timeout(240)]
 

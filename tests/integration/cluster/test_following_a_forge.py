@@ -13,12 +13,12 @@ from typing import NamedTuple
 
 import pytest
 
-from certificates import Authority
-from cluster import Cluster, ClusterNode, cluster_of
-from git_servers import HTTPS_PORT, SSH_PORT, https_server, ssh_server
-from hosts import Host
-from node_stacks import workers
-from source_builders import Repository
+from tests.support.builders.sources import Repository
+from tests.support.builders.stack_files import workers
+from tests.support.hosts.cluster import Cluster, ClusterNode, cluster_of
+from tests.support.hosts.namespaces import Host
+from tests.support.pki.certificates import Authority
+from tests.support.servers.git import HTTPS_PORT, SSH_PORT, https_server, ssh_server
 
 pytestmark = [pytest.mark.needs("root", "net", "git", "sshd"), pytest.mark.timeout(240)]
 

@@ -10,17 +10,17 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from benchmarks import name_clients
+
 from stackd.agent.executor.network.proxy_namespace import PLACE
 from stackd.ingress.dns_check import resolvers
 from stackd.ingress.haproxy_runtime import Runtime
-
-from browser import Browser
-from cluster import Cluster, ClusterNode, cluster_of
-from dockerd import private_dockerd
-from hosts import network_of_hosts
-from images import python_archive
-from public_authority import name_server, public_authority
+from tests.support.clients import host_name_clients as name_clients
+from tests.support.clients.browser import Browser
+from tests.support.hosts.cluster import Cluster, ClusterNode, cluster_of
+from tests.support.hosts.dockerd import private_dockerd
+from tests.support.hosts.namespaces import network_of_hosts
+from tests.support.images.rootfs import python_archive
+from tests.support.servers.pebble import name_server, public_authority
 
 pytestmark = [pytest.mark.needs("root", "net", "haproxy", "docker", "pebble"), pytest.mark.timeout(200)]
 

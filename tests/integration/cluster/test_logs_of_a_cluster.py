@@ -11,8 +11,8 @@ from typing import Any
 
 import pytest
 
-from cluster import Cluster, ClusterNode, cluster_of
-from node_stacks import workers
+from tests.support.builders.stack_files import workers
+from tests.support.hosts.cluster import Cluster, ClusterNode, cluster_of
 
 pytestmark = [pytest.mark.needs("root", "net"), pytest.mark.timeout(240)]
 

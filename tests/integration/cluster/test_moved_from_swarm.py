@@ -6,8 +6,8 @@ from pathlib import Path
 
 import pytest
 
-from dockerd import wait_until
-from swarm_hosts import WEB, asking, moved_file, stack_file, swarm_hosts
+from tests.support.hosts.dockerd import wait_until
+from tests.support.hosts.swarm_hosts import WEB, asking, moved_file, stack_file, swarm_hosts
 
 pytestmark = [pytest.mark.needs("root", "net", "docker"), pytest.mark.timeout(300)]
 

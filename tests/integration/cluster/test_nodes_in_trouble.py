@@ -12,14 +12,14 @@ from contextlib import contextmanager
 from pathlib import Path
 
 import pytest
+
 from stackd.agent.node_health import REST_FIRST_SECONDS
 from stackd.api.cluster import UPDATE_NODE, UpdateNodeRequest
 from stackd.engine.state.values import Availability
-
-from cluster import Cluster, cluster_of
-from dockerd import PrivateDockerd, private_dockerd
-from images import busybox_archive
-from node_stacks import workers
+from tests.support.builders.stack_files import workers
+from tests.support.hosts.cluster import Cluster, cluster_of
+from tests.support.hosts.dockerd import PrivateDockerd, private_dockerd
+from tests.support.images.rootfs import busybox_archive
 
 pytestmark = [pytest.mark.needs("root", "net", "docker"), pytest.mark.timeout(300)]
 

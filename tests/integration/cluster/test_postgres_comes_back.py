@@ -10,10 +10,10 @@ from pathlib import Path
 
 import pytest
 
-from cluster import Cluster, ClusterNode, cluster_of
-from dockerd import private_dockerd
-from images import postgres_archive
-from needs import POSTGRES
+from tests.support.hosts.cluster import Cluster, ClusterNode, cluster_of
+from tests.support.hosts.dockerd import private_dockerd
+from tests.support.images.rootfs import postgres_archive
+from tests.support.needs import POSTGRES
 
 pytestmark = [pytest.mark.needs("root", "net", "docker", "restic", "postgres"), pytest.mark.timeout(240)]
 

@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 import pytest
-from stackd.engine.state.values import Role
 
-from cluster import cluster_of
+from stackd.engine.state.values import Role
+from tests.support.hosts.cluster import cluster_of
 
 pytestmark = [pytest.mark.needs("root", "net"), pytest.mark.timeout(240)]
 

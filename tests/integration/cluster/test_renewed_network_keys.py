@@ -6,8 +6,8 @@ from pathlib import Path
 
 import pytest
 
-from between_nodes import inside
-from cluster import Cluster, ClusterNode, cluster_of
+from tests.support.hosts.cluster import Cluster, ClusterNode, cluster_of
+from tests.support.hosts.cross_node_load import inside
 
 pytestmark = [pytest.mark.needs("root", "net", "wireguard"), pytest.mark.timeout(200)]
 

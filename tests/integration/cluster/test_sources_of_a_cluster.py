@@ -6,9 +6,9 @@ from collections.abc import Iterator
 
 import pytest
 
-from cluster import Cluster, ClusterNode, cluster_of
-from node_stacks import workers
-from source_builders import Repository
+from tests.support.builders.sources import Repository
+from tests.support.builders.stack_files import workers
+from tests.support.hosts.cluster import Cluster, ClusterNode, cluster_of
 
 pytestmark = [pytest.mark.needs("root", "net", "git"), pytest.mark.timeout(240)]
 

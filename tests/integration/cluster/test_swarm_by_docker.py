@@ -6,9 +6,9 @@ from collections.abc import Iterator
 
 import pytest
 
-from cluster import Cluster, cluster_of
-from docker_commands import DockerCommand, type_all
-from image_archives import busybox_image
+from tests.support.clients.docker_cli import DockerCommand, type_all
+from tests.support.hosts.cluster import Cluster, cluster_of
+from tests.support.images.archives import busybox_image
 
 pytestmark = [pytest.mark.needs("root", "net", "docker"), pytest.mark.timeout(240)]
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from between_nodes import Askers, deploy, drain, lose_leader, mixed_cluster
+from tests.support.hosts.cross_node_load import Askers, deploy, drain, lose_leader, mixed_cluster
 
 pytestmark = [pytest.mark.needs("root", "net", "docker"), pytest.mark.timeout(300)]
 

@@ -14,9 +14,9 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
-from stackd.raft.backup import key_file_in
 
-from cluster import Cluster, ClusterNode, cluster_of
+from stackd.raft.backup import key_file_in
+from tests.support.hosts.cluster import Cluster, ClusterNode, cluster_of
 
 pytestmark = [pytest.mark.needs("root", "net", "restic"), pytest.mark.timeout(240)]
 

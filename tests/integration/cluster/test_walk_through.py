@@ -8,11 +8,11 @@ from collections.abc import Iterator
 
 import pytest
 
-from cluster import Cluster, ClusterNode, cluster_of
-from dockerd import private_dockerd
-from images import busybox_archive
-from node import alive
-from node_stacks import workers
+from tests.support.builders.stack_files import workers
+from tests.support.hosts.cluster import Cluster, ClusterNode, cluster_of
+from tests.support.hosts.dockerd import private_dockerd
+from tests.support.hosts.node import alive
+from tests.support.images.rootfs import busybox_archive
 
 pytestmark = [pytest.mark.needs("root", "net", "docker"), pytest.mark.timeout(300)]
 

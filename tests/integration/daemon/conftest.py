@@ -4,7 +4,7 @@ from collections.abc import Iterator
 
 import pytest
 
-from cluster import Cluster, cluster_of
+from tests.support.hosts.cluster import Cluster, cluster_of
 
 
 @pytest.fixture

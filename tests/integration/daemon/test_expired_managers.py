@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import pytest
 
-from aged import expire_in, has_expired
-from cluster import cluster_of
-from sleepers import deploy, running
+from tests.support.builders.idle_stack import deploy, running
+from tests.support.hosts.cluster import cluster_of
+from tests.support.pki.backdated import expire_in, has_expired
 
 pytestmark = pytest.mark.needs("root", "net")
 

@@ -8,6 +8,7 @@ from contextlib import closing
 from pathlib import Path
 
 import pytest
+
 from stackd.api.node import INIT_CLUSTER, InitRequest
 from stackd.api.transport.client import Client
 from stackd.api.transport.paths import socket_path
@@ -17,8 +18,7 @@ from stackd.daemon.main import Node
 from stackd.daemon.options import UpOptions
 from stackd.daemon.roles.listen_addresses import check_free
 from stackd.daemon.roles.manager import outlive
-
-from node import WAIT_SECONDS, free_port
+from tests.support.hosts.node import WAIT_SECONDS, free_port
 
 
 async def life_of(node: Node) -> None:

@@ -9,6 +9,7 @@ from pathlib import Path
 import pytest
 from prometheus_client import Metric
 from prometheus_client.parser import text_string_to_metric_families
+
 from stackd.api.cluster import CLUSTER_INFO, JOIN_TOKEN, JoinTokenRequest
 from stackd.api.control.service import NODES
 from stackd.api.node import (
@@ -24,10 +25,9 @@ from stackd.api.node import (
 from stackd.api.rpc.method import AnyMethod, Empty
 from stackd.base.errors import StackdError
 from stackd.engine.state.values import Role
-
-from cluster import Cluster, ClusterNode, cluster_of
-from node import free_port, running_node
-from sleepers import SLEEPERS, deploy, running
+from tests.support.builders.idle_stack import SLEEPERS, deploy, running
+from tests.support.hosts.cluster import Cluster, ClusterNode, cluster_of
+from tests.support.hosts.node import free_port, running_node
 
 pytestmark = pytest.mark.needs("root", "net")
 

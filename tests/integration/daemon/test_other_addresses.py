@@ -6,12 +6,12 @@ from __future__ import annotations
 from functools import partial
 
 import pytest
+
 from stackd.api.cluster import CLUSTER_INFO
 from stackd.api.node import LOCAL_NODE
 from stackd.api.rpc.method import Empty
-
-from cluster import PORT, Cluster, ClusterNode, cluster_of
-from sleepers import deploy, running
+from tests.support.builders.idle_stack import deploy, running
+from tests.support.hosts.cluster import PORT, Cluster, ClusterNode, cluster_of
 
 pytestmark = pytest.mark.needs("root", "net")
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 import pytest
+
 from stackd.api.cluster import (
     CLUSTER_INFO,
     ROTATE_ROOT,
@@ -19,10 +20,9 @@ from stackd.api.node import LEAVE_CLUSTER, UNLOCK, LeaveClusterRequest, UnlockRe
 from stackd.api.rpc.method import Empty
 from stackd.base.errors import StackdError
 from stackd.engine.state.values import Role
-
-from aged import age
-from cluster import Cluster, ClusterNode, cluster_of
-from sleepers import deploy, running
+from tests.support.builders.idle_stack import deploy, running
+from tests.support.hosts.cluster import Cluster, ClusterNode, cluster_of
+from tests.support.pki.backdated import age
 
 pytestmark = pytest.mark.needs("root", "net")
 

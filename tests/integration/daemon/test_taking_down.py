@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from cluster import Cluster
+from tests.support.hosts.cluster import Cluster
 
 pytestmark = pytest.mark.needs("root", "net")
 

@@ -13,17 +13,13 @@ import subprocess
 import sys
 from pathlib import Path
 
-sys.path.insert(0, str(Path(__file__).parents[1] / "process"))
-sys.path.insert(0, str(Path(__file__).parents[2]))
-
-from other_machine import other_machine, run
 from stackd.agent.executor.docker import DockerExecutor
 from stackd.net.ports.relay_client import Relays
 from stackd.spec.stack import Port
-
-from docker_builders import IMAGE, a_context, shell
-from dockerd import private_dockerd
-from images import busybox_archive
+from tests.integration.process.other_machine import other_machine, run
+from tests.support.builders.docker import IMAGE, a_context, shell
+from tests.support.hosts.dockerd import private_dockerd
+from tests.support.images.rootfs import busybox_archive
 
 SERVE = """
 mkdir -p /www/cgi-bin

@@ -9,15 +9,15 @@ from collections.abc import AsyncIterator, Callable, Iterator
 from pathlib import Path
 
 import pytest
+
 from stackd.agent.executor.base import Controller, TaskContext
 from stackd.agent.executor.docker import DockerExecutor
 from stackd.agent.executor.docker.network.overlay import TaskNetworks
 from stackd.agent.executor.docker.secret_files import memory_directory
 from stackd.net.ports.relay_client import Relays
-
-from docker_builders import IMAGE
-from dockerd import PrivateDockerd, private_dockerd
-from images import busybox_archive
+from tests.support.builders.docker import IMAGE
+from tests.support.hosts.dockerd import PrivateDockerd, private_dockerd
+from tests.support.images.rootfs import busybox_archive
 
 SECONDS = 30.0
 """Longest any single step of a test may take; they take tenths of a second on a quiet machine."""

@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING
 
 import msgspec
 import pytest
+
 from stackd.agent.executor.base import Controller, TaskContext
 from stackd.agent.executor.docker import DockerExecutor
 from stackd.agent.executor.network.listeners import open_ports
@@ -23,12 +24,11 @@ from stackd.base.time import Instant
 from stackd.engine.state.values import Attachment
 from stackd.net.desired_state import Member, NetworkIntent, NetworkService, NodeNetworks
 from stackd.spec.stack import NetworkAttachment, NetworkSpec
-
-import network_churn
-from docker_builders import a_context, shell
+from tests.chaos import network_churn
+from tests.support.builders.docker import a_context, shell
 
 if TYPE_CHECKING:
-    from conftest import Bench
+    from tests.integration.docker.conftest import Bench
 
 pytestmark = pytest.mark.needs("root", "docker", "net")
 

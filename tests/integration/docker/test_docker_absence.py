@@ -9,15 +9,15 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 import pytest
+
 from stackd.agent.executor.docker import DockerExecutor
 from stackd.base.errors import Retry, StackdError, TaskFault
-
-from docker_builders import IMAGE, a_context, shell, until_it_heeds
-from dockerd import PrivateDockerd, private_dockerd
-from images import busybox_archive
+from tests.support.builders.docker import IMAGE, a_context, shell, until_it_heeds
+from tests.support.hosts.dockerd import PrivateDockerd, private_dockerd
+from tests.support.images.rootfs import busybox_archive
 
 if TYPE_CHECKING:
-    from conftest import Bench
+    from tests.integration.docker.conftest import Bench
 
 pytestmark = [pytest.mark.needs("root", "docker")]
 Run = Callable[..., None]

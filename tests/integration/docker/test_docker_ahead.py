@@ -9,15 +9,15 @@ from typing import TYPE_CHECKING
 
 import msgspec
 import pytest
+
 from stackd.agent.executor.base import Controller, TaskContext
 from stackd.base.time import Instant
 from stackd.engine.state.taskstate import TaskState
 from stackd.spec.stack import Healthcheck
-
-from docker_builders import a_context, shell
+from tests.support.builders.docker import a_context, shell
 
 if TYPE_CHECKING:
-    from conftest import Bench
+    from tests.integration.docker.conftest import Bench
 
 pytestmark = pytest.mark.needs("root", "docker", "net")
 

@@ -11,17 +11,17 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 import pytest
+
 from stackd.agent.executor.base import TaskEnded
 from stackd.agent.executor.docker.engine.engine import LANE_THREADS, Lane
 from stackd.base.errors import Retry, TaskFault
 from stackd.base.ids import BlobDigest
 from stackd.base.time import SECOND, Duration
 from stackd.spec.stack import FileRef, Healthcheck, Mount, MountType, Port, PublishMode, Resources
-
-from docker_builders import SERVING, a_context, shell, until_it_heeds
+from tests.support.builders.docker import SERVING, a_context, shell, until_it_heeds
 
 if TYPE_CHECKING:
-    from conftest import Bench
+    from tests.integration.docker.conftest import Bench
 
 pytestmark = [pytest.mark.needs("root", "docker")]
 Run = Callable[..., None]

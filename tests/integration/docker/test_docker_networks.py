@@ -9,15 +9,15 @@ from typing import TYPE_CHECKING, Any
 
 import msgspec
 import pytest
+
 from stackd.agent.executor.base import Controller, TaskContext
 from stackd.agent.executor.docker import DockerExecutor
 from stackd.base.errors import TaskFault
 from stackd.spec.stack import NetworkAttachment, NetworkSpec, Port
-
-from docker_builders import SERVING, a_context
+from tests.support.builders.docker import SERVING, a_context
 
 if TYPE_CHECKING:
-    from conftest import Bench
+    from tests.integration.docker.conftest import Bench
 
 pytestmark = [pytest.mark.needs("root", "docker")]
 Run = Callable[..., None]

@@ -7,11 +7,11 @@ from typing import TYPE_CHECKING
 
 import pytest
 
-from docker_builders import a_context
-from opened_tasks import is_open
+from tests.support.builders.docker import a_context
+from tests.support.contracts.task_access_contract import is_open
 
 if TYPE_CHECKING:
-    from conftest import Bench
+    from tests.integration.docker.conftest import Bench
 
 pytestmark = [pytest.mark.needs("root", "docker")]
 

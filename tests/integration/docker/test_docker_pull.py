@@ -12,13 +12,13 @@ from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from typing import TYPE_CHECKING, Any
 
 import pytest
-from stackd.base.errors import Retry, TaskFault
 
-from docker_builders import a_context
-from images import busybox_archive
+from stackd.base.errors import Retry, TaskFault
+from tests.support.builders.docker import a_context
+from tests.support.images.rootfs import busybox_archive
 
 if TYPE_CHECKING:
-    from conftest import Bench
+    from tests.integration.docker.conftest import Bench
 
 pytestmark = [pytest.mark.needs("root", "docker")]
 Run = Callable[..., None]

@@ -13,17 +13,17 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 import pytest
+
 from stackd.agent.executor.base import Controller, TaskContext
 from stackd.agent.executor.docker import DockerExecutor
 from stackd.base.errors import Retry, TaskFault
 from stackd.base.time import SECOND, Duration
 from stackd.spec.stack import Healthcheck, Port, PublishMode
-
-from docker_builders import a_context, shell
-from node import free_port
+from tests.support.builders.docker import a_context, shell
+from tests.support.hosts.node import free_port
 
 if TYPE_CHECKING:
-    from conftest import Bench
+    from tests.integration.docker.conftest import Bench
 
 pytestmark = pytest.mark.needs("root", "docker")
 

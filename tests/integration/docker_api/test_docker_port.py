@@ -9,6 +9,7 @@ from types import SimpleNamespace
 from typing import Any
 
 import pytest
+
 from stackd.base.time import DAY
 from stackd.daemon.clock import SystemClock
 from stackd.daemon.docker_api.router import DockerApi
@@ -21,10 +22,9 @@ from stackd.manager.auth.authorization import Access
 from stackd.manager.auth.issuer import Issuer, new_authority
 from stackd.security.identity import NodeKey
 from stackd.security.keys import Purpose
-
-from control_builders import NODE
-from docker_clients import SECONDS, DockerHost, SmallEngine, docker_host
-from node import Ended
+from tests.support.builders.live_manager import NODE
+from tests.support.fakes.docker_socket import SECONDS, DockerHost, SmallEngine, docker_host
+from tests.support.hosts.node import Ended
 
 pytestmark = pytest.mark.needs("docker")
 

@@ -5,9 +5,9 @@ from __future__ import annotations
 import asyncio
 
 import pytest
-from stackd.spec.stack import ContainerSpec, ServiceSettings, ServiceSpec, StackSpec, TaskSpec
 
-from docker_clients import SECONDS, DockerHost, SmallEngine, with_docker
+from stackd.spec.stack import ContainerSpec, ServiceSettings, ServiceSpec, StackSpec, TaskSpec
+from tests.support.fakes.docker_socket import SECONDS, DockerHost, SmallEngine, with_docker
 
 pytestmark = pytest.mark.needs("docker")
 

@@ -14,11 +14,11 @@ from contextlib import asynccontextmanager
 from pathlib import Path
 
 import pytest
-from stackd.base.time import SECOND
 
-from control_builders import a_log_line
-from docker_clients import SECONDS, DockerHost, with_docker
-from plain_tasks import PlainTasks, visits
+from stackd.base.time import SECOND
+from tests.support.builders.live_manager import a_log_line
+from tests.support.fakes.docker_socket import SECONDS, DockerHost, with_docker
+from tests.support.fakes.exec_node import PlainTasks, visits
 
 pytestmark = pytest.mark.needs("docker", "root")
 

@@ -12,11 +12,11 @@ from docker import DockerClient
 from docker.api import APIClient
 from docker.errors import NotFound
 from docker.types import ConfigReference, EndpointSpec, Resources, SecretReference, ServiceMode, UpdateConfig
-from stackd.base.time import SECOND
 
-from control_builders import a_log_line
-from docker_clients import DockerHost, with_docker
-from plain_tasks import PlainTasks
+from stackd.base.time import SECOND
+from tests.support.builders.live_manager import a_log_line
+from tests.support.fakes.docker_socket import DockerHost, with_docker
+from tests.support.fakes.exec_node import PlainTasks
 
 pytestmark = pytest.mark.needs("docker")
 

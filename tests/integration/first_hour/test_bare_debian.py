@@ -8,7 +8,7 @@ from typing import NamedTuple
 
 import pytest
 
-from bare_debian import CHECKOUT, BareDebian, bare_debian
+from tests.support.hosts.bare_debian import CHECKOUT, BareDebian, bare_debian
 
 pytestmark = [pytest.mark.needs("root", "net", "debootstrap"), pytest.mark.timeout(1500)]
 

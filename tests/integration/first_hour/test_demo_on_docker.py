@@ -7,9 +7,9 @@ import sys
 
 import pytest
 
-from dockerd import private_dockerd
-from images import python_archive
-from node import free_port
+from tests.support.hosts.dockerd import private_dockerd
+from tests.support.hosts.node import free_port
+from tests.support.images.rootfs import python_archive
 
 pytestmark = pytest.mark.needs("root", "docker", "net")
 

@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from node import RunningNode, running_node
+from tests.support.hosts.node import RunningNode, running_node
 
 PROMPTLY_SECONDS = 30.0
 """Against the ten minutes that a command waits for what may still come."""

@@ -8,6 +8,7 @@ from collections.abc import Callable
 from pathlib import Path
 
 import pytest
+
 from stackd.base.errors import StackdError
 from stackd.base.time import MILLISECOND, Duration
 from stackd.daemon.clock import SystemClock
@@ -16,8 +17,7 @@ from stackd.gitops.remote import Remote, checked_remote
 from stackd.gitops.runner import SourceRunner
 from stackd.gitops.snapshot import SourceSnapshot
 from stackd.gitops.source_git import GitLocation, GitSource
-
-from source_builders import MemoryCluster, Repository, a_stack_file, until
+from tests.support.builders.sources import MemoryCluster, Repository, a_stack_file, until
 
 pytestmark = pytest.mark.needs("git")
 

@@ -11,12 +11,12 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
+
 from stackd.base.errors import StackdError
 from stackd.gitops.git import Git
 from stackd.gitops.remote import checked_remote
-
-from certificates import Authority
-from source_builders import Repository, a_stack_file
+from tests.support.builders.sources import Repository, a_stack_file
+from tests.support.pki.certificates import Authority
 
 pytestmark = pytest.mark.needs("git")
 

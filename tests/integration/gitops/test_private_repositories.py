@@ -7,14 +7,14 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
+
 from stackd.base.errors import StackdError
 from stackd.gitops.credentials import Credentials
 from stackd.gitops.source_git import GitLocation, GitSource
-
-from certificates import Authority
-from git_servers import https_server
-from node import free_port
-from source_builders import Repository, a_stack_file
+from tests.support.builders.sources import Repository, a_stack_file
+from tests.support.hosts.node import free_port
+from tests.support.pki.certificates import Authority
+from tests.support.servers.git import https_server
 
 pytestmark = pytest.mark.needs("git", "net")
 

@@ -7,12 +7,12 @@ import subprocess
 from pathlib import Path
 
 import pytest
+
 from stackd.base.errors import StackdError
 from stackd.gitops.signatures import checked_signers
 from stackd.gitops.snapshot import SourceSnapshot
 from stackd.gitops.source_git import GitLocation, GitSource
-
-from source_builders import Repository, a_stack_file
+from tests.support.builders.sources import Repository, a_stack_file
 
 pytestmark = pytest.mark.needs("git")
 

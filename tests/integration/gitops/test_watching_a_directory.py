@@ -11,11 +11,11 @@ from collections.abc import Awaitable, Callable
 from pathlib import Path
 
 import pytest
+
 from stackd.daemon.clock import SystemClock
 from stackd.gitops.runner import SourceRunner
 from stackd.gitops.source_dir import SWEEP_SECONDS, DirectorySource
-
-from source_builders import MemoryCluster, Repository, a_stack_file, until, write
+from tests.support.builders.sources import MemoryCluster, Repository, a_stack_file, until, write
 
 WITH_CONFIG = a_stack_file(extra="    configs: [motd]\nconfigs:\n  motd:\n    file: ./motd.txt\n")
 

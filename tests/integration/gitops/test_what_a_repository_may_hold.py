@@ -10,6 +10,7 @@ from collections.abc import Callable, Iterator, Sequence
 from pathlib import Path
 
 import pytest
+
 from stackd.base.errors import SpecErrors, StackdError
 from stackd.content.store import ContentStore
 from stackd.daemon.clock import SystemClock
@@ -19,8 +20,7 @@ from stackd.gitops.remote import checked_remote
 from stackd.gitops.runner import SourceRunner
 from stackd.gitops.source_git import GitLocation, GitSource
 from stackd.gitops.worktree import worktree
-
-from source_builders import MemoryCluster, Repository, a_stack_file
+from tests.support.builders.sources import MemoryCluster, Repository, a_stack_file
 
 pytestmark = pytest.mark.needs("git")
 

@@ -10,13 +10,13 @@ from pathlib import Path
 
 import pytest
 from cryptography import x509
+
 from stackd.base.errors import Refused
 from stackd.http.messages import Request, Response, Takeover
 from stackd.http.server import serve_tcp, serve_unix
 from stackd.http.stream import Stream
-
-from certificates import Authority, contexts
-from http_clients import SECONDS, Client, connected, talk
+from tests.support.clients.raw_http import SECONDS, Client, connected, talk
+from tests.support.pki.certificates import Authority, contexts
 
 
 async def who(request: Request) -> Response:

@@ -10,12 +10,12 @@ from collections.abc import AsyncGenerator
 from dataclasses import dataclass, field
 
 import pytest
+
 from stackd.http import server, stream
 from stackd.http.messages import Request, Response
 from stackd.http.routes import Route, Routes
 from stackd.http.server import Limits, serve_tcp
-
-from http_clients import SECONDS, Client, connected, talk
+from tests.support.clients.raw_http import SECONDS, Client, connected, talk
 
 LARGE = 20_000_000
 """More than the kernel keeps for a client that doesn't read."""

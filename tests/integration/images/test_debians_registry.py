@@ -14,14 +14,14 @@ from contextlib import contextmanager
 from pathlib import Path
 
 import pytest
+
 from stackd.base.errors import StackdError
 from stackd.images import registry
 from stackd.images.model import Platform
 from stackd.images.store import ImageStore
-
-from certificates import Authority
-from image_archives import Blobs, tar_of
-from node import free_port
+from tests.support.hosts.node import free_port
+from tests.support.images.archives import Blobs, tar_of
+from tests.support.pki.certificates import Authority
 
 pytestmark = pytest.mark.needs("root", "registry")
 

@@ -9,15 +9,15 @@ from pathlib import Path
 
 import msgspec
 import pytest
+
 from stackd.base.errors import Retry, StackdError
 from stackd.images import registry as door
 from stackd.images.logins import RegistryLogin
 from stackd.images.model import Image, Platform
 from stackd.images.store import ImageStore
-
-from certificates import Authority
-from image_archives import tar_of
-from image_registry import Registry
+from tests.support.images.archives import tar_of
+from tests.support.pki.certificates import Authority
+from tests.support.servers.registry import Registry
 
 pytestmark = pytest.mark.needs("root")
 

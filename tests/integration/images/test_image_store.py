@@ -13,13 +13,13 @@ from contextlib import contextmanager
 from pathlib import Path
 
 import pytest
+
 from stackd.base.errors import NotFound, Refused, Retry, StackdError
 from stackd.images import archive, packing, registry
 from stackd.images.model import Image, Platform
 from stackd.images.store import ImageStore
-
-from image_archives import Blobs, Entry, an_archive, digest_of, docker_archive, entry, layer, oci_archive, tar_of
-from image_registry import Registry
+from tests.support.images.archives import Blobs, Entry, an_archive, digest_of, docker_archive, entry, layer, oci_archive, tar_of
+from tests.support.servers.registry import Registry
 
 pytestmark = pytest.mark.needs("root")
 

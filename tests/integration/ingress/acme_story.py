@@ -16,6 +16,7 @@ from pathlib import Path
 from typing import Any
 
 import msgspec
+
 from stackd.base.errors import Unavailable
 from stackd.base.ids import NodeId
 from stackd.base.records import pairs
@@ -31,11 +32,10 @@ from stackd.manager.ingress.key_labels import ACCOUNT
 from stackd.manager.ingress.routes import Sites
 from stackd.security.keys import RootKey
 from stackd.spec.stack import Route
-
-from engine_builders import SOMEBODY, ToyCluster, settings
-from entry_place import Place
-from network_builders import FRONT, joining
-from public_authority import PublicAuthority, public_authority
+from tests.support.builders.engine import SOMEBODY, ToyCluster, settings
+from tests.support.builders.network import FRONT, joining
+from tests.support.fakes.ingress_namespace import Place
+from tests.support.servers.pebble import PublicAuthority, public_authority
 
 NODE, AUTHORITY, NOWHERE = "192.0.2.1", "192.0.2.9", "192.0.2.77"
 HOST, REFUSED, BY_TLS, STAR = HOSTS = "app.example.com", "refused.example.com", "tls.example.com", "*.example.com"

@@ -17,14 +17,14 @@ from pathlib import Path
 from typing import Any
 
 import grpc
+
 from stackd.base.ids import TaskId
 from stackd.base.time import Instant
 from stackd.ingress.desired_state import Chain, NodeEntry, Server, Site
 from stackd.ingress.haproxy_runtime import Runtime
 from stackd.ingress.reconciler import Proxy
 from stackd.security import names
-
-from entry_place import Place
+from tests.support.fakes.ingress_namespace import Place
 
 PORTS = (8080, 8443)
 KEPT, GRPC, SOCKET = "127.0.1.7", "127.0.1.8", "127.0.1.9"

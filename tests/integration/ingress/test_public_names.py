@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from entry_place import told_alone
+from tests.support.fakes.ingress_namespace import told_alone
 
 pytestmark = pytest.mark.needs("root", "net", "haproxy", "pebble")
 

@@ -10,8 +10,8 @@ from pathlib import Path
 
 import pytest
 
-from conftest import run
-from node import free_port
+from tests.integration.install.conftest import run
+from tests.support.hosts.node import free_port
 
 pytestmark = pytest.mark.needs("git")
 

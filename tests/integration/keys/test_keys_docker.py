@@ -1,4 +1,4 @@
-"""Each setting of a task acts on the Docker executor, or is refused with a code: tests/key_table.py, deployed."""
+"""Each setting of a task acts on the Docker executor, or is refused with a code: tests/support/contracts/key_table.py, deployed."""
 
 from __future__ import annotations
 
@@ -9,13 +9,13 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from stackd.agent.executor.docker import DockerExecutor
 
-from docker_builders import IMAGE
-from dockerd import PrivateDockerd, private_dockerd
-from images import busybox_archive
-from key_runner import a_task_of, at, effect_of, fault_of, groups, outputs, refused, shared_directory
-from key_table import Effect, Inspect, Key, Network, Probe, keys
+from stackd.agent.executor.docker import DockerExecutor
+from tests.support.builders.docker import IMAGE
+from tests.support.contracts.key_runner import a_task_of, at, effect_of, fault_of, groups, outputs, refused, shared_directory
+from tests.support.contracts.key_table import Effect, Inspect, Key, Network, Probe, keys
+from tests.support.hosts.dockerd import PrivateDockerd, private_dockerd
+from tests.support.images.rootfs import busybox_archive
 
 pytestmark = pytest.mark.needs("root", "docker")
 

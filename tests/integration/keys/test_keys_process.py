@@ -1,4 +1,4 @@
-"""Each setting of a task acts on the process executor, or is refused with a code: tests/key_table.py, deployed."""
+"""Each setting of a task acts on the process executor, or is refused with a code: tests/support/contracts/key_table.py, deployed."""
 
 from __future__ import annotations
 
@@ -8,13 +8,13 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
+
 from stackd.agent.executor.process.plan.build import make_plan
 from stackd.agent.executor.process.prepare import Place
 from stackd.agent.executor.templates import expanded
-
-from key_runner import a_task_of, at, fault_of, fields, groups, outputs, refused, shared_directory
-from key_table import Key, Limit, Planned, Probe, keys
-from process_host import Bench, drive
+from tests.support.contracts.key_runner import a_task_of, at, fault_of, fields, groups, outputs, refused, shared_directory
+from tests.support.contracts.key_table import Key, Limit, Planned, Probe, keys
+from tests.support.hosts.process_host import Bench, drive
 
 pytestmark = pytest.mark.needs("root", "net")
 

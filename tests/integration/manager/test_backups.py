@@ -16,9 +16,8 @@ from stackd.raft.frame import Identity, Kind
 from stackd.raft.member import ClusterMember
 from stackd.raft.restore import restore
 from stackd.security.keys import Purpose
-
-from manager_cluster import ANN, CLUSTER, Hosts, play
-from raft_builders import SEALER
+from tests.support.builders.raft import SEALER
+from tests.support.fakes.manager_cluster import ANN, CLUSTER, Hosts, play
 
 
 def labels(view: View) -> dict[str, str]:

@@ -11,6 +11,7 @@ import grpc
 import grpc.aio
 import msgspec
 import pytest
+
 from stackd.api.cluster import (
     CLUSTER_METHODS,
     IssuedUser,
@@ -33,8 +34,7 @@ from stackd.base.errors import StackdError
 from stackd.engine.admit.inputs import RemoveNode
 from stackd.engine.state.values import Role, UserRole
 from stackd.security.identity import NodeKey, read_certificate
-
-from manager_cluster import ANN, Host, Hosts, play
+from tests.support.fakes.manager_cluster import ANN, Host, Hosts, play
 
 METHOD = {method.name: method for method in CLUSTER_METHODS}
 EVENTS = Streaming("Watermark.Events", EventsRequest, EventView, needs=UserRole.VIEWER)

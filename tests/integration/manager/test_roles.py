@@ -3,12 +3,12 @@
 from __future__ import annotations
 
 import pytest
+
 from stackd.api.cluster import LeaveRequest, MoveManagerRequest, UpdateNodeRequest
 from stackd.base.errors import Refused
 from stackd.engine.state.values import Role
 from stackd.manager.auth.issuer import role_now
-
-from manager_cluster import ANN, Host, Hosts, as_node, play
+from tests.support.fakes.manager_cluster import ANN, Host, Hosts, as_node, play
 
 
 async def three(hosts: Hosts) -> None:

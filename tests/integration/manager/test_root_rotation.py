@@ -8,8 +8,7 @@ from stackd.engine.state.values import Role
 from stackd.manager.dispatcher.node_config import managers_of, standing_of
 from stackd.manager.manager import Manager
 from stackd.security.identity import verify_certificate
-
-from manager_cluster import ANN, Host, Hosts, SystemClock, play
+from tests.support.fakes.manager_cluster import ANN, Host, Hosts, SystemClock, play
 
 
 def authority(manager: Manager) -> Authority:

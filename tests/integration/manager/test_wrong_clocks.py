@@ -5,11 +5,11 @@ from __future__ import annotations
 import time
 
 import pytest
+
 from stackd.api.cluster import UpdateNodeRequest
 from stackd.base.time import HOUR, SECOND, Duration
 from stackd.engine.state.values import Role
-
-from manager_cluster import ANN, Hosts, play
+from tests.support.fakes.manager_cluster import ANN, Hosts, play
 
 
 async def make_an_entry(hosts: Hosts, name: str) -> float:

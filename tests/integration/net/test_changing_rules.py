@@ -8,6 +8,7 @@ import sys
 from pathlib import Path
 
 import pytest
+
 from stackd.net.routing_mesh import rules
 from stackd.net.routing_mesh.desired_state import Entrance, Share
 

@@ -10,10 +10,10 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
-from stackd.engine.state.nodekeys import KEY, NEXT, READY, ROUND
 
-import wired_host
-from hosts import Host, network_of_hosts
+from stackd.engine.state.nodekeys import KEY, NEXT, READY, ROUND
+from tests.support.hosts import overlay_host as wired_host
+from tests.support.hosts.namespaces import Host, network_of_hosts
 
 pytestmark = pytest.mark.needs("root", "net", "wireguard")
 

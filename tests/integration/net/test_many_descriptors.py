@@ -7,6 +7,7 @@ import subprocess
 import sys
 
 import pytest
+
 from stackd.net.kernel.low_fds import KEPT
 
 pytestmark = pytest.mark.needs("root", "net")

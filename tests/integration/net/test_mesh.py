@@ -12,8 +12,8 @@ from pathlib import Path
 
 import pytest
 
-import mesh_host
-from hosts import Host, Network, network_of_hosts
+from tests.support.hosts import mesh_host
+from tests.support.hosts.namespaces import Host, Network, network_of_hosts
 
 pytestmark = pytest.mark.needs("root", "net")
 

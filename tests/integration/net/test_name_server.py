@@ -17,6 +17,7 @@ import dns.query
 import dns.rcode
 import dns.rrset
 import pytest
+
 from stackd.base.ids import TaskId
 from stackd.net.bridge.host_network import open_loopback
 from stackd.net.dns import upstream as upstream_module
@@ -24,8 +25,7 @@ from stackd.net.dns.server import Elsewhere, NameServer
 from stackd.net.dns.table import TaskView
 from stackd.net.dns.upstream import Server
 from stackd.net.kernel.namespaces import inside
-
-from dns_builders import a_service, a_table
+from tests.support.builders.dns import a_service, a_table
 
 pytestmark = pytest.mark.needs("root", "net")
 

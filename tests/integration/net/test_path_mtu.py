@@ -10,10 +10,10 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
-from stackd.net.overlay.path_mtu import _Echo, _listen, tried
 
-import wired_host
-from hosts import Network, network_of_hosts
+from stackd.net.overlay.path_mtu import _Echo, _listen, tried
+from tests.support.hosts import overlay_host as wired_host
+from tests.support.hosts.namespaces import Network, network_of_hosts
 
 pytestmark = pytest.mark.needs("root", "net")
 

@@ -7,9 +7,9 @@ from collections.abc import Iterator
 
 import pytest
 
-from dockerd import PrivateDockerd, private_dockerd
-from images import python_archive
-from node import NOBODY, RunningNode, running_node
+from tests.support.hosts.dockerd import PrivateDockerd, private_dockerd
+from tests.support.hosts.node import NOBODY, RunningNode, running_node
+from tests.support.images.rootfs import python_archive
 
 IMAGE = "python:3-alpine"
 """The name the examples use; here it stands for what the host has."""

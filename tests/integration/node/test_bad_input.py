@@ -10,8 +10,8 @@ from pathlib import Path
 
 import pytest
 
-from node import NOBODY, WAIT_SECONDS, RunningNode, http, running_node
-from node_stacks import web, workers
+from tests.support.builders.stack_files import web, workers
+from tests.support.hosts.node import NOBODY, WAIT_SECONDS, RunningNode, http, running_node
 
 
 def test_a_malformed_edit_changes_nothing_is_shown_with_its_place_and_can_be_repaired(node: RunningNode) -> None:

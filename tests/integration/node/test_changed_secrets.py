@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from node import RunningNode, free_port, http
-from node_stacks import web
+from tests.support.builders.stack_files import web
+from tests.support.hosts.node import RunningNode, free_port, http
 
 
 def test_a_service_follows_a_secret_that_gets_another_content(process_node: RunningNode) -> None:

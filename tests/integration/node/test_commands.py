@@ -7,8 +7,8 @@ from collections.abc import Callable, Iterable
 from pathlib import Path
 from typing import Any
 
-from node import Ended, RunningNode
-from node_stacks import workers
+from tests.support.builders.stack_files import workers
+from tests.support.hosts.node import Ended, RunningNode
 
 TASK_KEYS = """
 id name service slot node image desired_state state message error exit_code spec_version container_id pid updated_at

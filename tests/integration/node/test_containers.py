@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from image_archives import busybox_image, docker_archive, entry, layer
-from node import RunningNode, free_port, http
-from node_stacks import web
+from tests.support.builders.stack_files import web
+from tests.support.hosts.node import RunningNode, free_port, http
+from tests.support.images.archives import busybox_image, docker_archive, entry, layer
 
 SAID = {
     "Entrypoint": ["/bin/sh", "-c", 'echo "$0 $COLOUR $(id -u) $(pwd)"; exec httpd -f -p 8080 -h /srv'],

@@ -7,9 +7,8 @@ import signal
 from collections.abc import Sequence
 
 from stackd.api.views import TaskView
-
-from node import RunningNode, alive, free_port, http
-from node_stacks import at_work, web, workers
+from tests.support.builders.stack_files import at_work, web, workers
+from tests.support.hosts.node import RunningNode, alive, free_port, http
 
 
 def _identities(tasks: Sequence[TaskView]) -> list[tuple[str, str, int]]:

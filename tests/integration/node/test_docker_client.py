@@ -6,9 +6,9 @@ import socket
 
 import pytest
 
-from docker_commands import DockerCommand, clients, type_all
-from node import RunningNode
-from node_stacks import workers
+from tests.support.builders.stack_files import workers
+from tests.support.clients.docker_cli import DockerCommand, clients, type_all
+from tests.support.hosts.node import RunningNode
 
 IMAGE = "python:3-alpine"
 CLIENTS = clients()

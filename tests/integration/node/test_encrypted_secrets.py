@@ -5,10 +5,10 @@ from __future__ import annotations
 import hashlib
 
 import pytest
-from test_secrets_stay_secret import Secret, files_with
 
-from node import RunningNode, free_port, http
-from source_builders import Repository
+from tests.integration.node.test_secrets_stay_secret import Secret, files_with
+from tests.support.builders.sources import Repository
+from tests.support.hosts.node import RunningNode, free_port, http
 
 pytestmark = pytest.mark.needs("git")
 

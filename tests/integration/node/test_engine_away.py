@@ -3,9 +3,8 @@
 from __future__ import annotations
 
 from stackd.api.views import TaskView
-
-from node import RunningNode
-from node_stacks import at_work, workers
+from tests.support.builders.stack_files import at_work, workers
+from tests.support.hosts.node import RunningNode
 
 
 def test_an_engine_that_is_stopped_and_started_again_loses_nothing(docker_node: RunningNode) -> None:

@@ -8,7 +8,7 @@ import urllib.request
 from base64 import b64encode
 from pathlib import Path
 
-from node import RunningNode, free_port, http
+from tests.support.hosts.node import RunningNode, free_port, http
 
 EXAMPLES = Path(__file__).parents[3] / "examples" / "stacks"
 SERVICES = ("agent_probe", "broken_web", "hello_web", "notes_migrate", "notes_web", "web_server")

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from node import RunningNode
-from node_stacks import workers
+from tests.support.builders.stack_files import workers
+from tests.support.hosts.node import RunningNode
 
 
 def _deploy(node: RunningNode, update: str) -> Path:

@@ -9,10 +9,10 @@ from datetime import datetime, timedelta
 from pathlib import Path
 
 import pytest
+
 from stackd.api.views import TaskView
 from stackd.base.time import HOUR, MINUTE, SECOND
-
-from node import RunningNode, alive, running_node
+from tests.support.hosts.node import RunningNode, alive, running_node
 
 FENCED = """\
 name: db
@@ -24,7 +24,7 @@ services:
     deploy: {restart_policy: {delay: 100ms}}
 """
 
-WRONG_CLOCK = Path(__file__).parents[3] / "benchmarks" / "wrong_clock"
+WRONG_CLOCK = Path(__file__).parents[2] / "support" / "wrong_clock"
 
 
 class Clock:

@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from node import RunningNode, free_port, http
-from node_stacks import web, workers
+from tests.support.builders.stack_files import web, workers
+from tests.support.hosts.node import RunningNode, free_port, http
 
 
 def test_a_saved_file_is_deployed_and_answers_and_an_edit_rolls_it(node: RunningNode) -> None:

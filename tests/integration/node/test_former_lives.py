@@ -6,8 +6,8 @@ import re
 import shutil
 import subprocess
 
-from node import RunningNode, alive
-from node_stacks import workers
+from tests.support.builders.stack_files import workers
+from tests.support.hosts.node import RunningNode, alive
 
 
 def _lose_data(node: RunningNode) -> None:

@@ -6,10 +6,10 @@ import json
 
 import pytest
 
-from node import RunningNode, free_port, http
-from node_stacks import web
-from source_builders import Repository
-from web_builders import listening
+from tests.support.builders.sources import Repository
+from tests.support.builders.stack_files import web
+from tests.support.hosts.node import RunningNode, free_port, http
+from tests.support.servers.recording_http import listening
 
 pytestmark = pytest.mark.needs("git")
 

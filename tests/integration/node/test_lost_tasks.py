@@ -7,9 +7,8 @@ import signal
 from pathlib import Path
 
 from stackd.api.views import TaskView
-
-from node import RunningNode
-from node_stacks import at_work, workers
+from tests.support.builders.stack_files import at_work, workers
+from tests.support.hosts.node import RunningNode
 
 
 def _deployed(node: RunningNode) -> list[TaskView]:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from node import RunningNode
+from tests.support.hosts.node import RunningNode
 
 STACK = """
 name: shop

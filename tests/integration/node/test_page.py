@@ -9,9 +9,9 @@ from pathlib import Path
 
 import pytest
 
-from browser import Browser
-from node import RunningNode
-from node_stacks import workers
+from tests.support.builders.stack_files import workers
+from tests.support.clients.browser import Browser
+from tests.support.hosts.node import RunningNode
 
 MARKUP = "<img src=x onerror=document.title=1>"
 

@@ -7,8 +7,8 @@ import subprocess
 from collections.abc import Iterator, Sequence
 from pathlib import Path
 
-from dockerd import PrivateDockerd
-from node import RunningNode
+from tests.support.hosts.dockerd import PrivateDockerd
+from tests.support.hosts.node import RunningNode
 
 PAGES = (
     ("status",),

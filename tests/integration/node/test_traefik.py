@@ -7,8 +7,8 @@ import shutil
 
 import pytest
 
-from docker_commands import DockerCommand
-from node import RunningNode, free_port
+from tests.support.clients.docker_cli import DockerCommand
+from tests.support.hosts.node import RunningNode, free_port
 
 pytestmark = pytest.mark.needs("traefik")
 

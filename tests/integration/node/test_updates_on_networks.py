@@ -2,9 +2,8 @@
 
 from __future__ import annotations
 
-from benchmarks.updates import Kind, update_under_load
-
-from node import RunningNode
+from benchmarks.suites.updates import Kind, update_under_load
+from tests.support.hosts.node import RunningNode
 
 
 def test_no_request_fails_by_name_either_while_a_service_is_updated(process_node: RunningNode) -> None:

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import pytest
 
-from node import RunningNode, free_port
-from node_stacks import behind_one_port
-from steady_requests import Requests
+from tests.support.builders.stack_files import behind_one_port
+from tests.support.clients.steady_requests import Requests
+from tests.support.hosts.node import RunningNode, free_port
 
 
 @pytest.mark.parametrize(("order", "checked"), [("start-first", True), ("start-first", False), ("stop-first", False)])

@@ -12,6 +12,7 @@ from typing import Any
 
 import msgspec
 import pytest
+
 from stackd.agent.executor.base import TaskContext
 from stackd.agent.executor.process.plan.rootless import trouble_with_images
 from stackd.agent.executor.task_dir import TaskDirectory
@@ -21,9 +22,8 @@ from stackd.base.time import SECOND, Duration
 from stackd.images import archive
 from stackd.images.model import Platform
 from stackd.spec.stack import FileRef, Mount, MountType, Port, Resources
-
-from image_archives import busybox_image, entry, layer
-from process_host import Bench, a_task, drive, sh, until, until_logged
+from tests.support.hosts.process_host import Bench, a_task, drive, sh, until, until_logged
+from tests.support.images.archives import busybox_image, entry, layer
 
 HERE = Platform("linux", "amd64")
 

@@ -14,12 +14,9 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
-sys.path.insert(0, str(Path(__file__).parents[2]))
-
 from stackd.net.ports import backend as publishing
 from stackd.spec.stack import Port
-
-from process_host import Bench, a_task, drive
+from tests.support.hosts.process_host import Bench, a_task, drive
 
 FETCH = """
 import sys, time, urllib.request

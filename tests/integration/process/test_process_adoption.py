@@ -10,13 +10,13 @@ import sys
 from pathlib import Path
 
 import pytest
+
 from stackd.agent.executor.process.monitor_client import Monitor
 from stackd.agent.executor.task_dir import TaskDirectory
 from stackd.base.records import encode
-from test_process_ports import a_server, answers
-
-from node import free_port
-from process_host import Bench, drive, no_traces, output_of, sh, traces, until, until_logged
+from tests.integration.process.test_process_ports import a_server, answers
+from tests.support.hosts.node import free_port
+from tests.support.hosts.process_host import Bench, drive, no_traces, output_of, sh, traces, until, until_logged
 
 STARTER = Path(__file__).with_name("start_and_wait.py")
 

@@ -17,6 +17,7 @@ import dns.query
 import dns.rcode
 import dns.rrset
 import pytest
+
 from stackd.agent.executor.base import TaskContext
 from stackd.agent.executor.process.controller import ProcessController
 from stackd.base.ids import NodeId
@@ -24,9 +25,8 @@ from stackd.base.time import SECOND
 from stackd.net.desired_state import Member, NodeNetworks
 from stackd.net.kernel.namespaces import inside
 from stackd.spec.stack import ContainerSpec, NetworkAttachment, NetworkSpec, TaskSpec
-
-from dns_builders import a_network, a_service
-from process_host import Bench, drive, joined, no_traces, output_of, sh, until_logged
+from tests.support.builders.dns import a_network, a_service
+from tests.support.hosts.process_host import Bench, drive, joined, no_traces, output_of, sh, until_logged
 
 pytestmark = pytest.mark.needs("root", "net")
 

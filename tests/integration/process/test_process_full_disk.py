@@ -11,9 +11,9 @@ from collections.abc import Awaitable, Callable, Iterator
 from pathlib import Path
 
 import pytest
-from stackd.base.errors import Retry, TaskFault
 
-from process_host import Bench, drive, sh
+from stackd.base.errors import Retry, TaskFault
+from tests.support.hosts.process_host import Bench, drive, sh
 
 pytestmark = pytest.mark.needs("root", "net")
 

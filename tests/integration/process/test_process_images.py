@@ -10,17 +10,17 @@ from typing import Any
 
 import msgspec
 import pytest
+
 from stackd.agent.executor.base import TaskContext
 from stackd.base.errors import TaskFault
 from stackd.images import archive
 from stackd.images.model import Platform
 from stackd.images.store import ImageStore
 from stackd.spec.stack import Mount, MountType
-
-from image_archives import busybox_image, entry, layer, tar_of
-from image_registry import Registry
-from images import busybox_archive
-from process_host import Bench, a_task, drive, no_traces, output_of, until_logged
+from tests.support.hosts.process_host import Bench, a_task, drive, no_traces, output_of, until_logged
+from tests.support.images.archives import busybox_image, entry, layer, tar_of
+from tests.support.images.rootfs import busybox_archive
+from tests.support.servers.registry import Registry
 
 pytestmark = pytest.mark.needs("root", "net")
 

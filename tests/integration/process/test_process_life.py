@@ -9,13 +9,13 @@ import time
 from pathlib import Path
 
 import pytest
+
 from stackd.agent.executor.base import TaskEnded
 from stackd.agent.executor.process.controller import ProcessController
 from stackd.base.errors import TaskFault
 from stackd.base.time import SECOND, Duration
 from stackd.spec.stack import Healthcheck
-
-from process_host import Bench, a_task, drive, lines_of, no_traces, output_of, sh, until, until_logged
+from tests.support.hosts.process_host import Bench, a_task, drive, lines_of, no_traces, output_of, sh, until, until_logged
 
 pytestmark = pytest.mark.needs("root", "net")
 

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from process_host import Bench, drive, lines_of, sh, until_logged
+from tests.support.hosts.process_host import Bench, drive, lines_of, sh, until_logged
 
 pytestmark = pytest.mark.needs("root", "net")
 

@@ -8,13 +8,13 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+
 from stackd.agent.executor.base import TaskContext
 from stackd.agent.executor.process.controller import ProcessController
 from stackd.net.ports import backend as publishing
 from stackd.spec.stack import ContainerSpec, NetworkAttachment, NetworkSpec, Port, TaskSpec
-
-from node import free_port
-from process_host import Bench, drive, no_traces, output_of, sh, until_logged
+from tests.support.hosts.node import free_port
+from tests.support.hosts.process_host import Bench, drive, no_traces, output_of, sh, until_logged
 
 pytestmark = pytest.mark.needs("root", "net")
 

@@ -9,15 +9,15 @@ from pathlib import Path
 
 import msgspec
 import pytest
+
 from stackd.agent.executor.base import TaskContext
 from stackd.agent.executor.task_dir import TaskDirectory
 from stackd.api.agent.messages import KNOWS_NETWORKS
 from stackd.base.errors import TaskFault
 from stackd.base.ids import NetworkId, NodeId, ServiceId
 from stackd.net.desired_state import Member, NetworkIntent, NetworkService, NodeNetworks
-
-import network_churn
-from process_host import Bench, a_task, drive, joined, no_traces, output_of, until_logged
+from tests.chaos import network_churn
+from tests.support.hosts.process_host import Bench, a_task, drive, joined, no_traces, output_of, until_logged
 
 pytestmark = pytest.mark.needs("root", "net")
 

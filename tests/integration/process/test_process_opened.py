@@ -5,11 +5,11 @@ from __future__ import annotations
 from pathlib import Path
 
 import pytest
+
 from stackd.agent.executor.exec import Command
 from stackd.api.agent.task_request import read_request
-
-from opened_tasks import is_open, said
-from process_host import Bench, drive, sh
+from tests.support.contracts.task_access_contract import is_open, said
+from tests.support.hosts.process_host import Bench, drive, sh
 
 pytestmark = pytest.mark.needs("root", "net")
 

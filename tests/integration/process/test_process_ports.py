@@ -12,14 +12,14 @@ import sys
 from pathlib import Path
 
 import pytest
+
 from stackd.agent.executor.base import TaskContext
 from stackd.base.errors import TaskFault
 from stackd.net.bridge.host_network import HostNetwork
 from stackd.net.ports import backend as publishing
 from stackd.spec.stack import Port, PublishMode
-
-from node import free_port
-from process_host import Bench, a_task, drive, no_traces, sh, traces, until, until_logged
+from tests.support.hosts.node import free_port
+from tests.support.hosts.process_host import Bench, a_task, drive, no_traces, sh, traces, until, until_logged
 
 pytestmark = pytest.mark.needs("root", "net")
 

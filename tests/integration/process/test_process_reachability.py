@@ -15,11 +15,11 @@ from pathlib import Path
 
 import msgspec
 import pytest
+
 from stackd.agent.executor.base import TaskContext
 from stackd.net.kernel.namespaces import inside
 from stackd.spec.stack import NetworkSpec
-
-from process_host import SECONDS, Bench, a_task, drive, joined, no_traces, traces, until, until_logged
+from tests.support.hosts.process_host import SECONDS, Bench, a_task, drive, joined, no_traces, traces, until, until_logged
 
 pytestmark = pytest.mark.needs("root", "net")
 

@@ -11,15 +11,15 @@ import time
 from pathlib import Path
 
 import pytest
+
 from stackd.agent.executor.base import TaskContext
 from stackd.agent.executor.process.controller import ProcessController
 from stackd.base.errors import TaskFault
 from stackd.base.time import SECOND, Duration
 from stackd.net.ports import backend as publishing
 from stackd.spec.stack import Healthcheck, Mount, MountType, Port, PublishMode
-
-from node import free_port
-from process_host import PATIENCE, Bench, a_task, drive, no_traces, output_of, traces, until, until_logged
+from tests.support.hosts.node import free_port
+from tests.support.hosts.process_host import PATIENCE, Bench, a_task, drive, no_traces, output_of, traces, until, until_logged
 
 pytestmark = pytest.mark.needs("root", "net")
 

@@ -13,7 +13,7 @@ from typing import Any
 
 import pytest
 
-from other_user import NOBODY, ROOT, Program, as_user, program_for
+from tests.support.hosts.other_user import NOBODY, ROOT, Program, as_user, program_for
 
 CASES = Path(__file__).with_name("cases_unprivileged.py")
 
@@ -41,7 +41,7 @@ def test_the_process_executor_works_for_a_normal_user(directory: Path) -> None:
 def test_root_without_the_right_to_make_namespaces_is_a_normal_user(directory: Path) -> None:
     """As in a container that was started without any privileges."""
     limited = ["setpriv", "--bounding-set=-sys_admin", sys.executable]
-    own = Program(sys.executable, ROOT, ":".join(map(str, (ROOT, ROOT / "tests", *filter(None, sys.path)))))
+    own = Program(sys.executable, ROOT, ":".join(map(str, (ROOT, *filter(None, sys.path)))))
     done = run_cases(directory, limited, own, "-k", "plain_process or later_daemon or ends_with_it or claim")
     assert done.returncode == 0, done.stdout + done.stderr
     assert "passed" in done.stdout

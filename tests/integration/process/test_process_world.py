@@ -11,13 +11,13 @@ import tempfile
 from pathlib import Path
 
 import pytest
+
 from stackd.agent.executor.process import ProcessExecutor
 from stackd.base.errors import TaskFault
 from stackd.base.ids import BlobDigest
 from stackd.spec.stack import FileRef, Mount, MountType, Resources
-
-from images import busybox_archive
-from process_host import Bench, drive, sh
+from tests.support.hosts.process_host import Bench, drive, sh
+from tests.support.images.rootfs import busybox_archive
 
 pytestmark = pytest.mark.needs("root", "net")
 

@@ -8,13 +8,13 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
+
 from stackd.base.errors import StackdError
 from stackd.raft.consensus import SnapshotView
 from stackd.raft.directory import open_directory
 from stackd.raft.entry import StorageFailed
 from stackd.raft.member import ClusterMember
-
-from raft_builders import SEALER, US
+from tests.support.builders.raft import SEALER, US
 
 pytestmark = pytest.mark.needs("root")
 

@@ -8,6 +8,7 @@ import sys
 from pathlib import Path
 
 import pytest
+
 from stackd.base.errors import StackdError
 from stackd.raft.directory import DirectoryLock
 

@@ -11,6 +11,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+
 from stackd.base.errors import StackdError
 from stackd.base.records import pairs
 from stackd.raft.consensus import Installed, Member, NotLeader, OutcomeUnknown, SnapshotView
@@ -20,9 +21,8 @@ from stackd.raft.frame import Identity
 from stackd.raft.member import ClusterMember
 from stackd.raft.membership import Membership, decode_membership
 from stackd.raft.settings import DEFAULT_SETTINGS, Settings
-
-from raft_builders import SEALER
-from raft_streams import Network
+from tests.support.builders.raft import SEALER
+from tests.support.raft.streams import Network
 
 WAIT_SECONDS = 40.0
 CALM: dict[str, Any] = {"election_min_seconds": 1.5, "election_max_seconds": 2.0}

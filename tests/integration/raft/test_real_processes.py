@@ -6,7 +6,8 @@ import asyncio
 from pathlib import Path
 
 import pytest
-from benchmarks.chaos_raft import Recorder, Violation, check, prepared, run
+
+from tests.chaos.raft import Recorder, Violation, check, prepared, run
 from tests.simulation.raft.linearizability import Operation, Read, Write
 
 CHAOS_SECONDS = 12.0

@@ -15,15 +15,15 @@ from dataclasses import dataclass, field
 from pathlib import Path
 
 import pytest
+
 from stackd.base.errors import StackdError
 from stackd.base.records import encode
 from stackd.raft.address import listen
 from stackd.raft.credentials import Credentials, common_name
 from stackd.raft.peers import MAX_MESSAGE_BYTES, Connected, Disconnected, Hello, PeerEvent, Received
 from stackd.raft.transport import TlsPeers, TransportLimits
-
-from certificates import Authority, tls_context
-from node import free_port
+from tests.support.hosts.node import free_port
+from tests.support.pki.certificates import Authority, tls_context
 
 WAIT_SECONDS = 60.0
 CALM = TransportLimits(

@@ -10,11 +10,11 @@ from typing import Any
 
 import pytest
 
-from compose_project import ComposeProject
-from dockerd import PrivateDockerd, private_dockerd
-from images import busybox_archive
-from node import STACKD
-from official_client import read_yaml
+from tests.support.hosts.compose_project import ComposeProject
+from tests.support.hosts.dockerd import PrivateDockerd, private_dockerd
+from tests.support.hosts.node import STACKD
+from tests.support.images.rootfs import busybox_archive
+from tests.support.stack_files.official_client import read_yaml
 
 pytestmark = [pytest.mark.needs("root", "docker"), pytest.mark.timeout(300)]
 

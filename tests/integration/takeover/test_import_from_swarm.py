@@ -9,9 +9,9 @@ from pathlib import Path
 
 import pytest
 
-from dockerd import private_dockerd
-from node import STACKD
-from swarm import STACK, Swarm, compare
+from tests.support.hosts.dockerd import private_dockerd
+from tests.support.hosts.node import STACKD
+from tests.support.hosts.swarm import STACK, Swarm, compare
 
 pytestmark = [pytest.mark.needs("root", "docker"), pytest.mark.timeout(300)]
 

@@ -7,11 +7,11 @@ from pathlib import Path
 
 import pytest
 
-from compose_project import ComposeProject
-from dockerd import PrivateDockerd, private_dockerd
-from images import busybox_archive
-from node import RunningNode, free_port, running_node
-from steady_requests import Requests
+from tests.support.clients.steady_requests import Requests
+from tests.support.hosts.compose_project import ComposeProject
+from tests.support.hosts.dockerd import PrivateDockerd, private_dockerd
+from tests.support.hosts.node import RunningNode, free_port, running_node
+from tests.support.images.rootfs import busybox_archive
 
 pytestmark = [pytest.mark.needs("root", "docker"), pytest.mark.timeout(300)]
 

@@ -9,9 +9,9 @@ from pathlib import Path
 
 import pytest
 
-from dockerd import PrivateDockerd, private_dockerd, wait_until
-from images import busybox_archive
-from node import RunningNode, running_node
+from tests.support.hosts.dockerd import PrivateDockerd, private_dockerd, wait_until
+from tests.support.hosts.node import RunningNode, running_node
+from tests.support.images.rootfs import busybox_archive
 
 pytestmark = [pytest.mark.needs("root", "docker"), pytest.mark.timeout(300)]
 

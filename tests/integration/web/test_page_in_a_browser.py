@@ -5,15 +5,15 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 import pytest
+
 from stackd.base.time import SECOND
 from stackd.engine.admit.inputs import PutSource, ReportSource, ScaleService
 from stackd.engine.state.model import Source
 from stackd.engine.state.values import SYSTEM, SourceKind, UserRole
 from stackd.spec.stack import FailureAction, Placement, UpdateConfig
-
-from browser import Browser
-from engine_builders import BAD, FLAPPING, SOMEBODY, ToyCluster, a_spec, settings
-from page_stage import a_cluster_of_today, on_stage
+from tests.support.builders.engine import BAD, FLAPPING, SOMEBODY, ToyCluster, a_spec, settings
+from tests.support.clients.browser import Browser
+from tests.support.fakes.dashboard_cluster import a_cluster_of_today, on_stage
 
 pytestmark = pytest.mark.needs("chromium")
 

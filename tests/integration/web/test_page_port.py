@@ -10,6 +10,7 @@ from collections.abc import Awaitable, Callable
 from typing import Any
 
 import pytest
+
 from stackd.api.node import Invitation, InviteRequest
 from stackd.base.errors import NotFound, Refused
 from stackd.daemon.clock import SystemClock
@@ -19,9 +20,8 @@ from stackd.engine.state.values import SYSTEM, UserRole
 from stackd.manager.auth.issuer import Issuer, new_authority
 from stackd.security.keys import Purpose
 from stackd.simulation.stacks import a_service, a_stack
-
-from control_builders import ANN, NODE, LiveManager
-from node import free_port
+from tests.support.builders.live_manager import ANN, NODE, LiveManager
+from tests.support.hosts.node import free_port
 
 SECONDS = 20
 HERE = "127.0.0.1"

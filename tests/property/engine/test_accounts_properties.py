@@ -11,6 +11,7 @@ import pytest
 from hypothesis import given
 from hypothesis import settings as options
 from hypothesis import strategies as st
+
 from stackd.base.ids import NodeId, ServiceId, SpecDigest, TaskId
 from stackd.base.records import encode
 from stackd.base.time import MINUTE, SECOND, Instant
@@ -42,8 +43,7 @@ from stackd.spec.stack import (
     UpdateConfig,
     UpdateOrder,
 )
-
-from engine_builders import a_spec
+from tests.support.builders.engine import a_spec
 
 NOW = Instant(1_700_000_000 * SECOND)
 CORE = 10**9

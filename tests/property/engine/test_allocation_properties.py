@@ -11,14 +11,14 @@ import ipaddress
 from hypothesis import HealthCheck, given
 from hypothesis import settings as options
 from hypothesis import strategies as st
+
 from stackd.base.ids import NodeId
 from stackd.engine.admit.inputs import RemoveService, RemoveStack, ScaleService
 from stackd.engine.allocate.ipmath import Range, TakenRanges, subnet_range
 from stackd.engine.state.status import NetworkStatus
 from stackd.spec.stack import EndpointMode, NetworkAttachment, NetworkSpec, Pool, Port, ServiceMode, TaskSpec
-
-from engine_builders import SOMEBODY, ToyCluster, a_spec, settings
-from network_builders import addresses_in_use
+from tests.support.builders.engine import SOMEBODY, ToyCluster, a_spec, settings
+from tests.support.builders.network import addresses_in_use
 
 NODES = 3
 NETWORKS = (

@@ -12,6 +12,7 @@ import msgspec
 from hypothesis import HealthCheck, given
 from hypothesis import settings as options
 from hypothesis import strategies as st
+
 from stackd.base.time import SECOND, Duration
 from stackd.engine.admit.inputs import ForceUpdate, Input, RemoveService, RemoveStack, RollbackService, ScaleService
 from stackd.engine.state.taskstate import TaskState
@@ -32,17 +33,7 @@ from stackd.spec.stack import (
     UpdateConfig,
     UpdateOrder,
 )
-
-from engine_builders import (
-    BAD,
-    CRASHING,
-    ENDING,
-    FLAPPING,
-    SOMEBODY,
-    ToyCluster,
-    a_spec,
-    settings,
-)
+from tests.support.builders.engine import BAD, CRASHING, ENDING, FLAPPING, SOMEBODY, ToyCluster, a_spec, settings
 
 NODES = 3
 SERVICES = ("web", "db")

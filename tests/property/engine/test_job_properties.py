@@ -8,6 +8,7 @@ import msgspec
 from hypothesis import given
 from hypothesis import settings as options
 from hypothesis import strategies as st
+
 from stackd.base.ids import NodeId, ServiceId, TaskId
 from stackd.base.records import encode
 from stackd.base.time import SECOND, Instant

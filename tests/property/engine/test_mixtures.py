@@ -11,13 +11,13 @@ from dataclasses import dataclass
 from hypothesis import HealthCheck, assume, given
 from hypothesis import settings as options
 from hypothesis import strategies as st
+
 from stackd.base.time import SECOND, Duration
 from stackd.engine.admit.inputs import RollbackService, ScaleService
 from stackd.engine.state.model import Task
 from stackd.engine.state.taskstate import TaskState
 from stackd.spec.stack import FailureAction, UpdateConfig, UpdateOrder
-
-from engine_builders import BAD, FLAPPING, SOMEBODY, ToyCluster, a_spec, settings
+from tests.support.builders.engine import BAD, FLAPPING, SOMEBODY, ToyCluster, a_spec, settings
 
 LIMITS = options(max_examples=40, deadline=None, suppress_health_check=[HealthCheck.too_slow])
 

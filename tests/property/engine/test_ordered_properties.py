@@ -7,6 +7,7 @@ from collections import Counter
 from hypothesis import given
 from hypothesis import settings as options
 from hypothesis import strategies as st
+
 from stackd.engine.state.tables import Counts, Ordered
 
 keys = st.sampled_from([f"n{number:03d}" for number in range(300)])

@@ -5,12 +5,12 @@ from collections import Counter
 
 from hypothesis import given, settings
 from hypothesis import strategies as st
+
 from stackd.base.ids import NodeId
 from stackd.engine.schedule.placement import Discount, Group, NodeInfo
 from stackd.engine.state.values import Availability, NodeState
 from stackd.spec.stack import Resources
-
-from schedule_builders import a_group, a_node, a_spec, a_task, listeners, place
+from tests.support.builders.scheduler import a_group, a_node, a_spec, a_task, listeners, place
 
 CORE = 1_000_000_000
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 from hypothesis import settings
 from hypothesis import strategies as st
 from hypothesis.stateful import Bundle, RuleBasedStateMachine, initialize, invariant, rule
+
 from stackd.base.ids import NodeId, ServiceId, TaskId
 from stackd.base.records import encode
 from stackd.engine.state.model import Task
@@ -12,8 +13,7 @@ from stackd.engine.state.store import Store, Transaction
 from stackd.engine.state.taskstate import TaskState
 from stackd.engine.state.view import View
 from stackd.spec.digest import spec_digest
-
-from engine_builders import START, a_spec
+from tests.support.builders.engine import START, a_spec
 
 DIGEST = spec_digest(a_spec())
 keys = st.sampled_from([f"t{number}" for number in range(12)])

@@ -7,6 +7,7 @@ from zoneinfo import ZoneInfo
 
 from hypothesis import given
 from hypothesis import strategies as st
+
 from stackd.base.time import DAY, MINUTE, SECOND, Instant
 from stackd.gitops.windows import Window, opening
 

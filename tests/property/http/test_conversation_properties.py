@@ -6,6 +6,7 @@ from itertools import pairwise
 
 from hypothesis import given
 from hypothesis import strategies as st
+
 from stackd.http.conversation import Conversation
 from stackd.http.messages import HttpError, Response
 

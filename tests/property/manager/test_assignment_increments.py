@@ -8,6 +8,7 @@ from collections.abc import Iterable
 import msgspec
 from hypothesis import given, settings
 from hypothesis import strategies as st
+
 from stackd.api.agent.messages import Assignment, Assignments
 from stackd.base.ids import BlobDigest, NetworkId, SpecDigest, TaskId
 from stackd.base.time import Instant
@@ -15,8 +16,7 @@ from stackd.engine.state.model import Network
 from stackd.engine.state.taskstate import DESIRED, TaskState
 from stackd.manager.dispatcher.assignments import NodeAssignments
 from stackd.spec.stack import NetworkAttachment, NetworkSpec, TaskSpec
-
-from manager_builders import NODE, Desk, a_secret, a_service, a_spec, a_spec_row, a_task, a_task_status, opened
+from tests.support.builders.manager import NODE, Desk, a_secret, a_service, a_spec, a_spec_row, a_task, a_task_status, opened
 
 CONTENTS = (b"a", b"b", b"c")
 NETWORKS = ("shop_a", "shop_b", "shop_c")

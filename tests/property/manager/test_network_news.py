@@ -6,6 +6,7 @@ import random
 
 from hypothesis import given, settings
 from hypothesis import strategies as st
+
 from stackd.api.agent.messages import KNOWS_NETWORKS, SPANS_NETWORKS
 from stackd.base.ids import NetworkId, NodeId, ServiceId, TaskId
 from stackd.base.records import encode
@@ -20,8 +21,7 @@ from stackd.manager.networks.node_updates import Directory, NodeNews
 from stackd.net.desired_state import known_after
 from stackd.spec.digest import spec_digest
 from stackd.spec.stack import NetworkAttachment, NetworkSpec, Pool, ServiceSettings, TaskSpec
-
-from manager_builders import NODE, NOW, a_spec, a_spec_row
+from tests.support.builders.manager import NODE, NOW, a_spec, a_spec_row
 
 NETWORKS, SERVICES, TASKS = ("back", "front"), ("api", "db", "web"), [f"t{number}" for number in range(6)]
 OBSERVED = [TaskState.PENDING, TaskState.ASSIGNED, TaskState.RUNNING, TaskState.FAILED]

@@ -11,11 +11,11 @@ import dns.rcode
 import dns.rdataclass
 from hypothesis import example, given
 from hypothesis import strategies as st
+
 from stackd.net.dns.message import read_query
 from stackd.net.dns.resolver import answer, failure
 from stackd.net.dns.table import NetworkTable, TaskView
-
-from dns_builders import a_member, a_network, a_question, a_service, a_table
+from tests.support.builders.dns import a_member, a_network, a_question, a_service, a_table
 
 VIEW = TaskView(
     "shop",

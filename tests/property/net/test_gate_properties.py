@@ -6,6 +6,7 @@ from ipaddress import IPv4Network
 
 from hypothesis import given
 from hypothesis import strategies as st
+
 from stackd.net.overlay.isolation import Gate, let_in
 
 OWN = IPv4Network("10.213.0.0/20")

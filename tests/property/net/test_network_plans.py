@@ -8,9 +8,10 @@ from contextlib import suppress
 
 from hypothesis import given
 from hypothesis import strategies as st
-from kernel_model import KernelModel
+
 from stackd.base.ids import NetworkId
 from stackd.net.overlay.plan import Configure, Plug, plan
+from tests.property.net.kernel_model import KernelModel
 
 ENDPOINTS, NETWORKS = ("one", "two", "three"), tuple(map(NetworkId, ("back", "front", "third")))
 

@@ -9,10 +9,10 @@ from dataclasses import dataclass, field
 import msgspec
 from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
-from stackd.raft.consensus import SnapshotView
 
-from memory_disk import Crash, MemoryDisk, Step
-from raft_builders import a_disk_with_a_log, a_member
+from stackd.raft.consensus import SnapshotView
+from tests.support.builders.raft import a_disk_with_a_log, a_member
+from tests.support.raft.memory_disk import Crash, MemoryDisk, Step
 
 Proposals = int
 """So many proposals at once; 0 stands for a snapshot of what is there."""

@@ -7,13 +7,13 @@ from dataclasses import dataclass, field
 
 from hypothesis import HealthCheck, Phase, given, settings
 from hypothesis import strategies as st
+
 from stackd.base.errors import StackdError
 from stackd.raft.entry import Entry
 from stackd.raft.frame import Kind, Record
 from stackd.raft.recovery import Recovered
-
-from memory_disk import Crash, MemoryDisk, Step
-from raft_builders import a_disk_with_a_log, open_log, read
+from tests.support.builders.raft import a_disk_with_a_log, open_log, read
+from tests.support.raft.memory_disk import Crash, MemoryDisk, Step
 
 SEGMENT_BYTES = 600
 """Small, so that histories cross segments."""

@@ -7,6 +7,7 @@ from typing import Any
 
 from hypothesis import given, settings
 from hypothesis import strategies as st
+
 from stackd.base.errors import StackdError
 from stackd.security import age
 from stackd.security.sops.file import EncryptedFile, encrypt

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from fuzz_stack_files import Fault, check, fuzz
-from mutated_stacks import STACK, Case
+from tests.fuzz.stack_files import Fault, check, fuzz
+from tests.support.stack_files.mutated_stacks import STACK, Case
 
 
 @pytest.mark.timeout(400)  # twenty seconds on an idle machine

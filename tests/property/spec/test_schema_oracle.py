@@ -12,14 +12,14 @@ from typing import Any
 from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 from jsonschema import Draft7Validator
+
 from stackd.spec.interpolate import interpolate
 from stackd.spec.load import parse
 from stackd.spec.problems import Problems
 from stackd.spec.read.stack import read_stack
 from stackd.spec.schema import schema_text
-
-from schema_documents import JUNK, Documents, damaged
-from spec_builders import ENVIRONMENT, EVERY_KEY, FILE, FURTHER_KEYS, as_yaml, plain
+from tests.support.builders.spec import ENVIRONMENT, EVERY_KEY, FILE, FURTHER_KEYS, as_yaml, plain
+from tests.support.stack_files.schema_documents import JUNK, Documents, damaged
 
 SCHEMA: dict[str, Any] = json.loads(schema_text())
 ORACLE = Draft7Validator(SCHEMA)

@@ -6,6 +6,7 @@ from typing import Any
 
 from hypothesis import HealthCheck, example, given, settings
 from hypothesis import strategies as st
+
 from stackd.base.errors import SpecErrors
 from stackd.spec.digest import spec_digest
 from stackd.spec.document import StackDocument
@@ -15,9 +16,18 @@ from stackd.spec.problems import Problems
 from stackd.spec.render import render
 from stackd.spec.surroundings import Surroundings
 from stackd.spec.yamltext import yaml_text
-
-from schema_documents import damaged
-from spec_builders import ENVIRONMENT, EVERY_KEY, FILE, FURTHER_KEYS, SIDE_FILES, as_yaml, load, plain, problems_of
+from tests.support.builders.spec import (
+    ENVIRONMENT,
+    EVERY_KEY,
+    FILE,
+    FURTHER_KEYS,
+    SIDE_FILES,
+    as_yaml,
+    load,
+    plain,
+    problems_of,
+)
+from tests.support.stack_files.schema_documents import damaged
 
 TIMES = settings(max_examples=150, deadline=None, suppress_health_check=[HealthCheck.too_slow])
 

@@ -11,6 +11,7 @@ from collections.abc import Sequence
 
 import msgspec
 import pytest
+
 from stackd.raft import changes, installation, storage
 from stackd.raft.changes import Changes
 from stackd.raft.frame import Record

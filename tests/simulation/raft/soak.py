@@ -13,7 +13,8 @@ import time
 from collections import Counter
 
 import click
-import raft_histories
+
+from tests.simulation.raft import histories as raft_histories
 
 REPORT_EVERY = 100
 

@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 import pytest
+
 from stackd.simulation import cluster as simulated
 from stackd.simulation import history
 from stackd.simulation.loop import run
-
-from node_ensemble import NodeEnsemble
+from tests.support.raft.node_ensemble import NodeEnsemble
 
 CHANGES = 60
 FAULTS = 12

@@ -6,7 +6,8 @@ import itertools
 from random import Random
 
 import pytest
-from linearizability import NEVER, Operation, Read, Write, why_not_linearizable
+
+from tests.simulation.raft.linearizability import NEVER, Operation, Read, Write, why_not_linearizable
 
 
 def wrote(value: str, called: int, returned: int = NEVER, key: str = "k") -> Operation:

@@ -4,9 +4,10 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
-import planted_bugs
 import pytest
-import raft_histories
+
+from tests.simulation.raft import histories as raft_histories
+from tests.simulation.raft import planted_bugs
 
 SEEDS = 100
 """Most are found by one of the first five; a stale read takes twenty or more."""

@@ -8,10 +8,11 @@ from __future__ import annotations
 from collections import Counter
 
 import pytest
-import raft_histories
-from raft_cluster import Cluster
-from raft_faults import Faults
+
 from stackd.raft.node import Settings
+from tests.simulation.raft import histories as raft_histories
+from tests.simulation.raft.cluster import Cluster
+from tests.simulation.raft.faults import Faults
 
 SEEDS = range(80)
 

@@ -8,6 +8,7 @@ from collections.abc import Awaitable, Callable
 
 import msgspec
 import pytest
+
 from stackd.agent.tasks.state_store import StoredTask
 from stackd.api.agent.messages import LOG_WINDOW, Goodbye, Heartbeat, LogChunk, LogRequest
 from stackd.api.rpc.stream import StreamClosed
@@ -16,18 +17,7 @@ from stackd.base.time import Duration, Instant, seconds
 from stackd.engine.state.taskstate import TaskState
 from stackd.simulation.host import FakeHost
 from stackd.simulation.loop import VirtualClock, run
-
-from agent_builders import (
-    NODE,
-    ManagerEnd,
-    a_host,
-    a_spec,
-    an_agent,
-    an_assignment,
-    assignments,
-    desiring,
-    until,
-)
+from tests.support.builders.agent import NODE, ManagerEnd, a_host, a_spec, an_agent, an_assignment, assignments, desiring, until
 
 T1 = TaskId("t1")
 

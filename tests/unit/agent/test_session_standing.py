@@ -13,8 +13,7 @@ from stackd.base.time import SECOND, Duration, Instant
 from stackd.engine.state.values import NodeCertificate, Role
 from stackd.simulation.executor import FakeExecutor
 from stackd.simulation.loop import VirtualClock, run
-
-from agent_builders import NODE, a_host
+from tests.support.builders.agent import NODE, a_host
 
 FIRST = NodeCertificate(role=Role.WORKER, issuer="k1", until=Instant(1))
 SECOND_ONE = NodeCertificate(role=Role.MANAGER, issuer="k1", until=Instant(2))

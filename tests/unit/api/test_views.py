@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import pytest
+
 from stackd.api.views import rfc3339
 from stackd.base.time import Instant
 

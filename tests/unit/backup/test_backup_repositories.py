@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import pytest
+
 from stackd.backup.repository import Repository, SftpPlace, check_repository, sftp_place
 from stackd.backup.snapshots import WHOLE, Snapshot, whole_ones
 from stackd.base.errors import StackdError

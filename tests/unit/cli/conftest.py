@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from cli_runner import Stackd
+from tests.support.fakes.cli_runner import Stackd
 
 
 @pytest.fixture

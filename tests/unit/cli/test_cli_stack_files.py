@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-from cli_runner import Ended, Stackd
+from tests.support.fakes.cli_runner import Ended, Stackd
 
 WEB = "services:\n  web:\n    image: nginx:${TAG:-none}\n"
 

@@ -8,6 +8,7 @@ from collections.abc import AsyncGenerator
 from pathlib import Path
 
 import pytest
+
 from stackd.base.errors import Unavailable
 from stackd.content.carrier import Carrier, Piece
 from stackd.content.store import ContentStore

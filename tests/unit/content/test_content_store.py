@@ -8,6 +8,7 @@ import time
 from pathlib import Path
 
 import pytest
+
 from stackd.base.errors import NotFound, Refused, StackdError
 from stackd.content.store import Content, ContentStore
 

@@ -9,6 +9,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+
 from stackd.content.copies import Unfit, base_of, pack, unpack
 
 

@@ -7,6 +7,7 @@ import tarfile
 from pathlib import Path
 
 import pytest
+
 from stackd.base.errors import StackdError
 from stackd.content.archive import ROOT, pack, unpack
 from stackd.content.store import ContentStore

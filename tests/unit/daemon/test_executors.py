@@ -9,6 +9,7 @@ import sys
 from pathlib import Path
 
 import pytest
+
 from stackd.agent.executor.docker import DockerExecutor
 from stackd.agent.executor.process import ProcessExecutor
 from stackd.base.errors import Refused
@@ -17,8 +18,7 @@ from stackd.daemon import executors
 from stackd.daemon.executors import build_executor, choose_executor, docker_host, engine_of
 from stackd.daemon.options import UpOptions
 from stackd.daemon.state.identity import Identity
-
-from fake_engine import fake_engine
+from tests.support.fakes.docker_engine import fake_engine
 
 
 def options(tmp_path: Path, executor: str = "auto", docker_host: str = "") -> UpOptions:

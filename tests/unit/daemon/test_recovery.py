@@ -6,6 +6,7 @@ import random
 from pathlib import Path
 
 import pytest
+
 from stackd.base.errors import Refused, StackdError
 from stackd.daemon.options import UpOptions
 from stackd.daemon.recovery import back_up, force_new, restore_node

@@ -7,13 +7,13 @@ import json
 from typing import Any
 
 import msgspec
+
 from stackd.docker_api.request import Asked
 from stackd.docker_api.service_cache import ServiceList
 from stackd.docker_api.services import service_body
 from stackd.engine.admit.inputs import ScaleService
 from stackd.spec.stack import ContainerSpec, NetworkAttachment, NetworkSpec, ServiceSettings, ServiceSpec, StackSpec, TaskSpec
-
-from control_builders import ANN, LiveManager
+from tests.support.builders.live_manager import ANN, LiveManager
 
 
 def a_stack(image: str) -> StackSpec:

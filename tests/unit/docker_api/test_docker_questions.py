@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import pytest
+
 from stackd.base.time import Instant
 from stackd.docker_api.fields import has_label, time_text
 from stackd.docker_api.request import Asked, Filters, the_one

@@ -6,6 +6,7 @@ from typing import Any
 
 import msgspec
 import pytest
+
 from stackd.base.errors import StackdError
 from stackd.docker_api.spec_from_json import Wanted, wanted_network, wanted_service
 from stackd.docker_api.spec_merge import merged

@@ -6,6 +6,7 @@ import json
 from typing import Any
 
 import pytest
+
 from stackd.docker_api.swarm import (
     NEW,
     InitRequest,

@@ -6,6 +6,7 @@ from typing import Any
 
 import msgspec
 import pytest
+
 from stackd.base.ids import NodeId
 from stackd.base.time import HOUR, Duration, Instant
 from stackd.engine.admit.authority import nodes_behind
@@ -24,8 +25,7 @@ from stackd.engine.admit.inputs import (
 )
 from stackd.engine.state.model import Authority
 from stackd.engine.state.values import NodeCertificate, NodeState, Role, RootRotation
-
-from engine_builders import SOMEBODY, ToyCluster, a_description
+from tests.support.builders.engine import SOMEBODY, ToyCluster, a_description
 
 AUTHORITY = Authority(cluster="c1", root_pem=b"old", issuer="k1", sealed_key=b"s1", sealed_secrets=b"t1", created_at=Instant(0))
 ROTATION = RootRotation(root_pem=b"new", sealed_key=b"s2", crossed_pem=b"x", issuer="k2", started_at=Instant(0))

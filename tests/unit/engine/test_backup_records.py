@@ -17,8 +17,7 @@ from stackd.engine.admit.inputs import (
 from stackd.engine.state.status import VolumeBackup
 from stackd.engine.state.values import SYSTEM, Availability
 from stackd.spec.stack import BackupSettings, ContainerSpec, Mount, MountType, RestartCondition, RestartPolicy
-
-from engine_builders import QUICK, TaskSpec, ToyCluster, settings
+from tests.support.builders.engine import QUICK, TaskSpec, ToyCluster, settings
 
 
 def a_database(image: str = "v1", condition: RestartCondition = RestartCondition.ANY) -> TaskSpec:

@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import Any
 
 import msgspec
+
 from stackd.base.ids import NodeId, TaskId
 from stackd.base.records import encode
 from stackd.engine.check import check_state, check_transition
@@ -13,8 +14,7 @@ from stackd.engine.state.store import Store, Transaction
 from stackd.engine.state.taskstate import TaskState
 from stackd.engine.state.values import Availability
 from stackd.spec.stack import Port, PublishMode, Resources, UpdateConfig, UpdateOrder
-
-from engine_builders import ToyCluster, a_spec, settings
+from tests.support.builders.engine import ToyCluster, a_spec, settings
 
 
 def a_cluster(replicas: int = 2, **fields: Any) -> ToyCluster:

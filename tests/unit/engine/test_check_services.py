@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import Any
 
 import msgspec
+
 from stackd.base.ids import TaskId
 from stackd.base.records import encode
 from stackd.engine.check import check_transition
@@ -13,8 +14,7 @@ from stackd.engine.state.status import TaskStatus
 from stackd.engine.state.store import Transaction
 from stackd.engine.state.taskstate import TaskState
 from stackd.spec.stack import Dependency, ServiceMode
-
-from engine_builders import BAD, ToyCluster, a_spec, settings
+from tests.support.builders.engine import BAD, ToyCluster, a_spec, settings
 
 
 def findings(cluster: ToyCluster, *rows: Any) -> list[str]:

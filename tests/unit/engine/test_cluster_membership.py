@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import pytest
+
 from stackd.base.ids import NodeId
 from stackd.base.time import HOUR, Duration, Instant
 from stackd.engine.admit.inputs import (
@@ -22,8 +23,7 @@ from stackd.engine.admit.inputs import (
 from stackd.engine.state.model import Node
 from stackd.engine.state.taskstate import TaskState
 from stackd.engine.state.values import Availability, ManagerStatus, NodeState, Role, UserRole
-
-from engine_builders import SOMEBODY, ToyCluster, a_spec, on, settings
+from tests.support.builders.engine import SOMEBODY, ToyCluster, a_spec, on, settings
 
 NEW = Node(id=NodeId("new"), created_at=Instant(0), role=Role.WORKER)
 NODE1, NODE2 = NodeId("node1"), NodeId("node2")

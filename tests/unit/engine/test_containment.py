@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import Any
 
 import pytest
+
 from stackd.engine import step
 from stackd.engine.admit import revisions
 from stackd.engine.admit.inputs import FullPass, ReportTasks, ScaleService
@@ -17,8 +18,7 @@ from stackd.engine.state.status import Rollout
 from stackd.engine.state.taskstate import TaskState
 from stackd.engine.state.view import TABLE_OF
 from stackd.spec.stack import Dependency, Port, PublishMode, ServiceMode, ServiceSettings
-
-from engine_builders import ENDING, SOMEBODY, ToyCluster, a_spec, settings
+from tests.support.builders.engine import ENDING, SOMEBODY, ToyCluster, a_spec, settings
 
 BAD_SERVICE = "shop_bad"
 

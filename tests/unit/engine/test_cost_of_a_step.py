@@ -8,6 +8,7 @@ from functools import partial
 from typing import Any
 
 import pytest
+
 from stackd.base.records import encode
 from stackd.engine.admit.inputs import ReportTasks, ScaleService
 from stackd.engine.state import draft as draft_module
@@ -17,9 +18,8 @@ from stackd.engine.state.taskstate import TaskState
 from stackd.engine.state.view import TABLE_OF
 from stackd.engine.step import Decision, step
 from stackd.spec.stack import Dependency, DependencyCondition, RestartPolicy, ServiceMode
-
-from engine_builders import SOMEBODY, ToyCluster, a_spec, settings
-from network_builders import a_network, run_on
+from tests.support.builders.engine import SOMEBODY, ToyCluster, a_spec, settings
+from tests.support.builders.network import a_network, run_on
 
 
 class Lookups:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import msgspec
 import pytest
+
 from stackd.base.ids import BlobDigest, SpecDigest
 from stackd.base.time import MINUTE, SECOND, Duration
 from stackd.engine.admit.inputs import (
@@ -39,8 +40,7 @@ from stackd.spec.stack import (
     TaskSpec,
     UpdateConfig,
 )
-
-from engine_builders import BAD, CRASHING, SOMEBODY, ToyCluster, a_spec, once, settings
+from tests.support.builders.engine import BAD, CRASHING, SOMEBODY, ToyCluster, a_spec, once, settings
 
 SOURCE = Principal(kind=PrincipalKind.SOURCE, name="infra")
 WEB = ("web", a_spec("v1"), settings(2))

@@ -6,14 +6,14 @@ import random
 
 import msgspec
 import pytest
+
 from stackd.base.ids import NodeId, ServiceId
 from stackd.base.time import Instant
 from stackd.engine.state import draft as draft_module
 from stackd.engine.state.draft import Draft, drafting
 from stackd.engine.state.model import Event, Task
 from stackd.engine.state.taskstate import TaskState
-
-from engine_builders import START, ToyCluster, settings
+from tests.support.builders.engine import START, ToyCluster, settings
 
 
 def a_cluster(replicas: int = 2) -> ToyCluster:

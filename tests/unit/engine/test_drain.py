@@ -6,14 +6,14 @@ from typing import Any
 
 import msgspec
 import pytest
+
 from stackd.base.time import HOUR, MINUTE, SECOND, Duration
 from stackd.engine.admit.inputs import Rejected, RemoveNode, RemoveService, ReportNode, ReportTasks, ScaleService, Wake
 from stackd.engine.state.model import Task
 from stackd.engine.state.taskstate import TaskState
 from stackd.engine.state.values import Availability, NodeState
 from stackd.spec.stack import Port, PublishMode, Resources, RestartPolicy, TaskSpec, UpdateConfig
-
-from engine_builders import BAD, SOMEBODY, ToyCluster, a_spec, on, once, settings
+from tests.support.builders.engine import BAD, SOMEBODY, ToyCluster, a_spec, on, once, settings
 
 
 def a_cluster(replicas: int = 2, nodes: int = 2, spec: TaskSpec | None = None, **fields: Any) -> ToyCluster:

@@ -7,8 +7,7 @@ from stackd.engine.slots.fence import fence_end
 from stackd.engine.state.model import Task
 from stackd.engine.state.taskstate import TaskState
 from stackd.spec.stack import FailureAction, Resources, RestartCondition, RestartPolicy, UpdateConfig
-
-from engine_builders import BAD, ToyCluster, a_spec, on, settings
+from tests.support.builders.engine import BAD, ToyCluster, a_spec, on, settings
 
 NEVER = RestartPolicy(condition=RestartCondition.NONE)
 NEARLY_ALL = Resources(nano_cpus=7_000_000_000)

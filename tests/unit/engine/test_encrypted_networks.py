@@ -3,10 +3,10 @@
 from __future__ import annotations
 
 import msgspec
-from stackd.engine.admit.inputs import RegisterNode
 
-from engine_builders import ToyCluster, settings
-from network_builders import a_network, joining
+from stackd.engine.admit.inputs import RegisterNode
+from tests.support.builders.engine import ToyCluster, settings
+from tests.support.builders.network import a_network, joining
 
 PRIVATE = a_network(driver_options=(("encrypted", ""),))
 

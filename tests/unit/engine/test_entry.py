@@ -5,6 +5,7 @@ from __future__ import annotations
 import zlib
 
 import pytest
+
 from stackd.engine.state import entry
 from stackd.engine.state.entry import COMPRESSED_FROM_BYTES, pack, unpack
 from stackd.engine.state.store import Store

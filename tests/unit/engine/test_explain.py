@@ -5,12 +5,12 @@ from __future__ import annotations
 import re
 
 import pytest
+
 from stackd.base.time import SECOND, Duration
 from stackd.engine.slots.explain import explain_task, service_health
 from stackd.engine.state.taskstate import TaskState
 from stackd.spec.stack import RestartPolicy, UpdateConfig
-
-from engine_builders import BAD, CRASHING, FLAPPING, ToyCluster, a_spec, once, settings
+from tests.support.builders.engine import BAD, CRASHING, FLAPPING, ToyCluster, a_spec, once, settings
 
 
 def test_a_service_on_its_way_is_progressing_then_healthy() -> None:

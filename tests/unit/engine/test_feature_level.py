@@ -6,8 +6,7 @@ from stackd.base.ids import NodeId
 from stackd.base.levels import FEATURE_LEVEL
 from stackd.engine.admit.inputs import RaiseLevel, RegisterNode
 from stackd.engine.step import step
-
-from engine_builders import ToyCluster, a_description, settings
+from tests.support.builders.engine import ToyCluster, a_description, settings
 
 
 def registered(version: str) -> RegisterNode:

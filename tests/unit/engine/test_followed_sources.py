@@ -13,9 +13,8 @@ from stackd.engine.state.manifest import ServiceManifest, StackManifest
 from stackd.engine.state.model import Source, SpecRow
 from stackd.engine.state.values import Owner, SealedCredentials, SourceKind
 from stackd.spec.digest import spec_digest
-from test_sources_that_move import INFRA
-
-from engine_builders import SOMEBODY, ToyCluster, a_spec, settings
+from tests.support.builders.engine import SOMEBODY, ToyCluster, a_spec, settings
+from tests.unit.engine.test_sources_that_move import INFRA
 
 KEY = SealedCredentials(sealed=b"sealed", parts=("ssh key",))
 WEB = ("web", a_spec(), settings(1))

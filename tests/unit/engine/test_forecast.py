@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections import Counter
 
 import pytest
+
 from stackd.base.records import encode
 from stackd.base.time import HOUR, MILLISECOND, SECOND, Duration
 from stackd.engine import forecast as module
@@ -26,8 +27,7 @@ from stackd.spec.stack import (
     UpdateConfig,
     UpdateOrder,
 )
-
-from engine_builders import SOMEBODY, ToyCluster, a_spec, on, settings
+from tests.support.builders.engine import SOMEBODY, ToyCluster, a_spec, on, settings
 
 
 def a_cluster(replicas: int = 3, *, nodes: int = 2, **fields: object) -> ToyCluster:

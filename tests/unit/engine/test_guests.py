@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import pytest
+
 from stackd.base.ids import NodeId, TaskId
 from stackd.base.time import Instant
 from stackd.engine.admit.inputs import (
@@ -20,9 +21,8 @@ from stackd.engine.admit.inputs import (
 from stackd.engine.state.status import TaskStatus
 from stackd.engine.state.taskstate import TaskState
 from stackd.spec.stack import ExternalKind, NetworkSpec
-
-from engine_builders import SOMEBODY, ToyCluster, a_description
-from network_builders import a_network, addresses_in_use, run_on, status_of
+from tests.support.builders.engine import SOMEBODY, ToyCluster, a_description
+from tests.support.builders.network import a_network, addresses_in_use, run_on, status_of
 
 FRONT = a_network(subnet="10.9.0.0/29", attachable=True)
 """Five addresses beside the gateway."""

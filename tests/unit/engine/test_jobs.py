@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import pytest
+
 from stackd.base.ids import NodeId
 from stackd.engine.admit.inputs import (
     ForceUpdate,
@@ -19,8 +20,7 @@ from stackd.engine.state.taskstate import TaskState
 from stackd.engine.state.values import Availability, NodeState, RevisionState
 from stackd.spec.digest import spec_digest
 from stackd.spec.stack import RestartCondition, RestartPolicy, ServiceMode, ServiceSettings
-
-from engine_builders import BAD, ENDING, FLAPPING, SOMEBODY, ToyCluster, a_spec, on, once, settings
+from tests.support.builders.engine import BAD, ENDING, FLAPPING, SOMEBODY, ToyCluster, a_spec, on, once, settings
 
 
 def a_job(completions: int, concurrent: int = 0) -> ServiceSettings:

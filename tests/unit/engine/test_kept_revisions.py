@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import pytest
+
 from stackd.base.levels import FEATURE_LEVEL
 from stackd.base.time import MINUTE
 from stackd.engine.admit.changes import CHANGES_KEPT
@@ -14,8 +15,7 @@ from stackd.engine.state.values import Change, ChangeAction
 from stackd.spec.digest import blob_digest
 from stackd.spec.places import Place
 from stackd.spec.stack import ContainerSpec, Mount, MountType, TaskSpec
-
-from engine_builders import SOMEBODY, ToyCluster, a_spec, settings
+from tests.support.builders.engine import SOMEBODY, ToyCluster, a_spec, settings
 
 TEXT = b"hello"
 

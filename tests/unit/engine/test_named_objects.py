@@ -6,6 +6,7 @@ from collections.abc import Callable
 from typing import Any
 
 import pytest
+
 from stackd.engine.admit.inputs import (
     Applied,
     CreateFile,
@@ -24,9 +25,8 @@ from stackd.engine.state.model import Blob
 from stackd.engine.state.taskstate import TaskState
 from stackd.spec.digest import blob_digest
 from stackd.spec.stack import ContainerSpec, External, ExternalKind, FileRef, TaskSpec
-
-from engine_builders import BAD, NO_WAIT, SOMEBODY, ToyCluster, a_spec, settings
-from network_builders import a_network, joining, run_on
+from tests.support.builders.engine import BAD, NO_WAIT, SOMEBODY, ToyCluster, a_spec, settings
+from tests.support.builders.network import a_network, joining, run_on
 
 SITE = "shop_site"
 PASSWORD = "shop_password"

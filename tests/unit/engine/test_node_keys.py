@@ -5,9 +5,8 @@ from __future__ import annotations
 from stackd.base.ids import NodeId
 from stackd.engine.admit.inputs import RenewNetworkKeys
 from stackd.engine.state.nodekeys import KEY, NEXT, key_of, next_key_of, ready_for
-
-from engine_builders import SOMEBODY, ToyCluster, settings
-from network_builders import a_network, joining
+from tests.support.builders.engine import SOMEBODY, ToyCluster, settings
+from tests.support.builders.network import a_network, joining
 
 PRIVATE = a_network(driver_options=(("encrypted", ""),))
 ENCRYPTS = "network:encrypted"

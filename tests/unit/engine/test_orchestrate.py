@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import pytest
+
 from stackd.base.ids import NodeId
 from stackd.engine.admit.inputs import ForceUpdate, RemoveService, RemoveStack, ReportNode, ScaleService, UpdateCluster
 from stackd.engine.slots.fill import UNPLACED_MAX
@@ -10,16 +11,7 @@ from stackd.engine.state.status import NodeStatus
 from stackd.engine.state.taskstate import TaskState
 from stackd.engine.state.values import Availability, NodeState
 from stackd.spec.stack import Port, PublishMode, Resources, ServiceMode
-
-from engine_builders import (
-    ENDING,
-    SOMEBODY,
-    ToyCluster,
-    a_spec,
-    on,
-    once,
-    settings,
-)
+from tests.support.builders.engine import ENDING, SOMEBODY, ToyCluster, a_spec, on, once, settings
 
 
 def scale(cluster: ToyCluster, replicas: int) -> None:

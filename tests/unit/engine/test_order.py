@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import msgspec
 import pytest
+
 from stackd.base.time import SECOND, Duration
 from stackd.engine.admit.inputs import ForceUpdate, FullPass, Rejected, RemoveService, ReportTasks, ScaleService, UpdateNode
 from stackd.engine.state.status import TaskStatus
@@ -20,8 +21,7 @@ from stackd.spec.stack import (
     TaskSpec,
     UpdateConfig,
 )
-
-from engine_builders import BAD, ENDING, SOMEBODY, ToyCluster, a_spec, settings
+from tests.support.builders.engine import BAD, ENDING, SOMEBODY, ToyCluster, a_spec, settings
 
 STARTED, HEALTHY, COMPLETED = DependencyCondition
 

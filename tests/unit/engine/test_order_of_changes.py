@@ -6,6 +6,7 @@ import random
 
 import msgspec
 import pytest
+
 from stackd.base.time import SECOND, Duration
 from stackd.engine.admit.inputs import (
     CreateFile,
@@ -25,9 +26,8 @@ from stackd.engine.state.taskstate import TaskState
 from stackd.engine.step import step
 from stackd.spec.digest import blob_digest, spec_digest
 from stackd.spec.stack import ExternalKind, FailureAction, FileRef, Mount, MountType, Port, ServiceMode, UpdateConfig
-
-from engine_builders import BAD, ENDING, SOMEBODY, ToyCluster, a_spec, settings
-from engine_releases import COMPLETED, JOB, STARTED, after, migrated, run_of
+from tests.support.builders.engine import BAD, ENDING, SOMEBODY, ToyCluster, a_spec, settings
+from tests.support.builders.releases import COMPLETED, JOB, STARTED, after, migrated, run_of
 
 MONITORED = UpdateConfig(monitor_ns=Duration(5 * SECOND))
 JUST_ONE = settings()

@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 import pytest
+
 from stackd.base.time import SECOND, Duration
 from stackd.engine.admit.inputs import PauseService, Rejected
 from stackd.spec.stack import UpdateConfig
-
-from engine_builders import SOMEBODY, ToyCluster, a_spec, settings
+from tests.support.builders.engine import SOMEBODY, ToyCluster, a_spec, settings
 
 
 def submit(cluster: ToyCluster, *, resume: bool = False) -> object:

@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import Any
 
 import pytest
+
 from stackd.engine.state.policy import DATA_FOLDERS, entry_of, in_words, lies_in, refused, wishes_of
 from stackd.spec.stack import ContainerSpec, Device, Mount, MountType, NetworkAttachment, TaskSpec
 

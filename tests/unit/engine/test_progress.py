@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import Any
 
 import pytest
+
 from stackd.base.ids import NodeId
 from stackd.base.time import MINUTE, SECOND, Duration
 from stackd.engine.admit.inputs import RegisterNode, UpdateNode
@@ -22,8 +23,7 @@ from stackd.spec.stack import (
     UpdateConfig,
     UpdateOrder,
 )
-
-from engine_builders import CRASHING, SOMEBODY, ToyCluster, a_description, a_node, a_spec, on, settings
+from tests.support.builders.engine import CRASHING, SOMEBODY, ToyCluster, a_description, a_node, a_spec, on, settings
 
 DEADLINE = Duration(30 * SECOND)
 NEARLY_ALL = Resources(nano_cpus=7 * 10**9)

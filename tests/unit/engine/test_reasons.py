@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 import pytest
+
 from stackd.engine.slots.tasks import REASON_LENGTH
 from stackd.engine.state.model import Task
 from stackd.engine.state.taskstate import TaskState
-
-from engine_builders import FLAPPING, ToyCluster, a_spec, settings
+from tests.support.builders.engine import FLAPPING, ToyCluster, a_spec, settings
 
 
 def by_age(cluster: ToyCluster) -> list[Task]:

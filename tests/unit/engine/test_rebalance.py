@@ -7,8 +7,7 @@ from collections import Counter
 from stackd.base.time import SECOND, Instant
 from stackd.engine.admit.inputs import Applied, Rejected, UpdateCluster
 from stackd.spec.stack import Resources
-
-from engine_builders import SOMEBODY, ToyCluster, a_spec, on, settings
+from tests.support.builders.engine import SOMEBODY, ToyCluster, a_spec, on, settings
 
 A_WHILE = 31 * SECOND
 

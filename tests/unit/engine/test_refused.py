@@ -3,12 +3,12 @@
 from __future__ import annotations
 
 import pytest
+
 from stackd.base.time import SECOND, Duration
 from stackd.engine.schedule.refused import refusal_of
 from stackd.engine.state.taskstate import TaskState, is_terminal
 from stackd.spec.stack import Resources, RestartPolicy
-
-from engine_builders import BAD, CRASHING, ENDING, FLAPPING, ToyCluster, a_spec, on
+from tests.support.builders.engine import BAD, CRASHING, ENDING, FLAPPING, ToyCluster, a_spec, on
 
 
 def refusals(cluster: ToyCluster, rounds: int) -> list[str]:

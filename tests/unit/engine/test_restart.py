@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import msgspec
 import pytest
+
 from stackd.base.time import MINUTE, SECOND, Duration, Instant
 from stackd.engine.admit.inputs import ReportNode, ReportTasks, RollbackService, SetSpec, StageContent
 from stackd.engine.slots.restart_policy import counted
@@ -12,8 +13,7 @@ from stackd.engine.state.taskstate import TaskState
 from stackd.engine.state.values import Availability, NodeState, RolloutState
 from stackd.spec.digest import spec_digest
 from stackd.spec.stack import RestartCondition, RestartPolicy, UpdateConfig, UpdateOrder
-
-from engine_builders import BAD, FLAPPING, SOMEBODY, ToyCluster, a_spec, on, once, settings
+from tests.support.builders.engine import BAD, FLAPPING, SOMEBODY, ToyCluster, a_spec, on, once, settings
 
 FIVE_SECONDS = Duration(5 * SECOND)
 

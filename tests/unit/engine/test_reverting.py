@@ -5,13 +5,13 @@ from __future__ import annotations
 from typing import Any
 
 import msgspec
+
 from stackd.engine.admit.inputs import Applied, FullPass, PutSource, Rejected
 from stackd.engine.state.model import Source
 from stackd.engine.state.values import SourceKind
-from test_sources_that_move import INFRA
-
-from engine_builders import BAD, SOMEBODY, ToyCluster, a_spec, settings
-from engine_releases import COMPLETED, JOB, after, migrated, run_of
+from tests.support.builders.engine import BAD, SOMEBODY, ToyCluster, a_spec, settings
+from tests.support.builders.releases import COMPLETED, JOB, after, migrated, run_of
+from tests.unit.engine.test_sources_that_move import INFRA
 
 
 def following(**fields: Any) -> ToyCluster:

@@ -6,6 +6,7 @@ from typing import Any
 
 import msgspec
 import pytest
+
 from stackd.base.ids import BlobDigest
 from stackd.engine.admit.inputs import (
     Applied,
@@ -26,8 +27,7 @@ from stackd.engine.state.values import Owner, Principal, PrincipalKind, SourceKi
 from stackd.manager.views.warnings import warnings_of
 from stackd.spec.digest import spec_digest
 from stackd.spec.stack import ContainerSpec, FileRef, Mount, MountType, TaskSpec
-
-from engine_builders import NO_WAIT, SOMEBODY, ToyCluster, settings
+from tests.support.builders.engine import NO_WAIT, SOMEBODY, ToyCluster, settings
 
 ANN = Principal(kind=PrincipalKind.CERTIFICATE, name="ann")
 ROOT = Principal(kind=PrincipalKind.CERTIFICATE, name="root")

@@ -6,6 +6,7 @@ from collections import Counter
 
 import msgspec
 import pytest
+
 from stackd.base.time import MINUTE
 from stackd.engine.admit.inputs import Wake
 from stackd.engine.schedule.spread import FAILING
@@ -24,8 +25,7 @@ from stackd.spec.stack import (
     UpdateConfig,
     UpdateOrder,
 )
-
-from engine_builders import BAD, FLAPPING, ToyCluster, a_description, a_spec, settings
+from tests.support.builders.engine import BAD, FLAPPING, ToyCluster, a_description, a_spec, settings
 
 CORE = 10**9
 

@@ -6,8 +6,7 @@ from stackd.base.ids import NodeId, RevisionId
 from stackd.engine.admit.inputs import PutSource, ReportSource
 from stackd.engine.state.model import Source
 from stackd.engine.state.values import SYSTEM, Principal, PrincipalKind, SourceKind
-
-from engine_builders import ToyCluster, a_spec, settings
+from tests.support.builders.engine import ToyCluster, a_spec, settings
 
 INFRA = Principal(kind=PrincipalKind.SOURCE, name="infra")
 

@@ -7,8 +7,7 @@ from stackd.engine.admit.inputs import Wake
 from stackd.engine.state.taskstate import TaskState
 from stackd.engine.step import step
 from stackd.spec.stack import UpdateConfig
-
-from engine_builders import ToyCluster, a_spec, settings
+from tests.support.builders.engine import ToyCluster, a_spec, settings
 
 WATCHED = UpdateConfig(monitor_ns=5 * SECOND)
 

@@ -7,6 +7,7 @@ from typing import Any
 
 import msgspec
 import pytest
+
 from stackd.base.ids import NodeId, RevisionId, ServiceId
 from stackd.base.records import encode
 from stackd.base.time import Instant
@@ -30,8 +31,7 @@ from stackd.engine.state.taskstate import TaskState
 from stackd.engine.state.values import Availability, NodeState, SourceKind
 from stackd.engine.step import step
 from stackd.spec.stack import ServiceMode
-
-from engine_builders import SOMEBODY, START, ToyCluster, a_description, a_node, a_spec, settings
+from tests.support.builders.engine import SOMEBODY, START, ToyCluster, a_description, a_node, a_spec, settings
 
 
 def put(cluster: ToyCluster, *rows: Any, deletes: tuple[tuple[str, str], ...] = ()) -> None:

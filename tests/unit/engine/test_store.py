@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import pytest
+
 from stackd.base.errors import StackdError
 from stackd.base.ids import NodeId, ServiceId, TaskId
 from stackd.base.records import encode
@@ -13,8 +14,7 @@ from stackd.engine.state.store import SNAPSHOT_MAGIC, UNSETTLED_MAX, Store, Tran
 from stackd.engine.state.taskstate import TaskState
 from stackd.engine.state.view import TABLE_OF, View
 from stackd.spec.digest import spec_digest
-
-from engine_builders import START, ToyCluster, a_spec, settings
+from tests.support.builders.engine import START, ToyCluster, a_spec, settings
 
 
 def a_task(number: int, service: str = "s1", node: str = "") -> Task:

@@ -3,13 +3,13 @@
 from __future__ import annotations
 
 from msgspec.structs import replace
+
 from stackd.base.time import DAY, SECOND
 from stackd.engine.admit.inputs import FullPass, RaiseLevel, ReportNode
 from stackd.engine.state.taskstate import TaskState
 from stackd.engine.state.values import Availability, NodeState, NodeTrouble
 from stackd.spec.stack import Mount, MountType, ServiceMode
-
-from engine_builders import NO_WAIT, QUICK, ContainerSpec, TaskSpec, ToyCluster, a_spec, settings
+from tests.support.builders.engine import NO_WAIT, QUICK, ContainerSpec, TaskSpec, ToyCluster, a_spec, settings
 
 AWAY = NodeTrouble(reason="its Docker engine does not answer", unattended=True)
 GIVEN_UP = replace(AWAY, lasting=True)

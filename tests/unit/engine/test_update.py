@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import msgspec
 import pytest
+
 from stackd.base.ids import NodeId
 from stackd.base.records import encode
 from stackd.base.time import MILLISECOND, SECOND, Duration
@@ -25,8 +26,7 @@ from stackd.spec.stack import (
     UpdateConfig,
     UpdateOrder,
 )
-
-from engine_builders import BAD, CRASHING, ENDING, FLAPPING, SOMEBODY, ToyCluster, a_spec, on, once, settings
+from tests.support.builders.engine import BAD, CRASHING, ENDING, FLAPPING, SOMEBODY, ToyCluster, a_spec, on, once, settings
 
 START_FIRST = UpdateConfig(order=UpdateOrder.START_FIRST, monitor_ns=1)
 ROLL_BACK = UpdateConfig(failure_action=FailureAction.ROLLBACK, monitor_ns=1)

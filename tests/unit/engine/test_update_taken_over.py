@@ -3,13 +3,13 @@
 from __future__ import annotations
 
 import pytest
+
 from stackd.engine.admit.inputs import RollbackService
 from stackd.engine.state.status import Rollout
 from stackd.engine.state.taskstate import TaskState
 from stackd.engine.state.values import RolloutState
 from stackd.spec.stack import FailureAction, UpdateConfig, UpdateOrder
-
-from engine_builders import BAD, SOMEBODY, ToyCluster, a_spec, settings
+from tests.support.builders.engine import BAD, SOMEBODY, ToyCluster, a_spec, settings
 
 
 def begun(order: UpdateOrder) -> ToyCluster:

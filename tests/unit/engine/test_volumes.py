@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import pytest
 from msgspec.structs import replace
+
 from stackd.base.levels import FEATURE_LEVEL
 from stackd.base.time import SECOND
 from stackd.engine.admit.inputs import RaiseLevel, RemoveStack, Wake
@@ -11,8 +12,7 @@ from stackd.engine.slots.volumes import kept_volumes
 from stackd.engine.state.taskstate import TaskState
 from stackd.engine.state.values import SYSTEM, Availability, NodeTrouble, VolumeHome
 from stackd.spec.stack import ContainerSpec, Mount, MountType, Placement, ServiceMode, UpdateOrder, WhenLost
-
-from engine_builders import NO_WAIT, QUICK, TaskSpec, ToyCluster, settings
+from tests.support.builders.engine import NO_WAIT, QUICK, TaskSpec, ToyCluster, settings
 
 NOWHERE = Placement(constraints=("node.hostname == none",))
 

@@ -6,6 +6,7 @@ from datetime import datetime, time
 from zoneinfo import ZoneInfo
 
 import pytest
+
 from stackd.base.time import SECOND, Instant
 from stackd.gitops.windows import Window, days_of, opening
 

@@ -5,6 +5,7 @@ import time
 from pathlib import Path
 
 import pytest
+
 from stackd.base.errors import StackdError
 from stackd.gitops.directory import UNSETTLED_NS, DirectoryFiles, DirectoryTree
 from stackd.spec.files import MAX_FILE_BYTES

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import pytest
+
 from stackd.gitops.hooks import Signature
 
 SECRET, BODY = "It's a Secret to Everybody", b"Hello, World!"

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import pytest
+
 from stackd.gitops.advice import advice_on_git
 
 

@@ -6,11 +6,11 @@ import subprocess
 from pathlib import Path
 
 import pytest
+
 from stackd.base.errors import StackdError
 from stackd.gitops.credentials import Credentials, Opened, check_credentials
 from stackd.gitops.remote import Remote, checked_remote
-
-from certificates import Authority
+from tests.support.pki.certificates import Authority
 
 SSH = checked_remote("git@git.test:ops.git", allow_local=False)
 HTTPS = checked_remote("https://git.test/ops.git", allow_local=False)

@@ -1,6 +1,7 @@
 from __future__ import annotations
 
 import pytest
+
 from stackd.base.errors import StackdError
 from stackd.gitops.remote import checked_path, checked_ref, checked_remote
 

@@ -6,6 +6,7 @@ import hashlib
 from collections.abc import Iterator
 
 import pytest
+
 from stackd.base.errors import StackdError
 from stackd.gitops.git import LARGEST_FILE_BYTES, LINK, SUBMODULE, TreeEntry
 from stackd.gitops.git_tree import GitTree

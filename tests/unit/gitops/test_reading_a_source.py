@@ -4,13 +4,13 @@ import os
 from pathlib import Path
 
 import pytest
+
 from stackd.gitops import snapshot
 from stackd.gitops.directory import DirectoryTree
 from stackd.gitops.snapshot import Reading, StackReader
 from stackd.spec.load import LoadedStack
 from stackd.spec.surroundings import Surroundings
-
-from source_builders import a_stack_file, write
+from tests.support.builders.sources import a_stack_file, write
 
 WITH_CONFIG = a_stack_file(extra="    configs: [motd]\nconfigs:\n  motd:\n    file: ./motd.txt\n")
 

@@ -5,6 +5,7 @@ import dataclasses
 from collections.abc import Awaitable, Callable
 
 import pytest
+
 from stackd.base.errors import NotFound, Position, Problem, Refused, StackdError
 from stackd.base.time import MINUTE, after
 from stackd.daemon.clock import SystemClock
@@ -14,8 +15,7 @@ from stackd.engine.state.values import PassedCommit, Wait, WaitReason
 from stackd.gitops.runner import SourceRunner, Sources
 from stackd.gitops.snapshot import SourceSnapshot
 from stackd.simulation.loop import VirtualClock, run
-
-from source_builders import MemoryCluster, a_snapshot, until
+from tests.support.builders.sources import MemoryCluster, a_snapshot, until
 
 
 class ScriptedOrigin:

@@ -8,13 +8,13 @@ from typing import Any
 
 import pytest
 from jsonschema import Draft7Validator
+
 from stackd.base.errors import SpecErrors
 from stackd.gitops.directory import DirectoryTree
 from stackd.gitops.settings import NO_SETTINGS, StackRules, read_settings
 from stackd.gitops.snapshot import Reading, StackReader
 from stackd.spec.schema import schema_text
-
-from source_builders import a_stack_file, write
+from tests.support.builders.sources import a_stack_file, write
 
 COPY = Path(__file__).parents[3] / "schemas" / "settings.schema.json"
 

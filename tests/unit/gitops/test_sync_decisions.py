@@ -6,8 +6,7 @@ from stackd.base.errors import Problem
 from stackd.gitops.settings import read_settings
 from stackd.gitops.snapshot import SourceSnapshot
 from stackd.gitops.sync import SyncDecision, decide
-
-from source_builders import a_snapshot
+from tests.support.builders.sources import a_snapshot
 
 
 def owned(*names: str) -> dict[str, str]:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import pytest
+
 from stackd.http.conversation import Conversation
 from stackd.http.messages import Head, HttpError, Response
 

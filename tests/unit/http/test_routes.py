@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 
 import pytest
+
 from stackd.http.messages import Head, HttpError, Request, Response
 from stackd.http.routes import Route, Routes
 

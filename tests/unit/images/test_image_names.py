@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import pytest
+
 from stackd.base.errors import StackdError
 from stackd.images.model import Config, Descriptor, Image, Platform, chosen, parsed, platform_of, settings_of
 from stackd.images.reference import matches, place_of, stored_name

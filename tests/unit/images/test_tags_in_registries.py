@@ -3,10 +3,10 @@
 from __future__ import annotations
 
 import pytest
+
 from stackd.base.errors import StackdError
 from stackd.images.registry import digest_of
-
-from image_registry import Registry
+from tests.support.servers.registry import Registry
 
 
 def test_the_digest_of_a_tag_is_asked_for_alone(monkeypatch: pytest.MonkeyPatch, tmp_path: object) -> None:

@@ -14,6 +14,7 @@ import pytest
 from cryptography import x509
 from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec
+
 from stackd.base.time import DAY, SECOND, Instant
 from stackd.ingress.acme import AcmeClient, AcmeError, name_of, new_key
 from stackd.manager.ingress.acme_orders import renewal_of

@@ -10,6 +10,7 @@ from pathlib import Path
 import pytest
 from cryptography import x509
 from cryptography.hazmat.primitives import serialization
+
 from stackd.engine.state.values import Acme
 from stackd.ingress import dns_hook as hook
 from stackd.ingress.acme_challenges import chain_for, challenge_for, is_shown_by, record_of, text_of

@@ -19,8 +19,7 @@ from stackd.manager.core.writer import Writer
 from stackd.manager.leader import NOT_LEADING, LeaderDuty, LeaderRole
 from stackd.raft.ensemble import Ensemble, Pace
 from stackd.simulation.loop import EPOCH, VirtualClock, run
-
-from manager_builders import NODE, a_hello, opened
+from tests.support.builders.manager import NODE, a_hello, opened
 
 
 @dataclass

@@ -5,11 +5,11 @@ from __future__ import annotations
 from typing import Any
 
 import pytest
+
 from stackd.base.errors import StackdError
 from stackd.notify.commit_status import CommitStatus, Forge, Outcome, forge_of, is_known_already, status_post
 from stackd.notify.http_post import send
-
-from web_builders import listening
+from tests.support.servers.recording_http import listening
 
 COMMIT = "8c0d2e1f9a7b5c3d8c0d2e1f9a7b5c3d8c0d2e1f"
 FAILED = CommitStatus(COMMIT, Outcome.FAILED, "shop_web: exit 1")

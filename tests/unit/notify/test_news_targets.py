@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 import pytest
+
 from stackd.base.errors import Retry, StackdError
 from stackd.notify.message import News, body, document, title
 from stackd.notify.targets import deliver
-
-from web_builders import listening
+from tests.support.servers.recording_http import listening
 
 FAILED = News(
     event="problem",

@@ -5,9 +5,10 @@ from __future__ import annotations
 from collections.abc import Callable
 
 import pytest
-from audit_cluster import Cluster
-from audit_ours import OurCluster
-from audit_stock import StockCluster
+
+from tests.unit.raft.audit_cluster import Cluster
+from tests.unit.raft.audit_ours import OurCluster
+from tests.unit.raft.audit_stock import StockCluster
 
 NewCluster = Callable[..., Cluster]
 

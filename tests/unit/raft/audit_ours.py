@@ -9,7 +9,7 @@ from typing import Any
 
 import msgspec
 import pytest
-from audit_cluster import Cluster, Flight, Outcome
+
 from stackd.raft.entry import Entry
 from stackd.raft.frame import Identity
 from stackd.raft.membership import Membership
@@ -17,9 +17,9 @@ from stackd.raft.message import AskVote, Vote, decode_message, encode_message
 from stackd.raft.node import Node, Settings, Ticket
 from stackd.raft.peers import Connected, Disconnected, Hello, PeerEvent, Received
 from stackd.raft.wal import Log
-
-from memory_disk import MemoryDisk
-from raft_builders import SEALER
+from tests.support.builders.raft import SEALER
+from tests.support.raft.memory_disk import MemoryDisk
+from tests.unit.raft.audit_cluster import Cluster, Flight, Outcome
 
 _KINDS = {
     "Append": "append",

@@ -14,10 +14,11 @@ from typing import Any, ClassVar
 
 import pysyncobj.syncobj
 import pytest
-from audit_cluster import Cluster, Flight, Outcome
 from pysyncobj import FAIL_REASON, SyncObj, SyncObjConf, replicated
 from pysyncobj.node import Node
 from pysyncobj.transport import Transport
+
+from tests.unit.raft.audit_cluster import Cluster, Flight, Outcome
 
 NEVER = 1e12
 

@@ -7,6 +7,7 @@ from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import asynccontextmanager
 
 import pytest
+
 from stackd.base.errors import StackdError, Unavailable
 from stackd.raft.consensus import Consensus, Leadership, NotLeader, OutcomeUnknown, SnapshotView
 from stackd.raft.entry import MAX_ENTRY_BYTES, Entry, StorageFailed

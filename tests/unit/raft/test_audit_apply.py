@@ -3,10 +3,11 @@
 from __future__ import annotations
 
 import pytest
-from audit_cluster import TICK_SECONDS
-from audit_members import NewCluster, both
-from audit_ours import OurCluster
-from audit_stock import EarlyValues, StockCluster
+
+from tests.unit.raft.audit_cluster import TICK_SECONDS
+from tests.unit.raft.audit_members import NewCluster, both
+from tests.unit.raft.audit_ours import OurCluster
+from tests.unit.raft.audit_stock import EarlyValues, StockCluster
 
 
 @both

@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 import pytest
-from audit_members import NewCluster, both
+
+from tests.unit.raft.audit_members import NewCluster, both
 
 
 @both

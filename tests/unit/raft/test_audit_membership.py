@@ -5,8 +5,9 @@ from __future__ import annotations
 from pathlib import Path
 
 import pytest
-from audit_members import NewCluster, both
-from audit_ours import OurCluster
+
+from tests.unit.raft.audit_members import NewCluster, both
+from tests.unit.raft.audit_ours import OurCluster
 
 
 @both

@@ -9,10 +9,11 @@ import zlib
 from pathlib import Path
 
 import pytest
-from audit_cluster import MAX_IN_FLIGHT
-from audit_members import NewCluster, both
 from pysyncobj.poller import createPoller
 from pysyncobj.tcp_connection import TcpConnection
+
+from tests.unit.raft.audit_cluster import MAX_IN_FLIGHT
+from tests.unit.raft.audit_members import NewCluster, both
 
 
 @both

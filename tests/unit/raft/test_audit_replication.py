@@ -5,8 +5,9 @@ from __future__ import annotations
 from collections.abc import Callable
 
 import pytest
-from audit_cluster import TICK_SECONDS, Cluster, Flight
-from audit_members import NewCluster, both
+
+from tests.unit.raft.audit_cluster import TICK_SECONDS, Cluster, Flight
+from tests.unit.raft.audit_members import NewCluster, both
 
 
 def link(kind: str, sender: str, receiver: str) -> Callable[[Flight], bool]:

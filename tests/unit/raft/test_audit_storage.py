@@ -11,16 +11,16 @@ from typing import Any
 
 import pysyncobj.journal
 import pytest
-from audit_cluster import Flight
-from audit_ours import OurCluster
-from audit_stock import StockCluster
 from pysyncobj.journal import FileJournal, MemoryJournal
+
 from stackd.raft.frame import Identity
 from stackd.raft.message import AnyMessage, Appended, decode_message
 from stackd.raft.recovery import read_log
-
-from memory_disk import Crash, MemoryDisk, Operation
-from raft_builders import SEALER
+from tests.support.builders.raft import SEALER
+from tests.support.raft.memory_disk import Crash, MemoryDisk, Operation
+from tests.unit.raft.audit_cluster import Flight
+from tests.unit.raft.audit_ours import OurCluster
+from tests.unit.raft.audit_stock import StockCluster
 
 
 class CountingMap(mmap.mmap):

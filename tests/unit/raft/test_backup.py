@@ -8,6 +8,7 @@ from collections.abc import Callable
 from pathlib import Path
 
 import pytest
+
 from stackd.base.errors import StackdError
 from stackd.base.records import encode
 from stackd.raft.backup import Content, content_of, key_file_in, open_backup, write_backup
@@ -23,8 +24,7 @@ from stackd.raft.state import Position
 from stackd.raft.storage import read_history
 from stackd.security.keyring import NodeKeys
 from stackd.security.keys import Purpose, RootKey
-
-from raft_builders import KEY, SEALER, US
+from tests.support.builders.raft import KEY, SEALER, US
 
 BACKUP_SEALER = KEY.sealer(Purpose.BACKUP)
 KEY_FILE = b"a copy of the key file"

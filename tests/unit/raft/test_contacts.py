@@ -6,8 +6,7 @@ from stackd.base.records import encode
 from stackd.raft.frame import Kind
 from stackd.raft.message import Append, LogEntry, encode_message
 from stackd.raft.peers import Connected, Hello, Received
-
-from raft_nodes import Host, Nodes, membership_of
+from tests.support.raft.nodes import Host, Nodes, membership_of
 
 
 def a_follower(feature_level: int) -> Host:

@@ -7,12 +7,12 @@ import shutil
 from pathlib import Path
 
 import pytest
+
 from stackd.base.errors import StackdError
 from stackd.raft.directory import DirectoryLock, is_created, open_directory
 from stackd.raft.frame import Identity
 from stackd.raft.recovery import read_log
-
-from raft_builders import SEALER, US
+from tests.support.builders.raft import SEALER, US
 
 
 def code_of_opening(path: Path) -> str:

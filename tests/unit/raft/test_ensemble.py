@@ -8,10 +8,11 @@ from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import asynccontextmanager
 
 import pytest
-from consensus_contract import AloneContract, ConsensusContract, content, next_role, take_entries
+
 from stackd.raft.consensus import Consensus, Leadership, NotLeader, OutcomeUnknown
 from stackd.raft.ensemble import Ensemble, EnsembleMember, Pace
 from stackd.simulation.loop import run
+from tests.unit.raft.consensus_contract import AloneContract, ConsensusContract, content, next_role, take_entries
 
 PACE = Pace(commit_seconds=0.01, lag_seconds=(0.01, 0.2))
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import pytest
+
 from stackd.base.errors import StackdError
 from stackd.base.records import encode
 from stackd.raft.entry import StorageFailed
@@ -11,9 +12,8 @@ from stackd.raft.journal import Journal
 from stackd.raft.membership import Membership
 from stackd.raft.state import Position
 from stackd.raft.storage import open_storage
-
-from memory_disk import MemoryDisk
-from raft_builders import SEALER, US, a_disk_with_a_log
+from tests.support.builders.raft import SEALER, US, a_disk_with_a_log
+from tests.support.raft.memory_disk import MemoryDisk
 
 ALONE = Membership.sole("member1")
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 from pathlib import Path
 
 import pytest
+
 from stackd.base.errors import StackdError
 from stackd.raft.directory import key_ids, open_directory
 from stackd.raft.recovery import read_log
@@ -12,8 +13,7 @@ from stackd.raft.snapshot import Snapshots
 from stackd.raft.state import Position
 from stackd.raft.wal import Log
 from stackd.security.keyring import NodeKeys
-
-from raft_builders import US, an_entry, entries_of
+from tests.support.builders.raft import US, an_entry, entries_of
 
 
 def test_a_rotated_key_seals_the_next_segment_and_the_log_reads_as_one(tmp_path: Path) -> None:

@@ -10,10 +10,10 @@ from pathlib import Path
 import pysyncobj
 import pysyncobj.syncobj
 import pytest
+
 from stackd.raft import library
 from stackd.raft.hardened import Hardened
-
-from raft_nodes import Nodes
+from tests.support.raft.nodes import Nodes
 
 SOURCE = Path(pysyncobj.__file__).parent
 READ_FOR_THE_OVERRIDES = {

@@ -6,15 +6,15 @@ import asyncio
 import errno
 
 import pytest
-from consensus_contract import AloneContract, content, take_entries
+
 from stackd.base.errors import StackdError, Unavailable
 from stackd.raft.consensus import Leadership, OutcomeUnknown, SnapshotView
 from stackd.raft.entry import StorageFailed
 from stackd.raft.member import ClusterMember
 from stackd.raft.wal import LogUnusable
-
-from memory_disk import MemoryDisk, Operation, Step
-from raft_builders import a_disk_with_a_log, a_member, last_segment, open_log
+from tests.support.builders.raft import a_disk_with_a_log, a_member, last_segment, open_log
+from tests.support.raft.memory_disk import MemoryDisk, Operation, Step
+from tests.unit.raft.consensus_contract import AloneContract, content, take_entries
 
 
 class TestMemberAlone(AloneContract):

@@ -5,10 +5,10 @@ from __future__ import annotations
 import asyncio
 
 import pytest
-from consensus_contract import AloneContract, content, take_entries
-from stackd.raft.consensus import Leadership, NotLeader, OutcomeUnknown, SnapshotView
 
-from memory_consensus import MemoryConsensus, MemoryLog
+from stackd.raft.consensus import Leadership, NotLeader, OutcomeUnknown, SnapshotView
+from tests.support.raft.memory_consensus import MemoryConsensus, MemoryLog
+from tests.unit.raft.consensus_contract import AloneContract, content, take_entries
 
 
 class TestMemoryConsensus(AloneContract):

@@ -6,7 +6,7 @@ from random import Random
 
 import pytest
 
-from memory_disk import MemoryDisk
+from tests.support.raft.memory_disk import MemoryDisk
 
 MANY = 200
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
+
 from stackd.base.errors import StackdError
 from stackd.raft.frame import Kind
 from stackd.raft.message import (

@@ -5,14 +5,14 @@ from __future__ import annotations
 import errno
 
 import pytest
+
 from stackd.raft.consensus import Leadership, NotLeader, OutcomeUnknown
 from stackd.raft.entry import Entry, StorageFailed
 from stackd.raft.message import Append, Behind, decode_message, encode_message
 from stackd.raft.peers import Received
 from stackd.raft.wal import LogUnusable
-
-from memory_disk import Operation, Step
-from raft_nodes import Nodes
+from tests.support.raft.memory_disk import Operation, Step
+from tests.support.raft.nodes import Nodes
 
 
 def fail_syncs(operation: Operation) -> None:

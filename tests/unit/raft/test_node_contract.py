@@ -6,12 +6,11 @@ import random
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import asynccontextmanager
 
-from consensus_contract import AloneContract, ConsensusContract, next_term
 from stackd.raft.consensus import Consensus
 from stackd.raft.ensemble import Pace
 from stackd.simulation.loop import run
-
-from node_ensemble import NodeEnsemble, NodeMember
+from tests.support.raft.node_ensemble import NodeEnsemble, NodeMember
+from tests.unit.raft.consensus_contract import AloneContract, ConsensusContract, next_term
 
 
 class OnNodes(ConsensusContract):

@@ -6,11 +6,11 @@ from dataclasses import replace as changed
 
 import pytest
 from msgspec.structs import replace
+
 from stackd.base.errors import NotFound, Refused, StackdError
 from stackd.raft.consensus import Leadership, NotLeader
 from stackd.raft.membership import MAX_VOTERS, Membership
-
-from raft_nodes import Host, Nodes, membership_of
+from tests.support.raft.nodes import Host, Nodes, membership_of
 
 
 def joined(nodes: Nodes, name: str, **settings: float) -> Host:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import errno
 
 import pytest
+
 from stackd.base.errors import StackdError
 from stackd.base.records import encode
 from stackd.raft.consensus import Installed
@@ -13,9 +14,8 @@ from stackd.raft.message import Append, Appended, Piece, PieceTaken, decode_mess
 from stackd.raft.peers import Received
 from stackd.raft.replication import WINDOW_PIECES
 from stackd.raft.snapshot import CHUNK_BYTES
-
-from memory_disk import Crash, MemoryDisk, Operation, Step
-from raft_nodes import Host, Nodes
+from tests.support.raft.memory_disk import Crash, MemoryDisk, Operation, Step
+from tests.support.raft.nodes import Host, Nodes
 
 LARGE = bytes(range(256)) * 12 * 1024  # 12 pieces
 

@@ -12,8 +12,7 @@ from stackd.raft.frame import Identity, Kind
 from stackd.raft.member import ClusterMember
 from stackd.raft.membership import Membership
 from stackd.raft.storage import open_storage
-
-from raft_builders import SEALER, US
+from tests.support.builders.raft import SEALER, US
 
 RECORDED = Path(__file__).parents[2] / "fixtures" / "raft"
 

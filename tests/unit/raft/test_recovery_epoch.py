@@ -6,10 +6,9 @@ from stackd.raft.frame import Identity
 from stackd.raft.membership import Membership
 from stackd.raft.restore import recover_disk
 from stackd.raft.storage import open_storage
-
-from memory_disk import Crash, MemoryDisk
-from raft_builders import SEALER
-from raft_nodes import Host, Nodes, membership_of
+from tests.support.builders.raft import SEALER
+from tests.support.raft.memory_disk import Crash, MemoryDisk
+from tests.support.raft.nodes import Host, Nodes, membership_of
 
 
 def recovered(nodes: Nodes, name: str) -> Host:

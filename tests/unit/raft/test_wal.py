@@ -5,6 +5,7 @@ from __future__ import annotations
 import errno
 
 import pytest
+
 from stackd.base.errors import StackdError
 from stackd.raft.entry import StorageFailed
 from stackd.raft.frame import HEADER_BYTES, LOG_MAGIC, Codec, Header, Identity, Kind, Record
@@ -12,9 +13,8 @@ from stackd.raft.recovery import read_log
 from stackd.raft.state import Position
 from stackd.raft.wal import LogUnusable
 from stackd.security.keys import Purpose, RootKey
-
-from memory_disk import Crash, MemoryDisk, Operation, Step
-from raft_builders import KEY, SEALER, US, a_disk_with_a_log, an_entry, entries_of, last_segment, open_log, read
+from tests.support.builders.raft import KEY, SEALER, US, a_disk_with_a_log, an_entry, entries_of, last_segment, open_log, read
+from tests.support.raft.memory_disk import Crash, MemoryDisk, Operation, Step
 
 
 def a_disk_with_batches(*batches: list[Record], segment_bytes: int = 1 << 20) -> MemoryDisk:

@@ -7,6 +7,7 @@ from cryptography import x509
 from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec, rsa
 from cryptography.x509.oid import NameOID
+
 from stackd.base.errors import StackdError
 from stackd.base.ids import NodeId
 from stackd.base.time import DAY, HOUR, MINUTE, SECOND, Duration, Instant

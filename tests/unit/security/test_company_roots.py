@@ -4,13 +4,14 @@ from __future__ import annotations
 
 import pytest
 from cryptography import x509
+
 from stackd.base.errors import StackdError
 from stackd.base.ids import NodeId
 from stackd.base.time import DAY, SECOND, Instant
 from stackd.engine.state.values import Role
 from stackd.security.authority import Authority, Root
 from stackd.security.identity import NodeIdentity, NodeKey, verify_certificate
-from tests.company_roots import a_root, key_usage
+from tests.support.pki.company_roots import a_root, key_usage
 
 NOW = Instant(1_800_000_000 * SECOND)
 MANAGER = NodeIdentity(NodeId("m" * 25), Role.MANAGER, "cluster1")

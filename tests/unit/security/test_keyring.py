@@ -10,6 +10,7 @@ from collections.abc import Callable
 from pathlib import Path
 
 import pytest
+
 from stackd.base.errors import StackdError
 from stackd.security import keyfile
 from stackd.security.keyring import NodeKeys

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import pytest
+
 from stackd.base.errors import StackdError
 from stackd.base.ids import BlobDigest
 from stackd.security.keys import Purpose, RootKey

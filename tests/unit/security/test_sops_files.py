@@ -7,6 +7,7 @@ import re
 import time
 
 import pytest
+
 from stackd.base.errors import StackdError
 from stackd.security import age
 from stackd.security.sops.file import EncryptedFile, encrypt

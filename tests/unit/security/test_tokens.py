@@ -5,6 +5,7 @@ from __future__ import annotations
 import hashlib
 
 import pytest
+
 from stackd.base.errors import StackdError
 from stackd.engine.state.values import Role
 from stackd.security.tokens import JoinSecrets, JoinToken, base36, base36_digest, new_secret

@@ -9,6 +9,7 @@ from types import ModuleType
 
 import msgspec
 import pytest
+
 from stackd.base.time import SECOND, Instant
 from stackd.engine.admit.inputs import UpdateNode
 from stackd.engine.state.model import Row, Task

@@ -7,14 +7,14 @@ import random
 from collections.abc import Awaitable, Callable
 
 import pytest
+
 from stackd.agent.executor.base import TaskContext, TaskEnded
 from stackd.base.ids import ServiceId, TaskId
 from stackd.simulation.executor import FakeController, FakeExecutor
 from stackd.simulation.fences import EXCUSED_SECONDS, Fences
 from stackd.simulation.host import Behaviour, FakeHost, FencedSlot
 from stackd.simulation.loop import VirtualClock, run
-
-from agent_builders import a_host, a_spec, an_assignment
+from tests.support.builders.agent import a_host, a_spec, an_assignment
 
 SLOT = FencedSlot(ServiceId("s1"), 1)
 

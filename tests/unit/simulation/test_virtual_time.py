@@ -6,6 +6,7 @@ import asyncio
 import time
 
 import pytest
+
 from stackd.base.time import HOUR, seconds
 from stackd.simulation.loop import EPOCH, Deadlock, VirtualClock, run
 

@@ -6,12 +6,12 @@ import asyncio
 from contextlib import AbstractAsyncContextManager
 
 import pytest
+
 from stackd.api.agent.messages import Heartbeat
 from stackd.api.rpc.stream import StreamClosed
 from stackd.simulation.loop import run
 from stackd.simulation.wire import Wire
-
-from stream_contract import Pair, StreamContract, closing
+from tests.support.contracts.stream_contract import Pair, StreamContract, closing
 
 
 class TestWire(StreamContract):

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import pytest
+
 from stackd.spec.changes import change_words, file_key
 
 

@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 import pytest
-from stackd.base.errors import Position
 
-from spec_builders import load, problem_of, problems_of, service_file
+from stackd.base.errors import Position
+from tests.support.builders.spec import load, problem_of, problems_of, service_file
 
 FILE = "services:\n  web:\n    image: nginx:1.27\n"
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 from datetime import datetime
 
 import pytest
+
 from stackd.base.errors import StackdError
 from stackd.base.time import SECOND, Instant
 from stackd.spec.cron import next_after, schedule_of, zone_of

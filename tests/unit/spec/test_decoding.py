@@ -5,10 +5,10 @@ from __future__ import annotations
 import codecs
 
 import pytest
+
 from stackd.base.errors import StackdError
 from stackd.spec.decoding import decoded, lines_of
-
-from spec_builders import a_service, load, problem_of, service_file
+from tests.support.builders.spec import a_service, load, problem_of, service_file
 
 TEXT = service_file("environment: {GREETING: Grüße}")
 

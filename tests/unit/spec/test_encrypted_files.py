@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import pytest
+
 from stackd.base.errors import SpecErrors
 from stackd.spec.files import MAX_FILE_BYTES, MAX_SECRET_BYTES, DictFiles
 from stackd.spec.load import LoadedStack, load_stack

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from spec_builders import load, service_file
+from tests.support.builders.spec import load, service_file
 
 
 def warned(settings: str) -> list[str]:

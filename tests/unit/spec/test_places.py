@@ -3,8 +3,7 @@
 from __future__ import annotations
 
 from stackd.spec.places import places_of
-
-from spec_builders import load
+from tests.support.builders.spec import load
 
 TEXT = """\
 name: shop

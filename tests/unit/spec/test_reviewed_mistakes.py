@@ -16,6 +16,7 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
+
 from stackd import __version__
 from stackd.base.time import Instant
 from stackd.cli.core.invocation import Invocation

@@ -7,6 +7,7 @@ from pathlib import Path
 from textwrap import dedent
 
 import pytest
+
 from stackd.base.errors import Problem, SpecErrors
 from stackd.spec.assemble import MAX_DEPTH, MAX_FILES
 from stackd.spec.files import DictFiles
@@ -14,8 +15,7 @@ from stackd.spec.load import LoadedStack, load_document, load_stack
 from stackd.spec.render import render
 from stackd.spec.stack import MountType, RestartCondition, ServiceSettings, ServiceSpec
 from stackd.spec.surroundings import FileText, Surroundings
-
-from official_client import DIRECTORY, ENVIRONMENT, differences, read_yaml
+from tests.support.stack_files.official_client import DIRECTORY, ENVIRONMENT, differences, read_yaml
 
 MERGED = Path(__file__).parents[2] / "fixtures" / "merged"
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import pytest
+
 from stackd.base.errors import StackdError
 from stackd.spec.files import MAX_FILE_BYTES, DictFiles, path_inside
 

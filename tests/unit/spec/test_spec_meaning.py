@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import pytest
+
 from stackd.base.time import MINUTE, SECOND
 from stackd.spec.digest import blob_digest, spec_digest
 from stackd.spec.stack import (
@@ -41,8 +42,7 @@ from stackd.spec.stack import (
     UpdateConfig,
     UpdateOrder,
 )
-
-from spec_builders import EVERY_KEY, FURTHER_KEYS, a_service, load, service_file
+from tests.support.builders.spec import EVERY_KEY, FURTHER_KEYS, a_service, load, service_file
 
 SITE = blob_digest(b"listen 80;\n")
 

@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-from official_client import DELIBERATE, comparable, differences, our_bodies, our_config, read_yaml
+from tests.support.stack_files.official_client import DELIBERATE, comparable, differences, our_bodies, our_config, read_yaml
 
 FOLDERS = sorted(path.parent for path in (Path(__file__).parents[2] / "fixtures" / "oracle").glob("*/stack.yml"))
 

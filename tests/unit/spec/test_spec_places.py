@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 import pytest
+
 from stackd.base.errors import Position, Problem
 from stackd.spec.report import format_problem, format_problems, problem_record
 from stackd.spec.sourcemap import SourceMap
-
-from spec_builders import EVERY_KEY, load, problem_of, problems_of
+from tests.support.builders.spec import EVERY_KEY, load, problem_of, problems_of
 
 TEXT = """\
 x-base: &base

@@ -3,10 +3,10 @@
 from __future__ import annotations
 
 import pytest
+
 from stackd.spec.labels import routes_in
 from stackd.spec.stack import Route
-
-from spec_builders import a_service, problem_of, service_file
+from tests.support.builders.spec import a_service, problem_of, service_file
 
 SHOP = Route(host="app.example.com", port=8000)
 API = Route(host="app.example.com", path="/api", port=8000)

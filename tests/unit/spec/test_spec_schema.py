@@ -9,6 +9,7 @@ from typing import Any
 
 import pytest
 from jsonschema import Draft7Validator
+
 from stackd.spec.interpolate import interpolate
 from stackd.spec.load import parse
 from stackd.spec.problems import Problems
@@ -16,8 +17,7 @@ from stackd.spec.read import keys
 from stackd.spec.read.value import Keys
 from stackd.spec.schema import schema_text
 from stackd.spec.stack import REPLICAS_MAX
-
-from spec_builders import EVERY_KEY, FURTHER_KEYS, plain, service_file
+from tests.support.builders.spec import EVERY_KEY, FURTHER_KEYS, plain, service_file
 
 SCHEMA: dict[str, Any] = json.loads(schema_text())
 DEFINITIONS = SCHEMA["definitions"]

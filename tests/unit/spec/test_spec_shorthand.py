@@ -6,6 +6,7 @@ import time
 from collections.abc import Callable
 
 import pytest
+
 from stackd.base.errors import StackdError
 from stackd.spec import ports, shorthand
 from stackd.spec.document import PortDocument

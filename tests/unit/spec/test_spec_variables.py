@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 import pytest
-from stackd.base.errors import SpecErrors
 
-from spec_builders import a_service, load, problem_of, problems_of, service_file
+from stackd.base.errors import SpecErrors
+from tests.support.builders.spec import a_service, load, problem_of, problems_of, service_file
 
 ENVIRONMENT = {"SET": "value", "EMPTY": "", "OTHER": "other", "DOLLAR": "$SET"}
 

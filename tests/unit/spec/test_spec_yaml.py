@@ -5,12 +5,12 @@ from __future__ import annotations
 import time
 
 import pytest
+
 from stackd.base.errors import Problem
 from stackd.spec.load import MAX_BYTES, parse
 from stackd.spec.problems import Problems
 from stackd.spec.scalars import resolve
-
-from spec_builders import EVERY_KEY, a_service, load, plain, problem_of, problems_of, service_file
+from tests.support.builders.spec import EVERY_KEY, a_service, load, plain, problem_of, problems_of, service_file
 
 
 def tree_of(text: str) -> object:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
+
 from stackd.spec.template import TemplateError, parse, render
 
 CONTEXT = {"Service": {"Name": "shop_web", "Labels": {"b": "2", "a": "1"}}, "Task": {"Slot": "3"}}

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 
 import pytest
+
 from stackd.base.errors import SpecErrors
 from stackd.spec.dotenv import parse
 from stackd.spec.files import DictFiles

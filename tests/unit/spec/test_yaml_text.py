@@ -8,6 +8,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 from ruamel.yaml import YAML
+
 from stackd.spec.load import parse
 from stackd.spec.nodes import plain
 from stackd.spec.problems import Problems

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import pytest
+
 from stackd.spec.files import DictFiles
 from stackd.spec.load import load_document
 from stackd.spec.surroundings import Surroundings

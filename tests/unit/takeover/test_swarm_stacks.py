@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import Any
 
 from msgspec.structs import replace
+
 from stackd.takeover.answers import Swarm, understood
 from stackd.takeover.found import FoundStack
 from stackd.takeover.swarm import stacks_of

@@ -16,9 +16,8 @@ from stackd.api.rpc.router import answers
 from stackd.api.transport.client import Client
 from stackd.api.views import CallerView, StatusView
 from stackd.web.server import serve_page
-
-from cli_control import a_status
-from control_server import Daemon
+from tests.support.fakes.control_server import Daemon
+from tests.support.fakes.control_service import a_status
 
 
 class Answers:

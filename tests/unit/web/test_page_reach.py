@@ -10,6 +10,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+
 from stackd.api.control.dashboard import PICTURE, PictureNews
 from stackd.api.control.service import EVENTS, WHO, EventsRequest
 from stackd.api.rpc.method import Caller, Empty
@@ -19,9 +20,8 @@ from stackd.api.views import CallerView, EventView
 from stackd.base.errors import Refused, StackdError
 from stackd.web.cluster_client import FromHere
 from stackd.web.updates import follow_picture
-
-from cli_control import MemoryDaemon, a_service, an_event
-from control_server import Daemon
+from tests.support.fakes.control_server import Daemon
+from tests.support.fakes.control_service import MemoryDaemon, a_service, an_event
 
 
 class Answers:

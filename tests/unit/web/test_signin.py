@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import Any
 
 import pytest
+
 from stackd.http.messages import Head, HttpError
 from stackd.web.cluster_client import Cluster
 from stackd.web.sessions import CODE_SECONDS, Place, SignIn

@@ -7,14 +7,14 @@ from typing import Any
 
 import msgspec
 import pytest
+
 from stackd.agent.executor.base import TaskContext
 from stackd.agent.executor.templates import content_of, expanded
 from stackd.base.errors import Retry, TaskFault
 from stackd.base.ids import BlobDigest
 from stackd.engine.state.values import NodeDescription
 from stackd.spec.stack import ContainerSpec, FileRef, GenericResource, Mount, MountType, Port
-
-from docker_builders import a_context
+from tests.support.builders.docker import a_context
 
 NODE = NodeDescription(hostname="host-1", os="linux", arch="x86_64")
 

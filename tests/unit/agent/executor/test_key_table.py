@@ -6,10 +6,10 @@ from pathlib import Path
 
 import msgspec
 import pytest
+
 from stackd.base.records import Record
 from stackd.spec import stack
-
-from key_table import Inspect, Limit, Network, Planned, Probe, keys, page
+from tests.support.contracts.key_table import Inspect, Limit, Network, Planned, Probe, keys, page
 
 TABLE = keys(Path("/host"))
 DOCUMENT = Path(stack.__file__).parents[2] / "docs" / "executors.md"

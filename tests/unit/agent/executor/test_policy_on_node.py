@@ -9,13 +9,13 @@ from typing import Any
 
 import msgspec
 import pytest
+
 from stackd.agent.executor.host_policy import check_host
 from stackd.agent.executor.templates import expanded
 from stackd.base.errors import TaskFault
 from stackd.engine.state.values import NodeDescription
 from stackd.spec.stack import Mount, MountType
-
-from docker_builders import a_context
+from tests.support.builders.docker import a_context
 
 NODE = NodeDescription(hostname="host-1")
 

@@ -9,15 +9,15 @@ from collections.abc import AsyncGenerator
 from pathlib import Path
 
 import pytest
+
 from stackd.agent.executor.docker import DockerExecutor
 from stackd.base.errors import TaskFault, Unavailable
 from stackd.base.time import Instant
 from stackd.content.carrier import Carrier, Piece
 from stackd.content.store import ContentStore
 from stackd.engine.state.values import PushedImage
-
-from docker_builders import a_context
-from fake_engine import FakeEngine, fake_engine
+from tests.support.builders.docker import a_context
+from tests.support.fakes.docker_engine import FakeEngine, fake_engine
 
 ARCHIVE = b"an archive"
 CONTENT = hashlib.sha256(ARCHIVE).hexdigest()

@@ -8,6 +8,7 @@ from collections.abc import AsyncGenerator
 from pathlib import Path
 
 import pytest
+
 from stackd.agent.tasks.mounted_files import FetchedFiles
 from stackd.base.errors import Retry, StackdError, Unavailable
 from stackd.content.archive import pack

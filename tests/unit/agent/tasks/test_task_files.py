@@ -6,14 +6,14 @@ import stat
 from pathlib import Path
 
 import pytest
+
 from stackd.agent.tasks.lease import LeaseNote
 from stackd.agent.tasks.state_store import StoredTask, TaskFiles, TaskStateStore
 from stackd.base.ids import TaskId
 from stackd.base.time import SECOND, Duration
 from stackd.engine.state.taskstate import TaskState
 from stackd.simulation.host import MemoryTaskStates
-
-from agent_builders import a_spec, a_status, an_assignment
+from tests.support.builders.agent import a_spec, a_status, an_assignment
 
 BOOT = "8a4f0ab2-33c1-4a0c-9d0e-1f0c86a3cb1e"
 

@@ -9,6 +9,7 @@ from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import asynccontextmanager
 
 import pytest
+
 from stackd.agent.executor.base import TaskContext
 from stackd.agent.tasks.runner import Worker
 from stackd.agent.tasks.state_store import StoredTask
@@ -22,8 +23,7 @@ from stackd.simulation.host import FakeHost
 from stackd.simulation.loop import VirtualClock, run
 from stackd.spec.digest import blob_digest
 from stackd.spec.stack import TaskSpec
-
-from agent_builders import a_host, a_spec, a_status, an_assignment, desiring, until
+from tests.support.builders.agent import a_host, a_spec, a_status, an_assignment, desiring, until
 
 WHOLE_WALK = [
     TaskState.ACCEPTED,

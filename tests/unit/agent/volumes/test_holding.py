@@ -7,6 +7,7 @@ from types import SimpleNamespace
 from typing import Any
 
 import pytest
+
 from stackd.agent.volumes.paused_tasks import Holding
 from stackd.base.errors import Retry, TaskFault
 from stackd.base.ids import TaskId

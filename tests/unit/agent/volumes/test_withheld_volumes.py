@@ -12,8 +12,7 @@ from stackd.simulation.executor import FakeExecutor
 from stackd.simulation.host import FakeHost
 from stackd.simulation.loop import VirtualClock, run
 from stackd.spec.stack import ContainerSpec, Mount, MountType, TaskSpec
-
-from agent_builders import NODE, a_host, an_assignment, assignments, desiring, until
+from tests.support.builders.agent import NODE, a_host, an_assignment, assignments, desiring, until
 
 MOUNTS = (Mount(type=MountType.VOLUME, source="shop_data", target="/data"),)
 DATABASE = TaskSpec(container=ContainerSpec(image="img:stops-in-5s", mounts=MOUNTS))

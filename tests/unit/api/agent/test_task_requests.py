@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import pytest
+
 from stackd.api.agent.task_request import TaskRequest, read_request
 from stackd.base.errors import Refused
 

@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 import msgspec
-from stackd.api.control.dashboard import Picture, news, table
 
-from cli_control import a_node
+from stackd.api.control.dashboard import Picture, news, table
+from tests.support.fakes.control_service import a_node
 
 
 def nodes(*states: tuple[str, str], before: Picture | None = None) -> Picture:

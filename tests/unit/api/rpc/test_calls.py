@@ -9,6 +9,7 @@ from typing import Any
 
 import msgspec
 import pytest
+
 from stackd.api.control.service import (
     EVENTS,
     INSPECT,

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import msgspec
 import pytest
+
 from stackd.api.control.service import ApplyRequest, ListRequest
 from stackd.api.rpc import codec
 from stackd.api.rpc.codec import Failure

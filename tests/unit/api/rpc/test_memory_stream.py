@@ -6,10 +6,10 @@ import asyncio
 from contextlib import AbstractAsyncContextManager
 
 import pytest
+
 from stackd.api.agent.messages import Heartbeat
 from stackd.api.rpc.stream import QUEUE_LIMIT, memory_pair
-
-from stream_contract import Pair, StreamContract, closing
+from tests.support.contracts.stream_contract import Pair, StreamContract, closing
 
 
 class TestMemoryStream(StreamContract):

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import pytest
+
 from stackd.api.transport.addresses import ManagerAddress
 from stackd.base.errors import StackdError
 

@@ -6,6 +6,7 @@ from pathlib import Path
 
 import pytest
 from grpc._cython import cygrpc
+
 from stackd.api.transport import client, server
 from stackd.api.transport import mtls as secure
 

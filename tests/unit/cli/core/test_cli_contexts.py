@@ -6,6 +6,7 @@ import json
 from pathlib import Path
 
 import pytest
+
 from stackd.api.cluster import IssuedUser, IssueUserRequest
 from stackd.api.transport.client import Client
 from stackd.api.views import UserView
@@ -15,9 +16,8 @@ from stackd.cli.core.contexts import Context, context_path, encode_context, enco
 from stackd.engine.state.values import UserRole
 from stackd.security.authority import Authority
 from stackd.security.identity import NodeKey, UserIdentity
-
-from cli_control import a_rotation
-from cli_runner import NOW, Stackd
+from tests.support.fakes.cli_runner import NOW, Stackd
+from tests.support.fakes.control_service import a_rotation
 
 SOCKET = "unix:///run/stackd.sock"
 

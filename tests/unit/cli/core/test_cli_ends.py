@@ -8,13 +8,13 @@ from pathlib import Path
 
 import click
 import pytest
+
 from stackd import __version__
 from stackd.api.control.service import DownProgress, DownRequest
 from stackd.base.errors import NotFound, Position, Refused, StackdError, Unavailable
 from stackd.cli.core.errors import RolledBack, RolloutFailed, RolloutTimedOut, exit_code
 from stackd.cli.main import cli
-
-from cli_runner import Stackd
+from tests.support.fakes.cli_runner import Stackd
 
 
 @pytest.mark.parametrize(
@@ -82,7 +82,7 @@ def test_the_daemon_is_found_by_option_before_environment(stackd: Stackd) -> Non
 
 
 def test_interruption_ends_with_130_and_says_that_the_rollout_goes_on(stackd: Stackd, monkeypatch: pytest.MonkeyPatch) -> None:
-    from cli_control import a_service
+    from tests.support.fakes.control_service import a_service
 
     stackd.control.service_list = (a_service(),)
 

@@ -8,15 +8,15 @@ from pathlib import Path
 
 import click
 import pytest
+
 from stackd.api.control.service import ApplyRequest, ApplyResponse, ListRequest
 from stackd.cli.core.docker_hints import _INSTEAD, instead_of
 from stackd.cli.core.docker_run_hint import stack_file_hint
 from stackd.cli.core.options import StackSelection
 from stackd.cli.main import cli
 from stackd.cli.stack_files import read_stacks
-
-from cli_control import a_plan, a_service, a_service_plan
-from cli_runner import Stackd
+from tests.support.fakes.cli_runner import Stackd
+from tests.support.fakes.control_service import a_plan, a_service, a_service_plan
 
 
 def test_stack_deploy_is_apply_under_a_name(stackd: Stackd, tmp_path: Path) -> None:

@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import Any
 
 import pytest
+
 from stackd.cli.commands.tasks.stats import figures_of, size_text
 
 

@@ -6,8 +6,8 @@ import json
 
 import msgspec
 
-from cli_control import a_node, a_port, a_service, a_stack, a_task
-from cli_runner import Stackd
+from tests.support.fakes.cli_runner import Stackd
+from tests.support.fakes.control_service import a_node, a_port, a_service, a_stack, a_task
 
 
 def test_services_are_listed_with_dockers_columns(stackd: Stackd) -> None:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import hashlib
 
 import pytest
+
 from stackd.cli.render.qrcode import LONGEST, code_of, in_terminal
 
 CODE = """\

@@ -3,12 +3,12 @@
 from __future__ import annotations
 
 import pytest
+
 from stackd.base.sizes import binary_size, clock_time
 from stackd.cli.render.formats import both_ends, shortened, table
 from stackd.cli.render.humanize import about, ago, count, ports
-
-from cli_control import a_port
-from cli_runner import NOW
+from tests.support.fakes.cli_runner import NOW
+from tests.support.fakes.control_service import a_port
 
 
 @pytest.mark.parametrize(

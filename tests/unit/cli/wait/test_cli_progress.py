@@ -7,6 +7,7 @@ import time
 from collections.abc import Iterator
 
 import pytest
+
 from stackd.api.control.service import WATCH, ListRequest, Services
 from stackd.base.errors import Refused, StackdError, Unavailable
 from stackd.base.time import MINUTE, Duration
@@ -14,8 +15,7 @@ from stackd.cli.core import reconnect as lasting
 from stackd.cli.core.errors import RolloutFailed
 from stackd.cli.wait.progress import NoLines, wait_for
 from stackd.cli.wait.verdict import Expectation
-
-from cli_control import MemoryDaemon, MemoryStream, a_problem, a_service
+from tests.support.fakes.control_service import MemoryDaemon, MemoryStream, a_problem, a_service
 
 EXPECTED = Expectation(services=("shop_web",))
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import pytest
+
 from stackd.api.views import RefusalView, ServiceView
 from stackd.cli.wait.verdict import (
     Expectation,
@@ -14,8 +15,7 @@ from stackd.cli.wait.verdict import (
     rollouts_of,
     verdicts,
 )
-
-from cli_control import a_rollout, a_service, an_event
+from tests.support.fakes.control_service import a_rollout, a_service, an_event
 
 WEB = Expectation(services=("shop_web",))
 

@@ -11,11 +11,11 @@ from contextlib import asynccontextmanager
 from pathlib import Path
 
 import pytest
+
 from stackd.daemon.docker_api.router import BODY_BYTES
 from stackd.spec.stack import ContainerSpec, ServiceSpec, StackSpec, TaskSpec
-
-from docker_clients import SECONDS, DockerHost, SmallEngine, with_docker
-from plain_tasks import PlainTasks, visits
+from tests.support.fakes.docker_socket import SECONDS, DockerHost, SmallEngine, with_docker
+from tests.support.fakes.exec_node import PlainTasks, visits
 
 SHOP = StackSpec(name="shop", services=(ServiceSpec(name="web", task=TaskSpec(container=ContainerSpec(image="a:1"))),))
 DEEP = "[" * 100_000

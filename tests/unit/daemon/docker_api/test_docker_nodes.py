@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import pytest
+
 from stackd.api.cluster import UpdateNodeRequest
 from stackd.daemon.docker_api.nodes import node_change
 from stackd.engine.state.values import Availability, Role

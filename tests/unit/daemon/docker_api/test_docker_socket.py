@@ -8,9 +8,9 @@ from typing import Any
 from urllib.parse import quote
 
 import pytest
-from stackd.spec.stack import ContainerSpec, ServiceSpec, StackSpec, TaskSpec
 
-from docker_clients import SECONDS, DockerHost, SmallEngine, with_docker
+from stackd.spec.stack import ContainerSpec, ServiceSpec, StackSpec, TaskSpec
+from tests.support.fakes.docker_socket import SECONDS, DockerHost, SmallEngine, with_docker
 
 SHOP = StackSpec(name="shop", services=(ServiceSpec(name="web", task=TaskSpec(container=ContainerSpec(image="a:1"))),))
 

@@ -7,6 +7,7 @@ from typing import Any
 
 import msgspec
 import pytest
+
 from stackd.api.cluster import (
     JOIN_TOKEN,
     ROTATE_TOKEN,
@@ -35,9 +36,8 @@ from stackd.daemon.docker_api.swarm import NO_TOKEN, SwarmDoor
 from stackd.docker_api.request import Asked
 from stackd.docker_api.swarm import NEW
 from stackd.http.messages import HttpError
-
-from cli_control import some_settings
-from control_builders import ANN
+from tests.support.builders.live_manager import ANN
+from tests.support.fakes.control_service import some_settings
 
 HERE = LocalNodeView(node_id="n1", cluster="c1", state="manager")
 SHOWN = {"Version": {"Index": 7}, "Spec": NEW}

@@ -6,9 +6,8 @@ import asyncio
 import json
 
 from stackd.spec.stack import ContainerSpec, ServiceSpec, StackSpec, TaskSpec
-
-from docker_clients import SECONDS, DockerHost, with_docker
-from plain_tasks import PlainTasks
+from tests.support.fakes.docker_socket import SECONDS, DockerHost, with_docker
+from tests.support.fakes.exec_node import PlainTasks
 
 SHOP = StackSpec(name="shop", services=(ServiceSpec(name="web", task=TaskSpec(container=ContainerSpec(image="a:1"))),))
 

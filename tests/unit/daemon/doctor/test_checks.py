@@ -5,6 +5,7 @@ from __future__ import annotations
 from dataclasses import replace
 
 import pytest
+
 from stackd.daemon.doctor.checks import GIGABYTE, Finding, Level, complaints, examine, in_words
 from stackd.daemon.doctor.facts import Engine, HostFacts, PortWay, Room, TakenPort, WantedPort
 

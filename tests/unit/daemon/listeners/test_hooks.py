@@ -11,15 +11,15 @@ from types import SimpleNamespace
 from typing import Any
 
 import pytest
+
 from stackd.api.control.service import SYNC, SyncRequest
 from stackd.base.errors import Refused, StackdError
 from stackd.daemon.listeners import webhooks as hooks
 from stackd.daemon.listeners.webhooks import serve_hooks
 from stackd.daemon.roles.manager import ManagerRole
-
-from certificates import Authority
-from cli_control import a_source, a_status
-from http_clients import connected
+from tests.support.clients.raw_http import connected
+from tests.support.fakes.control_service import a_source, a_status
+from tests.support.pki.certificates import Authority
 
 SECRET = "a-secret-of-the-forge"
 

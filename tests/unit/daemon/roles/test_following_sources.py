@@ -7,6 +7,7 @@ from collections.abc import Awaitable, Callable
 from pathlib import Path
 
 import pytest
+
 from stackd.base.errors import NotFound, Refused
 from stackd.base.levels import FEATURE_LEVEL
 from stackd.base.time import SECOND, Duration
@@ -16,9 +17,8 @@ from stackd.engine.admit.inputs import PutSource, RaiseLevel, RemoveSource, Susp
 from stackd.engine.state.model import Source
 from stackd.engine.state.values import SYSTEM, Outlets, SourceKind
 from stackd.simulation.loop import VirtualClock
-
-from control_builders import NODE, LiveManager
-from source_builders import Repository, a_stack_file
+from tests.support.builders.live_manager import NODE, LiveManager
+from tests.support.builders.sources import Repository, a_stack_file
 
 pytestmark = pytest.mark.needs("git")
 

@@ -7,11 +7,11 @@ import socket
 from collections.abc import Sequence
 
 import pytest
+
 from stackd.api.transport.addresses import ManagerAddress
 from stackd.base.errors import Refused, StackdError
 from stackd.daemon.roles.listen_addresses import Addresses, changed, check_free, chosen, is_here
-
-from node import free_port
+from tests.support.hosts.node import free_port
 
 
 @pytest.mark.parametrize(

@@ -8,6 +8,7 @@ from collections.abc import Coroutine
 from typing import Any
 
 import pytest
+
 from stackd.api.cluster import CLUSTER_METHODS
 from stackd.api.content import CONTENT_METHODS
 from stackd.api.control.service import DOWN, METHODS, SERVICES, VERSION, DownRequest, ListRequest, VersionResponse
@@ -23,8 +24,7 @@ from stackd.manager.cluster.handlers import ClusterControl
 from stackd.manager.images.content_replicator import Contents
 from stackd.manager.images.push import PushDesk
 from stackd.manager.networks.attached_containers import GuestDesk
-
-from control_builders import LiveManager, play
+from tests.support.builders.live_manager import LiveManager, play
 
 CALLER = local_caller(0)
 

@@ -9,6 +9,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+
 from stackd.api.agent.messages import Standing
 from stackd.api.cluster import RenewResponse
 from stackd.base.errors import Unavailable

@@ -7,6 +7,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+
 from stackd.api.control.sources import MAIN
 from stackd.base.errors import Retry, StackdError
 from stackd.base.ids import NodeId
@@ -22,9 +23,8 @@ from stackd.engine.state.values import SYSTEM, SourceKind
 from stackd.gitops.snapshot import SourceSnapshot
 from stackd.manager.sources.deployer import Proposals
 from stackd.security.keys import KEY_BYTES, RootKey
-
-from control_builders import LiveManager, play
-from source_builders import Repository, a_snapshot, a_stack_file
+from tests.support.builders.live_manager import LiveManager, play
+from tests.support.builders.sources import Repository, a_snapshot, a_stack_file
 
 ME = NodeId("me")
 NOW = Instant(1)

@@ -8,11 +8,11 @@ from types import SimpleNamespace
 from typing import Any
 
 import pytest
+
 from stackd.daemon.roles.tag_lookup import SWITCH, TagAsking
 from stackd.engine.state.store import Store
-
-from image_registry import Registry
-from node import free_port
+from tests.support.hosts.node import free_port
+from tests.support.servers.registry import Registry
 
 
 @pytest.fixture

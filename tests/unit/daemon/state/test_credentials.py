@@ -5,6 +5,7 @@ from __future__ import annotations
 from pathlib import Path
 
 import pytest
+
 from stackd.base.errors import StackdError
 from stackd.base.ids import NodeId
 from stackd.base.time import HOUR, SECOND, Duration, Instant

@@ -7,6 +7,7 @@ from pathlib import Path
 
 import msgspec
 import pytest
+
 from stackd.base.errors import StackdError
 from stackd.daemon.state.data_dir import Home
 from stackd.daemon.state.identity import Identity, load_identity, new_identity, save_identity

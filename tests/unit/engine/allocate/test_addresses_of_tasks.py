@@ -5,14 +5,14 @@ from __future__ import annotations
 import ipaddress
 
 import pytest
+
 from stackd.base.ids import NetworkId
 from stackd.engine.admit.inputs import RemoveService, RemoveStack
 from stackd.engine.state.taskstate import TaskState
 from stackd.engine.state.values import NodeState
 from stackd.spec.stack import EndpointMode, NetworkAttachment, NetworkSpec, Pool, ServiceMode
-
-from engine_builders import SOMEBODY, ToyCluster, a_spec, settings
-from network_builders import (
+from tests.support.builders.engine import SOMEBODY, ToyCluster, a_spec, settings
+from tests.support.builders.network import (
     FRONT,
     a_network,
     address_of,

@@ -7,9 +7,8 @@ from stackd.base.records import pairs
 from stackd.engine.admit.inputs import UpdateNode
 from stackd.engine.state.model import ENTRY_LABEL
 from stackd.spec.stack import Route
-
-from engine_builders import SOMEBODY, ToyCluster, settings
-from network_builders import FRONT, addresses_in_use, joining, status_of
+from tests.support.builders.engine import SOMEBODY, ToyCluster, settings
+from tests.support.builders.network import FRONT, addresses_in_use, joining, status_of
 
 ROUTED = settings(2, routes=(Route(host="app.test", port=80),))
 

@@ -4,9 +4,8 @@ from __future__ import annotations
 
 from stackd.engine.admit.inputs import Applied, Rejected, RemoveService, Reply
 from stackd.spec.stack import EndpointMode, Port, PublishMode, TaskSpec
-
-from engine_builders import SOMEBODY, ToyCluster, a_spec, settings
-from network_builders import endpoint_of
+from tests.support.builders.engine import SOMEBODY, ToyCluster, a_spec, settings
+from tests.support.builders.network import endpoint_of
 
 DYNAMIC_FIRST, DYNAMIC_LAST = 30_000, 32_767
 """Swarm's range, which firewalls know."""

@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 import pytest
+
 from stackd.engine.admit.inputs import Applied, CreateNetwork, Rejected, RemoveObject, Reply, UpdateCluster
 from stackd.spec.stack import ExternalKind, NetworkSpec, Pool
-
-from engine_builders import SOMEBODY, ToyCluster
-from network_builders import a_network, status_of
+from tests.support.builders.engine import SOMEBODY, ToyCluster
+from tests.support.builders.network import a_network, status_of
 
 
 def create(cluster: ToyCluster, spec: NetworkSpec) -> Reply:

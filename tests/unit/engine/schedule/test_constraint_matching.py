@@ -1,10 +1,10 @@
 from __future__ import annotations
 
 import pytest
+
 from stackd.engine.state.constraints import matches
 from stackd.engine.state.values import Role
-
-from schedule_builders import a_node
+from tests.support.builders.scheduler import a_node
 
 NODE = a_node(
     "abc123",

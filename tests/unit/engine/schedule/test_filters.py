@@ -7,13 +7,13 @@ from typing import Any
 
 import msgspec
 import pytest
+
 from stackd.engine.schedule.filters import FETCHES_FILES
 from stackd.engine.schedule.placement import Discount, NodeInfo
 from stackd.engine.state.ledger import is_open
 from stackd.engine.state.values import Availability, NodeState
 from stackd.spec.stack import ContainerSpec, GenericResource, LogDriver, Mount, MountType, Placement, Resources, TaskSpec
-
-from schedule_builders import a_group, a_node, a_spec, a_task, listeners, place
+from tests.support.builders.scheduler import a_group, a_node, a_spec, a_task, listeners, place
 
 
 def spec(**fields: Any) -> TaskSpec:

@@ -4,12 +4,12 @@ import time
 from collections import Counter
 
 import msgspec
+
 from stackd.base.ids import NodeId
 from stackd.engine.schedule.placement import Discount, NodeInfo, Verdict
 from stackd.engine.state.values import Availability, NodeState
 from stackd.spec.stack import ContainerSpec, Port, PublishMode, Resources
-
-from schedule_builders import a_group, a_node, a_spec, a_task, listeners, place
+from tests.support.builders.scheduler import a_group, a_node, a_spec, a_task, listeners, place
 
 MIB = 1 << 20
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import pytest
+
 from stackd.engine.state.resources import (
     NOTHING,
     beyond,

@@ -6,6 +6,7 @@ import asyncio
 from contextlib import AsyncExitStack
 
 import pytest
+
 from stackd.api.cluster import BECOME_MANAGER, CLUSTER_METHODS, JOIN_TOKEN, RENEW
 from stackd.api.content import CONTENT_METHODS
 from stackd.api.control.service import APPLY, DOWN, EVENTS, METHODS, STATUS

@@ -6,6 +6,7 @@ from pathlib import Path
 
 import msgspec
 import pytest
+
 from stackd.base.errors import StackdError
 from stackd.base.records import encode
 from stackd.base.time import Instant

@@ -8,6 +8,7 @@ from dataclasses import dataclass, field
 
 import msgspec
 import pytest
+
 from stackd.api.transport.join_protocol import JoinAnswer, JoinRequest, Redirect, RenewalRequest
 from stackd.base.errors import Refused, StackdError, Unavailable
 from stackd.base.ids import NodeId

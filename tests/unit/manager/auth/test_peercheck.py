@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import Any
 
 import pytest
+
 from stackd.base.ids import NodeId
 from stackd.base.records import encode
 from stackd.base.time import HOUR, SECOND, Instant

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import pytest
+
 from stackd.base.errors import Refused
 from stackd.base.ids import NodeId
 from stackd.manager.cluster.role_manager import check_dismissal

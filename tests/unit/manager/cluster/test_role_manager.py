@@ -10,8 +10,7 @@ from stackd.engine.admit.inputs import Input, Reply
 from stackd.manager.cluster.role_manager import RoleManager
 from stackd.manager.core.peers import Managers
 from stackd.raft.consensus import Member
-
-from engine_builders import ToyCluster
+from tests.support.builders.engine import ToyCluster
 
 
 class Agreed:

@@ -7,6 +7,7 @@ from itertools import pairwise
 
 import msgspec
 import pytest
+
 from stackd.api.control.service import (
     DOWN,
     EVENTS,
@@ -46,8 +47,7 @@ from stackd.engine.state.taskstate import TaskState
 from stackd.engine.state.values import SYSTEM, SourceKind, UserRole
 from stackd.simulation.stacks import a_service, a_stack
 from stackd.spec.stack import Mount, MountType, StackSpec, UpdateOrder
-
-from control_builders import ANN, NODE, LiveManager, a_log_line, first, play
+from tests.support.builders.live_manager import ANN, NODE, LiveManager, a_log_line, first, play
 
 EVERYTHING = ListRequest()
 

@@ -10,8 +10,7 @@ from stackd.base.errors import StackdError
 from stackd.docker_api.errors import http_error
 from stackd.engine.check import check_state
 from stackd.spec.stack import ContainerSpec, ServiceSpec, StackSpec, TaskSpec
-
-from control_builders import ANN, LiveManager, play
+from tests.support.builders.live_manager import ANN, LiveManager, play
 
 SHOP = StackSpec(
     name="shop", services=(ServiceSpec(name="web", task=TaskSpec(container=ContainerSpec(image="a:1"), fence=True)),)

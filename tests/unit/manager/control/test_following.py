@@ -7,15 +7,15 @@ from collections.abc import Awaitable, Callable, Sequence
 from contextlib import aclosing
 
 import pytest
+
 from stackd.api.control.service import LogsRequest
 from stackd.base.errors import NotFound, Unavailable
 from stackd.engine.state.model import Task
 from stackd.engine.state.taskstate import TaskState
 from stackd.manager.control.follow_logs import QUEUE_LIMIT, follow_logs
 from stackd.simulation.loop import run
-
-from control_builders import MemoryLogs, Torrent, a_log_line
-from manager_builders import Desk, a_task, a_task_status
+from tests.support.builders.live_manager import MemoryLogs, Torrent, a_log_line
+from tests.support.builders.manager import Desk, a_task, a_task_status
 
 AWAY = Unavailable("manager.logs.unavailable", "the connection to the node was lost")
 

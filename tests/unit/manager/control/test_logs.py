@@ -13,9 +13,8 @@ from stackd.engine.state.model import Task
 from stackd.engine.state.store import Store
 from stackd.manager.control.logs import merge_logs
 from stackd.simulation.loop import run
-
-from control_builders import MemoryLogs, Torrent, a_log_line, first
-from manager_builders import a_task
+from tests.support.builders.live_manager import MemoryLogs, Torrent, a_log_line, first
+from tests.support.builders.manager import a_task
 
 VIEW = Store().view
 TASKS = [a_task("t1"), a_task("t2")]

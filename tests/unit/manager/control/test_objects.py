@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import msgspec
 import pytest
+
 from stackd.api.control.service import (
     CONFIGS,
     CREATE_CONFIG,
@@ -38,8 +39,7 @@ from stackd.spec.stack import (
     SecretSpec,
     StackSpec,
 )
-
-from control_builders import ANN, LiveManager, play
+from tests.support.builders.live_manager import ANN, LiveManager, play
 
 PASSWORD = b"correct horse battery staple"
 SITE = b"listen 80;"

@@ -7,11 +7,11 @@ from collections.abc import Awaitable, Callable
 from itertools import pairwise
 
 import pytest
+
 from stackd.base.time import HOUR, MINUTE, SECOND, Duration, Instant
 from stackd.manager.core.cluster_time import NEAR, ClusterTime, is_fencing
 from stackd.simulation.loop import VirtualClock, run
-
-from engine_builders import ToyCluster, a_spec, settings
+from tests.support.builders.engine import ToyCluster, a_spec, settings
 
 WEEK = 7 * 24 * HOUR
 

@@ -3,14 +3,14 @@
 from __future__ import annotations
 
 import pytest
+
 from stackd.base.errors import NotFound, Refused
 from stackd.base.ids import NodeId
 from stackd.engine.state.model import Node, Row
 from stackd.engine.state.status import NodeStatus
 from stackd.engine.state.values import NodeDescription, NodeState
 from stackd.manager.core.lookup import node_of
-
-from manager_builders import NOW, Desk
+from tests.support.builders.manager import NOW, Desk
 
 
 def a_node(node_id: str, hostname: str) -> tuple[Row, Row]:

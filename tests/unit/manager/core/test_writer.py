@@ -7,6 +7,7 @@ import random
 from collections.abc import Sequence
 
 import pytest
+
 from stackd.base.errors import StackdError, Unavailable
 from stackd.base.ids import Entropy, NodeId, ServiceId
 from stackd.base.time import SECOND, Instant
@@ -35,9 +36,8 @@ from stackd.simulation.loop import run
 from stackd.simulation.stacks import a_service, a_stack
 from stackd.spec.digest import blob_digest
 from stackd.spec.stack import RestartCondition
-
-from control_builders import NODE, LiveManager, play
-from memory_consensus import MemoryConsensus, MemoryLog
+from tests.support.builders.live_manager import NODE, LiveManager, play
+from tests.support.raft.memory_consensus import MemoryConsensus, MemoryLog
 
 
 def look(number: int) -> ReportSource:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import pytest
+
 from stackd.api.control.revisions import DIFF, GO_BACK, DiffRequest, GoBackRequest
 from stackd.api.control.service import HISTORY, STATUS, HistoryRequest
 from stackd.api.control.sources import (
@@ -20,9 +21,8 @@ from stackd.engine.admit.inputs import PutSource, PutUser, UpdateCluster
 from stackd.engine.state.model import Source
 from stackd.engine.state.values import SYSTEM, Principal, PrincipalKind, SourceKind, UserRole
 from stackd.manager.deploy.revisions import RevisionDesk
-
-from committed import Repository
-from control_builders import ANN, LiveManager, play
+from tests.support.builders.commits import Repository
+from tests.support.builders.live_manager import ANN, LiveManager, play
 
 
 def test_all_stacks_of_a_commit_come_back_and_stay_until_a_newer_commit() -> None:

@@ -6,6 +6,7 @@ from collections.abc import Sequence
 
 import msgspec
 import pytest
+
 from stackd.base.errors import Refused
 from stackd.base.records import encode
 from stackd.engine.admit.inputs import Applied, DeployRevision, Input, Rejected, Reply, StageContent
@@ -19,8 +20,7 @@ from stackd.security.keys import KEY_BYTES, RootKey
 from stackd.simulation.loop import run
 from stackd.simulation.stacks import a_service, a_stack
 from stackd.spec.stack import StackSpec
-
-from control_builders import LiveManager, play
+from tests.support.builders.live_manager import LiveManager, play
 
 KEY = RootKey(bytes(KEY_BYTES))
 SECRET = b"correct horse battery staple"

@@ -8,6 +8,7 @@ from collections import Counter
 
 import msgspec
 import pytest
+
 from stackd.api.control.service import PLAN, PlanRequest
 from stackd.api.views import PlanView, ServicePlanView
 from stackd.cli.render.plan import plan_text
@@ -22,10 +23,9 @@ from stackd.simulation.cluster import SimulatedCluster
 from stackd.simulation.loop import run
 from stackd.simulation.stacks import a_service, a_stack
 from stackd.spec.stack import Placement, Resources, ServiceMode, ServiceSpec, StackSpec, UpdateOrder
-
-from control_builders import ANN, LiveManager, play
-from engine_builders import ENDING, ToyCluster, a_spec, settings
-from engine_releases import after, migrated, run_of
+from tests.support.builders.engine import ENDING, ToyCluster, a_spec, settings
+from tests.support.builders.live_manager import ANN, LiveManager, play
+from tests.support.builders.releases import after, migrated, run_of
 
 KEY = RootKey(bytes(KEY_BYTES))
 

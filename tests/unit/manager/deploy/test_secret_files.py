@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import msgspec
 import pytest
+
 from stackd.api.control.service import ADD_FILE_KEY, FILE_KEYS, OPEN_FILE_KEY, AddFileKeyRequest, OpenFileKeyRequest
 from stackd.api.rpc.method import Empty
 from stackd.base.errors import Refused, StackdError
@@ -13,8 +14,7 @@ from stackd.security import age
 from stackd.security.sops.file import EncryptedFile, encrypt
 from stackd.simulation.stacks import a_service, a_stack
 from stackd.spec.stack import StackSpec
-
-from control_builders import ANN, LiveManager, play
+from tests.support.builders.live_manager import ANN, LiveManager, play
 
 NOW = "2026-05-01T12:00:00Z"
 CONTENT = b"password: correct horse\nport: 5432\n"

@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import Any
 
 import msgspec
+
 from stackd.api.control.docker_api import READ_DOCKER, WRITE_DOCKER, DockerRequest
 from stackd.api.control.service import STATUS, UPDATE, UpdateRequest
 from stackd.api.rpc.method import Empty
@@ -12,8 +13,7 @@ from stackd.base.levels import FEATURE_LEVEL
 from stackd.engine.admit.inputs import RaiseLevel
 from stackd.manager.deploy.image_tags import Tags, with_digest
 from stackd.spec.stack import CONTAINER, ContainerSpec, ServiceSpec, StackSpec, TaskSpec
-
-from control_builders import ANN, LiveManager, play
+from tests.support.builders.live_manager import ANN, LiveManager, play
 
 OLD, NEW = ("sha256:" + letter * 64 for letter in "ab")
 

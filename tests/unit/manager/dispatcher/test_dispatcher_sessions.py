@@ -9,6 +9,7 @@ from typing import Any
 
 import pytest
 from msgspec.structs import replace
+
 from stackd.api.agent.messages import (
     LOG_WINDOW,
     Assignments,
@@ -32,8 +33,7 @@ from stackd.engine.state.taskstate import TaskState
 from stackd.engine.state.values import ManagerStatus, NodeDescription, NodeState
 from stackd.raft.consensus import NotLeader
 from stackd.simulation.loop import run
-
-from manager_builders import (
+from tests.support.builders.manager import (
     NODE,
     NOW,
     Desk,

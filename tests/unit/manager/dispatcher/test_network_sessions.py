@@ -6,6 +6,7 @@ import asyncio
 from typing import Any
 
 import msgspec
+
 from stackd.api.agent.messages import KNOWS_NETWORKS, Assignments, Hello, Welcome
 from stackd.api.rpc.stream import memory_pair
 from stackd.base.ids import NetworkId
@@ -17,8 +18,7 @@ from stackd.net.desired_state import NodeNetworks, known_after
 from stackd.simulation.loop import run
 from stackd.spec.digest import spec_digest
 from stackd.spec.stack import NetworkAttachment, NetworkSpec, Pool
-
-from manager_builders import NODE, NOW, Desk, a_service, a_spec, a_spec_row, a_task, a_task_status
+from tests.support.builders.manager import NODE, NOW, Desk, a_service, a_spec, a_spec_row, a_task, a_task_status
 
 FRONT = NetworkId("front")
 SPEC = msgspec.structs.replace(a_spec(), networks=(NetworkAttachment(network="shop_front", aliases=("web",)),))

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 
 import pytest
+
 from stackd.api.agent.messages import Heartbeat
 from stackd.api.rpc.stream import memory_pair
 from stackd.base.time import HOUR, SECOND, Instant
@@ -12,8 +13,7 @@ from stackd.engine.admit.inputs import RegisterNode
 from stackd.engine.state.values import NodeTrouble
 from stackd.manager.dispatcher.session import remark_on
 from stackd.simulation.loop import run
-
-from manager_builders import Desk, a_hello
+from tests.support.builders.manager import Desk, a_hello
 
 NOON = Instant(1_800_000_000 * SECOND)
 

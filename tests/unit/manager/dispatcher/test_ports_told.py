@@ -4,14 +4,14 @@ from __future__ import annotations
 
 import msgspec
 import pytest
+
 from stackd.api.agent.messages import Assignment
 from stackd.base.ids import NodeId
 from stackd.manager import views as present
 from stackd.manager.dispatcher.assignments import NodeAssignments
 from stackd.spec.stack import Port, UpdateConfig, UpdateOrder
-
-from engine_builders import ToyCluster, a_spec, settings
-from manager_builders import opened
+from tests.support.builders.engine import ToyCluster, a_spec, settings
+from tests.support.builders.manager import opened
 
 WEB = Port(target=80)
 

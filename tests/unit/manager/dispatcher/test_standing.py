@@ -14,8 +14,7 @@ from stackd.engine.admit.inputs import RegisterNode
 from stackd.engine.state.model import Authority, Node, Row
 from stackd.engine.state.status import NodeStatus
 from stackd.engine.state.values import ManagerStatus, NodeCertificate, NodeDescription, NodeState, Role, RootRotation
-
-from manager_builders import NODE, NOW, Desk
+from tests.support.builders.manager import NODE, NOW, Desk
 
 AUTHORITY = Authority(cluster="c1", root_pem=b"old;", issuer="k1", sealed_key=b"", sealed_secrets=b"", created_at=NOW)
 ROTATING = Authority(

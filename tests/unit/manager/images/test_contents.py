@@ -10,6 +10,7 @@ from types import SimpleNamespace
 from typing import Any
 
 import pytest
+
 from stackd.api.content import ContentsHeld, FetchContentRequest, HoldContentsRequest, SendContentRequest
 from stackd.base.errors import StackdError, Unavailable
 from stackd.content.carrier import Carrier, Piece

@@ -11,6 +11,7 @@ from types import SimpleNamespace
 from typing import Any
 
 import pytest
+
 from stackd.api.control.images import PushImagesRequest, UnpushImageRequest
 from stackd.api.rpc.method import Empty
 from stackd.base.errors import Refused, StackdError
@@ -21,10 +22,9 @@ from stackd.engine.admit.inputs import RaiseLevel
 from stackd.manager.dispatcher.assignments import NodeAssignments
 from stackd.manager.images.content_replicator import needed_contents
 from stackd.manager.images.push import PushDesk
-
-from control_builders import ANN, LiveManager
-from image_archives import an_archive, docker_archive, settings_text, tar_of
-from manager_builders import opened
+from tests.support.builders.live_manager import ANN, LiveManager
+from tests.support.builders.manager import opened
+from tests.support.images.archives import an_archive, docker_archive, settings_text, tar_of
 
 FILES = tar_of({"a": b"1"})
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import msgspec
 import pytest
+
 from stackd.api.control.registries import LOG_IN, LOG_OUT, REGISTRIES, LoginRequest, LogoutRequest
 from stackd.api.rpc.method import Empty
 from stackd.base.errors import Refused, StackdError
@@ -17,10 +18,9 @@ from stackd.images.logins import RegistryLogin
 from stackd.manager.dispatcher.assignments import NodeAssignments
 from stackd.manager.images.registry_logins import login_for, opened_login
 from stackd.spec.stack import ContainerSpec
-
-from control_builders import ANN, LiveManager, play
-from engine_builders import ToyCluster, a_spec, settings
-from manager_builders import opened
+from tests.support.builders.engine import ToyCluster, a_spec, settings
+from tests.support.builders.live_manager import ANN, LiveManager, play
+from tests.support.builders.manager import opened
 
 HUB = LoginRequest(login=RegistryLogin(registry="https://index.docker.io/v1/", user="ann", password="s3cret"), check=False)
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import msgspec
+
 from stackd.api.agent.messages import KNOWS_NETWORKS, SPANS_NETWORKS, TAKES_NAMES
 from stackd.base.ids import BlobDigest, NodeId
 from stackd.base.records import pairs
@@ -16,10 +17,9 @@ from stackd.manager.ingress.routes import ALL, Sites
 from stackd.manager.views.ingress import name_problems, name_views
 from stackd.security import names
 from stackd.spec.stack import Port, Route, ServiceSettings
-
-from engine_builders import SOMEBODY, ToyCluster, a_description, settings
-from manager_builders import NOW, opened
-from network_builders import FRONT, joining
+from tests.support.builders.engine import SOMEBODY, ToyCluster, a_description, settings
+from tests.support.builders.manager import NOW, opened
+from tests.support.builders.network import FRONT, joining
 
 NODE1, NODE2 = NodeId("node1"), NodeId("node2")
 

@@ -6,14 +6,14 @@ import math
 
 import msgspec
 import pytest
+
 from stackd.base.ids import NodeId
 from stackd.base.records import encode
 from stackd.engine.state.store import Store, Transaction
 from stackd.engine.state.taskstate import TaskState
 from stackd.manager.networks.acks import Audience, Confirmations, served_by_others
 from stackd.spec.stack import Port
-
-from manager_builders import NOW, a_service, a_spec, a_spec_row, a_task, a_task_status
+from tests.support.builders.manager import NOW, a_service, a_spec, a_spec_row, a_task, a_task_status
 
 ONE, TWO = NodeId("n1"), NodeId("n2")
 

@@ -6,6 +6,7 @@ from typing import Any
 
 import msgspec
 import pytest
+
 from stackd.api.agent.messages import LEADS_PORTS_ON
 from stackd.base.ids import NodeId
 from stackd.base.records import encode
@@ -18,8 +19,7 @@ from stackd.manager.networks.routing_mesh import Entrances
 from stackd.net.routing_mesh.desired_state import NOWHERE, entrances_after
 from stackd.spec.digest import spec_digest
 from stackd.spec.stack import Port, PublishMode
-
-from manager_builders import NOW, a_service, a_spec, a_spec_row, a_task, a_task_status
+from tests.support.builders.manager import NOW, a_service, a_spec, a_spec_row, a_task, a_task_status
 
 HERE = NodeId("n1")
 

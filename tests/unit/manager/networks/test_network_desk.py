@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 
 import pytest
+
 from stackd.api.agent.messages import KNOWS_NETWORKS, SPANS_NETWORKS
 from stackd.api.control.service import NameRequest
 from stackd.api.rpc.method import Caller
@@ -16,8 +17,7 @@ from stackd.engine.state.values import SYSTEM, NodeDescription, NodeState
 from stackd.manager.networks import handlers as networkdesk
 from stackd.manager.networks.handlers import NetworkDesk
 from stackd.net.desired_state import Known, NetworkIntent, NetworkSight
-
-from manager_builders import NOW
+from tests.support.builders.manager import NOW
 
 FRONT = NetworkId("front")
 

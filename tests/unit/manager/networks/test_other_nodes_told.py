@@ -6,6 +6,7 @@ from typing import Any
 
 import msgspec
 import pytest
+
 from stackd.api.agent.messages import KNOWS_NETWORKS, SPANS_NETWORKS
 from stackd.base.ids import NetworkId, NodeId, TaskId
 from stackd.base.records import encode
@@ -19,8 +20,7 @@ from stackd.manager.networks.node_updates import Directory, NodeNews
 from stackd.net.desired_state import NodeNetworks, Peer, known_after
 from stackd.spec.digest import spec_digest
 from stackd.spec.stack import NetworkAttachment, NetworkSpec, Pool
-
-from manager_builders import NOW, a_service, a_spec, a_spec_row, a_task, a_task_status
+from tests.support.builders.manager import NOW, a_service, a_spec, a_spec_row, a_task, a_task_status
 
 FRONT = NetworkId("front")
 SPEC = msgspec.structs.replace(a_spec(), networks=(NetworkAttachment(network="shop_front"),))

@@ -7,6 +7,7 @@ from typing import Any
 
 import msgspec
 import pytest
+
 from stackd.api.agent.messages import KNOWS_NETWORKS, LEADS_PORTS_ON, SPANS_NETWORKS, Assignments, Hello, Settle, Settled
 from stackd.api.rpc.stream import memory_pair
 from stackd.base.ids import NodeId, TaskId
@@ -17,8 +18,7 @@ from stackd.manager.networks.draining import PATIENCE_SECONDS
 from stackd.simulation.loop import run
 from stackd.spec.digest import spec_digest
 from stackd.spec.stack import Port
-
-from manager_builders import NOW, Desk, a_service, a_spec, a_spec_row, a_task, a_task_status
+from tests.support.builders.manager import NOW, Desk, a_service, a_spec, a_spec_row, a_task, a_task_status
 
 WORDS = (KNOWS_NETWORKS, SPANS_NETWORKS, LEADS_PORTS_ON)
 SPEC = msgspec.structs.replace(a_spec(), ports=(Port(target=80, published=8080),))

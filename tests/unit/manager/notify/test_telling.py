@@ -7,6 +7,7 @@ from collections.abc import Awaitable, Callable
 from typing import Any
 
 import pytest
+
 from stackd.api.control.service import CREATE_SECRET, STATUS, FileRequest
 from stackd.api.control.sources import TRY_NEWS, TryNewsRequest
 from stackd.api.rpc.method import Empty
@@ -22,10 +23,9 @@ from stackd.manager.notify.sender import Telling
 from stackd.notify.http_post import Post
 from stackd.notify.message import News
 from stackd.simulation.loop import VirtualClock
-
-from committed import FaultyNode, Repository
-from control_builders import ANN, LiveManager, play
-from web_builders import listening
+from tests.support.builders.commits import FaultyNode, Repository
+from tests.support.builders.live_manager import ANN, LiveManager, play
+from tests.support.servers.recording_http import listening
 
 
 def a_topic(subject: str = "shop_web", commit: str = "aaaa") -> Topic:

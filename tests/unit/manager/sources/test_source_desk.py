@@ -6,6 +6,7 @@ from pathlib import Path
 
 import msgspec
 import pytest
+
 from stackd.api.control.sources import (
     PUT_SOURCE,
     REMOVE_SOURCE,
@@ -25,10 +26,9 @@ from stackd.engine.admit.inputs import RaiseLevel
 from stackd.gitops.credentials import NO_CREDENTIALS, Credentials
 from stackd.manager.sources.handlers import opened_credentials
 from stackd.simulation.stacks import a_service, a_stack
-
-from certificates import Authority
-from committed import Repository
-from control_builders import ANN, LiveManager, play
+from tests.support.builders.commits import Repository
+from tests.support.builders.live_manager import ANN, LiveManager, play
+from tests.support.pki.certificates import Authority
 
 OPS = PutSourceRequest(name="ops", new=True, git="https://git.test/ops.git", credentials=Credentials(token="t0k3n"))
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 
 import pytest
+
 from stackd.api.control.revisions import GO_BACK, GoBackRequest
 from stackd.api.control.service import HISTORY, STATUS, HistoryRequest
 from stackd.api.control.sources import APPROVE_SOURCE, ApproveSourceRequest
@@ -13,9 +14,8 @@ from stackd.api.views import SourceView, rfc3339
 from stackd.base.errors import Refused
 from stackd.gitops.settings import read_settings
 from stackd.simulation.loop import EPOCH
-
-from committed import Repository
-from control_builders import ANN, LiveManager, play
+from tests.support.builders.commits import Repository
+from tests.support.builders.live_manager import ANN, LiveManager, play
 
 
 async def source_of(manager: LiveManager) -> SourceView:

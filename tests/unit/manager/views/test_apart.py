@@ -4,9 +4,8 @@ from __future__ import annotations
 
 from stackd.manager.views.warnings import warnings_of
 from stackd.spec.stack import NetworkSpec, Placement
-
-from engine_builders import ToyCluster, on, settings
-from network_builders import a_network, joining
+from tests.support.builders.engine import ToyCluster, on, settings
+from tests.support.builders.network import a_network, joining
 
 TOGETHER = on("node.hostname == host1")
 

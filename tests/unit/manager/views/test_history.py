@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import msgspec
+
 from stackd.api.control.revisions import RevisionChangeView, RevisionView
 from stackd.api.control.service import APPLY, HISTORY, STATUS, ApplyRequest, HistoryRequest
 from stackd.api.rpc.method import Empty
@@ -15,11 +16,10 @@ from stackd.manager.views import history
 from stackd.simulation.stacks import a_service, a_stack
 from stackd.spec.places import Place
 from stackd.spec.stack import ServiceSpec
-
-from committed import FaultyNode, Repository
-from control_builders import ANN, LiveManager, play
-from engine_builders import ToyCluster
-from engine_releases import migrated
+from tests.support.builders.commits import FaultyNode, Repository
+from tests.support.builders.engine import ToyCluster
+from tests.support.builders.live_manager import ANN, LiveManager, play
+from tests.support.builders.releases import migrated
 
 
 def with_environment(*variables: str) -> ServiceSpec:

@@ -6,6 +6,7 @@ from typing import Any
 
 import msgspec
 import pytest
+
 from stackd.api.control.service import INSPECT, ROLLBACK, SERVICES, STACKS, STATUS, TASKS, ListRequest, NameRequest
 from stackd.api.rpc.method import Empty
 from stackd.api.views import rfc3339
@@ -30,9 +31,8 @@ from stackd.spec.stack import (
     ServiceSettings,
     TaskSpec,
 )
-
-from control_builders import ANN, NODE, LiveManager, play
-from engine_builders import ENDING, ToyCluster, a_spec, settings
+from tests.support.builders.engine import ENDING, ToyCluster, a_spec, settings
+from tests.support.builders.live_manager import ANN, NODE, LiveManager, play
 
 SECRET = b"correct horse battery staple"
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import pytest
+
 from stackd.api.control.service import STATUS, Empty
 from stackd.api.views import ProblemView, rfc3339
 from stackd.base.time import SECOND
@@ -17,10 +18,9 @@ from stackd.manager.views.problems import by_urgency, service_problem
 from stackd.manager.views.stacks import stack_view
 from stackd.simulation.stacks import a_service, a_stack
 from stackd.spec.stack import FailureAction, Placement, RestartCondition, RestartPolicy, UpdateConfig
-
-from control_builders import ANN, LiveManager, play
-from engine_builders import BAD, FLAPPING, SOMEBODY, ToyCluster, a_spec, settings
-from engine_releases import migrated
+from tests.support.builders.engine import BAD, FLAPPING, SOMEBODY, ToyCluster, a_spec, settings
+from tests.support.builders.live_manager import ANN, LiveManager, play
+from tests.support.builders.releases import migrated
 
 ONCE = RestartPolicy(condition=RestartCondition.NONE)
 

@@ -3,13 +3,13 @@
 from __future__ import annotations
 
 import pytest
+
 from stackd.api.control.service import APPLY, INSPECT, ApplyRequest, NameRequest
 from stackd.base.errors import Refused
 from stackd.base.levels import FEATURE_LEVEL
 from stackd.engine.admit.inputs import RaiseLevel
 from stackd.spec.stack import ContainerSpec, Dependency, ServiceSettings, ServiceSpec, StackSpec, TaskSpec
-
-from control_builders import ANN, LiveManager, play
+from tests.support.builders.live_manager import ANN, LiveManager, play
 
 
 def a_stack(image: str = "a:1", *more: ServiceSpec) -> StackSpec:

@@ -6,6 +6,7 @@ from __future__ import annotations
 from collections.abc import Callable
 
 import pytest
+
 from stackd.api.views import ProblemView
 from stackd.base.time import SECOND
 from stackd.engine.admit.inputs import PutSource, ReportSource
@@ -14,8 +15,7 @@ from stackd.engine.state.taskstate import TaskState
 from stackd.engine.state.values import SYSTEM, NodeTrouble, SourceKind
 from stackd.manager import views as present
 from stackd.spec.stack import FailureAction, Placement, UpdateConfig
-
-from engine_builders import ToyCluster, a_spec, settings
+from tests.support.builders.engine import ToyCluster, a_spec, settings
 
 Fault = Callable[[ToyCluster], None]
 

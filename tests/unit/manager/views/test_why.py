@@ -5,6 +5,7 @@ from __future__ import annotations
 import shlex
 
 import pytest
+
 from stackd.api.control.why import WHY, WhyRequest, WhyView
 from stackd.base.errors import NotFound
 from stackd.base.ids import NodeId
@@ -16,9 +17,8 @@ from stackd.manager.views.placement import _REASONS
 from stackd.manager.views.why import why_view
 from stackd.simulation.stacks import a_service, a_stack
 from stackd.spec.stack import Placement, Port, PublishMode, Resources, ServiceMode
-
-from control_builders import ANN, LiveManager, play
-from engine_builders import FLAPPING, SOMEBODY, ToyCluster, a_spec, settings
+from tests.support.builders.engine import FLAPPING, SOMEBODY, ToyCluster, a_spec, settings
+from tests.support.builders.live_manager import ANN, LiveManager, play
 
 GPU = Placement(constraints=("node.labels.gpu == yes",))
 

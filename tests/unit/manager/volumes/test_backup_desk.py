@@ -6,6 +6,7 @@ from collections.abc import Callable
 
 import msgspec
 import pytest
+
 from stackd.api.agent.volumes import (
     MAKES_BACKUPS,
     BackUp,
@@ -44,9 +45,8 @@ from stackd.engine.state.values import UserRole
 from stackd.manager.dispatcher.volume_streams import VolumeWorks
 from stackd.manager.volumes.backups import VolumeBackups
 from stackd.spec.stack import ContainerSpec, Mount, MountType, ServiceSpec, StackSpec, TaskSpec
-
-from control_builders import ANN, LiveManager, play
-from engine_builders import a_node
+from tests.support.builders.engine import a_node
+from tests.support.builders.live_manager import ANN, LiveManager, play
 
 NAS = Repository(location="/mnt/nas", password="s3cret")
 MOUNTS = (Mount(type=MountType.VOLUME, source="shop_data", target="/data"),)

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 
 import msgspec
+
 from stackd.api.agent.volumes import MAKES_BACKUPS, BackUp, BackupMade, Tidy, VolumeReport, VolumeRequest
 from stackd.api.control.backups import ADD_BACKUP_TARGET, AddTargetRequest
 from stackd.backup.repository import Repository
@@ -27,8 +28,7 @@ from stackd.spec.stack import (
     StackSpec,
     TaskSpec,
 )
-
-from control_builders import ANN, LiveManager, play
+from tests.support.builders.live_manager import ANN, LiveManager, play
 
 MAKING_SECONDS = 600
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from msgspec.structs import replace
+
 from stackd.api.agent.volumes import MAKES_BACKUPS
 from stackd.base.time import DAY, HOUR, MINUTE, Instant
 from stackd.engine.state.status import Volume, VolumeBackup
@@ -10,8 +11,7 @@ from stackd.engine.state.values import BackupTarget
 from stackd.manager.views.backups import backup_problems
 from stackd.manager.volumes.backup_policy import backup_warnings, due_at, scheduled
 from stackd.spec.stack import BackupSettings, ContainerSpec, Mount, MountType
-
-from engine_builders import NO_WAIT, TaskSpec, ToyCluster, settings
+from tests.support.builders.engine import NO_WAIT, TaskSpec, ToyCluster, settings
 
 AT_THREE = BackupSettings(schedule="0 3 * * *", to="nas")
 MONDAY = 20_000 * DAY

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from msgspec.structs import replace
+
 from stackd.api.agent.volumes import MAKES_BACKUPS
 from stackd.base.levels import FEATURE_LEVEL
 from stackd.base.time import MINUTE, SECOND, Instant
@@ -10,8 +11,7 @@ from stackd.engine.admit.inputs import RaiseLevel
 from stackd.engine.state.status import VolumeBackup
 from stackd.manager.volumes.auto_restore import lost, refuge
 from stackd.spec.stack import ContainerSpec, Mount, MountType, Placement, WhenLost
-
-from engine_builders import NO_WAIT, TaskSpec, ToyCluster, settings
+from tests.support.builders.engine import NO_WAIT, TaskSpec, ToyCluster, settings
 
 
 def a_cluster(when_lost: WhenLost = WhenLost.RESTORE, *, backed_up: bool = True) -> ToyCluster:

@@ -5,6 +5,7 @@ from __future__ import annotations
 from ipaddress import IPv4Address, IPv4Network
 
 import pytest
+
 from stackd.base.errors import Retry, TaskFault
 from stackd.net.bridge.ipam import choose_address, choose_subnet, gateway, hardware_address
 

@@ -8,10 +8,10 @@ import dns.flags
 import dns.message
 import dns.rcode
 import pytest
+
 from stackd.net.dns.resolver import answer
 from stackd.net.dns.table import NetworkTable, TaskView
-
-from dns_builders import AAAA, ANY, PTR, SRV, TXT, A, a_member, a_network, a_question, a_service, a_table
+from tests.support.builders.dns import AAAA, ANY, PTR, SRV, TXT, A, a_member, a_network, a_question, a_service, a_table
 
 WEB = a_service("shop", "web", "10.0.0.2", "10.0.0.3", v4="10.0.0.9")
 DB = a_service("shop", "db", "10.0.1.2", "10.0.1.3", "10.0.1.4", aliases=("Postgres",))

@@ -11,12 +11,12 @@ from pathlib import Path
 import dns.message
 import dns.rcode
 import pytest
+
 import stackd
 from stackd.base.ids import NetworkId
 from stackd.net.dns.fallback import StandIn
 from stackd.net.dns.table_files import Notes
-
-from dns_builders import AAAA, A, a_question, a_service, a_table
+from tests.support.builders.dns import AAAA, A, a_question, a_service, a_table
 
 NETWORKS = {
     "front": (a_service("shop", "web", "10.0.0.2", "10.0.0.3", v4="10.0.0.9"), a_service("blog", "db", "10.0.0.4")),

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import pytest
+
 from stackd.base.ids import NetworkId, NodeId, ServiceId, TaskId
 from stackd.net.desired_state import Member, NetworkIntent, NetworkService
 from stackd.net.kernel.vxlan import Reach

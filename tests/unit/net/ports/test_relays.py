@@ -11,6 +11,7 @@ from collections.abc import Callable, Iterator
 from pathlib import Path
 
 import pytest
+
 from stackd.net.ports.relay_client import PortUnusable, Relays
 from stackd.net.ports.rules import PublishedPort
 

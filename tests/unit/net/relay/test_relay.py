@@ -12,6 +12,7 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 
 import pytest
+
 from stackd.net.relay import sockets
 from stackd.net.relay.datagrams import SILENT_SECONDS
 from stackd.net.relay.relay import Relay

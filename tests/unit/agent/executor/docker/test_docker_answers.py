@@ -10,8 +10,7 @@ from stackd.api.agent.task_request import AnswerHead, read_request
 from stackd.http.messages import Request, Response, Takeover
 from stackd.http.server import serve_unix
 from stackd.http.stream import Stream
-
-from opened_tasks import said
+from tests.support.contracts.task_access_contract import said
 
 STAT = {"X-Docker-Container-Path-Stat": "e30="}
 

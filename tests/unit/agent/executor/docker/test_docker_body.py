@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import Any
 
 import pytest
+
 from stackd.agent.executor.base import TaskContext
 from stackd.agent.executor.docker.engine.container_config import Joined, check_supported, create_body
 from stackd.agent.executor.docker.network.bridges import joined, network_body
@@ -23,8 +24,7 @@ from stackd.spec.stack import (
     Port,
     Ulimit,
 )
-
-from docker_builders import a_context
+from tests.support.builders.docker import a_context
 
 OLD, NEW = (1, 41), (1, 50)
 

@@ -9,6 +9,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+
 from stackd.agent.executor.docker.engine.exec import EngineCommand
 from stackd.agent.executor.exec import Command
 from stackd.base.errors import TaskFault

@@ -9,6 +9,7 @@ import threading
 from pathlib import Path
 
 import pytest
+
 from stackd.agent.executor.base import TaskContext
 from stackd.agent.executor.docker.network.attachments import engine_side, with_addresses
 from stackd.agent.executor.docker.network.etc_files import hosts, wanted_servers
@@ -18,8 +19,7 @@ from stackd.base.ids import NetworkId, NodeId, ServiceId
 from stackd.engine.state.values import Attachment
 from stackd.net.desired_state import Member, NetworkIntent, NetworkService, NodeNetworks, Subnet
 from stackd.spec.stack import NetworkAttachment, NetworkSpec, Port
-
-from docker_builders import a_context
+from tests.support.builders.docker import a_context
 
 ENTER = "/.stackd/enter"
 IMAGE = {"Entrypoint": ["/entry"], "Cmd": ["serve"]}

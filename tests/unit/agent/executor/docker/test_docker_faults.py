@@ -6,6 +6,7 @@ import os
 import socket
 
 import pytest
+
 from stackd.agent.executor.docker.engine.client import EngineRefused
 from stackd.agent.executor.docker.engine.errors import faults
 from stackd.base.errors import TaskFault

@@ -7,14 +7,14 @@ import stat
 from pathlib import Path
 
 import pytest
+
 from stackd.agent.executor.base import TaskContext
 from stackd.agent.executor.docker.secret_files import TaskFiles, memory_directory
 from stackd.base.errors import Retry, TaskFault
 from stackd.base.ids import BlobDigest
 from stackd.engine.state.values import NodeDescription
 from stackd.spec.stack import FileRef
-
-from docker_builders import a_context
+from tests.support.builders.docker import a_context
 
 NODE = NodeDescription(hostname="host-1")
 

@@ -8,6 +8,7 @@ from collections.abc import Set
 from pathlib import Path
 
 import pytest
+
 from stackd.agent.executor.docker.engine import host_network as home
 from stackd.agent.executor.docker.engine.container_config import create_body, fronted
 from stackd.agent.executor.docker.engine.host_network import Home, home_of
@@ -16,8 +17,7 @@ from stackd.agent.executor.docker.network import shared_ports as front
 from stackd.agent.executor.docker.network.shared_ports import Front, Listening
 from stackd.agent.executor.network.listeners import UNDER_WAY_SECONDS
 from stackd.spec.stack import NetworkAttachment, Port, PublishMode, TaskSpec
-
-from docker_builders import a_context
+from tests.support.builders.docker import a_context
 
 WEB = Port(target=80, published=8080)
 ADMIN = Port(target=81, published=8081, mode=PublishMode.HOST)

@@ -8,6 +8,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+
 from stackd.agent.executor.docker import attached_containers as module
 from stackd.agent.executor.docker.attached_containers import Guests, why_not
 from stackd.agent.executor.docker.engine.container_config import TASK_LABEL

@@ -9,15 +9,15 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
+
 from stackd.agent.executor.docker import DockerExecutor
 from stackd.agent.executor.docker.engine.client import EngineRefused, ping
 from stackd.agent.executor.docker.registry_logins import EngineLogins
 from stackd.base.errors import TaskFault
 from stackd.images.logins import RegistryLogin
 from stackd.spec.stack import ContainerSpec
-
-from docker_builders import a_context
-from fake_engine import FakeEngine, fake_engine
+from tests.support.builders.docker import a_context
+from tests.support.fakes.docker_engine import FakeEngine, fake_engine
 
 IMAGE = "registry.example.org/shop:1"
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import pytest
+
 from stackd.agent.executor.docker.engine.log_frames import Chunks, Frame, frames_of, terminal_frames
 from stackd.agent.executor.docker.engine.logs import lines_of
 from stackd.agent.executor.monitor.log_file import LINE_BYTES

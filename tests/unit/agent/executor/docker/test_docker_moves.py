@@ -7,6 +7,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+
 from stackd.agent.executor.docker.adoption import swarm_migration as moves
 from stackd.agent.executor.docker.adoption.swarm_migration import Moves
 from stackd.agent.executor.docker.engine.events import ContainerWatch

@@ -6,11 +6,11 @@ import copy
 from typing import Any
 
 import pytest
+
 from stackd.agent.executor.docker.adoption.compare import differences
 from stackd.agent.executor.docker.engine.container_config import create_body
 from stackd.spec.stack import Healthcheck, Mount, MountType, Port, Resources
-
-from docker_builders import a_context
+from tests.support.builders.docker import a_context
 
 IMAGE = {"Id": "sha256:1", "Config": {"Env": ["PATH=/bin"], "Cmd": ["serve"], "Entrypoint": None, "Labels": {"by": "them"}}}
 

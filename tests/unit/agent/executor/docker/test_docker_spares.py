@@ -5,10 +5,10 @@ from __future__ import annotations
 from typing import Any
 
 import pytest
+
 from stackd.agent.executor.docker.prestart import is_probed_by_image, may_wait
 from stackd.spec.stack import Healthcheck, Mount, MountType, NetworkAttachment, Port
-
-from docker_builders import a_context
+from tests.support.builders.docker import a_context
 
 WEB = Port(target=80, published=8080)
 

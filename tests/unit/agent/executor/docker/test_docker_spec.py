@@ -5,12 +5,12 @@ from __future__ import annotations
 from typing import Any
 
 import pytest
+
 from stackd.agent.executor.docker.engine.container_config import FileMount, create_body
 from stackd.agent.executor.docker.engine.records import container_of, description_of, event_of, exit_of, instant_of
 from stackd.base.time import SECOND, Duration, Instant
 from stackd.spec.stack import Healthcheck, Mount, MountType, Port, Resources
-
-from docker_builders import IMAGE, a_context, with_id
+from tests.support.builders.docker import IMAGE, a_context, with_id
 
 LABELS = {
     "com.docker.stack.namespace": "shop",

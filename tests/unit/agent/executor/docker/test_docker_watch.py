@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 
 import pytest
+
 from stackd.agent.executor.docker.engine.events import ContainerWatch
 from stackd.agent.executor.docker.engine.records import ContainerEvent
 from stackd.base.time import Instant

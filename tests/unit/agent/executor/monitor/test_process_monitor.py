@@ -11,6 +11,7 @@ from collections.abc import Callable
 from pathlib import Path
 
 import pytest
+
 from stackd.agent.executor import monitor
 from stackd.agent.executor.monitor.dns_sockets import Names, receive_with
 from stackd.agent.executor.monitor.log_file import LogFile

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import pytest
+
 from stackd.agent.executor.network.listeners import awaited_ports
 
 

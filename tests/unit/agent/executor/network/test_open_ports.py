@@ -7,6 +7,7 @@ import socket
 from contextlib import ExitStack
 
 import pytest
+
 from stackd.agent.executor.network import listeners
 from stackd.net.kernel import sock_diag as listening
 

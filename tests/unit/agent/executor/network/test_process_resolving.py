@@ -6,13 +6,13 @@ from pathlib import Path
 
 import pytest
 from msgspec.structs import replace
+
 from stackd.agent.executor.network.dns import Resolving
 from stackd.agent.executor.task_dir import NetworkRecord, ResolverRecord, TaskRecord
 from stackd.base.ids import NetworkId, TaskId
 from stackd.engine.state.values import Attachment
 from stackd.net.dns.message import wire_name
-
-from dns_builders import a_network, a_service
+from tests.support.builders.dns import a_network, a_service
 
 
 class Node:

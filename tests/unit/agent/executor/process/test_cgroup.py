@@ -9,6 +9,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 import pytest
+
 from stackd.agent.executor.process import cgroups as cgroup
 from stackd.agent.executor.process.cgroups import Groups, detect
 from stackd.spec.stack import Resources

@@ -13,13 +13,13 @@ from collections.abc import AsyncIterator, Sequence
 from pathlib import Path
 
 import pytest
+
 from stackd.agent.executor.process.container_api import Subject, answer_of
 from stackd.agent.executor.process.stats import processes_of, usage_of
 from stackd.api.agent.messages import LogLine
 from stackd.api.agent.task_request import AnswerHead, read_request
 from stackd.base.time import Instant
-
-from opened_tasks import said
+from tests.support.contracts.task_access_contract import said
 
 
 async def logs(*, follow: bool, tail: int, since: Instant) -> AsyncIterator[Sequence[LogLine]]:

@@ -6,6 +6,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+
 from stackd.agent.executor.process.plan import masked_paths as privacy
 from stackd.agent.executor.process.plan.masked_paths import Homes
 from stackd.spec.stack import ContainerSpec, Healthcheck

@@ -8,6 +8,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+
 from stackd.agent.executor.monitor.plan import RightsPlan
 from stackd.agent.executor.network.hosts_files import Member, Neighbours, host_resolver, own_hosts, own_resolver, resolver
 from stackd.agent.executor.process.plan.privileges import (

@@ -9,6 +9,7 @@ from dataclasses import replace
 from pathlib import Path
 
 import pytest
+
 from stackd.agent.executor.base import TaskContext
 from stackd.agent.executor.monitor.plan import Plan, encode_plan
 from stackd.agent.executor.process.host import ProcessHost
@@ -18,8 +19,7 @@ from stackd.base.errors import TaskFault
 from stackd.base.ids import BlobDigest
 from stackd.engine.state.values import NodeDescription
 from stackd.spec.stack import FileRef, Healthcheck, Mount, MountType, Port
-
-from process_host import a_task
+from tests.support.hosts.process_host import a_task
 
 PLACE = Place(
     directory=Path("/state/tasks/t"),

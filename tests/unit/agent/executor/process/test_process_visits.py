@@ -9,6 +9,7 @@ from types import SimpleNamespace
 from typing import Any
 
 import pytest
+
 from stackd.agent.executor.exec import Command, CommandFailed
 from stackd.agent.executor.process.controller import ProcessController
 from stackd.agent.executor.process.exec import _reader

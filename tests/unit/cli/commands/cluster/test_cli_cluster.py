@@ -10,6 +10,7 @@ from pathlib import Path
 
 import msgspec
 import pytest
+
 from stackd.api.cluster import (
     CLUSTER_INFO,
     ROTATE_TOKEN,
@@ -34,9 +35,8 @@ from stackd.api.views import UserView
 from stackd.base.errors import Refused, Unavailable
 from stackd.cli.wait import poll as settling
 from stackd.engine.state.values import UserRole
-
-from cli_control import a_cluster, a_local_node, a_node, a_rotation
-from cli_runner import Stackd
+from tests.support.fakes.cli_runner import Stackd
+from tests.support.fakes.control_service import a_cluster, a_local_node, a_node, a_rotation
 
 JOIN = "stackd cluster join --token STKN-1-worker 10.0.0.1:2377"
 

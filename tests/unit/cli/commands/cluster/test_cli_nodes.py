@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 
 import pytest
+
 from stackd.api.cluster import UPDATE_NODE, RemoveNodeRequest, UpdateNodeRequest
 from stackd.api.control.service import NODES, TASKS, VERSION, ListRequest
 from stackd.api.node import LOCAL_NODE
@@ -12,9 +13,8 @@ from stackd.api.rpc.method import Empty
 from stackd.base.errors import Refused, Unavailable
 from stackd.cli.wait import poll as settling
 from stackd.engine.state.values import Availability, Role
-
-from cli_control import a_local_node, a_node, a_task
-from cli_runner import Stackd
+from tests.support.fakes.cli_runner import Stackd
+from tests.support.fakes.control_service import a_local_node, a_node, a_task
 
 EAST = a_node()
 WEST = a_node(id="w" * 25, hostname="west", self_=False, role="worker", manager_status="", certificate_role="worker", tasks=0)

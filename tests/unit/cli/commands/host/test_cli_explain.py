@@ -6,7 +6,7 @@ import json
 
 import pytest
 
-from cli_runner import Stackd
+from tests.support.fakes.cli_runner import Stackd
 
 
 @pytest.mark.parametrize("typed", ["spec.port.bad", "error[spec.port.bad]:", "spec.port.bad:"])

@@ -5,12 +5,12 @@ from __future__ import annotations
 from pathlib import Path
 
 import pytest
+
 from stackd.api.control.service import VERSION, VersionResponse
 from stackd.api.rpc.method import Empty
 from stackd.cli.commands.host import service_unit as serviceunit
 from stackd.cli.commands.host import unit_file as unitfile
-
-from cli_runner import Stackd
+from tests.support.fakes.cli_runner import Stackd
 
 SHIPPED = Path(__file__).parents[5] / "packaging" / "stackd.service"
 

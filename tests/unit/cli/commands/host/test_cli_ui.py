@@ -5,8 +5,7 @@ from __future__ import annotations
 import json
 
 from stackd.api.node import INVITE, Invitation, InviteRequest
-
-from cli_runner import Stackd
+from tests.support.fakes.cli_runner import Stackd
 
 URL = "https://stackd.example.com/#c0de"
 

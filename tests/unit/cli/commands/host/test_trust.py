@@ -5,6 +5,7 @@ from __future__ import annotations
 from pathlib import Path
 
 import pytest
+
 from stackd.base.errors import StackdError
 from stackd.cli.commands.host.trust_store import TrustStore, find_store
 

@@ -8,6 +8,7 @@ from pathlib import Path
 
 import msgspec
 import pytest
+
 from stackd.api.content import SEND_CONTENT, ContentArrived, SendContentRequest
 from stackd.api.control.images import PUSH_IMAGES, PushedImages, PushedImageView, PushImagesRequest
 from stackd.api.local_images import (
@@ -23,8 +24,7 @@ from stackd.api.local_images import (
     PruneImagesRequest,
     RemoveImageRequest,
 )
-
-from cli_runner import Stackd
+from tests.support.fakes.cli_runner import Stackd
 
 WEB = ImageView(
     name="shop/web:1.4",

@@ -6,11 +6,11 @@ import io
 from pathlib import Path
 
 import pytest
+
 from stackd.api.control.registries import LOG_IN, LOG_OUT, REGISTRIES, LoginRequest, LogoutRequest, Registries, RegistryView
 from stackd.api.rpc.method import Empty
 from stackd.images.logins import RegistryLogin
-
-from cli_runner import Stackd
+from tests.support.fakes.cli_runner import Stackd
 
 SHOP = RegistryView(name="shop.test:5000", user="ann", credentials=("password",), changed_at="2026-05-01T11:55:00.000Z")
 

@@ -15,9 +15,8 @@ from stackd.api.control.service import (
     Services,
 )
 from stackd.spec.stack import ExternalKind, NetworkSpec, Pool
-
-from cli_control import a_cluster, a_config, a_network, a_secret, a_service, some_settings
-from cli_runner import Stackd
+from tests.support.fakes.cli_runner import Stackd
+from tests.support.fakes.control_service import a_cluster, a_config, a_network, a_secret, a_service, some_settings
 
 
 def test_networks_are_listed_with_their_subnets_and_services(stackd: Stackd) -> None:

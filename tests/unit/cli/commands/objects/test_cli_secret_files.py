@@ -8,13 +8,13 @@ import stat
 from pathlib import Path
 
 import pytest
+
 from stackd.api.control.service import ADD_FILE_KEY, FILE_KEYS, OPEN_FILE_KEY, AddFileKeyRequest, FileKeys, OpenedFileKey
 from stackd.api.views import FileKeyView
 from stackd.base.errors import Unavailable
 from stackd.security import age
 from stackd.security.sops.file import EncryptedFile
-
-from cli_runner import Stackd
+from tests.support.fakes.cli_runner import Stackd
 
 CLUSTER, MINE = age.new_identity(), age.new_identity()
 PLAIN = "db:\n  password: hunter2  # of the shop\n  port: 5432\n"

@@ -3,10 +3,10 @@
 from __future__ import annotations
 
 import pytest
-from stackd.api.control.service import ListRequest, NameRequest, PauseRequest, ScaleRequest, UpdateRequest
 
-from cli_control import a_rollout, a_service
-from cli_runner import Stackd
+from stackd.api.control.service import ListRequest, NameRequest, PauseRequest, ScaleRequest, UpdateRequest
+from tests.support.fakes.cli_runner import Stackd
+from tests.support.fakes.control_service import a_rollout, a_service
 
 
 @pytest.fixture

@@ -6,12 +6,12 @@ from typing import Any
 
 import msgspec
 import pytest
+
 from stackd.api.control.docker_api import READ_DOCKER, WRITE_DOCKER, DockerAnswer, DockerRequest
 from stackd.api.control.service import ApplyRequest, ApplyResponse
 from stackd.cli.commands.services.option_table import applied
-
-from cli_control import a_service
-from cli_runner import Stackd
+from tests.support.fakes.cli_runner import Stackd
+from tests.support.fakes.control_service import a_service
 
 SPEC: dict[str, Any] = {
     "Name": "web",

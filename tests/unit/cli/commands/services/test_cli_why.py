@@ -5,9 +5,8 @@ from __future__ import annotations
 import json
 
 from stackd.api.control.why import WHY, NodeVerdictView, StepView, WaitingView, WhyView
-
-from cli_control import a_problem
-from cli_runner import Stackd
+from tests.support.fakes.cli_runner import Stackd
+from tests.support.fakes.control_service import a_problem
 
 FOUND = WhyView(
     name="shop_web",

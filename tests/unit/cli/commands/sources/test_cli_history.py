@@ -6,9 +6,8 @@ import json
 
 from stackd.api.control.revisions import EvidenceView
 from stackd.api.control.service import HISTORY, HistoryRequest
-
-from cli_control import a_revision
-from cli_runner import Stackd
+from tests.support.fakes.cli_runner import Stackd
+from tests.support.fakes.control_service import a_revision
 
 
 def test_history_is_a_table_of_what_was_deployed_and_what_came_of_it(stackd: Stackd) -> None:

@@ -6,9 +6,8 @@ import json
 from collections.abc import Sequence
 
 from stackd.api.control.revisions import DIFF, GO_BACK, DiffRequest, DiffView, GoBackRequest, GoneBack
-
-from cli_control import a_revision, a_service
-from cli_runner import Stackd
+from tests.support.fakes.cli_runner import Stackd
+from tests.support.fakes.control_service import a_revision, a_service
 
 NEWER = "3f2a91c0aa7b4c5d6e7f"
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 from pathlib import Path
 
 import msgspec
+
 from stackd.api.control.service import SYNC, ListRequest, SyncRequest
 from stackd.api.control.sources import (
     APPROVE_SOURCE,
@@ -26,9 +27,8 @@ from stackd.api.views import SuspensionView, WaitView
 from stackd.base.errors import StackdError
 from stackd.base.time import HOUR
 from stackd.gitops.credentials import NO_CREDENTIALS, Credentials
-
-from cli_control import a_local_node, a_service, a_source, a_status
-from cli_runner import Stackd
+from tests.support.fakes.cli_runner import Stackd
+from tests.support.fakes.control_service import a_local_node, a_service, a_source, a_status
 
 SUSPENDED = SuspensionView(
     reason="moving", principal="local-user:ann", at="2026-05-01T11:55:00.000Z", until="2026-05-01T14:00:00.000Z"

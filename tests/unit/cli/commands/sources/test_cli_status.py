@@ -8,14 +8,14 @@ from datetime import UTC, datetime
 
 import msgspec
 import pytest
+
 from stackd.api.control.service import LOGS, EventsRequest, LogsRequest, SyncRequest
 from stackd.api.views import EventView, HoldView, LogLineView, WarningView
 from stackd.base.errors import Unavailable
 from stackd.base.time import MILLISECOND, MINUTE, SECOND
 from stackd.cli.core import reconnect as lasting
-
-from cli_control import a_problem, a_revision, a_service, a_source, a_stack, a_status
-from cli_runner import NOW, Stackd
+from tests.support.fakes.cli_runner import NOW, Stackd
+from tests.support.fakes.control_service import a_problem, a_revision, a_service, a_source, a_stack, a_status
 
 EVENT = EventView(
     seq=9,

@@ -7,12 +7,21 @@ import json
 from pathlib import Path
 
 import pytest
+
 from stackd.api.control.service import ApplyRequest, ApplyResponse
 from stackd.api.views import ViolationView
 from stackd.base.errors import Refused
-
-from cli_control import a_plan, a_revision, a_rollout, a_service, a_service_plan, a_stack, a_status, an_event
-from cli_runner import Stackd
+from tests.support.fakes.cli_runner import Stackd
+from tests.support.fakes.control_service import (
+    a_plan,
+    a_revision,
+    a_rollout,
+    a_service,
+    a_service_plan,
+    a_stack,
+    a_status,
+    an_event,
+)
 
 SHOP = "name: shop\nservices:\n  web:\n    image: nginx:1.25\n"
 

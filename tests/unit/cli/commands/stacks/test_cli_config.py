@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from cli_runner import Stackd
+from tests.support.fakes.cli_runner import Stackd
 
 FILE = """\
 services:

@@ -11,9 +11,9 @@ import urllib.request
 from pathlib import Path
 
 import pytest
-from stackd.spec.schema import schema_text
 
-from cli_runner import Stackd
+from stackd.spec.schema import schema_text
+from tests.support.fakes.cli_runner import Stackd
 
 
 @pytest.fixture

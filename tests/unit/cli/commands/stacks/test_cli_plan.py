@@ -6,12 +6,12 @@ import json
 from pathlib import Path
 
 import pytest
+
 from stackd.api.control.service import PlanRequest
 from stackd.api.control.sources import SOURCES, SourcesView
 from stackd.api.views import ChangeView, PlanStepView, PlanView
-
-from cli_control import a_plan, a_service_plan, a_source
-from cli_runner import Stackd
+from tests.support.fakes.cli_runner import Stackd
+from tests.support.fakes.control_service import a_plan, a_service_plan, a_source
 
 SHOP = """\
 name: shop

@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from cli_runner import Stackd
+from tests.support.fakes.cli_runner import Stackd
 
 GOOD = "services:\n  web:\n    image: nginx:1.25\n"
 BAD = "services:\n  web:\n    image: nginx:1.25\n    deploy:\n      replcas: 3\n"

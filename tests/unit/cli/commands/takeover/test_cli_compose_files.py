@@ -5,6 +5,7 @@ from __future__ import annotations
 from pathlib import Path
 
 import pytest
+
 from stackd.cli.commands.takeover.compose_file import own_file
 from stackd.takeover.answers import understood
 from stackd.takeover.compose import project_of

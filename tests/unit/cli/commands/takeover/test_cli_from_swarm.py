@@ -6,6 +6,7 @@ from typing import Any
 
 import pytest
 from msgspec.structs import replace
+
 from stackd.api.control.service import TASKS, Tasks
 from stackd.api.control.swarm_migration import SWARM, SwarmRequest, SwarmServiceView, SwarmTaskView, SwarmView, SwarmViews
 from stackd.base.errors import Refused
@@ -14,8 +15,7 @@ from stackd.cli.stack_files import StackFile
 from stackd.spec.files import DictFiles
 from stackd.spec.load import load_stack
 from stackd.spec.surroundings import Surroundings
-
-from cli_control import MemoryDaemon
+from tests.support.fakes.control_service import MemoryDaemon
 
 FILE = """
 services:

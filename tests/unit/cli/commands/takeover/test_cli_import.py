@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from cli_runner import Stackd
+from tests.support.fakes.cli_runner import Stackd
 
 
 @pytest.fixture

@@ -4,8 +4,7 @@ from __future__ import annotations
 
 from stackd.api.node import ContainerView
 from stackd.cli.commands.takeover.from_compose import in_place_lines, replaced
-
-from cli_runner import NOW
+from tests.support.fakes.cli_runner import NOW
 
 
 def a_container(

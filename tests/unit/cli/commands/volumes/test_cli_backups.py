@@ -7,6 +7,7 @@ import json
 from pathlib import Path
 
 import pytest
+
 from stackd.api.control.backups import (
     ADD_BACKUP_TARGET,
     BACK_UP_VOLUME,
@@ -27,8 +28,7 @@ from stackd.api.control.backups import (
 )
 from stackd.api.views import BackupView
 from stackd.backup.repository import Repository
-
-from cli_runner import Stackd
+from tests.support.fakes.cli_runner import Stackd
 
 AT = "2026-05-01T11:55:00.000Z"
 NAS = BackupTargetView(name="nas", location="/mnt/nas", credentials=("password",), changed_at=AT)

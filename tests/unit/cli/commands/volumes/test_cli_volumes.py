@@ -6,9 +6,8 @@ import json
 
 from stackd.api.control.service import ReleaseVolumeRequest, RemoveVolumeRequest
 from stackd.api.views import VolumeView
-
-from cli_control import a_node
-from cli_runner import Stackd
+from tests.support.fakes.cli_runner import Stackd
+from tests.support.fakes.control_service import a_node
 
 
 def a_copy(node: str = "east", **fields: object) -> VolumeView:

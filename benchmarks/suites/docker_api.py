@@ -1,0 +1,188 @@
+"""Docker's API of a manager beside that of a real Swarm manager on the same engine, and what the way through stackd costs.
+
+The same client makes the same calls on both sides: services of no replicas, so that no engine is measured. Then a file comes
+out of a container through stackd's socket and through the engine's own, in turns; and commands run in tasks here and on other
+nodes, until their first byte. Needs root, dockerd and a static busybox; three minutes.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import json
+import socket
+import statistics
+import sys
+import tempfile
+import time
+from collections.abc import Callable, Iterator, Sequence
+from pathlib import Path
+from typing import Any
+
+from docker import APIClient
+from docker.types import ContainerSpec, Placement, ServiceMode, TaskTemplate
+
+from benchmarks.support.cluster_testbed import wait
+from benchmarks.support.figures import figure, ratio
+from tests.support.hosts.cluster import Cluster
+from tests.support.hosts.dockerd import PrivateDockerd, private_dockerd
+from tests.support.hosts.namespaces import Network, network_of_hosts
+from tests.support.images.rootfs import busybox_archive
+
+CREATED, LISTED = 300, 400
+LISTS = 15
+COPIES, COPIED_MIB = 7, 256
+COMMANDS = 15
+IMAGE = "bench:1"
+SLEEP = ["/bin/sh", "-c", "trap 'exit 0' TERM; sleep 1000000 & wait"]
+_SECONDS = 60.0
+
+
+class Services:
+    """Calls about services, of whoever answers them."""
+
+    def __init__(self, address: str) -> None:
+        self.client = APIClient(base_url=address, version="1.41", timeout=_SECONDS)
+
+    def create(self, name: str, replicas: int = 0, constraints: Sequence[str] = ()) -> None:
+        task = TaskTemplate(ContainerSpec(IMAGE, command=SLEEP), placement=Placement(constraints=list(constraints)))
+        self.client.create_service(task, name=name, mode=ServiceMode("replicated", replicas))
+
+    def create_many(self) -> float:
+        """Seconds for `CREATED`; there are `LISTED` then."""
+        for number in range(LISTED - CREATED):
+            self.create(f"before{number}")
+        return seconds(lambda: [self.create(f"many{number}") for number in range(CREATED)])
+
+    def list(self) -> float:
+        """As `docker service ls` does."""
+
+        def once() -> None:
+            assert len(self.client.services(status=True)) == LISTED
+
+        return statistics.median(seconds(once) for _ in range(LISTS))
+
+    def remove_all(self) -> None:
+        for service in self.client.services():
+            self.client.remove_service(service["ID"])
+
+
+def seconds(action: Callable[[], object]) -> float:
+    began = time.monotonic()
+    action()
+    return time.monotonic() - began
+
+
+def measure_calls(address: str) -> dict[str, float]:
+    services = Services(address)
+    found = {f"create_{CREATED}_services": services.create_many(), f"service_ls_{LISTED}": services.list()}
+    services.remove_all()
+    return found
+
+
+@contextlib.contextmanager
+def asked(place: Path, method: str, target: str, body: object = None, version: str = "1.0") -> Iterator[socket.socket]:
+    """A connection that has been sent a request."""
+    content = b"" if body is None else json.dumps(body).encode()
+    upgrade = "Connection: Upgrade\r\nUpgrade: tcp\r\n" if version == "1.1" else ""
+    head = f"{method} /v1.41{target} HTTP/{version}\r\nHost: x\r\n{upgrade}Content-Type: application/json\r\n"
+    with socket.socket(socket.AF_UNIX) as connection:
+        connection.settimeout(_SECONDS)
+        connection.connect(str(place))
+        connection.sendall(f"{head}Content-Length: {len(content)}\r\n\r\n".encode() + content)
+        yield connection
+
+
+def copied_mib_per_s(place: Path, container: str) -> float:
+    """How fast a file comes out of a container."""
+    buffer, size, began = bytearray(1 << 20), 0, time.monotonic()
+    with asked(place, "GET", f"/containers/{container}/archive?path=/file") as connection:
+        while received := connection.recv_into(buffer):
+            size += received
+    assert size > COPIED_MIB << 20, bytes(buffer[:size])
+    return (size >> 20) / (time.monotonic() - began)
+
+
+def first_byte_ms(place: Path, container: str) -> float:
+    """From the wish for a command until it says something."""
+    began = time.monotonic()
+    wanted = {"AttachStdout": True, "AttachStderr": True, "Cmd": ["echo", "x"]}
+    with asked(place, "POST", f"/containers/{container}/exec", wanted) as connection, connection.makefile("rb") as answer:
+        made: Any = json.loads(answer.read().partition(b"\r\n\r\n")[2])
+    started = {"Detach": False, "Tty": False}
+    with asked(place, "POST", f"/exec/{made['Id']}/start", started, "1.1") as connection, connection.makefile("rb") as answer:
+        while answer.readline() != b"\r\n":
+            pass
+        frame = answer.read(10)
+        assert frame[8:] == b"x\n", frame + answer.read(1000)
+    return 1000 * (time.monotonic() - began)
+
+
+def in_turns(measure: Callable[[Path, str], float], rounds: int, *sides: tuple[Path, str]) -> list[float]:
+    """The median of each side."""
+    found = [[measure(*side) for side in sides] for _ in range(rounds)]
+    return [statistics.median(values) for values in zip(*found, strict=True)]
+
+
+def measure_ways(cluster: Cluster, engine: PrivateDockerd) -> None:
+    """Through stackd, and past it."""
+    ours, own = cluster[0].data / "docker.sock", engine.socket
+    services = Services(f"unix://{ours}")
+    names = []
+    for node in cluster.nodes:
+        services.create(f"on-{node.name}", 1, [f"node.hostname=={node.name}"])
+        wait(lambda node=node: _running(services, f"on-{node.name}"))  # type: ignore[misc]
+        names.append(f"on-{node.name}.1.{_running(services, f'on-{node.name}')}")
+    here, elsewhere, process = names
+    engine.docker("exec", here, "dd", "if=/dev/zero", "of=/file", "bs=1M", f"count={COPIED_MIB}")
+    through, past = in_turns(copied_mib_per_s, COPIES, (ours, here), (own, here))
+    ratio("pass_through_throughput_ratio", through, past, unit_of_both="MiB/s")
+    on_own, on_other, in_process = in_turns(first_byte_ms, COMMANDS, (own, here), (ours, elsewhere), (ours, process))
+    figure("exec_first_byte_other_node_ms", on_other - on_own, "ms", other_node=on_other, own_engine=on_own)
+    figure("exec_first_byte_process_ms", in_process - on_own, "ms", other_node=in_process, own_engine=on_own)
+
+
+def _running(services: Services, name: str) -> str:
+    """The task of a service, once it runs."""
+    tasks = services.client.tasks(filters={"service": name, "desired-state": "running"})
+    return next((str(task["ID"]) for task in tasks if task["Status"]["State"] == "running"), "")
+
+
+@contextlib.contextmanager
+def engines(network: Network) -> Iterator[list[PrivateDockerd]]:
+    """On all hosts but the last."""
+    with contextlib.ExitStack() as stack:
+        found = []
+        for host in network.hosts[:-1]:
+            engine = stack.enter_context(private_dockerd(namespace=host.namespace, hostname=f"node{host.number + 1}"))
+            engine.import_image(IMAGE, busybox_archive())
+            found.append(engine)
+        yield found
+
+
+def main(arguments: Sequence[str] = ()) -> int:
+    with contextlib.ExitStack() as stack:
+        place = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="stackd-bench-")))
+        network = stack.enter_context(network_of_hosts(3))
+        first, second = stack.enter_context(engines(network))
+        address = network.hosts[0].address
+        swarm = APIClient(base_url=first.url, timeout=_SECONDS)
+        swarm.init_swarm(advertise_addr=address, listen_addr=address)
+        peer = measure_calls(first.url)
+        swarm.leave_swarm(force=True)
+
+        first.docker("save", "-o", str(place / "image.tar"), IMAGE)
+        cluster = Cluster(place, network, [first, second, None])
+        stack.callback(cluster.close)
+        cluster.start()
+        cluster.form(managers=1)
+        loaded = cluster[2].cli("image", "load", place / "image.tar")
+        assert loaded.code == 0, loaded.err
+        ours = measure_calls(f"unix://{cluster[0].data}/docker.sock")
+        for name, value in ours.items():
+            ratio(f"{name}_over_swarm", value, peer[name])
+        measure_ways(cluster, first)
+    return 0
+
+
+if __name__ == "__main__":
+    sys.exit(main(sys.argv[1:]))

@@ -1,0 +1,189 @@
+"""`make bench NAME=entry`: host names on two entry nodes; needs root, nftables and haproxy, and takes three minutes.
+
+requests_failed             of 20,000 through both entry nodes while the service is updated, start-first and stop-first; half
+                            of them POST, half on new connections, and the server dies at once when it is told to stop
+change_in_force_ms          from the moment in which an entry node hears that a name has other tasks until all requests follow,
+                            the median on the slower of both nodes
+change_everywhere_ms        from the moment in which a change is stored until all nodes have confirmed it, networks included
+requests_per_s_over_direct  through an entry node, over the same clients at the task's own port
+proxy_mb                    memory of one proxy that serves one name (PSS)
+names_1000_apply_s          from `stackd apply` of 1,000 more names until both nodes have https for the last one
+
+Network namespaces stand for hosts.
+"""
+
+from __future__ import annotations
+
+import argparse
+import json
+import re
+import statistics
+import subprocess
+import sys
+import tempfile
+import time
+from collections.abc import Sequence
+from pathlib import Path
+from typing import Any
+
+from benchmarks.support.figures import figure, ratio
+from stackd.agent.executor.network.proxy_namespace import PLACE
+from stackd.ingress.haproxy_runtime import Runtime
+from tests.support.clients import host_name_clients as name_clients
+from tests.support.hosts.cluster import Cluster, ClusterNode, cluster_of
+
+SERVER = """
+import asyncio, os, signal, sys
+async def serve(reader, writer):
+    try:
+        while head := await reader.readuntil(b"\\r\\n\\r\\n"):
+            if b"POST" in head[:4]:
+                await reader.readexactly(2)
+            await asyncio.sleep(float(sys.argv[1]))
+            writer.write(b"HTTP/1.1 200 OK\\r\\nContent-Length: 5\\r\\n\\r\\nhello")
+    except (asyncio.IncompleteReadError, OSError):
+        pass
+    writer.close()
+async def main():
+    asyncio.get_running_loop().add_signal_handler(signal.SIGTERM, lambda: os._exit(0))
+    await (await asyncio.start_server(serve, "", 8000, backlog=1024)).serve_forever()
+asyncio.run(main())
+"""
+
+UNTIL_HTTPS = """
+import socket, ssl, sys, time
+context = ssl._create_unverified_context()
+for address in sys.argv[2:]:
+    while True:
+        try:
+            context.wrap_socket(socket.create_connection((address, 443), 5), server_hostname=sys.argv[1]).close()
+            break
+        except OSError:
+            time.sleep(0.02)
+"""
+
+DIRECT = 8090
+NAMES = 1_000
+METRICS = "127.0.0.1:9323"
+DEADLINE_SECONDS = 60
+
+
+def stack(release: int, order: str = "start-first", seconds: float = 0.005, names: int = 0, *, opened: bool = False) -> str:
+    """`opened`: the tasks also have a port on the entry nodes, where they are then."""
+    more = "".join(f", h{number}.test:8000" for number in range(names))
+    return f"""
+name: shop
+services:
+  web:
+    image: host
+    command: [python3, -c, {json.dumps(SERVER)}, "{seconds}"]
+    environment: {{RELEASE: "{release}"}}
+    x-stackd: {{route: [{{host: plain.test, port: 8000, tls: off}}{more}]}}
+    ports: [{f"{{target: 8000, published: {DIRECT}, mode: host}}" if opened else ""}]
+    deploy:
+      replicas: 2
+      placement: {{constraints: [{"node.hostname != node3" if opened else "node.hostname != none"}]}}
+      restart_policy: {{delay: 0s}}
+      update_config: {{monitor: 100ms, order: {order}}}
+"""
+
+
+def apply(node: ClusterNode, text: str) -> None:
+    file = node.home / "shop.yaml"
+    file.write_text(text)
+    done = node.cli("apply", "-f", file)
+    if done.code:
+        raise RuntimeError(f"{done.err}{node.report()}")
+
+
+def clients(cluster: Cluster, place: str, requests: int, connections: int, way: str) -> subprocess.Popen[str]:
+    """They are on the third host, which is no entry node."""
+    words = (place, "plain.test", str(requests), str(connections), way)
+    command = [*cluster[2].host_of.enter, sys.executable, name_clients.__file__, *words]
+    return subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True)
+
+
+def result(load: subprocess.Popen[str]) -> dict[str, Any]:
+    found: dict[str, Any] = json.loads(load.communicate("\n", timeout=DEADLINE_SECONDS)[0])
+    return found
+
+
+def updates(cluster: Cluster, requests: int) -> int:
+    """How many requests failed."""
+    failed = 0
+    for order in ("start-first", "stop-first"):
+        places = ((f"{cluster[0].host_of.address}:80", "new"), (f"{cluster[1].host_of.address}:80", "kept"))
+        loads = [clients(cluster, place, 0, 8, way) for place, way in places]
+        began, release = time.monotonic(), 0
+        while time.monotonic() - began < requests / 1_000:
+            release += 1
+            apply(cluster[0], stack(release, order))
+        results = [result(load) for load in loads]
+        figures = {"answered": sum(one["answered"] for one in results), "updates": release}
+        wrong = sum(one["failed"] for one in results)
+        figure(
+            f"requests_failed_{order.replace('-', '_')}",
+            wrong,
+            "requests",
+            faults=json.dumps([one["faults"] for one in results]),
+            **figures,
+        )
+        failed += wrong
+    return failed
+
+
+def throughput(cluster: Cluster) -> None:
+    apply(cluster[0], stack(0, "stop-first", seconds=0, opened=True))
+    rates: dict[str, list[float]] = {"entry": [], "direct": []}
+    for _ in range(3):
+        for name, port in (("entry", 80), ("direct", DIRECT)):
+            found = result(clients(cluster, f"{cluster[0].host_of.address}:{port}", 8_000, 16, "kept"))
+            rates[name].append(found["answered"] / found["seconds"])
+    ratio("requests_per_s_over_direct", *(statistics.median(rates[name]) for name in ("entry", "direct")))
+
+
+def proxy_mb(node: ClusterNode) -> float:
+    folder = next(path.parent for path in PLACE.glob("*/owner") if path.read_text().startswith(str(node.data.resolve())))
+    said = Path("/proc", Runtime(folder).info()["Pid"], "smaps_rollup").read_text()
+    return int(re.search(r"^Pss: +(\d+)", said, re.MULTILINE)[1]) / 1024  # type: ignore[index]
+
+
+def median_ms(node: ClusterNode, what: str) -> float:
+    metrics = node.host_of.run("curl", "-s", f"http://{METRICS}/metrics")
+    return float(re.search(rf'{what}_seconds{{quantile="0.5"}} (\S+)', metrics)[1]) * 1_000  # type: ignore[index]
+
+
+def thousand_names(cluster: Cluster) -> None:
+    began = time.perf_counter()
+    apply(cluster[0], stack(0, "stop-first", seconds=0, names=NAMES, opened=True))
+    applied = time.perf_counter() - began
+    places = [node.host_of.address for node in cluster.nodes[:2]]
+    command = [*cluster[2].host_of.enter, sys.executable, "-c", UNTIL_HTTPS, f"h{NAMES - 1}.test", *places]
+    subprocess.run(command, check=True, timeout=DEADLINE_SECONDS)
+    figure("names_1000_apply_s", time.perf_counter() - began, "s", applied=applied)
+
+
+def main(arguments: Sequence[str]) -> int:
+    parser = argparse.ArgumentParser(prog="make bench NAME=entry", description=__doc__)
+    parser.add_argument(
+        "--requests", type=int, default=20_000, help="about how many, for each way of updating (default: %(default)s)"
+    )
+    wanted = parser.parse_args(arguments)
+    with tempfile.TemporaryDirectory(prefix="stackd-entry-") as home, cluster_of(3, home=Path(home), started=False) as cluster:
+        for node in cluster.nodes[:2]:
+            node.options = ("--metrics-addr", METRICS)
+        cluster.start()
+        cluster.form(1)
+        for node in cluster.nodes[:2]:
+            cluster[0].cli("node", "update", "--entry", "on", node.name)
+        apply(cluster[0], stack(0))
+        cluster.eventually(
+            lambda: not result(clients(cluster, f"{cluster[1].host_of.address}:80", 1, 1, "new"))["failed"], "served"
+        )
+        figure("proxy_mb", proxy_mb(cluster[0]), "MB")
+        failed = updates(cluster, wanted.requests)
+        figure("change_in_force_ms", max(median_ms(node, "names_apply") for node in cluster.nodes[:2]), "ms")
+        figure("change_everywhere_ms", median_ms(cluster[0], "networks_settle"), "ms")
+        throughput(cluster)
+        thousand_names(cluster)
+    return int(bool(failed))

@@ -1,0 +1,133 @@
+"""Networks of one node: `make bench NAME=network`; needs root. Prints JSON.
+
+attach_p50_ms      from a task's bare namespace to its interface with address, and the virtual addresses that it reaches
+attach_per_s       the same, one task after the other
+fan_out_100_ms     one service has changed: until 100 namespaces lead to its tasks as they are now
+cold_program_s     1,000 services of 10 tasks each, into one namespace
+vip_throughput_ratio, vip_connections_ratio
+                   bytes and connections per second through a virtual address, over those without it
+
+Namespaces stand for tasks, so no other part of a start is measured.
+"""
+
+from __future__ import annotations
+
+import argparse
+import json
+import statistics
+import subprocess
+import sys
+import tempfile
+import time
+from collections.abc import Iterator, Sequence
+from contextlib import ExitStack, contextmanager
+from ipaddress import IPv4Network
+from pathlib import Path
+
+from stackd.base.ids import NetworkId, NodeId, ServiceId, TaskId
+from stackd.engine.state.values import Attachment
+from stackd.net.desired_state import Member, NetworkIntent, NetworkService, NodeNetworks
+from stackd.net.overlay import reconciler as wiring
+from stackd.net.overlay.endpoint import Endpoint
+from stackd.net.overlay.isolation import Gate
+from stackd.net.overlay.load_balancer import Balance
+from stackd.net.overlay.plan import plugs_of
+from stackd.net.overlay.reconciler import Wiring
+
+FRONT = NetworkId("front")
+TASKS = 100
+OWN = IPv4Network("10.213.0.0/20")
+"""As the node's own network."""
+
+
+@contextmanager
+def namespace() -> Iterator[str]:
+    """The file of a new network namespace."""
+    with subprocess.Popen(("unshare", "--net", "sh", "-c", "echo; exec sleep 600"), stdout=subprocess.PIPE) as process:
+        assert process.stdout is not None
+        process.stdout.readline()
+        yield f"/proc/{process.pid}/ns/net"
+        process.kill()
+
+
+def address(number: int) -> str:
+    return f"10.9.{number // 250}.{number % 250 + 1}"
+
+
+def a_service(number: int, tasks: Sequence[int]) -> NetworkService:
+    members = tuple(Member(task_id=TaskId(f"t{one}"), node_id=NodeId("n"), slot=one, v4=address(one)) for one in tasks)
+    name = f"shop_{number}"
+    return NetworkService(id=ServiceId(name), name=name, stack="shop", v4=address(5_000 + number), members=members)
+
+
+def news(services: Sequence[NetworkService]) -> NodeNetworks:
+    return NodeNetworks(
+        generation=1, complete=True, networks=(NetworkIntent(id=FRONT, name="front", services=tuple(services)),)
+    )
+
+
+def attach(networks: Wiring, namespaces: Sequence[str]) -> list[float]:
+    """Seconds for each."""
+    took: list[float] = []
+    for number, file in enumerate(namespaces):
+        name = f"sdbench{number}"
+        plugs = plugs_of(name, [Attachment(network=FRONT, v4=f"{address(number)}/16")])
+        gate = Gate(str(OWN[number + 2]), OWN)
+        member = wiring.Member(TaskId(f"t{number}"), name, plugs, gate.address, lambda: True, gate=gate)
+        began = time.perf_counter()
+        networks.attach(member, file)
+        took.append(time.perf_counter() - began)
+    return took
+
+
+def through_virtual_address(server: str, client: str) -> tuple[list[float], list[float]]:
+    """Seconds for a connection, and bytes per second: directly to the first task, and through the address of its service. It is
+    alone there."""
+    program = (sys.executable, str(Path(__file__).parents[1] / "support" / "virtual_address_client.py"))
+    with subprocess.Popen(("nsenter", f"--net={server}", *program, address(0)), stdout=subprocess.PIPE) as serving:
+        assert serving.stdout is not None
+        serving.stdout.readline()
+        asked = ("nsenter", f"--net={client}", *program, address(0), address(5_000))
+        measured = json.loads(subprocess.run(asked, check=True, stdout=subprocess.PIPE).stdout)
+        serving.kill()
+    return measured["took"], measured["sent"]
+
+
+def measure() -> dict[str, float]:
+    with ExitStack() as stack:
+        directory = stack.enter_context(tempfile.TemporaryDirectory())
+        namespaces = [stack.enter_context(namespace()) for _ in range(TASKS)]
+        networks = Wiring(Path(directory))
+        networks.open([])
+        stack.callback(networks.close)
+        stack.callback(lambda: [networks.detach(TaskId(f"t{number}")) for number in range(TASKS)])
+        networks.heed(news([a_service(0, range(5))]))
+        attached = attach(networks, namespaces)
+        changes: list[float] = []
+        for number in range(5):
+            began = time.perf_counter()
+            networks.serve(TaskId(f"t{number}"), serves=True)
+            changes.append(time.perf_counter() - began)
+        cold = Endpoint(stack.enter_context(namespace()))
+        stack.callback(cold.close)
+        many: Balance = {address(5_000 + one): tuple(address(10 * one + two) for two in range(10)) for one in range(1_000)}
+        began = time.perf_counter()
+        cold.balance(many)
+        cold_seconds = time.perf_counter() - began
+        for number in range(1, 5):
+            networks.serve(TaskId(f"t{number}"), serves=False)
+        took, sent = through_virtual_address(namespaces[0], namespaces[TASKS - 1])
+        return {
+            "attach_p50_ms": round(statistics.median(attached) * 1e3, 2),
+            "attach_per_s": round(len(attached) / sum(attached)),
+            "fan_out_100_ms": round(statistics.median(changes) * 1e3, 1),
+            "cold_program_s": round(cold_seconds, 2),
+            "vip_throughput_ratio": round(sent[1] / sent[0], 3),
+            "vip_connections_ratio": round(took[0] / took[1], 3),
+        }
+
+
+def main(arguments: Sequence[str]) -> int:
+    argparse.ArgumentParser(prog="make bench NAME=network", description=__doc__).parse_args(arguments)
+    print(json.dumps(measure(), indent=2))
+    return 0

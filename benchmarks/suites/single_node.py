@@ -1,0 +1,352 @@
+"""One node against the engine's floor and against Docker Swarm on an engine of its own, in the same run.
+
+Twenty tasks of one image (by id), restart delay 0, monitor 1 ns, no ports, bridge network, on both sides. The floor is
+the same create and start calls by a bare client, four at a time; for updates, the calls that replace one container after
+the other. Needs root, dockerd and a static busybox.
+"""
+
+from __future__ import annotations
+
+import argparse
+import statistics
+import subprocess
+import sys
+import tempfile
+import threading
+import time
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import contextmanager
+from pathlib import Path
+
+import docker
+
+from benchmarks.peers.swarm import COMMAND, POLL_SECONDS, TASKS, measure_floor, measure_floor_roll, measure_swarm, prepare_image
+from benchmarks.support.figures import figure, ratio
+from stackd.api.control.service import APPLY, REMOVE_STACK, UPDATE, WATCH, ApplyRequest, ListRequest, NameRequest, UpdateRequest
+from stackd.api.transport.client import Client
+from stackd.api.views import ServiceView
+from stackd.spec.files import DictFiles
+from stackd.spec.load import load_stack
+from stackd.spec.surroundings import Surroundings
+from tests.support.hosts.dockerd import PrivateDockerd, private_dockerd, wait_until
+
+WAIT_SECONDS = 180.0
+IDLE_SECONDS = 20.0
+KILLS = 5
+STARTS = 9
+STACKD = (sys.executable, "-m", "stackd.cli")
+SERVICE = "bench_web"
+
+
+IN_THE_ENGINES_NETWORK = """networks:
+  default: {name: bridge, external: true}
+"""
+
+
+def stack_text(
+    image: str, name: str = "bench", replicas: int = TASKS, executor: str = "docker", networks: str = IN_THE_ENGINES_NETWORK
+) -> str:
+    """The stack under test: the same settings as the peer's service, which is in the engine's own network and in no other.
+    Without `networks` it is on one of its own."""
+    command = ", ".join(f'"{word}"' for word in COMMAND)
+    return f"""name: {name}
+x-stackd: {{executor: {executor}}}
+services:
+  web:
+    image: "{image}"
+    command: [{command}]
+    stop_grace_period: 2s
+    deploy:
+      replicas: {replicas}
+      restart_policy: {{condition: any, delay: 0s}}
+      update_config: {{parallelism: 1, delay: 0s, monitor: 1ns, order: stop-first}}
+{networks}"""
+
+
+class OurNode:
+    """A running `stackd up`, and a client of it. `executor` is what the service asks for, `how` are further options of `up`."""
+
+    def __init__(self, place: Path, image: str, executor: str, *how: str) -> None:
+        self.image = image
+        self.executor = executor
+        self.source = place / "stacks"
+        self.data_dir = place / "data"
+        self.source.mkdir(parents=True)
+        arguments = ("up", str(self.source), "--data-dir", str(self.data_dir), *how)
+        self.process = subprocess.Popen([*STACKD, *arguments], stderr=subprocess.DEVNULL, start_new_session=True)
+        wait_until((self.data_dir / "stackd.sock").exists, 30, "stackd did not start")
+        self.client = Client(f"unix://{self.data_dir}/stackd.sock", timeout_seconds=WAIT_SECONDS)
+
+    def close(self) -> None:
+        """End the daemon with all its tasks."""
+        self.client.close()
+        subprocess.run([*STACKD, "down", "--data-dir", str(self.data_dir)], timeout=120, check=False, capture_output=True)
+        self.process.terminate()
+        self.process.wait(30)
+
+    def apply(self, text: str) -> None:
+        loaded = load_stack(text.encode(), Surroundings("bench.yaml", None, DictFiles({}), {}))
+        self.client.call(APPLY, ApplyRequest(stacks=(loaded.spec,), files=("bench.yaml",)))
+
+    def until(self, condition: Callable[[ServiceView], bool]) -> None:
+        """Follow what the daemon pushes until the service fulfils `condition`."""
+        for services in self.client.stream(WATCH, ListRequest()):
+            if any(service.name == SERVICE and condition(service) for service in services.items):
+                return
+        raise RuntimeError("the daemon ended the connection")
+
+
+class EngineNode(OurNode):
+    """A node on one engine."""
+
+    def __init__(self, engine: PrivateDockerd, image: str, place: Path) -> None:
+        super().__init__(place, image, "docker", "--docker-host", engine.url)
+        self.engine = engine
+        self.docker = docker.APIClient(base_url=engine.url, timeout=120)
+
+    def containers(self) -> list[str]:
+        return [one["Id"] for one in self.docker.containers(all=True, filters={"label": f"stackd.service={SERVICE}"})]
+
+
+@contextmanager
+def our_node() -> Iterator[EngineNode]:
+    """A node on a private engine; both are gone afterwards."""
+    with private_dockerd() as engine, tempfile.TemporaryDirectory(prefix="stackd-bench-") as place:
+        node = EngineNode(engine, prepare_image(engine), Path(place))
+        try:
+            yield node
+        finally:
+            node.close()
+
+
+def save_image(archive: Path) -> None:
+    """The image that engines run, for a node that has none."""
+    with private_dockerd() as engine:
+        engine.docker("save", "-o", str(archive), prepare_image(engine))
+
+
+@contextmanager
+def node_without_engine(place: Path, archive: Path) -> Iterator[OurNode]:
+    """A node that runs images by itself."""
+    node = OurNode(place / "node", "bench:1", "container", "--executor", "process")
+    try:
+        host = f"unix://{node.data_dir}/stackd.sock"
+        subprocess.run([*STACKD, "image", "load", str(archive), "--name", node.image, "--host", host], check=True, timeout=60)
+        yield node
+    finally:
+        node.close()
+
+
+def look_until(condition: Callable[[], bool], failure: str) -> None:
+    """Ask the engine as often as it is asked on the peer's side: every look costs the engine time."""
+    deadline = time.monotonic() + WAIT_SECONDS
+    while not condition():
+        if time.monotonic() > deadline:
+            raise TimeoutError(failure)
+        time.sleep(POLL_SECONDS)
+
+
+def seconds(action: Callable[[], None]) -> float:
+    start = time.monotonic()
+    action()
+    return time.monotonic() - start
+
+
+def create(node: OurNode, networks: str = IN_THE_ENGINES_NETWORK) -> float:
+    def action() -> None:
+        node.apply(stack_text(node.image, executor=node.executor, networks=networks))
+        node.until(lambda service: service.running == TASKS)
+
+    return seconds(action)
+
+
+def roll(node: OurNode, parallelism: int, order: str) -> float:
+    def action() -> None:
+        request = UpdateRequest(name=SERVICE, force=True, parallelism=parallelism, order=order)
+        version = node.client.call(UPDATE, request).spec_version
+        node.until(lambda service: service.spec_version >= version and service.updated == service.running == TASKS)
+
+    return seconds(action)
+
+
+def kill_to_running(node: EngineNode) -> float:
+    def once() -> None:
+        victim = node.docker.containers(filters={"label": f"stackd.service={SERVICE}"})[0]["Id"]
+        node.docker.kill(victim)
+
+        def replaced() -> bool:
+            running = node.docker.containers(filters={"label": f"stackd.service={SERVICE}"})
+            return len(running) == TASKS and all(one["Id"] != victim for one in running)
+
+        look_until(replaced, "the killed task was not replaced")
+        node.until(lambda service: service.running == TASKS)
+
+    def settle_then_kill() -> float:
+        node.until(lambda service: service.converged)
+        return seconds(once)
+
+    return statistics.median(settle_then_kill() for _ in range(KILLS))
+
+
+def remove(node: EngineNode) -> float:
+    def action() -> None:
+        node.client.call(REMOVE_STACK, NameRequest(name="bench"))
+        look_until(lambda: not node.containers(), "containers are left")
+
+    return seconds(action)
+
+
+def save_to_create(node: EngineNode) -> float:
+    """From the moment the stack file is saved to the engine's word that the first container is created."""
+
+    def once(number: int) -> float:
+        created: list[float] = []
+        events = node.docker.events(decode=True, filters={"event": "create", "type": "container"})
+
+        def listen() -> None:
+            next(iter(events))
+            created.append(time.monotonic())
+
+        listener = threading.Thread(target=listen, daemon=True)
+        listener.start()
+        file = node.source / f"saved{number}.yaml"
+        start = time.monotonic()
+        file.write_text(stack_text(node.image, name=f"saved{number}", replicas=1))
+        listener.join(WAIT_SECONDS)
+        events.close()
+        return created[0] - start
+
+    return statistics.median(once(number) for number in range(KILLS))
+
+
+def process_times(pids: Sequence[int]) -> float:
+    """CPU seconds that the processes have used."""
+    ticks = 0
+    for pid in pids:
+        fields = Path(f"/proc/{pid}/stat").read_text().rsplit(")", 1)[1].split()
+        ticks += int(fields[11]) + int(fields[12])
+    return ticks / 100
+
+
+def family(pid: int) -> list[int]:
+    """A process and its descendants."""
+    children = Path(f"/proc/{pid}/task/{pid}/children").read_text().split()
+    return [pid, *(one for child in children for one in family(int(child)))]
+
+
+def pss_megabytes(pids: Sequence[int]) -> float:
+    total = 0
+    for pid in pids:
+        for line in Path(f"/proc/{pid}/smaps_rollup").read_text().splitlines():
+            if line.startswith("Pss:"):
+                total += int(line.split()[1])
+    return total / 1024
+
+
+def idle(node: OurNode) -> None:
+    """CPU and memory of the daemon with twenty tasks running and nothing happening."""
+    node.until(lambda service: service.converged)
+    pids = family(node.process.pid)
+    before = process_times(pids)
+    time.sleep(IDLE_SECONDS)
+    figure("idle_cpu_percent", 100 * (process_times(pids) - before) / IDLE_SECONDS, "%", tasks=TASKS)
+    figure("idle_pss_mb", pss_megabytes(pids), "MiB", tasks=TASKS)
+
+
+def idle_per_task(node: OurNode) -> None:
+    """Memory of all that runs besides the daemon, for each task."""
+    node.until(lambda service: service.converged)
+    figure("idle_mb_per_task", pss_megabytes(family(node.process.pid)[1:]) / TASKS, "MiB", tasks=TASKS)
+
+
+def commands(node: OurNode) -> None:
+    """Wall time of whole commands, the median of several."""
+    host = f"unix://{node.data_dir}/stackd.sock"
+
+    def wall(*arguments: str) -> float:
+        def action() -> None:
+            subprocess.run([Path(sys.executable).parent / "stackd", *arguments], check=True, capture_output=True, timeout=30)
+
+        return statistics.median(seconds(action) for _ in range(STARTS))
+
+    figure("version_s", wall("version"), "s")
+    figure("service_ls_s", wall("service", "ls", "--host", host), "s")
+
+
+def measure_peer(*, briefly: bool) -> dict[str, float]:
+    """The floor and Swarm, on an engine in a namespace of its own; `briefly`: what our own images are compared with."""
+    with private_dockerd(isolated=True) as engine:
+        image = prepare_image(engine)
+        floor = {**measure_floor(engine.url, image, parallel=(4,)), **measure_floor_roll(engine.url, image)}
+        return {**floor, **measure_swarm(engine.url, image, briefly=briefly)}
+
+
+def main(arguments: Sequence[str] = ()) -> int:
+    """Measure the peer, then us, and print a figure per line."""
+    parser = argparse.ArgumentParser(prog="single-node", description=__doc__)
+    parser.add_argument("--ours-only", action="store_true", help="skip the peer: print our seconds without ratios")
+    parser.add_argument("--images-only", action="store_true", help="measure us without an engine only")
+    parser.add_argument(
+        "--briefly", action="store_true", help="on an engine only, and there only to create and to update one by one"
+    )
+    options = parser.parse_args(arguments)
+    peer = {} if options.ours_only else measure_peer(briefly=options.images_only or options.briefly)
+
+    def compare(name: str, base: str, ours: float) -> None:
+        if peer:
+            ratio(name, ours, peer[base], base_is=base)
+        else:
+            figure(name.partition("_over_")[0], ours, "s")
+
+    if options.briefly:
+        briefly_on_engine(compare)
+        return 0
+    with tempfile.TemporaryDirectory(prefix="stackd-bench-") as place:
+        archive = Path(place) / "image.tar"
+        if not options.images_only:
+            on_engine(compare)
+        save_image(archive)
+        with node_without_engine(Path(place), archive) as node:
+            compare("images_create_20_over_floor", "floor_create_20_par4", create(node))
+            idle_per_task(node)
+            roll_over = "swarm_roll_20_par1_stop_first"
+            compare("images_roll_20_par1_stop_first_over_swarm", roll_over, roll(node, 1, "stop-first"))
+    return 0
+
+
+def on_engine(compare: Callable[[str, str, float], None]) -> None:
+    """The figures of a node with Docker."""
+    with our_node() as node:
+        compare("create_20_over_floor", "floor_create_20_par4", create(node))
+        idle(node)
+        commands(node)
+        roll_one_by_one(compare, node, "")
+        compare("roll_20_par4_stop_first_over_swarm", "swarm_roll_20_par4_stop_first", roll(node, 4, "stop-first"))
+        compare("roll_20_par1_start_first_over_swarm", "swarm_roll_20_par1_start_first", roll(node, 1, "start-first"))
+        compare("kill_to_running_over_swarm", "swarm_kill_to_running", kill_to_running(node))
+        compare("remove_20_over_swarm", "swarm_remove_20", remove(node))
+        figure("save_to_create", save_to_create(node), "s")
+    create_and_roll(compare, "networks_", "")
+
+
+def briefly_on_engine(compare: Callable[[str, str, float], None]) -> None:
+    """The first figures of the two kinds of networks."""
+    create_and_roll(compare, "", IN_THE_ENGINES_NETWORK)
+    create_and_roll(compare, "networks_", "")
+
+
+def create_and_roll(compare: Callable[[str, str, float], None], prefix: str, networks: str) -> None:
+    with our_node() as node:
+        compare(f"{prefix}create_20_over_floor", "floor_create_20_par4", create(node, networks=networks))
+        node.until(lambda service: service.converged)
+        roll_one_by_one(compare, node, prefix)
+
+
+def roll_one_by_one(compare: Callable[[str, str, float], None], node: EngineNode, prefix: str) -> None:
+    took = roll(node, 1, "stop-first")
+    compare(f"{prefix}roll_20_par1_stop_first_over_swarm", "swarm_roll_20_par1_stop_first", took)
+    compare(f"{prefix}roll_20_par1_stop_first_over_floor", "floor_roll_20", took)
+
+
+if __name__ == "__main__":
+    sys.exit(main(sys.argv[1:]))

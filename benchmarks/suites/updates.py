@@ -1,0 +1,137 @@
+"""Updates under load: `make bench NAME=updates`; needs root and nftables, takes some minutes. Ends with 1 if a request failed.
+
+Three web servers on one node are replaced again and again, while clients ask at their published port and, in a task of the same
+stack, at their name. Servers that die at once when they are told to stop get a new connection for each request; those that end
+each connection with an answer are asked over connections that are kept.
+"""
+
+from __future__ import annotations
+
+import argparse
+import contextlib
+import json
+import subprocess
+import sys
+from collections.abc import Iterator, Sequence
+from pathlib import Path
+from typing import Any, NamedTuple
+
+from benchmarks.support.figures import figure
+from tests.support.hosts.node import RunningNode, free_port, running_node
+
+PROGRAMS = Path(__file__).parents[2] / "tests" / "support"
+
+STACK = """\
+name: shop
+x-stackd: {{drain_time: 10s}}  # a busy machine may take longer than the usual second for an answer
+services:
+  web:
+    image: host
+    command: [python3, /programs/servers/page_server.py, "80", {farewell}]
+    volumes: ["{programs}:/programs:ro"]
+    labels: {{release: "{release}"}}
+    ports: ["{port}:80"]
+    deploy:
+      replicas: 3
+      update_config: {{order: {order}, monitor: 100ms}}
+  client:
+    image: host
+    command: [python3, /programs/clients/page_clients.py, web, "80", {connections}, /counts/inside]
+    volumes: ["{programs}:/programs:ro", "{counts}:/counts"]
+    deploy:
+      update_config: {{monitor: 100ms}}
+    depends_on: [web]
+"""
+
+
+class Kind(NamedTuple):
+    """`connections`: new or kept; `farewell`: abrupt or graceful."""
+
+    order: str
+    connections: str
+    farewell: str
+
+
+KINDS = (
+    Kind("start-first", "new", "abrupt"),
+    Kind("stop-first", "new", "abrupt"),
+    Kind("start-first", "kept", "graceful"),
+    Kind("stop-first", "kept", "graceful"),
+)
+
+
+class Outcome(NamedTuple):
+    """`failed` says for each request that failed through which way it went, and why."""
+
+    updates: int
+    answered: int
+    connections: int
+    failed: tuple[str, ...]
+
+
+def update_under_load(node: RunningNode, kind: Kind, requests: int) -> Outcome:
+    """Replace all servers again and again until each way has seen half of the requests."""
+    port, file = free_port(), node.home / "shop.yaml"
+    counts = node.home / "counts"
+    counts.mkdir(exist_ok=True)
+    settings = {"programs": PROGRAMS, "port": port, "counts": counts, **kind._asdict()}
+    ways = {name: counts / name for name in ("inside", "outside")}
+    for path in ways.values():
+        path.unlink(missing_ok=True)
+    updates = 0
+    _apply(node, file, STACK.format(release=updates, **settings))
+    with _asking(port, kind.connections, ways["outside"]):
+        node.eventually(lambda: all(_counts(path)["answered"] > 20 for path in ways.values()), "both ways have answers")
+        while not updates or min(_counts(path)["answered"] for path in ways.values()) < requests / 2:
+            updates += 1
+            _apply(node, file, STACK.format(release=updates, **settings))
+        found = {name: _counts(path) for name, path in ways.items()}
+    node.cli("stack", "rm", "shop")  # else the next clients would meet servers of this kind
+    return Outcome(
+        updates,
+        sum(one["answered"] for one in found.values()),
+        sum(one["connections"] for one in found.values()),
+        tuple(f"{name}: {error}" for name, one in found.items() for error in one["failed"]),
+    )
+
+
+def _apply(node: RunningNode, file: Path, text: str) -> None:
+    file.write_text(text)
+    done = node.cli("apply", "-f", file)
+    if done.code:
+        raise RuntimeError(f"{done.out}{done.err}{node.report()}")
+
+
+@contextlib.contextmanager
+def _asking(port: int, connections: str, file: Path) -> Iterator[None]:
+    """Clients on the host."""
+    command = (sys.executable, PROGRAMS / "clients" / "page_clients.py", "127.0.0.1", str(port), connections, file)
+    with subprocess.Popen(command) as clients:
+        try:
+            yield
+        finally:
+            clients.kill()
+
+
+def _counts(file: Path) -> dict[str, Any]:
+    if not file.exists():
+        return {"answered": 0, "connections": 0, "failed": []}
+    counts: dict[str, Any] = json.loads(file.read_text())
+    return counts
+
+
+def main(arguments: Sequence[str]) -> int:
+    parser = argparse.ArgumentParser(prog="make bench NAME=updates", description=__doc__)
+    parser.add_argument("--requests", type=int, default=20_000, help="for each kind of update (default: %(default)s)")
+    wanted = parser.parse_args(arguments)
+    failures: list[str] = []
+    with running_node("process") as node:
+        for kind in KINDS:
+            outcome = update_under_load(node, kind, wanted.requests)
+            name = f"requests_failed_{kind.order.replace('-', '_')}_{kind.connections}"
+            more = {"answered": outcome.answered, "connections": outcome.connections, "updates": outcome.updates}
+            figure(name, len(outcome.failed), "requests", **more)
+            failures += outcome.failed
+    for failure in failures[:20]:
+        print(failure, file=sys.stderr)
+    return int(bool(failures))

@@ -1,0 +1,92 @@
+"""`make bench NAME=updates-between-nodes`: requests while the tasks of three nodes are replaced; needs root and nftables, and
+takes some four minutes. Ends with 1 if one failed.
+
+Clients ask at published ports, also of nodes that lead them on, and at a virtual address, each time on a new connection. The
+servers die at once when they are told to stop. Network namespaces stand for hosts.
+"""
+
+from __future__ import annotations
+
+import argparse
+import sys
+from collections.abc import Callable, Sequence
+from itertools import count
+
+from benchmarks.support.figures import figure
+from tests.support.hosts.cluster import Cluster
+from tests.support.hosts.cross_node_load import (
+    Askers,
+    deploy,
+    drain,
+    lose_leader,
+    mixed_cluster,
+    process_cluster,
+    roll_back,
+    scale,
+)
+
+ASKERS = 2
+"""Beside each other in each place. More take the processor away from the tasks that are to start."""
+
+Change = Callable[[Cluster, str], None]
+
+
+def stop_first(cluster: Cluster, release: str) -> None:
+    deploy(cluster[1], release, "stop-first")
+
+
+def start_first(cluster: Cluster, release: str) -> None:
+    deploy(cluster[1], release, "start-first")
+
+
+def rollback(cluster: Cluster, release: str) -> None:
+    deploy(cluster[1], release, "start-first")
+    roll_back(cluster[1])
+
+
+def scaling(cluster: Cluster, _release: str) -> None:
+    scale(cluster[1], 2)
+    scale(cluster[1], 3)
+
+
+def drained_node(cluster: Cluster, _release: str) -> None:
+    drain(cluster[1], cluster[2])
+
+
+def killed_leader(cluster: Cluster, release: str) -> None:
+    lose_leader(cluster, release, "stop-first")
+
+
+CHANGES: tuple[Change, ...] = (stop_first, start_first, rollback, scaling, drained_node, killed_leader)
+
+
+def main(arguments: Sequence[str]) -> int:
+    parser = argparse.ArgumentParser(prog="make bench NAME=updates-between-nodes", description=__doc__)
+    parser.add_argument("--requests", type=int, default=20_000, help="in all (default: %(default)s)")
+    parser.add_argument("--only", choices=[change.__name__ for change in CHANGES], help="one kind of change")
+    parser.add_argument("--docker", action="store_true", help="the third node's tasks are containers")
+    wanted = parser.parse_args(arguments)
+    changes = [change for change in CHANGES if wanted.only in (None, change.__name__)]
+    releases = map(str, count(1))
+    with mixed_cluster() if wanted.docker else process_cluster() as cluster:
+        deploy(cluster[1], next(releases), "stop-first")
+        asked = Askers(cluster, ASKERS)
+        try:
+            for change in changes:
+                measure(cluster, asked, change, releases, wanted.requests // len(changes))
+        finally:
+            faults = [fault for _, several in asked.end() for fault in several]
+    for fault in faults[:20]:
+        print(fault, file=sys.stderr)
+    return int(bool(faults))
+
+
+def measure(cluster: Cluster, asked: Askers, change: Change, releases: map[str], requests: int) -> None:
+    """Change the service again and again until so many requests were answered."""
+    changes, before = 0, asked.counted()
+    answered = failed = 0
+    while answered < requests:
+        change(cluster, next(releases))
+        changes += 1
+        answered, failed = (now - then for now, then in zip(asked.counted(), before, strict=True))
+    figure(f"requests_failed_{change.__name__}", failed, "requests", answered=answered, changes=changes)

@@ -1,0 +1,138 @@
+"""`make bench NAME=volumes`: backups and moves of a volume of 384 MB; needs root and restic, and takes two minutes.
+
+held_ms_384mb                   how long a service is held for a backup, while it writes 1 MB a second; the longest of three
+backup_unchanged_over_restic    `stackd volume backup` of a volume that hasn't changed, over restic alone, in turns
+move_outage_s_384mb             between the last thing that the service does on one node and the first on the other
+
+The repository is a directory. Network namespaces stand for hosts.
+"""
+
+from __future__ import annotations
+
+import argparse
+import json
+import os
+import random
+import statistics
+import subprocess
+import tempfile
+import time
+from collections.abc import Sequence
+from pathlib import Path
+
+from benchmarks.support.figures import figure, ratio
+from tests.support.hosts.cluster import Cluster, ClusterNode, cluster_of
+
+FILES, FILE_BYTES = 3072, 128 * 1024
+ROUNDS = 3
+PASSWORD = "bench"
+
+SERVICE = """
+import os, time
+beat = os.open("/data/beat", os.O_WRONLY | os.O_CREAT)
+def say(file): os.pwrite(file, b"%020.6f" % time.time(), 0)
+say(os.open("/data/started", os.O_WRONLY | os.O_CREAT))
+turn = 0
+while True:
+    if not os.path.exists("/data/quiet"):
+        say(beat)
+        turn += 1
+        if turn % 50 == 0:
+            with open(f"/data/written{turn // 50 % 16}", "wb") as file: file.write(os.urandom(1 << 20))
+    time.sleep(0.02)
+"""
+
+STACK = {
+    "services": {
+        "one": {
+            "image": "any",
+            "command": ["python3", "-c", SERVICE],
+            "volumes": ["data:/data"],
+            "stop_grace_period": "1s",
+            "deploy": {"update_config": {"monitor": "0s"}},
+        }
+    },
+    "volumes": {"data": {}},
+}
+
+
+def typed(node: ClusterNode, *arguments: str | Path) -> str:
+    done = node.cli(*arguments, seconds=120)
+    assert done.code == 0, f"{arguments}: {done.err}\n{node.report()}"
+    return done.out
+
+
+def folder(node: ClusterNode) -> Path:
+    return node.data / "process/volumes/bench_data/_data"
+
+
+def home_of(cluster: Cluster) -> ClusterNode:
+    task = cluster.eventually(lambda: cluster[0].running_tasks("bench_one"), "the service runs")[0]
+    return cluster.named(task.node)
+
+
+def fill(place: Path) -> None:
+    source = random.Random(1)
+    for number in range(FILES):
+        (place / f"d{number % 64}").mkdir(exist_ok=True)
+        (place / f"d{number % 64}" / str(number)).write_bytes(source.randbytes(FILE_BYTES))
+
+
+def measure_holding(manager: ClusterNode) -> None:
+    typed(manager, "volume", "backup", "bench_data")
+    held = []
+    for _ in range(ROUNDS):
+        time.sleep(3)  # something has to be new
+        held.append(json.loads(typed(manager, "volume", "backup", "bench_data", "-o", "json"))["held_seconds"] * 1000)
+    figure("held_ms_384mb", max(held), "ms", median=statistics.median(held))
+
+
+def measure_unchanged(manager: ClusterNode, place: Path, repository: Path) -> None:
+    """Both have read the volume before."""
+    (place / "quiet").touch()
+    time.sleep(0.5)
+    environment = {
+        **os.environ,
+        "RESTIC_PASSWORD": PASSWORD,
+        "RESTIC_REPOSITORY": str(repository),
+        "RESTIC_CACHE_DIR": f"{repository}.cache",
+    }
+
+    def alone(*words: str) -> None:
+        subprocess.run(["restic", "--json", *words], env=environment, cwd=place.parent, check=True, capture_output=True)
+
+    alone("init")
+    ours, theirs = [], []
+    for number in range(ROUNDS + 1):
+        began = time.monotonic()
+        typed(manager, "volume", "backup", "bench_data")
+        between = time.monotonic()
+        alone("backup", "_data")
+        if number:
+            ours.append(between - began)
+            theirs.append(time.monotonic() - between)
+    ratio("backup_unchanged_over_restic", statistics.median(ours), statistics.median(theirs))
+    (place / "quiet").unlink()
+
+
+def measure_move(cluster: Cluster, home: ClusterNode) -> None:
+    other = next(node for node in cluster.nodes if node is not home)
+    typed(cluster[0], "volume", "move", "bench_data", "--to", other.name)
+    last, first = (folder(home) / "beat").read_text(), (folder(other) / "started").read_text()
+    figure("move_outage_s_384mb", float(first) - float(last), "s")
+
+
+def main(arguments: Sequence[str]) -> None:
+    argparse.ArgumentParser(prog="make bench NAME=volumes", description=__doc__).parse_args(arguments)
+    with tempfile.TemporaryDirectory(prefix="stackd-bench-") as place, cluster_of(2) as cluster:
+        cluster.form(1)
+        manager = cluster[0]
+        (manager.home / "bench.yaml").write_text(json.dumps(STACK))
+        (manager.home / "target.env").write_text(f"RESTIC_PASSWORD={PASSWORD}\n")
+        typed(manager, "apply", "-f", manager.home / "bench.yaml")
+        typed(manager, "backup", "target", "add", "here", f"{place}/ours", "--credentials", manager.home / "target.env")
+        home = home_of(cluster)
+        fill(folder(home))
+        measure_holding(manager)
+        measure_unchanged(manager, folder(home), Path(place) / "alone")
+        measure_move(cluster, home)

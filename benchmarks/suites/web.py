@@ -1,0 +1,191 @@
+"""The page of `stackd ui` on a large cluster: `make bench NAME=web`. Needs root, for network namespaces as hosts, and Chromium.
+
+One manager runs as a daemon. Its nodes are real agents with simulated hosts, and have 1,000 tasks. Services are scaled up and
+down all the time, so that some twenty records of tasks change in a second. What is measured: how much a browser loads, how many
+pictures a second it draws meanwhile, and what ten more viewers cost the manager.
+"""
+
+from __future__ import annotations
+
+import argparse
+import gzip
+import sys
+import tempfile
+import threading
+import time
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager, nullcontext, suppress
+from functools import partial
+from itertools import cycle
+from pathlib import Path
+
+import msgspec
+
+from benchmarks.suites.agents import cpu_seconds, crowds, seconds_until
+from benchmarks.support.figures import figure
+from stackd.api.control.dashboard import PICTURE
+from stackd.api.control.service import SCALE, ScaleRequest
+from stackd.api.rpc.method import Empty
+from stackd.api.transport.client import Client
+from stackd.base.errors import StackdError
+from stackd.web.compression import LEVEL
+from stackd.web.server import page_files
+from tests.support.clients.browser import Browser
+from tests.support.hosts.cluster import ClusterNode, cluster_of
+
+NODES = 24
+STACKS = 10
+SERVICES = 5
+REPLICAS = 20
+VIEWERS = 10
+CHANGES_PER_S = 20.0
+SECONDS = 8.0
+
+FRAMES = """new Promise((done) => {
+  const began = performance.now();
+  let frames = 0;
+  const draw = () => {
+    frames += 1;
+    const passed = performance.now() - began;
+    passed < %d ? requestAnimationFrame(draw) : done((1000 * frames) / passed);
+  };
+  requestAnimationFrame(draw);
+})"""
+
+
+def stack(name: str) -> str:
+    services = "".join(
+        f"  part{number}:\n    image: registry.example.com/{name}/part{number}:1.{number}\n    deploy:\n"
+        f"      replicas: {REPLICAS}\n      resources: {{reservations: {{cpus: '0.01', memory: 10M}}}}\n"
+        for number in range(SERVICES)
+    )
+    return f"name: {name}\nservices:\n{services}"
+
+
+class Watcher:
+    """One who watches: counts what it is told."""
+
+    def __init__(self, node: ClusterNode) -> None:
+        self.first = b""
+        self.tasks = 0
+        """Records of tasks since the first message."""
+        self._client = Client(node.host)
+        self._thread = threading.Thread(target=self._read)
+        self._thread.start()
+
+    def _read(self) -> None:
+        with suppress(StackdError):
+            for one in self._client.stream(PICTURE, Empty()):
+                if self.first:
+                    self.tasks += len(msgspec.json.decode(one.news).get("tasks", ()))
+                self.first = self.first or one.news
+
+    def close(self) -> None:
+        self._client.close()
+        self._thread.join()
+
+
+@contextmanager
+def changing(node: ClusterNode) -> Iterator[None]:
+    """Scale one service after the other down by a task, and up again: each makes half a dozen records change."""
+    ended = threading.Event()
+    names = cycle([f"stack{place}_part{number}" for place in range(STACKS) for number in range(SERVICES)])
+    replicas = cycle([REPLICAS - 1] * STACKS * SERVICES + [REPLICAS] * STACKS * SERVICES)
+
+    def scale() -> None:
+        with node.client() as client:
+            for name, wanted in zip(names, replicas, strict=False):
+                client.call(SCALE, ScaleRequest(name=name, replicas=wanted))
+                if ended.wait(4 / CHANGES_PER_S):
+                    return
+
+    thread = threading.Thread(target=scale)
+    thread.start()
+    try:
+        yield
+    finally:
+        ended.set()
+        thread.join()
+
+
+def cpu_percent(node: ClusterNode) -> float:
+    """What the manager uses from now on, for a while."""
+    before, began = cpu_seconds(node.pid), time.monotonic()
+    time.sleep(SECONDS)
+    return 100 * (cpu_seconds(node.pid) - before) / (time.monotonic() - began)
+
+
+def all_have_it(watchers: Sequence[Watcher]) -> bool:
+    return all(one.first for one in watchers)
+
+
+def viewers(node: ClusterNode) -> None:
+    """What ten of them cost beside what happens anyway."""
+    for name, load in (("", False), ("_busy", True)):
+        with changing(node) if load else nullcontext():
+            time.sleep(2)
+            without = cpu_percent(node)
+            watchers = [Watcher(node) for _ in range(VIEWERS)]
+            seconds_until(partial(all_have_it, watchers), "all have the picture")
+            time.sleep(2)
+            told = watchers[0].tasks
+            with_them = cpu_percent(node)
+            told = watchers[0].tasks - told
+            for one in watchers:
+                one.close()
+        more = {"without": without, "with_them": with_them, "changes_per_s": told / SECONDS}
+        figure(f"manager_cpu_percent_10_viewers{name}", with_them - without, "%", **more)
+
+
+def frames(node: ClusterNode, picture: str) -> None:
+    """The slower of the two views that show all tasks."""
+    with (
+        tempfile.TemporaryDirectory() as home,
+        node.cli_in_background("ui", "--no-browser") as ui,
+        Browser(Path(home), enter=node.host_of.enter) as browser,
+    ):
+        assert ui.stdout is not None
+        link = next(word for word in ui.stdout.readline().split() if word.startswith("http://"))
+        browser.open(link, "Everything runs as it should")
+        with changing(node):
+            time.sleep(2)
+            now = float(str(browser.run(FRAMES % (1000 * SECONDS))))
+            browser.run("location.hash = '#/nodes'")
+            browser.wait_for("crowd0-1")
+            if picture:
+                browser.picture(Path(picture))
+            nodes = float(str(browser.run(FRAMES % (1000 * SECONDS))))
+        figure("frames_per_s_1000_tasks", min(now, nodes), "1/s", now=now, nodes=nodes)
+
+
+def main(arguments: Sequence[str] = ()) -> int:
+    """Print a figure per line."""
+    parser = argparse.ArgumentParser(prog="web", description=__doc__)
+    parser.add_argument("--picture", default="", metavar="FILE", help="Keep a picture of all nodes.")
+    picture = parser.parse_args(arguments).picture
+    files = page_files()
+    figure("page_kb_gzip", sum(len(gzip.compress(text, LEVEL)) for text in files.values()) / 1024, "KiB", files=len(files))
+    with cluster_of(1) as cluster:
+        cluster.form(1)
+        manager = cluster[0]
+        manager.cli("node", "update", "--availability", "drain", "self")
+        with crowds(cluster, NODES) as started:
+            seconds_until(lambda: sum(crowd.welcomed for crowd in started) == NODES, "all nodes have joined")
+            for place in range(STACKS):
+                file = manager.home / f"stack{place}.yaml"
+                file.write_text(stack(file.stem))
+                waits = () if place == STACKS - 1 else ("--detach",)
+                done = manager.cli("apply", "--resolve-image", "never", *waits, "-f", file, seconds=120)
+                assert done.code == 0, done.err
+            watcher = Watcher(manager)
+            seconds_until(lambda: bool(watcher.first), "the first picture is there")
+            watcher.close()
+            size = len(gzip.compress(watcher.first, LEVEL)) / 1024
+            figure("first_state_1000_tasks_kb_gzip", size, "KiB", whole_kb=len(watcher.first) / 1024)
+            viewers(manager)
+            frames(manager, picture)
+    return 0
+
+
+if __name__ == "__main__":
+    sys.exit(main(sys.argv[1:]))

@@ -1,0 +1,56 @@
+"""Part of `take-over`: three hosts move from a real swarm to stackd, stack by stack, while people ask for pages all the time,
+and back.
+
+`front` serves pages from every host and keeps no data; `back` is a single task with a volume. Each request is a new connection:
+from a host outside, which asks all hosts in turn, and from one of the hosts itself.
+"""
+
+from __future__ import annotations
+
+import tempfile
+import time
+from pathlib import Path
+
+from benchmarks.support.figures import figure
+from tests.support.hosts.dockerd import wait_until
+from tests.support.hosts.namespaces import Host
+from tests.support.hosts.swarm_hosts import DB, WEB, SwarmHosts, answers, asking, stack_file, swarm_hosts
+
+HOSTS = 3
+STACKS = {"front": "web", "back": "db"}
+"""In this order, each with its service."""
+
+
+def measure_hosts() -> None:
+    """No request to `front` may fail."""
+    with tempfile.TemporaryDirectory() as place, swarm_hosts(HOSTS) as hosts:
+        for name, service in STACKS.items():
+            file = Path(place, f"{name}.yaml")
+            file.write_text(stack_file(service))
+            hosts.deploy(name, file)
+        outside = hosts.cluster.network.add_host(HOSTS)
+        addresses = [node.host_of.address for node in hosts.cluster.nodes]
+        with asking(outside, WEB, *addresses) as web, asking(hosts.cluster[1].host_of, WEB, "127.0.0.1") as own:
+            _move_all(hosts, outside, Path(place, "stacks"))
+        failed = web["failed"] + own["failed"]
+        answered = web["answered"] + own["answered"]
+        figure("stateless_takeover_requests_failed", failed, "requests", answered=answered)
+        figure("stateless_takeover_gap_s", max(web["gap_seconds"], own["gap_seconds"]), "s")
+
+
+def _move_all(hosts: SwarmHosts, outside: Host, stacks: Path) -> None:
+    (home,) = hosts.running("back_db")
+    address = hosts.cluster[home].host_of.address
+    hosts.do("import", "swarm", "--docker-host", hosts.engines[0].url, "--to", stacks)
+    for name, commands in (
+        ("takeover", [("apply", "-f", stacks / one, "--in-place", "--yes") for one in STACKS]),
+        ("return", [("release", one) for one in STACKS]),
+    ):
+        began = time.monotonic()
+        with asking(outside, DB, address) as db:
+            for command in commands:
+                hosts.do(*command)
+            wait_until(lambda: answers(outside, DB, address), 60, "the last stack is there again")
+            time.sleep(1)
+        figure(f"stateful_{name}_gap_s", db["gap_seconds"], "s", answered=db["answered"])
+        figure(f"{name}_s", time.monotonic() - began, "s", hosts=HOSTS, stacks=len(STACKS))

@@ -1,0 +1,177 @@
+"""Tasks on networks come and go, and their daemon is killed at any moment: is anything left behind?
+
+    network_churn.py process|docker STATE_DIR CYCLES [SEED]        `make churn EXECUTOR=docker CYCLES=500 SEED=7`
+
+Goes on until so many tasks have come and gone. With `docker` the engine is killed too. The seed decides what is tried, not
+exactly when.
+
+Run in a network namespace of its own, so that each object in it is one that a task or daemon has left. Ends with 0 if there is
+none.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import itertools
+import multiprocessing
+import os
+import random
+import re
+import subprocess
+import sys
+import time
+from pathlib import Path
+
+from stackd.agent.executor.base import Controller, Executor
+from stackd.agent.executor.docker import DockerExecutor
+from stackd.agent.executor.docker.engine.container_config import ENTER
+from stackd.agent.executor.process import ProcessExecutor
+from stackd.base.errors import TaskFault
+from stackd.spec.stack import Port
+from tests.support.builders.docker import IMAGE, a_context, with_id
+from tests.support.hosts.dockerd import PrivateDockerd, private_dockerd, wait_until
+from tests.support.hosts.process_host import a_task, joined, no_traces
+from tests.support.images.rootfs import busybox_archive
+
+NETWORKS = ("back", "front", "third")
+AT_ONCE = 3
+LONGEST_LIFE_SECONDS = 8.0
+"""Of a daemon. Most are killed much earlier, many while they tidy up after the one before."""
+
+ENGINE_EVERY = 3
+"""The engine is killed in the life of the first daemon, and then of each third."""
+
+OBJECTS = (
+    ("ip", "-oneline", "-details", "link"),
+    ("ip", "-oneline", "address"),
+    ("ip", "route", "show", "table", "all"),
+    ("ip", "-6", "route", "show", "table", "all"),
+    ("nft", "--stateless", "list", "ruleset"),
+    ("ss", "--all", "--no-header", "--tcp", "--udp"),
+)
+"""What shows all that there is in a network namespace."""
+
+
+def objects(engine: PrivateDockerd | None) -> list[str]:
+    """Without the engine's bridge and the interfaces that it makes: one that is killed leaves some of these behind."""
+    said = [subprocess.run(command, check=True, capture_output=True, text=True).stdout for command in OBJECTS]
+    lines = [line for text in said for line in text.splitlines()]
+    return [line for line in lines if engine is None or not re.search(rf"{engine.group}|\bveth[0-9a-f]{{7}}\b", line)]
+
+
+def waits_at_entrance(pid: int) -> bool:
+    with contextlib.suppress(OSError):
+        return Path(f"/proc/{pid}/cmdline").read_text().startswith(ENTER)
+    return False
+
+
+async def remove(task: Controller, *, is_patient: bool) -> None:
+    """`is_patient`: try again while the engine is away, as a worker does."""
+    while True:
+        try:
+            return await task.remove()
+        except TaskFault:
+            if not is_patient:
+                raise
+        await asyncio.sleep(0.1)
+
+
+async def come_and_go(executor: Executor, lane: int, dice: random.Random, gone: int) -> None:
+    """Start and remove one task after the other. Each that has run and is gone is a byte in the file `gone`."""
+    has_engine = executor.name == "docker"
+    for number in itertools.count():
+        chosen = dice.sample(range(len(NETWORKS)), dice.randint(1, len(NETWORKS)))
+        addresses = {NETWORKS[at]: f"10.9.{at}.{lane * 80 + number % 80 + 2}" for at in chosen}
+        ports = (Port(target=80, published=8000 + dice.randrange(3), protocol="udp"),)
+        task = a_context(("sleep", "100"), task={"ports": ports}) if has_engine else a_task("sleep", "100", ports=ports)
+        controller = executor.controller(joined(with_id(task, dice.randbytes(13).hex()[:25]), addresses))
+        has_run = False
+        with contextlib.suppress(*([TaskFault] if has_engine else [])):
+            await controller.prepare()
+            await controller.start()
+            has_run = True
+        await asyncio.sleep(dice.random() * 0.1)
+        await remove(controller, is_patient=has_engine)
+        os.write(gone, b"." * has_run)
+
+
+async def _live(executor: Executor, gone: int, seed: str) -> None:
+    await executor.start()
+    left = None
+    while left is None:
+        with contextlib.suppress(TaskFault):  # the engine is away
+            left = await executor.known_tasks()
+        await asyncio.sleep(0.1 if left is None else 0)
+    for task_id in left:
+        await remove(executor.controller(joined(a_task("true", id=task_id), {})), is_patient=executor.name == "docker")
+    if seed:
+        lanes = (come_and_go(executor, lane, random.Random(f"{seed} {lane}"), gone) for lane in range(AT_ONCE))
+        await asyncio.gather(*lanes)
+    await executor.close()
+
+
+def live(engine: str, state_dir: Path, gone: Path, seed: str) -> None:
+    """One daemon, on the engine at this address if there is one: first it removes what the one before left; without a `seed`
+    that is all."""
+    executor = DockerExecutor(engine, state_dir) if engine else ProcessExecutor(state_dir)
+    asyncio.run(_live(executor, os.open(gone, os.O_WRONLY | os.O_APPEND | os.O_CREAT), seed))
+
+
+def churn(engine: PrivateDockerd | None, state_dir: Path, cycles: int, seed: int) -> str:
+    """What has happened, in words."""
+    processes = multiprocessing.get_context("forkserver")
+    processes.set_forkserver_preload(["network_churn"])
+    dice, gone = random.Random(seed), state_dir.with_suffix(".gone")
+    gone.touch()
+    place = (engine.url if engine is not None else "", state_dir, gone)
+    lives = engines = 0
+    while gone.stat().st_size < cycles:
+        daemon = processes.Process(target=live, args=(*place, f"{seed} {lives}"), daemon=True)
+        daemon.start()
+        if engine is not None and lives % ENGINE_EVERY == 0:
+            time.sleep(dice.random() * LONGEST_LIFE_SECONDS / 2)
+            engine.kill()
+            engine.start()
+            engines += 1
+        time.sleep(dice.random() ** 2 * LONGEST_LIFE_SECONDS)
+        lives += 1
+        assert daemon.is_alive(), f"daemon {lives} has ended by itself"
+        assert lives < 40 + 2 * gone.stat().st_size, "hardly any task runs"
+        daemon.kill()
+        daemon.join()
+    if engine is not None:  # else it may still be making a container for the last daemon
+        engine.stop()
+        engine.start()
+    last = processes.Process(target=live, args=(*place, ""), daemon=True)
+    last.start()
+    last.join(60)
+    assert last.exitcode == 0
+    tasks = gone.stat().st_size
+    gone.unlink()
+    return f"{tasks} tasks came and went, {lives} daemons and {engines} engines were killed"
+
+
+def main(executor: str, state_dir: Path, cycles: int, seed: int = 7) -> None:
+    state_dir.mkdir(exist_ok=True)
+    with contextlib.ExitStack() as stack:
+        engine = None
+        if executor == "docker":
+            subprocess.run(("ip", "link", "set", "lo", "up"), check=True)
+            engine = stack.enter_context(private_dockerd(firewall=True))
+            engine.import_image(IMAGE, busybox_archive())
+        before = objects(engine)
+        with no_traces(state_dir):
+            happened = churn(engine, state_dir, cycles, seed)
+        deadline = time.monotonic() + 10
+        while sorted(after := objects(engine)) != sorted(before) and time.monotonic() < deadline:
+            time.sleep(0.05)  # the kernel takes interfaces down in the background
+        assert sorted(after) == sorted(before), set(after) ^ set(before)
+        if engine is not None:
+            assert not engine.docker("ps", "--all", "--quiet")
+            wait_until(lambda: not any(map(waits_at_entrance, engine.processes())), 10, "a container still waits for us")
+    print(f"{happened}, nothing is left")
+
+
+if __name__ == "__main__":
+    main(sys.argv[1], Path(sys.argv[2]), *map(int, sys.argv[3:]))

@@ -1,0 +1,97 @@
+"""A source whose commits are made by hand, on a live manager."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import msgspec
+import pytest
+
+from stackd.base.errors import Problem, SpecErrors, StackdError
+from stackd.base.levels import FEATURE_LEVEL
+from stackd.engine.admit.inputs import PutSource, RaiseLevel, ReportTasks
+from stackd.engine.state.model import Source
+from stackd.engine.state.taskstate import TaskState
+from stackd.engine.state.values import SYSTEM, PassedCommit, SourceKind
+from stackd.gitops.runner import SourceRunner
+from stackd.gitops.settings import NO_SETTINGS
+from stackd.gitops.snapshot import SourceSnapshot
+from stackd.manager.sources.deployer import Proposals
+from stackd.simulation.loop import VirtualClock
+from stackd.simulation.stacks import a_service, a_stack
+from stackd.spec.load import LoadedStack
+from stackd.spec.sourcemap import SourceMap
+from stackd.spec.stack import ServiceSpec
+from tests.support.builders.live_manager import NODE, LiveManager
+
+
+class Repository:
+    """A source whose commits are named by hand; `look` is what its runner does at each interval, as a new leader would."""
+
+    def __init__(self, manager: LiveManager) -> None:
+        self.manager = manager
+        self.commit = SourceSnapshot(label="")
+        self.settings = NO_SETTINGS
+        self.trouble: StackdError | None = None
+        self.between: tuple[PassedCommit, ...] = ()
+
+    async def follow(self) -> None:
+        await self.manager.submit(RaiseLevel(level=FEATURE_LEVEL))
+        await self.manager.submit(PutSource(source=Source(name="main", kind=SourceKind.GIT, location="x"), principal=SYSTEM))
+
+    async def push(self, label: str, *, privileged: bool = False, settle: bool = True, **images: str) -> None:
+        stacks = [a_stack(name, _service(image, privileged=privileged)) for name, image in images.items()]
+        loaded = tuple(LoadedStack(one, SourceMap(), (), f"{one.name}.yaml", ()) for one in stacks)
+        self.commit = self._made(label, stacks=loaded, settings=self.settings)
+        await self.look()
+        if settle:
+            await self.manager.until(self.converged)
+
+    async def refuse(self, label: str, problem: Problem) -> None:
+        """A commit with an error."""
+        self.commit = self._made(label, problems=(problem,))
+        with pytest.raises(SpecErrors):
+            await self.look()
+
+    def _made(self, label: str, **content: Any) -> SourceSnapshot:
+        async def overtaken(_known: str) -> tuple[PassedCommit, ...]:
+            return self.between
+
+        return SourceSnapshot(label=label, author="Ann", subject=f"make {label}", overtaken=overtaken, **content)
+
+    def converged(self) -> bool:
+        return all(row.finished_at for row in self.manager.view.revisions.values())
+
+    async def look(self) -> None:
+        proposals = Proposals(self.manager.writer, self.manager.key)
+        await SourceRunner("main", self, proposals, VirtualClock()).sync_now()
+
+    def images(self) -> dict[str, str]:
+        view = self.manager.view
+        rows = {service.name: view.specs.get(service.spec) for service in view.services.values() if not service.removing}
+        return {name: row.spec.container.image for name, row in rows.items()}
+
+    async def snapshot(self) -> SourceSnapshot:
+        if self.trouble is not None:
+            raise self.trouble
+        return self.commit
+
+
+def _service(image: str, *, privileged: bool) -> ServiceSpec:
+    service = a_service(image=image, monitor_seconds=1.0)
+    container = msgspec.structs.replace(service.task.container, privileged=privileged)
+    return msgspec.structs.replace(service, task=msgspec.structs.replace(service.task, container=container))
+
+
+class FaultyNode(LiveManager):
+    """Tasks of the image `bad` end as soon as they have started."""
+
+    def _operate(self, task_id: str) -> None:
+        task = self.view.tasks.get(task_id)
+        status = self.view.statuses.get(task_id)
+        spec = self.view.specs.get(task.spec) if task is not None else None
+        if status is None or spec is None or spec.spec.container.image != "bad" or status.state is not TaskState.READY:
+            return super()._operate(task_id)
+        failed = msgspec.structs.replace(status, state=TaskState.FAILED, message="exit 1", last_lines=("no such table",))
+        self._group.create_task(self._report(ReportTasks(node_id=NODE, statuses=(failed,))))
+        return None

@@ -1,0 +1,148 @@
+"""A headless Chromium, driven over a pipe: no port, no library. Tests skip where there is none."""
+
+from __future__ import annotations
+
+import json
+import os
+import subprocess
+import time
+from base64 import b64decode
+from collections.abc import Sequence
+from pathlib import Path
+
+from tests.support.needs import CHROMIUM
+
+_OPTIONS = (
+    "--headless",
+    "--remote-debugging-pipe",
+    "--disable-gpu",
+    "--disable-quic",
+    "--no-first-run",
+    "--disable-background-networking",
+    "--disable-component-update",
+    "--disable-sync",
+    "--window-size=1280,900",
+)
+
+
+class Browser:
+    """One page. `said` is what it has written to the console, violations of the policy included; `asked_for` are the addresses
+    that it has loaded, without `http://`. `enter` begins a command that runs on another host, `more` are further options."""
+
+    def __init__(self, home: Path, size: str = "1280,900", enter: Sequence[str] = (), more: Sequence[str] = ()) -> None:
+        to_us, to_it = os.pipe(), os.pipe()
+        root = ("--no-sandbox",) if os.geteuid() == 0 else ()  # Chromium doesn't start as root with it
+
+        options = (*_OPTIONS, *root, *more, f"--user-data-dir={home}", f"--window-size={size}", "about:blank")
+        place_pipes = f'exec "$@" 3<&{to_it[0]} 4>&{to_us[1]}'  # it reads from 3 and writes to 4
+        self._process = subprocess.Popen(
+            [*enter, "bash", "-c", place_pipes, "bash", str(CHROMIUM), *options],
+            pass_fds=(to_it[0], to_us[1]),
+            stdout=subprocess.DEVNULL,
+            stderr=subprocess.DEVNULL,
+        )
+        os.close(to_it[0])
+        os.close(to_us[1])
+        self._out, self._in = os.fdopen(to_it[1], "wb", 0), os.fdopen(to_us[0], "rb", 0)
+        self._rest = b""
+        self._number = 0
+        self.said: list[str] = []
+        self.asked_for: list[str] = []
+        self._session = ""
+        targets = self._call("Target.getTargets")["targetInfos"]
+        target = next(one["targetId"] for one in targets if one["type"] == "page")
+        self._session = self._call("Target.attachToTarget", targetId=target, flatten=True)["sessionId"]
+        for domain in ("Page", "Runtime", "Log", "Network"):
+            self._call(f"{domain}.enable")
+
+    def __enter__(self) -> Browser:
+        return self
+
+    def __exit__(self, *_exc: object) -> None:
+        self._process.kill()
+        self._process.wait()
+        self._out.close()
+        self._in.close()
+
+    def open(self, url: str, text: str, seconds: float = 60.0) -> str:
+        """Go there; the page's text, once it has `text` in it. Chromium breaks loading off whenever the host gets or loses a
+        network interface, which tests beside this one do: then it is tried again."""
+        until = time.monotonic() + seconds
+        self._call("Page.navigate", url=url)
+        while True:
+            try:
+                return self.wait_for(text, 5)
+            except AssertionError:
+                if time.monotonic() > until:
+                    raise
+            if self.run("location.pathname") in ("/", "blank"):
+                self._call("Page.navigate", url=url)
+            else:
+                self._call("Page.reload")
+
+    def run(self, script: str) -> object:
+        """The value of an expression in the page; promises are waited for."""
+        answer = self._call("Runtime.evaluate", expression=script, awaitPromise=True, returnByValue=True)
+        assert "exceptionDetails" not in answer, answer["exceptionDetails"]
+        return answer["result"].get("value")
+
+    def text(self) -> str:
+        return str(self.run("document.body?.innerText ?? ''"))
+
+    def wait_for(self, text: str, seconds: float = 20.0) -> str:
+        """The page's text, once it has this in it."""
+        until = time.monotonic() + seconds
+        while text not in (shown := self.text()):
+            assert time.monotonic() < until, f"{text!r} didn't come:\n{shown}"
+            time.sleep(0.1)
+        return shown
+
+    def prefer(self, scheme: str) -> None:
+        """Be a person who likes `dark` or `light` pages."""
+        self._call("Emulation.setEmulatedMedia", features=[{"name": "prefers-color-scheme", "value": scheme}])
+
+    def resize(self, width: int, height: int = 900) -> None:
+        self._call("Emulation.setDeviceMetricsOverride", width=width, height=height, deviceScaleFactor=1, mobile=False)
+
+    def press(self, key: str, *, control: bool = False) -> None:
+        text = {"Enter": "\r"}.get(key)
+        code = {"Enter": 13, "Escape": 27}.get(key, ord(key[0].upper()))
+        about = {"key": key, "windowsVirtualKeyCode": code, "modifiers": 2 if control else 0}
+        self._call("Input.dispatchKeyEvent", type="keyDown", **about, **({"text": text} if text else {}))
+        self._call("Input.dispatchKeyEvent", type="keyUp", **about)
+
+    def write(self, text: str) -> None:
+        """Into what has the focus."""
+        self._call("Input.insertText", text=text)
+
+    def picture(self, path: Path) -> None:
+        path.write_bytes(b64decode(self._call("Page.captureScreenshot", captureBeyondViewport=True)["data"]))
+
+    def _call(self, method: str, **parameters: object) -> dict:
+        self._number += 1
+        session = {"sessionId": self._session} if self._session else {}
+        message = {"id": self._number, "method": method, "params": parameters} | session
+        self._out.write(json.dumps(message).encode() + b"\0")
+        while (answer := self._next()).get("id") != self._number:
+            self._hear(answer)
+        assert "error" not in answer, answer
+        return answer["result"]
+
+    def _hear(self, event: dict) -> None:
+        match event.get("method"):
+            case "Runtime.consoleAPICalled":
+                self.said += [str(one.get("value", one.get("description"))) for one in event["params"]["args"]]
+            case "Log.entryAdded":
+                self.said.append(event["params"]["entry"]["text"])
+            case "Network.requestWillBeSent":
+                self.asked_for.append(event["params"]["request"]["url"].partition("://")[2])
+            case "Runtime.exceptionThrown":
+                self.said.append(str(event["params"]["exceptionDetails"]))
+
+    def _next(self) -> dict:
+        while b"\0" not in self._rest:
+            piece = self._in.read(1 << 20)
+            assert piece, "the browser has ended"
+            self._rest += piece
+        message, _, self._rest = self._rest.partition(b"\0")
+        return json.loads(message)

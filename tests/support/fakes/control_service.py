@@ -1,0 +1,586 @@
+"""What stands for a daemon in the tests of commands, and builders of the views that it shows."""
+
+from __future__ import annotations
+
+import threading
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from typing import Any
+
+import msgspec
+
+from stackd.api.cluster import (
+    BACKUP,
+    CHANGE_CERTIFICATES,
+    CLUSTER_INFO,
+    ISSUE_USER,
+    JOIN_TOKEN,
+    ROTATE_ROOT,
+    ROTATE_TOKEN,
+    SET_AUTOLOCK,
+    UNLOCK_KEY,
+    UPDATE_NODE,
+    USERS,
+    BackupPiece,
+    IssuedUser,
+    JoinTokenResponse,
+    UnlockKeyResponse,
+    Users,
+)
+from stackd.api.control.revisions import RevisionChangeView, RevisionView
+from stackd.api.control.service import (
+    APPLY,
+    CONFIGS,
+    CREATE_CONFIG,
+    CREATE_NETWORK,
+    CREATE_SECRET,
+    DOWN,
+    EVENTS,
+    HISTORY,
+    INSPECT,
+    INSPECT_CONFIG,
+    LOGS,
+    NETWORKS,
+    NODES,
+    PAUSE,
+    PLAN,
+    REMOVE_SERVICE,
+    ROLLBACK,
+    SCALE,
+    SECRETS,
+    SERVICES,
+    STACKS,
+    STATUS,
+    SYNC,
+    TASKS,
+    UPDATE,
+    UPDATE_CLUSTER,
+    VERSION,
+    VOLUMES,
+    WATCH,
+    ApplyResponse,
+    ConfigDetail,
+    Configs,
+    DownProgress,
+    ListRequest,
+    Networks,
+    Nodes,
+    Revisions,
+    Secrets,
+    ServiceDetail,
+    Services,
+    Stacks,
+    Tasks,
+    VersionResponse,
+    Volumes,
+)
+from stackd.api.node import LocalNodeView
+from stackd.api.rpc import codec
+from stackd.api.rpc.method import A, AnyMethod, Empty, Q, Streaming, Unary
+from stackd.api.transport.mtls import TlsMaterial
+from stackd.api.views import (
+    ClusterInfoView,
+    ClusterView,
+    ConfigView,
+    EventView,
+    LogLineView,
+    NetworkView,
+    NodeView,
+    PlanView,
+    PortView,
+    ProblemView,
+    RolloutView,
+    RootRotationView,
+    SecretView,
+    ServicePlanView,
+    ServiceView,
+    SourceView,
+    StackView,
+    StatusView,
+    SubnetView,
+    TaskView,
+    UserView,
+    VolumeView,
+)
+from stackd.base.errors import NotFound, StackdError
+
+SILENCE_SECONDS = 30.0
+"""A bound on how long a silent daemon keeps a test."""
+
+
+def a_service(name: str = "shop_web", **fields: Any) -> ServiceView:
+    """A converged service with three running tasks, but for `fields`."""
+    service = ServiceView(
+        id="k3v5m1q0x8c2z7b4n6a9s1d3f",
+        name=name,
+        stack=name.partition("_")[0],
+        mode="replicated",
+        image="nginx:1.25",
+        replicas=3,
+        running=3,
+        updated=3,
+        converged=True,
+        health="healthy",
+        message="",
+        ports=(),
+        version=7,
+        spec_version=5,
+        spec_digest="0123456789abcdef",
+        rollout=None,
+        frozen="",
+        override=False,
+        revision="r1",
+        created_at="2026-05-01T11:00:00.000Z",
+        updated_at="2026-05-01T11:30:00.000Z",
+    )
+    return msgspec.structs.replace(service, **fields)
+
+
+def a_problem(**fields: Any) -> ProblemView:
+    """shop_web fails again and again, but for `fields`."""
+    problem = ProblemView(
+        level="act",
+        kind="failing",
+        subject="shop_web",
+        stack="shop",
+        since="2026-05-01T11:59:00.000Z",
+        what="shop_web.1 failed 3 times",
+        why="task: non-zero exit (1)",
+        evidence=("no such table: carts",),
+        next="`stackd service logs shop_web` shows its log",
+    )
+    return msgspec.structs.replace(problem, **fields)
+
+
+def a_revision(**fields: Any) -> RevisionView:
+    """A commit that another image came with, but for `fields`."""
+    revision = RevisionView(
+        id="r1",
+        commit="8c0d2e1f9a7b4c5d6e7f",
+        source="main",
+        author="ann",
+        subject="shop: web 1.26",
+        principal="source:main",
+        deployed_at="2026-05-01T11:58:00.000Z",
+        finished_at="2026-05-01T11:58:07.000Z",
+        duration_seconds=7.0,
+        result="converged",
+        message="all services have converged",
+        stacks=("shop",),
+        changes=(
+            RevisionChangeView(
+                service="shop_web",
+                action="update",
+                field="image",
+                before="nginx:1.25",
+                after="nginx:1.26",
+                file="shop/stack.yaml",
+                line=6,
+            ),
+            RevisionChangeView(service="shop_old", action="remove"),
+        ),
+        more_changes=0,
+        kept=True,
+    )
+    return msgspec.structs.replace(revision, **fields)
+
+
+def a_port(published: int = 8080, target: int = 80, mode: str = "ingress") -> PortView:
+    return PortView(target=target, published=published, protocol="tcp", mode=mode)
+
+
+def an_event(seq: int = 1, **fields: Any) -> EventView:
+    """Somebody has changed shop_web, but for `fields`. Its stack is what its subject begins with."""
+    event = EventView(
+        seq=seq,
+        at="2026-05-01T11:59:00.000Z",
+        kind="service.changed",
+        subject="shop_web",
+        stack="",
+        message="scaled from 2 to 3",
+        principal="local-user:ann",
+    )
+    event = msgspec.structs.replace(event, **fields)
+    return msgspec.structs.replace(event, stack=event.subject.partition("_")[0])
+
+
+def a_rollout(state: str, started_at: str = "2026-05-01T11:59:00.000Z", message: str = "") -> RolloutView:
+    over = None if state in ("updating", "rollback_started") else "2026-05-01T11:59:30.000Z"
+    return RolloutView(state=state, message=message, started_at=started_at, completed_at=over, total=3, done=1, failed=1)
+
+
+def a_task(slot: int = 1, **fields: Any) -> TaskView:
+    """A task of shop_web that has been running for five minutes, but for `fields`."""
+    task = TaskView(
+        id=f"{slot}aaaabbbbccccddddeeeeffff",
+        name=f"shop_web.{slot}",
+        service="shop_web",
+        stack="shop",
+        slot=slot,
+        node="east",
+        image="nginx:1.25",
+        desired_state="running",
+        state="running",
+        message="",
+        error="",
+        exit_code=None,
+        spec_version=5,
+        container_id="c0ffee",
+        pid=4242,
+        created_at="2026-05-01T11:55:00.000Z",
+        updated_at="2026-05-01T11:55:00.000Z",
+    )
+    return msgspec.structs.replace(task, **fields)
+
+
+def a_stack(name: str = "shop", **fields: Any) -> StackView:
+    stack = StackView(
+        name=name,
+        source="main",
+        file="shop/stack.yaml",
+        revision="8c0d2e1f9a7b6c5d",
+        services=2,
+        converged=True,
+        health="healthy",
+        sync="synced",
+        message="",
+        updated_at="2026-05-01T11:30:00.000Z",
+    )
+    return msgspec.structs.replace(stack, **fields)
+
+
+def a_source(**fields: Any) -> SourceView:
+    source = SourceView(
+        name="main",
+        kind="git",
+        location="https://git.example.org/ops.git",
+        ref="main",
+        path="stacks",
+        revision="r1",
+        label="8c0d2e1f9a7b6c5d",
+        state="converged",
+        seen="8c0d2e1f9a7b6c5d",
+        seen_at="2026-05-01T11:59:50.000Z",
+        error="",
+        error_code="",
+        held_prune=(),
+    )
+    return msgspec.structs.replace(source, **fields)
+
+
+def a_status(**fields: Any) -> StatusView:
+    status = StatusView(
+        cluster_id="c1uster",
+        version="0.1.0",
+        leader="east",
+        sync="synced",
+        health="healthy",
+        converged=True,
+        sources=(a_source(),),
+        stacks=(a_stack(),),
+        nodes=1,
+        nodes_ready=1,
+    )
+    return msgspec.structs.replace(status, **fields)
+
+
+def a_node(**fields: Any) -> NodeView:
+    node = NodeView(
+        id="n0de5m1q0x8c2z7b4n6a9s1d3",
+        hostname="east",
+        state="ready",
+        availability="active",
+        role="manager",
+        manager_status="leader",
+        self_=True,
+        executors=("docker", "process"),
+        engine_version="20.10.24",
+        os="linux",
+        arch="x86_64",
+        cpus=2.0,
+        memory_bytes=8 * 1024**3,
+        labels={"disk": "ssd"},
+        tasks=3,
+        message="",
+    )
+    return msgspec.structs.replace(node, **fields)
+
+
+def a_cluster(**fields: Any) -> ClusterInfoView:
+    """A cluster of two nodes with certificates, but for `fields`."""
+    info = ClusterInfoView(
+        cluster=some_settings(),
+        leader="east",
+        managers=("10.0.0.1:2377",),
+        nodes=2,
+        nodes_ready=2,
+        autolock=False,
+        root_digest="r00t",
+        certificate_life_seconds=90 * 24 * 3600,
+        rotation=None,
+    )
+    return msgspec.structs.replace(info, **fields)
+
+
+def some_settings(**fields: Any) -> ClusterView:
+    settings = ClusterView(id="c1uster", history_limit=5, rebalance_tasks=0, address_pools=("10.0.0.0/8",), subnet_bits=20)
+    return msgspec.structs.replace(settings, **fields)
+
+
+def a_rotation(*behind: str) -> RootRotationView:
+    return RootRotationView(digest="r00t2", started_at="2026-05-01T11:59:00.000Z", behind=behind)
+
+
+def a_local_node(state: str = "manager", **fields: Any) -> LocalNodeView:
+    """This machine's node, in that state, but for `fields`."""
+    here = LocalNodeView(
+        node_id="n0de5m1q0x8c2z7b4n6a9s1d3",
+        cluster="c1uster",
+        state=state,
+        executor="process",
+        advertise="10.0.0.1:2377",
+        managers=("10.0.0.1:2377",),
+        certificate_until="2026-07-30T12:00:00.000Z",
+    )
+    return msgspec.structs.replace(here, **fields)
+
+
+def a_network(name: str = "shop_front", **fields: Any) -> NetworkView:
+    """An overlay with one service on it, but for `fields`."""
+    network = NetworkView(
+        id="netw5m1q0x8c2z7b4n6a9s1d3",
+        name=name,
+        stack="shop",
+        driver="overlay",
+        state="ready",
+        message="",
+        subnets=(SubnetView(subnet="10.0.0.0/20", gateway="10.0.0.1", ip_range=""),),
+        vxlan_id=4096,
+        internal=False,
+        attachable=False,
+        ipv6=False,
+        addresses=4,
+        capacity=4093,
+        services=("shop_web",),
+        labels={},
+        driver_options={},
+        created_at="2026-05-01T11:55:00.000Z",
+    )
+    return msgspec.structs.replace(network, **fields)
+
+
+def a_config(name: str = "shop_site", **fields: Any) -> ConfigView:
+    config = ConfigView(
+        id="c0nf5m1q0x8c2z7b4n6a9s1d3",
+        name=name,
+        stack="shop",
+        state="ready",
+        digest="0123456789abcdef0123456789abcdef",
+        size_bytes=11,
+        template="",
+        services=("shop_web",),
+        labels={},
+        created_at="2026-05-01T11:55:00.000Z",
+        updated_at="2026-05-01T11:59:00.000Z",
+    )
+    return msgspec.structs.replace(config, **fields)
+
+
+def a_secret(name: str = "shop_password", **fields: Any) -> SecretView:
+    secret = SecretView(
+        id="secr5m1q0x8c2z7b4n6a9s1d3",
+        name=name,
+        stack="",
+        state="ready",
+        template="",
+        driver="",
+        services=("shop_db", "shop_web"),
+        labels={"tier": "back"},
+        created_at="2026-05-01T11:55:00.000Z",
+        updated_at="2026-05-01T11:55:00.000Z",
+    )
+    return msgspec.structs.replace(secret, **fields)
+
+
+def a_service_plan(name: str = "shop_web", action: str = "update", **fields: Any) -> ServicePlanView:
+    plan = ServicePlanView(
+        name=name,
+        stack=name.partition("_")[0],
+        action=action,
+        changes=(),
+        steps=(),
+        replaced=0,
+        created=0,
+        removed=0,
+        lowest_running=3,
+        wanted=3,
+        duration_seconds=0.0,
+        placement={},
+    )
+    return msgspec.structs.replace(plan, **fields)
+
+
+def a_plan(*services: ServicePlanView, **fields: Any) -> PlanView:
+    changes = any(service.action != "unchanged" for service in services)
+    return msgspec.structs.replace(PlanView(base_version=42, changes=changes, services=services, prune=()), **fields)
+
+
+class MemoryStream:
+    """What a daemon pushes, then silence until it is closed, or the end."""
+
+    def __init__(self, items: Callable[[], Iterable[Any]], ended: threading.Event, *, silent: bool = False) -> None:
+        self._items = items
+        self._ended = ended
+        self._silent = silent
+
+    def __iter__(self) -> Iterator[Any]:
+        yield from self._items()
+        if self._silent:
+            assert self._ended.wait(SILENCE_SECONDS), "nobody has closed the stream"
+
+    def close(self) -> None:
+        self._ended.set()
+
+
+class MemoryDaemon:
+    """Stands for `stackd.api.transport.client.Client`: notes what is asked, and answers with what a test has given it.
+
+    It decides nothing. `answers` has a function of the request for each method; what it returns is carried over the wire's own
+    form, so that it can only be what a daemon can say. `pushed` is what `WATCH` sends, one snapshot after the other; `silent`
+    makes it say nothing more after the last one. `looks` are the nodes one time after the other, and `node_list` after that;
+    `rotations` likewise those of the root."""
+
+    def __init__(self) -> None:
+        self.asked: list[tuple[AnyMethod, Any]] = []
+        self.hosts: list[str] = []
+        self.material: TlsMaterial | None = None
+        self.failure: StackdError | None = None
+        self.cluster_failure: StackdError | None = None
+        self.silent = False
+        self._ended = threading.Event()
+
+        self.answering = ""
+        self.apply_response = ApplyResponse(revision="r2", changed=True, services=())
+        self.config_data = b"listen 80;\n"
+        self.config_list: Sequence[ConfigView] = ()
+        self.down_progress: Sequence[DownProgress] = ()
+        self.event_list: Sequence[EventView] = ()
+        self.here = a_local_node()
+        self.info = a_cluster()
+        self.issued = IssuedUser(certificate=b"certificate", roots=b"roots", managers=("10.0.0.1:2377",))
+        self.key = ""
+        self.log_lines: Sequence[LogLineView] = ()
+        self.looks: list[Sequence[NodeView]] = []
+        self.network_list: Sequence[NetworkView] = ()
+        self.node_list: Sequence[NodeView] = ()
+        self.pieces: Sequence[bytes] = ()
+        self.planned = a_plan()
+        self.pushed: Sequence[Sequence[ServiceView]] = ()
+        self.revision_list: Sequence[RevisionView] = ()
+        self.rotations: list[RootRotationView | None] = []
+        self.secret_list: Sequence[SecretView] = ()
+        self.service_list: Sequence[ServiceView] = ()
+        self.stack_list: Sequence[StackView] = ()
+        self.state = a_status()
+        self.task_list: Sequence[TaskView] = ()
+        self.user_list: Sequence[UserView] = ()
+        self.volume_list: Sequence[VolumeView] = ()
+
+        self.answers: dict[AnyMethod, Callable[[Any], Any]] = {
+            VERSION: lambda _: VersionResponse(version="0.1.0", data_dir="/var/lib/stackd", pid=77, node_id=self.answering),
+            STATUS: lambda _: self.state,
+            APPLY: lambda _: self.apply_response,
+            PLAN: lambda _: self.planned,
+            SYNC: lambda _: self.state,
+            EVENTS: lambda _: self.event_list,
+            HISTORY: lambda _: Revisions(items=tuple(self.revision_list)),
+            STACKS: lambda _: Stacks(items=tuple(self.stack_list)),
+            SERVICES: self._services,
+            WATCH: lambda _: [Services(items=tuple(snapshot)) for snapshot in self.pushed],
+            TASKS: self._tasks,
+            INSPECT: lambda asked: ServiceDetail(service=self._service(asked), spec={"container": {"image": "nginx:1.25"}}),
+            SCALE: self._service,
+            UPDATE: self._service,
+            ROLLBACK: self._service,
+            PAUSE: self._service,
+            REMOVE_SERVICE: lambda asked: self._service(asked) and Empty(),
+            NODES: lambda _: Nodes(items=tuple(self.looks.pop(0) if self.looks else self.node_list)),
+            UPDATE_CLUSTER: lambda asked: some_settings(rebalance_tasks=asked.rebalance or 0),
+            NETWORKS: lambda _: Networks(items=tuple(self.network_list)),
+            VOLUMES: lambda _: Volumes(items=tuple(self.volume_list)),
+            CONFIGS: lambda _: Configs(items=tuple(self.config_list)),
+            SECRETS: lambda _: Secrets(items=tuple(self.secret_list)),
+            INSPECT_CONFIG: lambda asked: ConfigDetail(config=a_config(asked.name), data=self.config_data),
+            CREATE_NETWORK: lambda asked: a_network(asked.spec.name),
+            CREATE_CONFIG: lambda asked: a_config(asked.name),
+            CREATE_SECRET: lambda asked: a_secret(asked.name),
+            LOGS: lambda _: [tuple(self.log_lines)],
+            DOWN: lambda _: self.down_progress,
+            CLUSTER_INFO: self._cluster_info,
+            JOIN_TOKEN: lambda asked: JoinTokenResponse(token=f"STKN-1-{asked.role}", addresses=("10.0.0.1:2379",)),
+            ROTATE_TOKEN: lambda asked: JoinTokenResponse(token=f"STKN-1-{asked.role}", addresses=("10.0.0.1:2379",)),
+            UPDATE_NODE: lambda asked: next(node for node in self.node_list if node.id == asked.name),
+            CHANGE_CERTIFICATES: lambda _: self.info,
+            ROTATE_ROOT: lambda _: self.info,
+            SET_AUTOLOCK: lambda asked: UnlockKeyResponse(key="stackd-unlock-1-new" if asked.on else ""),
+            UNLOCK_KEY: lambda _: UnlockKeyResponse(key=self.key),
+            ISSUE_USER: lambda _: self.issued,
+            USERS: lambda _: Users(items=tuple(self.user_list)),
+            BACKUP: lambda _: [BackupPiece(data=piece) for piece in self.pieces],
+        }
+
+    @property
+    def requests(self) -> list[Any]:
+        """What was asked, in order: the request, or the method where there is nothing to say with it."""
+        return [method if request == Empty() else request for method, request in self.asked]
+
+    def connect(self, *hosts: str, material: TlsMaterial | None = None) -> MemoryDaemon:
+        self.hosts += hosts
+        self.material = material
+        return self
+
+    def call(self, method: Unary[Q, A], request: Q) -> A:
+        self.asked.append((method, request))
+        return self._carried(method, self._answer(method, request))
+
+    def stream(self, method: Streaming[Q, A], request: Q) -> MemoryStream:
+        self.asked.append((method, request))
+        return MemoryStream(
+            lambda: (self._carried(method, item) for item in self._answer(method, request)),
+            self._ended,
+            silent=self.silent and method is WATCH,
+        )
+
+    def close(self) -> None:
+        self._ended.set()
+
+    def _answer(self, method: AnyMethod, request: Any) -> Any:
+        assert isinstance(request, method.request)
+        if self.failure is not None:
+            raise self.failure
+        if method in self.answers:
+            return self.answers[method](request)
+        return self.here if method.response is LocalNodeView else Empty()
+
+    @staticmethod
+    def _carried(method: AnyMethod, answer: Any) -> Any:
+        return codec.decode(codec.encode(answer), method.response)
+
+    def _services(self, asked: ListRequest) -> Services:
+        found = [one for one in self.service_list if asked.stack in ("", one.stack)]
+        return Services(items=tuple(one for one in found if not asked.names or one.name in asked.names), index=1)
+
+    def _tasks(self, asked: ListRequest) -> Tasks:
+        found = [task for task in self.task_list if asked.service in ("", task.service)]
+        return Tasks(items=tuple(task for task in found if asked.history or task.desired_state == "running"))
+
+    def _service(self, asked: Any) -> ServiceView:
+        for service in self.service_list:
+            if service.name == asked.name:
+                return service
+        raise NotFound("service.unknown", f'no service named "{asked.name}"')
+
+    def _cluster_info(self, _: Empty) -> ClusterInfoView:
+        if self.cluster_failure is not None:
+            raise self.cluster_failure
+        rotation = self.rotations.pop(0) if self.rotations else self.info.rotation
+        return msgspec.structs.replace(self.info, rotation=rotation)

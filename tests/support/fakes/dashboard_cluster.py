@@ -1,0 +1,160 @@
+"""The page on a cluster that is only a state: the real engine, records and server, and nodes that do what a test says."""
+
+from __future__ import annotations
+
+import asyncio
+import threading
+import time
+from collections.abc import AsyncIterator, Callable, Sequence
+from contextlib import contextmanager
+from typing import Any
+
+from stackd.api.control.service import LOGS, SCALE, WHO, LogsRequest, ScaleRequest
+from stackd.api.rpc.method import Caller, Empty
+from stackd.api.rpc.router import Calls, answers, handlers_of
+from stackd.api.views import CallerView, LogLineView, ServiceView
+from stackd.base.errors import StackdError
+from stackd.base.ids import NodeId
+from stackd.base.time import SECOND, Instant
+from stackd.engine.admit.inputs import ScaleService
+from stackd.engine.state.store import Changes
+from stackd.engine.state.values import UserRole
+from stackd.http.server import serve_tcp
+from stackd.manager import views as present
+from stackd.manager.control.dashboard import PictureDesk
+from stackd.manager.control.why import WhyDesk
+from stackd.manager.core.watermark import Watermark
+from stackd.web.server import LOOPBACK, Site
+from stackd.web.sessions import Place, SignIn
+from tests.support.builders.engine import SOMEBODY, ToyCluster
+from tests.support.fakes.control_server import local
+
+STAY = 3600.0
+
+
+def a_cluster_of_today(nodes: int) -> ToyCluster:
+    """Things happen now, and not when tests usually do."""
+    cluster = ToyCluster(nodes=0, checked=False)
+    cluster.now = Instant(time.time_ns() - 600 * SECOND)
+    for number in range(1, nodes + 1):
+        cluster.join(number)
+    return cluster
+
+
+class Stage:
+    """Serves the page of a cluster in a thread of its own. `lines` is what its tasks write."""
+
+    def __init__(self, cluster: ToyCluster, role: UserRole = UserRole.ADMIN, lines: Sequence[str] = ()) -> None:
+        self.cluster = cluster
+        self.applied = Watermark(cluster.store.index)
+        self._listener: Callable[[Changes], None] = lambda _changes: None
+        self.port = 0
+        self._role = role
+        self._lines = lines
+        self._ready = threading.Event()
+        self._stop: asyncio.Event | None = None
+        self._loop: asyncio.AbstractEventLoop | None = None
+        self._thread: threading.Thread | None = None
+        place = Place(origins=lambda: (f"http://{LOOPBACK}:{self.port}",), ask="ask the test")
+        self._signin = SignIn(place, time.monotonic)
+
+    # What a manager's writer has for those who watch.
+
+    @property
+    def view(self) -> Any:
+        return self.cluster.view
+
+    def listen(self, listener: Callable[[Changes], None]) -> None:
+        self._listener = listener
+
+    def _announce(self) -> None:
+        """Tell of the entries that the cluster has applied since the last time."""
+        for changes in self.cluster.history:
+            if changes.index > self.applied.index:
+                self._listener(changes)
+        self.applied.advance(self.cluster.store.index)
+
+    def _status(self, troubles: present.Troubles | None = None) -> Any:
+        return present.status_view(self.view, leader="host1", version="1.0", looks={}, troubles=troubles)
+
+    @answers(WHO)
+    async def who(self, request: Empty, caller: Caller) -> CallerView:
+        return CallerView(name="ann", role=self._role.value)
+
+    @answers(LOGS)
+    async def logs(self, request: LogsRequest, caller: Caller) -> AsyncIterator[tuple[LogLineView, ...]]:
+        at = "2026-05-01T12:00:00.000Z"
+        yield tuple(
+            LogLineView(at=at, task=f"{request.name}.1", node="host1", stream="stderr", line=line) for line in self._lines
+        )
+        await asyncio.Event().wait()
+
+    @answers(SCALE)
+    async def scale(self, request: ScaleRequest, caller: Caller) -> ServiceView:
+        if not self._role.allows(UserRole.DEPLOYER):
+            raise StackdError("api.access.denied", "ann has the role viewer, and Scale needs deployer")
+        self.cluster.submit(ScaleService(name=request.name, replicas=request.replicas, principal=SOMEBODY, override=True))
+        self._announce()
+        return present.service_view(self.view, self.cluster.service(request.name))
+
+    # What tests do.
+
+    def start(self) -> None:
+        self.applied = Watermark(self.cluster.store.index)  # it belongs to the loop that waits for it first
+        self._ready.clear()
+        self._thread = threading.Thread(target=lambda: asyncio.run(self._run()))
+        self._thread.start()
+        assert self._ready.wait(10)
+
+    def stop(self) -> None:
+        assert self._loop is not None
+        assert self._stop is not None
+        assert self._thread is not None
+        self._loop.call_soon_threadsafe(self._stop.set)
+        self._thread.join(10)
+        assert not self._thread.is_alive()
+
+    async def _run(self) -> None:
+        self._loop, self._stop = asyncio.get_running_loop(), asyncio.Event()
+        pictures = PictureDesk(self, NodeId("node1"), self._status)  # type: ignore[arg-type]  # it needs a view that moves
+        calls = Calls(handlers_of(self, pictures, WhyDesk(lambda: self.view)))
+        self._reach = _AsSomebody(calls)
+        async with serve_tcp(LOOPBACK, self.port, Site(self._signin)) as self.port:
+            self._ready.set()
+            await self._stop.wait()
+
+    def link(self) -> str:
+        return self._signin.invite(self._reach, STAY)
+
+    def play(self, change: Callable[[ToyCluster], object]) -> None:
+        """Let something happen, while nobody looks."""
+        assert self._loop is not None
+
+        async def happen() -> None:
+            change(self.cluster)
+            self._announce()
+
+        asyncio.run_coroutine_threadsafe(happen(), self._loop).result(60)
+
+
+class _AsSomebody:
+    """The cluster as who is on stage reaches it."""
+
+    def __init__(self, calls: Calls) -> None:
+        self._calls = calls
+
+    async def call(self, method: Any, request: Any) -> Any:
+        return await self._calls.call(method, request, local(0))
+
+    def stream(self, method: Any, request: Any) -> Any:
+        return self._calls.stream(method, request, local(0))
+
+
+@contextmanager
+def on_stage(cluster: ToyCluster, **fields: Any):  # type: ignore[no-untyped-def]  # a stage
+    stage = Stage(cluster, **fields)
+    stage.start()
+    try:
+        yield stage
+    finally:
+        stage.stop()

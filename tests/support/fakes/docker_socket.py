@@ -1,0 +1,169 @@
+"""Docker's real command against a live manager in this process, which stands before a small engine of ours."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+import os
+import tempfile
+from collections.abc import AsyncIterator, Awaitable, Callable
+from contextlib import AsyncExitStack, asynccontextmanager
+from dataclasses import dataclass
+from pathlib import Path
+from types import SimpleNamespace
+from typing import Any, TypeVar
+
+from stackd.daemon.docker_api.router import DockerApi
+from stackd.daemon.roles.base import ALONE
+from stackd.http.messages import Request, Response, Takeover
+from stackd.http.server import serve_unix
+from stackd.http.stream import Stream
+from tests.support.builders.live_manager import ANN, NODE, LiveManager
+from tests.support.hosts.node import Ended
+
+T = TypeVar("T")
+
+SECONDS = 30.0
+"""Longer than any command here takes."""
+
+
+class SmallEngine:
+    """What a Docker engine answers to the few requests of these tests. `heads` are those that came. `api` is its newest API,
+    and `oldest` the oldest that it still speaks."""
+
+    def __init__(self, api: str = "1.41", oldest: str = "1.12") -> None:
+        self.api, self.oldest = api, oldest
+        self.heads: list[bytes] = []
+        self.open = 0
+        """Connections that were taken over."""
+
+    async def answer(self, request: Request) -> Response | Takeover:
+        self.heads.append(request.head.raw)
+        path = (
+            "/" + request.head.path.partition("/v1.")[2].partition("/")[2] if "/v1." in request.head.path else request.head.path
+        )
+        match path:
+            case "/version":
+                return _json({"Version": "20.10", "ApiVersion": self.api, "MinAPIVersion": self.oldest, "Components": []})
+            case "/info":
+                return _json({"Name": "host1", "ServerVersion": "20.10", "NCPU": 2, "Swarm": {"LocalNodeState": "inactive"}})
+            case "/networks":
+                plain = {"Scope": "local", "Driver": "bridge", "Created": "2026-01-01T00:00:00Z"}
+                own = {**plain, "Id": "b" * 64, "Name": "stackd-bridge", "Labels": {"stackd.data": "x"}}
+                return _json([{**plain, "Id": "a" * 64, "Name": "bridge", "Labels": None}, own])
+            case "/networks/docker0":
+                return _json({"Id": "d" * 64, "Name": "docker0"})
+            case "/networks/prune":
+                return _json({"NetworksDeleted": ["plain"]})
+            case "/containers/json":
+                return _json(
+                    [{"Id": "c" * 64, "Names": ["/there"], "Image": "busybox", "Command": "sleep", "State": "running"}]
+                )
+            case "/containers/there/json":
+                return _json({"Id": "c" * 64, "Name": "/there"})
+            case "/events" | "/containers/there/logs":
+                return Takeover(self._silence)
+            case "/echo":
+                return Takeover(self._echo)
+        return Response(404, b'{"message":"the engine has no such thing"}', {"Content-Type": "application/json"})
+
+    async def _silence(self, stream: Stream) -> None:
+        """An answer that goes on for as long as somebody listens."""
+        self.open += 1
+        try:
+            await stream.write(b"HTTP/1.1 200 OK\r\nContent-Type: application/json\r\n\r\n")
+            while await stream.read():
+                pass
+        finally:
+            self.open -= 1
+
+    async def _echo(self, stream: Stream) -> None:
+        """Everything comes back, and then the number of bytes: when the client has ended its input."""
+        self.open += 1
+        try:
+            await stream.write(b"HTTP/1.1 101 UPGRADED\r\nConnection: Upgrade\r\nUpgrade: tcp\r\n\r\n")
+            size = 0
+            while data := await stream.read():
+                size += len(data)
+                await stream.write(data)
+            await stream.write(b"%d bytes" % size)
+        finally:
+            self.open -= 1
+
+
+def _json(value: object) -> Response:
+    return Response(200, json.dumps(value).encode(), {"Content-Type": "application/json"})
+
+
+@dataclass
+class DockerHost:
+    """A manager with its `engine`, None for a node without one, and the command that asks them."""
+
+    manager: LiveManager
+    engine: SmallEngine | None
+    socket: Path
+
+    async def begin(self, *arguments: str, **streams: Any) -> asyncio.subprocess.Process:
+        environment = {**os.environ, "DOCKER_CONFIG": str(self.socket.parent)}
+        environment.pop("DOCKER_HOST", None)
+        command = ("docker", "-H", f"unix://{self.socket}", *arguments)
+        return await asyncio.create_subprocess_exec(*command, env=environment, **streams)
+
+    async def docker(self, *arguments: str) -> Ended:
+        pipe = asyncio.subprocess.PIPE
+        process = await self.begin(*arguments, stdin=asyncio.subprocess.DEVNULL, stdout=pipe, stderr=pipe)
+        try:
+            async with asyncio.timeout(SECONDS):
+                out, err = await process.communicate()
+        finally:
+            if process.returncode is None:
+                process.kill()
+                await process.wait()
+        assert process.returncode is not None
+        return Ended(process.returncode, out.decode(), err.decode())
+
+    async def told(self, *arguments: str) -> Any:
+        """What a command that has to succeed prints: each line as JSON."""
+        ended = await self.docker(*arguments, "--format", "{{json .}}")
+        assert ended.code == 0, ended.err
+        return [json.loads(line) for line in ended.out.splitlines()]
+
+    async def ask(self, text: str, content: bytes = b"") -> tuple[int, bytes]:
+        """Status and body of the answer to a request as somebody writes it, without the last empty line, and `content`."""
+        reader, writer = await asyncio.open_unix_connection(str(self.socket))
+        try:
+            writer.write(text.replace("\n", "\r\n").encode() + b"\r\nConnection: close\r\nHost: x\r\n\r\n" + content)
+            async with asyncio.timeout(SECONDS):
+                head, _, body = (await reader.read()).partition(b"\r\n\r\n")
+            return int(head.split()[1]), body
+        finally:
+            writer.close()
+
+    async def post(self, path: str, told: object) -> tuple[int, bytes]:
+        """The same for one with JSON in its body."""
+        body = json.dumps(told).encode()
+        return await self.ask(f"POST /v1.41{path} HTTP/1.1\nContent-Length: {len(body)}", body)
+
+
+@asynccontextmanager
+async def docker_host(engine: SmallEngine | None) -> AsyncIterator[DockerHost]:
+    async with AsyncExitStack() as stack:
+        folder = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="stackd-docker-")))
+        manager = await stack.enter_async_context(LiveManager().running())
+        if engine is not None:
+            await stack.enter_async_context(serve_unix(folder / "engine.sock", engine.answer))
+        address = f"unix://{folder}/engine.sock" if engine is not None else ""
+        role: Any = SimpleNamespace(state=ALONE, calls=manager.calls)
+        api = DockerApi(lambda: role, lambda: NODE, lambda: address, lambda _: ANN)
+        await stack.enter_async_context(serve_unix(folder / "docker.sock", api.answer))
+        yield DockerHost(manager, engine, folder / "docker.sock")
+
+
+def with_docker(story: Callable[[DockerHost], Awaitable[T]], engine: SmallEngine | None = None) -> T:
+    """Run the story beside a live manager, in real time."""
+
+    async def main() -> T:
+        async with docker_host(engine) as host:
+            return await story(host)
+
+    return asyncio.run(main())

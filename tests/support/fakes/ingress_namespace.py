@@ -1,0 +1,52 @@
+"""A network namespace that a proxy has to itself, as its host; and how a program gets one."""
+
+from __future__ import annotations
+
+import json
+import os
+import subprocess
+import sys
+from collections.abc import Sequence
+from pathlib import Path
+from typing import Any
+
+from stackd.engine.state.values import Attachment
+
+ALONE = ("unshare", "--net", "sh", "-c", 'ip link set lo up; exec "$@"', "sh")
+
+
+class Place:
+    """What `Proxy` needs of a host."""
+
+    def __init__(self, folder: Path) -> None:
+        self._folder = folder
+
+    def connect(self, attachments: Sequence[Attachment]) -> Path:
+        return self._folder / "namespace"
+
+    def forget(self, folder: Path) -> None:
+        """The test's own directory."""
+
+    def inside(self, namespace: Path, function: Any) -> Any:
+        return function()
+
+    def sweep(self, end: Any) -> None:
+        """There is nobody else."""
+
+    def holder(self, port: int) -> str:
+        return ""
+
+
+def told_alone(story: Path, folder: Path) -> Any:
+    """What a program prints as JSON that has a network to itself."""
+    paths = os.pathsep.join(filter(None, sys.path))
+    done = subprocess.run(
+        [*ALONE, sys.executable, story, folder],
+        capture_output=True,
+        text=True,
+        timeout=90,
+        env={**os.environ, "PYTHONPATH": paths},
+        check=False,
+    )
+    assert done.returncode == 0, done.stderr
+    return json.loads(done.stdout)

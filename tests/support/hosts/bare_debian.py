@@ -1,0 +1,123 @@
+"""A Debian as its installer leaves it: no engine, no packet filter, no git; Python and make are all that was added.
+
+Its file tree is made by debootstrap, once, and kept in `build/` for the next run. Commands run there as on a machine of its
+own: in namespaces for mounts, processes, names and the network, with /proc, /sys and /dev as usual. Whatever they start or
+mount is gone when they end, also if they are killed. Packages of Python come from a folder: the network has nobody else in it.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import fcntl
+import os
+import shutil
+import subprocess
+import sys
+import tempfile
+from collections.abc import Iterator
+from dataclasses import dataclass
+from pathlib import Path
+
+CHECKOUT = Path(__file__).parents[3]
+SUITE = "bookworm"
+ADDED = "python3,python3-venv,make"
+USER = 1000
+HOME = "/home/user"
+PROJECT = f"{HOME}/stackd"
+PACKAGES = "/srv/packages"
+
+MAKE_SECONDS = 1200
+"""debootstrap takes one minute of CPU, and fetches 60 MB."""
+
+_PATH = os.environ.get("PATH", "") + ":/usr/sbin:/sbin"
+_ENTER = """
+set -e
+root=$1 user=$2; shift 2
+ip link set lo up
+mount --bind "$root" "$root"
+cd "$root"
+mount -t proc proc proc
+mount -t sysfs sysfs sys
+mount --rbind /sys/fs/cgroup sys/fs/cgroup
+mount --rbind /dev dev
+mount -t tmpfs tmpfs run
+mount -t tmpfs -o mode=1777 tmpfs tmp
+exec chroot --userspec="$user:$user" --groups= . "$@"
+"""
+
+
+@dataclass(frozen=True)
+class BareDebian:
+    """A machine with a checkout of the project in the home of a normal user."""
+
+    root: Path
+
+    def run(self, script: str, *, user: int = USER, seconds: float = 300) -> subprocess.CompletedProcess[str]:
+        """Type these lines into a shell, in the checkout."""
+        home = HOME if user else "/root"
+        variables = [f"HOME={home}", f"PATH={'/usr/sbin:/sbin:' if not user else ''}/usr/bin:/bin", "LANG=C.UTF-8"]
+        variables += ["PIP_NO_INDEX=1", f"PIP_FIND_LINKS={PACKAGES}"]
+        command = ["env", "-i", *variables, "bash", "-c", f"cd {PROJECT} && {{ {script}\n}}"]
+        namespaces = ("--mount", "--pid", "--fork", "--kill-child", "--net", "--uts", "--ipc")
+        return subprocess.run(
+            ["unshare", *namespaces, "sh", "-c", _ENTER, "sh", str(self.root), str(user), *command],
+            stdin=subprocess.DEVNULL,
+            capture_output=True,
+            text=True,
+            timeout=seconds,
+            check=False,
+            env={**os.environ, "PATH": _PATH},
+        )
+
+
+@contextlib.contextmanager
+def bare_debian() -> Iterator[BareDebian]:
+    """The machine, for the time of the block."""
+    place = Path(tempfile.mkdtemp(prefix="stackd-debian-"))
+    try:
+        root = place / "root"
+        subprocess.run(["cp", "--archive", "--reflink=auto", str(_installed()), str(root)], check=True, timeout=300)
+        with (root / "etc/passwd").open("a") as passwd:
+            passwd.write(f"user:x:{USER}:{USER}::{HOME}:/bin/bash\n")
+        _copy_checkout(root / PROJECT.lstrip("/"))
+        _fetch_packages(root / PACKAGES.lstrip("/"))
+        subprocess.run(["chown", "--recursive", f"{USER}:{USER}", str(root / HOME.lstrip("/"))], check=True, timeout=60)
+        yield BareDebian(root)
+    finally:
+        shutil.rmtree(place)
+
+
+def _installed() -> Path:
+    """The tree as debootstrap makes it. Two runs at a time make it once."""
+    cache = CHECKOUT / "build" / "bare-debian"
+    cache.mkdir(parents=True, exist_ok=True)
+    with (cache / "lock").open("w") as lock:
+        fcntl.flock(lock, fcntl.LOCK_EX)
+        root = cache / f"{SUITE}-{ADDED}"
+        if not root.exists():
+            draft = cache / "draft"
+            shutil.rmtree(draft, ignore_errors=True)
+            subprocess.run(
+                ["debootstrap", "--variant=minbase", f"--include={ADDED}", SUITE, str(draft)],
+                stdin=subprocess.DEVNULL,
+                stdout=subprocess.DEVNULL,
+                timeout=MAKE_SECONDS,
+                check=True,
+                env={**os.environ, "PATH": _PATH, "DPKG_FORCE": "unsafe-io"},  # power may fail: it is made anew then
+            )
+            draft.rename(root)
+        return root
+
+
+def _copy_checkout(target: Path) -> None:
+    """What a clone has, and what isn't committed yet."""
+    ignored = shutil.ignore_patterns(".git", ".venv", ".*_cache", ".hypothesis", "build", "dist", "__pycache__", "*.egg-info")
+    shutil.copytree(CHECKOUT, target, ignore=ignored)
+
+
+def _fetch_packages(target: Path) -> None:
+    """Everything that `make env` installs, with the settings that pip has on this machine."""
+    fetch = [sys.executable, "-m", "pip", "--quiet", "--disable-pip-version-check", "download", "--dest", str(target)]
+    requirements = CHECKOUT / "packaging" / "requirements-dev.txt"
+    for wanted in (["--no-deps", "--requirement", str(requirements)], ["setuptools", "wheel"]):
+        subprocess.run([*fetch, *wanted], stdin=subprocess.DEVNULL, check=True, timeout=MAKE_SECONDS)

@@ -1,0 +1,217 @@
+"""A process executor on a directory of its own, with builders for the tasks it runs; for the tests of the process executor."""
+
+from __future__ import annotations
+
+import asyncio
+import hashlib
+import itertools
+import json
+import os
+import subprocess
+import time
+from collections.abc import Awaitable, Callable, Iterator
+from contextlib import contextmanager
+from pathlib import Path
+from typing import Any
+
+import msgspec
+
+from stackd.agent.executor.base import Exit, LogLine, TaskContext
+from stackd.agent.executor.process import ProcessExecutor
+from stackd.agent.executor.process.controller import ProcessController
+from stackd.api.agent.messages import Assignment
+from stackd.base.ids import BlobDigest, NetworkId, NodeId, ServiceId, SpecDigest, TaskId
+from stackd.base.time import SECOND, Duration, Instant
+from stackd.engine.state.status import TaskStatus
+from stackd.engine.state.taskstate import TaskState
+from stackd.engine.state.values import Attachment
+from stackd.net.overlay import apply as kernel
+from stackd.spec.stack import ContainerSpec, NetworkAttachment, NetworkSpec, Port, Resources, TaskSpec
+
+SECONDS = 30.0
+"""For whatever is waited for: some hundred times what it takes on a quiet machine."""
+
+PATIENCE = Duration(20 * SECOND)
+"""What tasks are given to end, and to finish what they do for their clients, where a test isn't about that."""
+
+_numbers = itertools.count(time.time_ns())
+
+
+def a_task(
+    *command: str,
+    ports: tuple[Port, ...] = (),
+    limits: Resources | None = None,
+    files: dict[str, bytes] | None = None,
+    id: str = "",
+    **container: Any,
+) -> TaskContext:
+    """A task that runs `command`; `files` are contents by digest, `container` further fields of its spec."""
+    number = next(_numbers)
+    digits = "0123456789abcdefghijklmnopqrstuvwxyz"
+    name = ""
+    while number:
+        number, digit = divmod(number, 36)
+        name += digits[digit]
+    id = TaskId(id or name.ljust(25, "0"))
+    container.setdefault("stop_grace_ns", PATIENCE)
+    assignment = Assignment(
+        id=id,
+        service_id=ServiceId("service"),
+        stack="shop",
+        service="shop_web",
+        slot=1,
+        node_id=NodeId("node"),
+        spec_digest=SpecDigest("digest"),
+        desired=TaskState.RUNNING,
+        status=TaskStatus(id=id, state=TaskState.ASSIGNED, at=Instant(1)),
+    )
+    spec = TaskSpec(
+        container=ContainerSpec(image="example:1", command=command or None, **container),
+        ports=ports,
+        limits=limits or Resources(),
+        drain_time_ns=PATIENCE,
+    )
+    return TaskContext(assignment, spec, {BlobDigest(digest): data for digest, data in (files or {}).items()})
+
+
+def sh(script: str, **more: Any) -> TaskContext:
+    """A task that runs a shell script."""
+    return a_task("/bin/sh", "-c", script, **more)
+
+
+def joined(context: TaskContext, addresses: dict[str, str]) -> TaskContext:
+    """The task with an address on each of these networks of the cluster, whose ids are like their names."""
+    attachments = tuple(Attachment(network=NetworkId(name), v4=f"{address}/24") for name, address in addresses.items())
+    networks = tuple(NetworkAttachment(network=name) for name in addresses)
+    return TaskContext(
+        msgspec.structs.replace(context.assignment, attachments=attachments),
+        msgspec.structs.replace(context.spec, networks=networks),
+        context.files,
+        {name: NetworkSpec(name=name) for name in addresses},
+    )
+
+
+class Bench:
+    """An executor and the controllers made on it. After `a_later_daemon` that is the later one."""
+
+    def __init__(self, state_dir: Path) -> None:
+        self.state_dir = state_dir
+        self.executor = ProcessExecutor(state_dir)
+        self.executors = [self.executor]
+        self.controllers: list[ProcessController] = []
+
+    async def a_later_daemon(self) -> ProcessExecutor:
+        """Another one on the same directory, after the first has ended: that one keeps no networks any more."""
+        await self.executor.close()
+        self.executor = ProcessExecutor(self.state_dir)
+        self.executors.append(self.executor)
+        await self.executor.start()
+        return self.executor
+
+    async def clear(self) -> None:
+        """Remove every task and close every executor, whatever goes wrong with one of them. The latest one has the networks."""
+        faults = []
+        for made in self.controllers:
+            try:
+                await self.executor.controller(made._context).remove()
+            except Exception as fault:
+                faults.append(fault)
+        for executor in self.executors:
+            await executor.close()  # or its network goes on to be mended, beside those of other tests
+        if faults:
+            raise ExceptionGroup("tasks are left", faults)
+
+    def controller(self, context: TaskContext) -> ProcessController:
+        made = self.executor.controller(context)
+        assert isinstance(made, ProcessController)
+        self.controllers.append(made)
+        return made
+
+    async def running(self, context: TaskContext) -> ProcessController:
+        made = self.controller(context)
+        await made.prepare()
+        await made.start()
+        return made
+
+    async def ended(self, context: TaskContext) -> tuple[Exit, str]:
+        """Run a task to its end: how it ended, and what it wrote."""
+        made = await self.running(context)
+        ended = await made.wait()
+        return ended, await output_of(made)
+
+
+def drive(state_dir: Path, script: Callable[[Bench], Awaitable[None]]) -> None:
+    """Run `script` on a new executor; afterwards every task is gone, also if it failed."""
+
+    async def main() -> None:
+        bench = Bench(state_dir)
+        await bench.executor.start()
+        try:
+            async with asyncio.timeout(3 * SECONDS):
+                await script(bench)
+        finally:
+            await bench.clear()
+
+    asyncio.run(main())
+
+
+async def lines_of(controller: ProcessController, *, follow: bool = False, tail: int = -1, since: int = 0) -> list[LogLine]:
+    return [line async for block in controller.logs(follow=follow, tail=tail, since=Instant(since)) for line in block]
+
+
+async def output_of(controller: ProcessController) -> str:
+    return "\n".join(line.line.decode() for line in await lines_of(controller))
+
+
+async def until(true: Callable[[], object], what: str, seconds: float = SECONDS) -> None:
+    """Wait for a predicate, at most `seconds`."""
+    deadline = time.monotonic() + seconds
+    while not true():
+        assert time.monotonic() < deadline, f"not within {seconds} s: {what}"
+        await asyncio.sleep(0.02)
+
+
+async def until_logged(controller: ProcessController, text: str, seconds: float = SECONDS) -> str:
+    deadline = time.monotonic() + seconds
+    while text not in (output := await output_of(controller)):
+        assert time.monotonic() < deadline, f"{text!r} not within {seconds} s in {output!r}"
+        await asyncio.sleep(0.02)
+    return output
+
+
+def traces(state_dir: Path) -> dict[str, list[str]]:
+    """What a state directory has left on the host outside of itself, to be compared before and after."""
+    links = json.loads(_said("ip", "-j", "-d", "link"))
+    ours = [link["ifname"] for link in links if str(state_dir) in link.get("ifalias", "")]
+    rules = [line for line in _said("nft", "list", "tables").splitlines() if line.split()[-1] in ours]
+    mounts = [line for line in Path("/proc/self/mountinfo").read_text().splitlines() if str(state_dir) in line]
+    commands = (_content(path).decode(errors="replace") for path in Path("/proc").glob("[0-9]*/cmdline"))
+    zygote = f"{state_dir}/tasks/---"  # it lives as long as the executor
+    processes = [command for command in commands if str(state_dir) in command and zygote not in command]
+    digest = hashlib.sha256(os.fsencode(state_dir.resolve())).hexdigest()[:12]
+    networks = [str(path) for path in kernel.NAMESPACES.glob(f"{digest}/*")]
+    groups = [str(path) for form in ("", "*/") for path in Path("/sys/fs/cgroup").glob(f"{form}stackd-{digest}")]
+    return {"links": ours, "rules": rules, "mounts": mounts, "processes": processes, "groups": groups, "networks": networks}
+
+
+@contextmanager
+def no_traces(state_dir: Path) -> Iterator[None]:
+    """Within it a test may do what it likes; afterwards the host is as before."""
+    before = traces(state_dir)
+    yield
+    deadline = time.monotonic() + SECONDS
+    while (after := traces(state_dir)) != before and time.monotonic() < deadline:
+        time.sleep(0.05)  # the kernel takes namespaces down in the background
+    assert after == before, after
+    assert not list((state_dir / "tasks").iterdir())
+
+
+def _said(*command: str) -> str:
+    return subprocess.run(command, capture_output=True, text=True, check=True).stdout or "[]"
+
+
+def _content(path: Path) -> bytes:
+    try:
+        return path.read_bytes()
+    except OSError:
+        return b""

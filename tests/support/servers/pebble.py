@@ -1,0 +1,85 @@
+"""An authority for public names at an address of a test's own: pebble, and the only name server that it asks."""
+
+from __future__ import annotations
+
+import contextlib
+import json
+import os
+import subprocess
+import sys
+import time
+from collections.abc import Iterator, Sequence
+from pathlib import Path
+
+from tests.support.servers import dns_zone as zone_server
+
+
+class PublicAuthority:
+    """That of a `folder`, where texts of names are in the file `zone`. `enter` is what commands on its host begin with."""
+
+    def __init__(self, folder: Path, address: str, enter: Sequence[str]) -> None:
+        self.address = address
+        self.directory = f"https://{address}:14000/dir"
+        self.roots = folder / "pebble.crt"
+        """Who has signed for its own address."""
+        self.zone = folder / "zone"
+        self.enter = enter
+        self._log = folder / "pebble.log"
+
+    @property
+    def orders(self) -> int:
+        """How often it was asked for a certificate."""
+        return self._log.read_text().count("POST /order-plz")
+
+    def until_answers(self) -> None:
+        look = [*self.enter, "curl", "--silent", "--max-time", "2", "--cacert", str(self.roots), self.directory]
+        deadline = time.monotonic() + 20
+        while subprocess.run(look, capture_output=True, check=False).returncode:
+            assert time.monotonic() < deadline, self._log.read_text()
+            time.sleep(0.05)
+
+
+@contextlib.contextmanager
+def public_authority(folder: Path, address: str, everybody: str, enter: Sequence[str] = ()) -> Iterator[PublicAuthority]:
+    """All names have the address `everybody`. A name that was proved once stays so, as with Let's Encrypt: a test that is about
+    a proof needs a new name. (Told never to keep a proof, pebble keeps one in a hundred.)"""
+    found = PublicAuthority(folder, address, enter)
+    subprocess.run(
+        f"openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -days 2 -subj /CN=pebble "
+        f"-addext subjectAltName=IP:{address} -keyout pebble.key -out pebble.crt",
+        shell=True,
+        check=True,
+        capture_output=True,
+        cwd=folder,
+    )
+    places = {"listenAddress": f"{address}:14000", "managementListenAddress": f"{address}:15000"}
+    files = {"certificate": "pebble.crt", "privateKey": "pebble.key", "httpPort": 80, "tlsPort": 443}
+    (folder / "pebble.json").write_text(json.dumps({"pebble": places | files}))
+    with (folder / "pebble.log").open("wb") as log:
+        pebble = subprocess.Popen(
+            [*enter, "pebble", "-config", "pebble.json", "-dnsserver", f"{address}:53"],
+            stdout=log,
+            stderr=log,
+            cwd=folder,
+            env={**os.environ, "PEBBLE_VA_NOSLEEP": "1", "PEBBLE_WFE_NONCEREJECT": "0", "PEBBLE_AUTHZREUSE": "100"},
+        )
+    try:
+        with name_server(address, found.zone, enter, everybody):
+            found.until_answers()
+            yield found
+    finally:
+        pebble.kill()
+        pebble.wait()
+
+
+@contextlib.contextmanager
+def name_server(address: str, zone: Path, enter: Sequence[str] = (), everybody: str = "192.0.2.1") -> Iterator[None]:
+    """Answers at an address while the block lasts."""
+    command = [*enter, sys.executable, zone_server.__file__, address, str(zone), everybody]
+    with subprocess.Popen(command, stdout=subprocess.PIPE) as server:
+        try:
+            assert server.stdout is not None
+            assert server.stdout.readline(), "the name server listens"
+            yield
+        finally:
+            server.kill()

@@ -1,0 +1,122 @@
+"""A registry on loopback that has what a test puts there, and breaks as it is told."""
+
+from __future__ import annotations
+
+import base64
+import json
+import ssl
+import threading
+import urllib.parse
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
+from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+from pathlib import Path
+from typing import Any
+
+from tests.support.images.archives import Blobs, digest_of
+
+TOKEN = "a-token"
+
+
+class Registry:
+    """Serves the repository `shop/web`. With a `login` only that user may pull: by password, or with `tokens` for a token that
+    the password gets. `cut` breaks off that many answers with a layer in the middle; `resumes` says whether one can go on."""
+
+    def __init__(self, login: str = "", *, tokens: bool = False) -> None:
+        self.blobs = Blobs()
+        self.tags: dict[str, str] = {}
+        self.login, self.tokens = login, tokens
+        self.cut, self.resumes = 0, True
+        self.moved_to = ""
+        self.asked: list[tuple[str, str, str]] = []
+        """Path, range and authorization of each request."""
+
+    def tag(self, name: str, descriptor: dict[str, Any]) -> str:
+        """Call something by a tag; its digest."""
+        self.tags[name] = descriptor["digest"]
+        return self.tags[name]
+
+    @contextmanager
+    def serving(self, certificate: tuple[Path, Path] | None = None) -> Iterator[str]:
+        """Its address, for the time of the block; with a certificate it speaks TLS."""
+        registry = self
+
+        class Handler(BaseHTTPRequestHandler):
+            protocol_version = "HTTP/1.1"
+
+            def do_GET(self) -> None:
+                registry.answer(self)
+
+            def do_HEAD(self) -> None:
+                registry.answer(self)
+
+            def do_POST(self) -> None:
+                registry.answer(self)
+
+            def log_message(self, format: str, *args: Any) -> None:
+                pass
+
+        server = ThreadingHTTPServer(("127.0.0.1", 0), Handler)
+        if certificate is not None:
+            context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+            context.load_cert_chain(*certificate)
+            server.socket = context.wrap_socket(server.socket, server_side=True)
+        self.address = f"127.0.0.1:{server.server_address[1]}"
+        self.scheme = "https" if certificate else "http"
+        thread = threading.Thread(target=server.serve_forever, kwargs={"poll_interval": 0.05})
+        thread.start()
+        try:
+            yield self.address
+        finally:
+            server.shutdown()
+            thread.join()
+            server.server_close()
+
+    def answer(self, request: BaseHTTPRequestHandler) -> None:
+        path, _, query = request.path.partition("?")
+        length = int(request.headers.get("Content-Length", 0))
+        query += request.rfile.read(length).decode()
+        authorization = request.headers.get("Authorization", "")
+        self.asked.append((path, request.headers.get("Range", ""), authorization))
+        basic = f"Basic {base64.b64encode(self.login.encode()).decode()}"
+        if path == "/token":
+            given = urllib.parse.parse_qs(query)
+            allowed = authorization == basic or given.get("refresh_token") == [self.login]
+            return _say(request, 200 if allowed else 401, json.dumps({"access_token": TOKEN}).encode())
+        if self.login and authorization != (f"Bearer {TOKEN}" if self.tokens else basic):
+            realm = f'Bearer realm="{self.scheme}://{self.address}/token",service="here",scope="repository:shop/web:pull"'
+            return _say(request, 401, b"", {"WWW-Authenticate": realm if self.tokens else 'Basic realm="here"'})
+        if path == "/v2/":
+            return _say(request, 200, b"{}")
+        _, kind, wanted = path.removeprefix("/v2/shop/web").split("/", 2)
+        if kind == "blobs" and self.moved_to:
+            return _say(request, 307, b"", {"Location": f"{self.moved_to}{path}"})
+        data = self.blobs.get(self.tags.get(wanted, wanted))
+        if data is None:
+            return _say(request, 404, b"{}")
+        return self._give(request, data, is_layer=data[:2] == b"\x1f\x8b")
+
+    def _give(self, request: BaseHTTPRequestHandler, data: bytes, *, is_layer: bool) -> None:
+        start = int(request.headers.get("Range", "bytes=0-")[6:-1]) if self.resumes else 0
+        request.send_response(206 if start else 200)
+        request.send_header("Docker-Content-Digest", digest_of(data))
+        request.send_header("Content-Length", str(len(data) - start))
+        request.end_headers()
+        if request.command == "HEAD":
+            return
+        end = len(data)
+        if is_layer and self.cut:
+            self.cut -= 1
+            end = start + (len(data) - start) // 2
+            request.close_connection = True
+        with suppress(ConnectionError):  # whoever asked may have had enough
+            request.wfile.write(data[start:end])
+
+
+def _say(request: BaseHTTPRequestHandler, code: int, data: bytes, headers: dict[str, str] | None = None) -> None:
+    request.send_response(code)
+    for name, value in (headers or {}).items():
+        request.send_header(name, value)
+    request.send_header("Content-Length", str(len(data)))
+    request.end_headers()
+    request.wfile.write(data)

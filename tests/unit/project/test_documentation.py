@@ -1,0 +1,97 @@
+"""Links between the pages lead somewhere, and every command and file that a page or a message names exists."""
+
+from __future__ import annotations
+
+import ast
+import re
+import shlex
+from collections.abc import Iterator
+from pathlib import Path
+
+import click
+
+from stackd.cli.main import cli
+
+ROOT = Path(__file__).parents[3]
+PAGES = sorted([*ROOT.glob("*.md"), *ROOT.glob("docs/**/*.md"), *ROOT.glob("examples/**/*.md")])
+
+_BLOCK = re.compile(r"^```.*?^```$", re.DOTALL | re.MULTILINE)
+_LINK = re.compile(r"\]\(([^)\s]+)\)")
+_HEADING = re.compile(r"^#+ (.+)$", re.MULTILINE)
+_TYPED = re.compile(r"^(?:\$ |sudo |[A-Z_]+=\S+ )*(stackd [^#;|<>\n]+)", re.MULTILINE)
+_QUOTED = re.compile(r"`(stackd [^`\n;|]+)`")
+_FILE = re.compile(r"`((?:tests|docs|benchmarks)/[\w/.-]+\.(?:py|md))`")
+_ANYTHING = "..."
+
+
+def anchors(page: Path) -> set[str]:
+    """The names that a page's headings have in links."""
+    return {re.sub(r"[^\w -]", "", heading.lower()).replace(" ", "-") for heading in _HEADING.findall(page.read_text())}
+
+
+def broken_links(page: Path) -> Iterator[str]:
+    for link in _LINK.findall(_BLOCK.sub("", page.read_text())):
+        path, _, anchor = link.partition("#")
+        target = page.parent / path if path else page
+        if "://" not in link and (not target.exists() or (anchor and anchor not in anchors(target))):
+            yield f"{page.relative_to(ROOT)}: {link}"
+
+
+def commands(page: Path) -> Iterator[str]:
+    text = page.read_text()
+    for block in _BLOCK.findall(text):
+        yield from _TYPED.findall(block)
+    yield from _QUOTED.findall(_BLOCK.sub("", text))
+
+
+def unknown(line: str) -> str:
+    """The first word of a command line that stackd doesn't know, "" if it knows all."""
+    words = shlex.split(line)[1:]
+    command: click.Command = cli
+    context = click.Context(cli)
+    while isinstance(command, click.Group) and words and not words[0].startswith("-") and words[0] != _ANYTHING:
+        found = command.get_command(context, words[0])
+        if found is None:
+            return words[0]
+        command, context = found, click.Context(found, parent=context)
+        del words[0]
+    if command.context_settings.get("ignore_unknown_options"):
+        return ""
+    options = {name for parameter in command.get_params(context) for name in (*parameter.opts, *parameter.secondary_opts)}
+    given = (word.partition("=")[0] for word in words if word.startswith("--"))
+    return next((option for option in given if option not in options), "")
+
+
+def test_every_link_leads_somewhere() -> None:
+    assert [link for page in PAGES for link in broken_links(page)] == []
+
+
+def test_every_command_that_is_named_exists() -> None:
+    named = {(str(page.relative_to(ROOT)), line) for page in PAGES for line in commands(page)}
+    assert len(named) > 200
+    assert [(page, line, word) for page, line in sorted(named) if (word := unknown(line))] == []
+
+
+def texts(module: Path) -> Iterator[str]:
+    """The strings of a module, without docstrings; what is filled in later is anything."""
+    nodes = list(ast.walk(ast.parse(module.read_text())))
+    docstrings = {node.value for node in nodes if isinstance(node, ast.Expr)}
+    for node in set(nodes) - docstrings:
+        if isinstance(node, ast.JoinedStr):
+            yield "".join(str(part.value) if isinstance(part, ast.Constant) else _ANYTHING for part in node.values)
+        elif isinstance(node, ast.Constant) and isinstance(node.value, str):
+            yield re.sub(r"\{\w*\}", _ANYTHING, node.value)
+
+
+def test_every_command_that_a_hint_names_exists() -> None:
+    modules = ROOT.glob("stackd/**/*.py")
+    named = {(module.name, line) for module in modules for text in texts(module) for line in _QUOTED.findall(text)}
+    assert len(named) > 150
+    assert [(module, line, word) for module, line in sorted(named) if (word := unknown(line)) and _ANYTHING not in word] == []
+
+
+def test_every_file_of_the_project_that_is_named_exists() -> None:
+    files = [*PAGES, *(path for top in ("stackd", "tests", "benchmarks") for path in ROOT.glob(f"{top}/**/*.py"))]
+    named = {(file.name, path) for file in files for path in _FILE.findall(file.read_text())}
+    assert len(named) > 10
+    assert [(file, path) for file, path in sorted(named) if not (ROOT / path).exists()] == []

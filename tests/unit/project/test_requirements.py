@@ -1,0 +1,51 @@
+"""The files below `packaging/` that say exactly which releases are installed hold what pyproject.toml asks for."""
+
+from __future__ import annotations
+
+import re
+import tomllib
+from pathlib import Path
+
+import pytest
+from packaging.requirements import Requirement
+
+ROOT = Path(__file__).parents[3]
+PROJECT = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]
+NEEDED = [Requirement(line) for line in PROJECT["dependencies"]]
+EXTRAS = {name: [Requirement(line) for line in lines] for name, lines in PROJECT["optional-dependencies"].items()}
+
+
+def pinned(name: str) -> dict[str, str]:
+    """The releases that a file names."""
+    lines = re.findall(r"^([\w.-]+)==([^\s;]+)", (ROOT / "packaging" / name).read_text(), re.MULTILINE)
+    return dict(lines)
+
+
+@pytest.mark.parametrize(
+    ("name", "asked"),
+    [
+        ("requirements.txt", NEEDED),
+        ("requirements-dev.txt", [*NEEDED, *EXTRAS["test"], *EXTRAS["dev"]]),
+        ("requirements-lowest.txt", [*NEEDED, *EXTRAS["test"]]),
+    ],
+)
+def test_each_file_has_a_release_of_all_that_is_asked_for(name: str, asked: list[Requirement]) -> None:
+    releases = pinned(name)
+    wrong = [
+        str(one)
+        for one in asked
+        if one.name != "stackd" and not one.specifier.contains(releases.get(re.sub(r"[._]", "-", one.name), "0"))
+    ]
+    assert wrong == [], "`make lock` writes the files anew"
+
+
+def test_every_release_has_its_hash_and_no_file_names_a_registry() -> None:
+    for path in (ROOT / "packaging").glob("requirements*.txt"):
+        text = path.read_text()
+        assert "://" not in text
+        assert len(pinned(path.name)) == len(re.findall(r"\\\n    --hash=sha256:[0-9a-f]{64}(?: \\\n    --hash=\S+)*\n", text))
+
+
+def test_nodes_get_the_releases_that_were_tested() -> None:
+    tested = pinned("requirements-dev.txt")
+    assert {name: tested.get(name) for name in pinned("requirements.txt")} == pinned("requirements.txt")
