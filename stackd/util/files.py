@@ -1,0 +1,37 @@
+"""Atomic file replacement."""
+
+from __future__ import annotations
+
+import os
+from pathlib import Path
+
+
+def write_atomic(path: Path, data: bytes, *, mode: int = 0o666, durable: bool = False) -> None:
+    """Replace `path` with `data`, so that readers see either the old or the new content. Raises OSError.
+
+    The file is created with `mode`, minus the umask. With `durable`, the new content also survives a power failure once this
+    returns. Only one writer may replace a given path at a time, because the temporary file is always `<name>.new`.
+    """
+    temporary = path.with_name(f"{path.name}.new")
+    temporary.unlink(missing_ok=True)  # a leftover from a crash may have a wider mode, or be a symlink
+    try:
+        with open(os.open(temporary, os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC, mode), "wb") as file:
+            file.write(data)
+            if durable:
+                file.flush()
+                os.fsync(file.fileno())
+        temporary.replace(path)
+    except OSError:
+        temporary.unlink(missing_ok=True)
+        raise
+    if durable:
+        sync_directory(path.parent)
+
+
+def sync_directory(path: Path) -> None:
+    """Flush a directory's entries to disk, so that renames and deletions in it survive a power failure. Raises OSError."""
+    descriptor = os.open(path, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
+    try:
+        os.fsync(descriptor)
+    finally:
+        os.close(descriptor)
