@@ -1,1 +1,5 @@
 """RPC: definitions and codecs, client, handler protocols, and the public records that clients see."""
+
+from stackd import compat
+
+compat.install()

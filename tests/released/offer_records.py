@@ -54,7 +54,13 @@ METHODS = (
     "stackd.api.local_images:IMAGE_METHODS",
 )
 
-CALLED: dict[str, str] = {}
+CALLED: dict[str, str] = {
+    "ingress.Site": "entry.Site",
+    "ingress.Server": "entry.Server",
+    "ingress.Chain": "entry.Chain",
+    "ingress.Answer": "entry.Answer",
+    "ingress.NodeEntry": "entry.NodeEntry",
+}
 """The name in the lists for a record that has another name in the code by now: {"engine.Run": "engine.Task"}."""
 
 

@@ -2,6 +2,9 @@
 
 from __future__ import annotations
 
+import subprocess
+import sys
+
 import pytest
 
 from tests.released.python_names import public_names, why_broken
@@ -10,16 +13,12 @@ from tests.released.releases import RECORDED, RELEASES
 LOST_BEFORE_E7D1E62 = (
     "stackd.api.client:",
     "stackd.api.cluster:ClusterHandler",
-    "stackd.api.control:Caller",
     "stackd.api.control:ControlHandler",
-    "stackd.api.control:Failure",
-    "stackd.api.control:Method",
     "stackd.api.forward:",
     "stackd.api.local:NodeHandler",
     "stackd.api.server:",
     "stackd.spec.document:Said",
     "stackd.spec.environment:parse(",
-    "stackd.spec.resolve.deploy:",
 )
 """Prefixes of names of 9bf87d6 that e7d1e62 had already removed or changed."""
 
@@ -49,3 +48,17 @@ def test_the_current_names_pass_their_own_check():
 )
 def test_a_removed_name_or_a_changed_signature_is_reported(name):
     assert why_broken(name).startswith(name)
+
+
+@pytest.mark.parametrize(
+    "program",
+    [
+        "from stackd.api.client import Client; import stackd.api.transport.client as new; assert Client is new.Client",
+        "import stackd.api.local; assert stackd.api.local.UNLOCK.name == 'Unlock'",
+        "from stackd.api import control, method; assert isinstance(control.NODES, method.Unary)",
+        "from stackd.api.control import *; assert NODES.name == 'Nodes'",
+        "from stackd.api.control import Caller, why; assert why.__name__ == 'stackd.api.control.why'",
+    ],
+)
+def test_every_form_of_import_finds_a_former_name_in_a_fresh_interpreter(program):
+    subprocess.run([sys.executable, "-c", program], check=True)
