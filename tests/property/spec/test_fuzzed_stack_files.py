@@ -24,7 +24,7 @@ def test_a_crash_of_the_parser_is_a_failure_of_its_case(monkeypatch: pytest.Monk
 
 
 def test_a_problem_without_a_place_is_a_failure(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("fuzz_stack_files.load_stack", _raise_without_place)
+    monkeypatch.setattr("tests.fuzz.stack_files.load_stack", _raise_without_place)
     with pytest.raises(Fault, match="without a place"):
         check(Case({STACK: b"services: {}"}))
 
