@@ -1,4 +1,4 @@
-# Two commands for a newcomer: `make demo` and `make test`. Everything else is below.
+# Start with `make demo` and `make test`. `make help` lists the other targets.
 PYTHON ?= python3
 VENV := .venv
 BIN := $(VENV)/bin
@@ -7,101 +7,120 @@ PIP := -m pip --quiet --disable-pip-version-check
 ARGS ?=
 
 DEPLOY := tests/integration/cli/test_demo.py::test_the_demo_answers_a_request_and_leaves_nothing_behind
-RESOLVE := UV_CUSTOM_COMPILE_COMMAND="make lock" build/lock/bin/uv pip compile --quiet --upgrade --universal \
+RESOLVE := UV_CUSTOM_COMPILE_COMMAND="make lock" build/lock/bin/uv pip compile --quiet --universal \
   --python-version 3.11 --generate-hashes --no-emit-index-url --no-emit-find-links pyproject.toml
+UPGRADE ?= --upgrade
 
-# $(call environment,FOLDER,REQUIREMENTS): exactly these releases, checked by their hashes, and stackd out of this checkout.
+# The start gate's binaries are committed, so that installing stackd needs no compiler. Another Zig version builds other bytes.
+ZIG_VERSION := 0.17.1
+GATE := stackd/agent/executor/docker/gate_binaries
+GATE_BUILDS := build/enter/enter-x86_64 build/enter/enter-aarch64
+
+# $(call environment,FOLDER,REQUIREMENTS): install the locked versions, verified by hash, and stackd from this checkout.
 define environment
 	$(PYTHON) -m venv $(1)
 	$(1)/bin/python $(PIP) install --require-hashes --requirement packaging/$(2)
 	$(1)/bin/python $(PIP) install --no-deps --no-build-isolation --config-settings editable_mode=compat --editable .
-	@$(1)/bin/python -m compileall -q stackd || true  # a command would do it at each start where it can't keep the result
+	@$(1)/bin/python -m compileall -q stackd || true  # otherwise a user who can't write the cache compiles at every start
 	@$(1)/bin/python $(PIP) check || { echo "packaging/$(2) is older than pyproject.toml: make lock"; exit 1; }
 endef
 
-.PHONY: help env demo test test-lowest check lock enter bench corpus fuzz soak-raft chaos-raft chaos churn attack soak commits mutants release-record clean
+.PHONY: help env demo test test-lowest test-targets check lock enter check-enter bench corpus fuzz soak-raft chaos-raft chaos \
+  churn attack soak commits mutants release-record clean $(GATE_BUILDS)
 
 help:            ## list the targets
 	@grep -hE '^[a-z-]+:.*##' $(MAKEFILE_LIST) | sed -E 's/:[^#]*##/\t/' | expand -t 16
 
-env: $(STAMP)    ## make the environment in .venv
+env: $(STAMP)    ## create the virtual environment in .venv
 
 $(STAMP): pyproject.toml packaging/requirements-dev.txt
 	$(call environment,$(VENV),requirements-dev.txt)
 	@touch $@
 
-demo: $(STAMP)   ## one node, the hello stack, a URL; Ctrl-C takes everything down (ARGS=--once: check and exit)
+demo: $(STAMP)   ## run one node with the hello stack and print its URL; Ctrl-C removes it (ARGS=--once: check and exit)
 	@$(BIN)/python -m stackd.cli.demo $(ARGS)
 
-check: $(STAMP)  ## lint, types, import contracts, unit and property tests: under a minute
+check: $(STAMP)  ## run the linter, the type checker, the import contracts, and the unit and property tests
 	$(BIN)/ruff check .
 	$(BIN)/ruff format --check .
 	$(BIN)/mypy
 	$(BIN)/lint-imports
-	$(BIN)/pytest -q tests/unit tests/property
+	$(BIN)/pytest -q tests/unit tests/property $(ARGS)
 
-test: $(STAMP)   ## everything this machine can run; says what it did not run and why
+test: $(STAMP)   ## run every test that this machine supports, and list the skipped ones with the reason
 	$(BIN)/ruff check .
 	$(BIN)/mypy
 	$(BIN)/lint-imports
 	tests/all.sh $(BIN)/pytest
 
-test-lowest:     ## the oldest releases that pyproject.toml allows: unit tests and one real deploy (Python 3.11 or 3.12)
+test-lowest:     ## run the unit tests and one deployment with the oldest allowed dependencies (Python 3.11 or 3.12)
 	$(call environment,build/lowest,requirements-lowest.txt)
 	build/lowest/bin/pytest -q -p no:cacheprovider tests/unit $(DEPLOY)
 
-enter:           ## build the program that containers begin with, for each processor, with Zig's compiler from PyPI
-	$(PYTHON) -m venv build/zig
-	build/zig/bin/python -m pip install -q ziglang
-	cd stackd/agent/executor/docker/gate_binaries && for cpu in x86_64 aarch64; do $(CURDIR)/build/zig/bin/python -m ziglang cc \
-	  -target $$cpu-linux-none -Os -nostdlib -static -ffreestanding -fno-stack-protector -fno-asynchronous-unwind-tables \
-	  -Wl,--build-id=none -s enter.c -o enter-$$cpu || exit 1; done
+test-targets: $(STAMP)  ## run each of the other targets in its smallest form; needs root
+	tests/targets.sh
 
-lock:            ## write packaging/requirements*.txt anew: the newest releases that pyproject.toml allows, and the oldest
+build/zig-$(ZIG_VERSION)/.installed:
+	$(PYTHON) -m venv $(@D)
+	$(@D)/bin/python $(PIP) install ziglang==$(ZIG_VERSION)
+	@touch $@
+
+$(GATE_BUILDS): build/enter/enter-%: build/zig-$(ZIG_VERSION)/.installed
+	@mkdir -p $(@D)
+	cd $(GATE) && $(CURDIR)/$(<D)/bin/python -m ziglang cc -target $*-linux-none -Os -nostdlib -static -ffreestanding \
+	  -fno-stack-protector -fno-asynchronous-unwind-tables -Wl,--build-id=none -s enter.c -o $(CURDIR)/$@
+
+enter: $(GATE_BUILDS)  ## rebuild the start gate's binaries after a change of enter.c
+	cp $^ $(GATE)/
+
+check-enter: $(GATE_BUILDS)  ## check that the committed binaries of the start gate match enter.c
+	@for built in $^; do cmp $$built $(GATE)/$${built##*/} || { echo "the binaries are out of date: make enter"; exit 1; }; done
+
+lock:            ## regenerate packaging/requirements*.txt (UPGRADE= keeps the locked versions where they still fit)
 	$(PYTHON) -m venv build/lock
 	build/lock/bin/python $(PIP) install uv
-	$(RESOLVE) --output-file packaging/requirements.txt
-	$(RESOLVE) --output-file packaging/requirements-dev.txt --extra dev
-	$(RESOLVE) --output-file packaging/requirements-lowest.txt --extra test --resolution lowest-direct
+	$(RESOLVE) $(UPGRADE) --output-file packaging/requirements.txt
+	$(RESOLVE) $(UPGRADE) --output-file packaging/requirements-dev.txt --extra dev
+	$(RESOLVE) $(UPGRADE) --output-file packaging/requirements-lowest.txt --extra test --resolution lowest-direct
 
-bench: $(STAMP)  ## NAME=single-node: figures as JSON lines
+bench: $(STAMP)  ## NAME=single-node: run a benchmark and print its figures as JSON lines
 	$(BIN)/python -m benchmarks.run $(NAME) $(ARGS)
 
-corpus: $(STAMP) ## CORPUS=FOLDER: real stack files mean the same here as to the official client
-	CORPUS=$(abspath $(or $(CORPUS),../shared/corpus/dev)) $(BIN)/pytest -q -s tests/corpus
+corpus: $(STAMP) ## CORPUS=FOLDER: compare how stackd and `docker stack deploy` read real stack files
+	CORPUS=$(abspath $(or $(CORPUS),../shared/corpus/dev)) $(BIN)/pytest -q -s tests/corpus $(ARGS)
 
-fuzz: $(STAMP)   ## N=200000 SEED=1: mutated stack files; nothing but errors with places may come of them
+fuzz: $(STAMP)   ## N=200000 SEED=1: load mutated stack files; each must load or fail with a source position
 	$(BIN)/python -m tests.fuzz.stack_files --count $(or $(N),20000) --seed $(or $(SEED),1)
 
-soak-raft: $(STAMP)  ## SEED=1 COUNT=1000 JOBS=1: that many histories of consensus, each from its seed
+soak-raft: $(STAMP)  ## SEED=1 COUNT=1000 JOBS=1: run seeded simulations of Raft
 	$(BIN)/python -m tests.simulation.raft.soak --seed $(or $(SEED),1) --count $(or $(COUNT),1000) --jobs $(or $(JOBS),1)
 
-chaos-raft: $(STAMP)  ## SEED=7 DURATION=120: kill, cut off and starve a real cluster; needs root
+chaos-raft: $(STAMP)  ## SEED=7 DURATION=120: kill, partition and starve real Raft members; needs root
 	$(BIN)/python -m tests.chaos.raft --seed $(or $(SEED),1) --duration $(or $(DURATION),60)
 
-chaos: $(STAMP)  ## SEED=7 DURATION=120: the same for a whole cluster that is worked with; needs root, and dockerd for one node
+chaos: $(STAMP)  ## SEED=7 DURATION=120: inject faults into a real cluster during deployments; needs root and dockerd
 	$(BIN)/python -m tests.chaos.cluster.run --seed $(or $(SEED),1) --duration $(or $(DURATION),60) $(ARGS)
 
-churn: $(STAMP)  ## EXECUTOR=docker CYCLES=500 SEED=7: tasks on networks come and go while daemons and engines are killed; nothing may be left; needs root
-	@place=$$(mktemp -d) && unshare --net $(BIN)/python -m tests.chaos.network_churn $(or $(EXECUTOR),process) $$place/state \
+churn: $(STAMP)  ## EXECUTOR=docker CYCLES=500 SEED=7: start and stop tasks while daemons are killed, and check for leaks; needs root
+	@scratch=$$(mktemp -d) && unshare --net $(BIN)/python -m tests.chaos.network_churn $(or $(EXECUTOR),process) $$scratch/state \
 	  $(or $(CYCLES),500) $(or $(SEED),7); \
-	  code=$$?; rm -r $$place; exit $$code
+	  code=$$?; rm -r $$scratch; exit $$code
 
-attack: $(STAMP) ## CONNECTIONS=10000: silent connections against a manager's ports; needs root
+attack: $(STAMP) ## CONNECTIONS=10000: hold idle connections to the ports of a test manager; needs root
 	$(BIN)/python -m tests.chaos.connection_flood --connections $(or $(CONNECTIONS),10000)
 
-soak: $(STAMP)   ## SEED=1 COUNT=1000: random histories of a simulated cluster, on all cores; prints the seeds that fail
+soak: $(STAMP)   ## SEED=1 COUNT=1000: run seeded simulations of a cluster on all cores, and print the seeds that fail
 	$(BIN)/python -m stackd.simulation --seed $(or $(SEED),1) --count $(or $(COUNT),1000) $(ARGS)
 
-commits: $(STAMP) ## SEED=1 COUNT=10: histories of 200 commits with faults; the cluster is the last one, and what is said of each is true
+commits: $(STAMP) ## SEED=1 COUNT=10: simulate 200 commits with faults, and check the final state and each commit's status
 	$(BIN)/python -m stackd.simulation.commits --seed $(or $(SEED),1) --count $(or $(COUNT),10) $(ARGS)
 
-mutants: $(STAMP) ## SEED=1 COUNT=60: plant bugs, by hand (each has to be found) and by program
+mutants: $(STAMP) ## SEED=1 COUNT=60: check that the tests detect planted bugs (ARGS='--only TEXT') and generated mutations
 	$(BIN)/python -m tests.mutants.planted $(ARGS)
 	$(BIN)/python -m tests.mutants.generated --seed $(or $(SEED),1) --count $(or $(COUNT),60)
 
-release-record: $(STAMP)  ## COMMIT=1234567: keep what that release offers, so that no later one takes it away; needs root
-	$(BIN)/python -m tests.released.record $(COMMIT)
+release-record: $(STAMP)  ## COMMIT=1234567: record a release's interfaces and data for the compatibility tests; needs root
+	$(BIN)/python -m tests.released.record $(COMMIT) $(ARGS)
 
-clean:           ## remove the environment and caches
+clean:           ## remove the virtual environment, the builds and the caches
 	rm -rf $(VENV) .mypy_cache .ruff_cache .pytest_cache .hypothesis build *.egg-info
