@@ -34,9 +34,9 @@ main()
 repository has these files."""
 
 
-def record(commit: str) -> Path:
-    """Returns the folder."""
-    release, folder = Release(commit), RECORDED / commit
+def record(commit: str, parent: Path) -> Path:
+    """Record the release in a folder below `parent`, and return that folder."""
+    release, folder = Release(commit), parent / commit
     folder.mkdir(exist_ok=True)
     (folder / "requirements.txt").write_text(release.packages())
     for script, file in (("offer", "offer.txt"), ("samples", "samples.json"), ("python_names", "python_names.txt")):
@@ -65,4 +65,6 @@ def _keep(node: ClusterNode, archive: Path) -> None:
 if __name__ == "__main__":
     parser = argparse.ArgumentParser(description="Keep what a release offers.")
     parser.add_argument("commit", help="as it is to be called: seven letters")
-    print(record(parser.parse_args().commit))
+    parser.add_argument("--out", type=Path, default=RECORDED, help="write the release's folder below this directory")
+    options = parser.parse_args()
+    print(record(options.commit, options.out))

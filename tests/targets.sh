@@ -1,0 +1,33 @@
+#!/usr/bin/env bash
+# Run each documented make target in its smallest form, so that none breaks unnoticed. Needs root.
+# The targets that CI runs in full are in .ci/run. tests/unit/project/test_targets.py checks that no target is left out.
+set -euo pipefail
+cd "$(dirname "$0")/.."
+scratch=$(mktemp -d)
+trap 'rm -rf "$scratch"' EXIT
+
+make help
+make env
+make check ARGS='-k test_backoff'
+make demo ARGS=--once
+make check-enter
+make fuzz N=50
+make soak COUNT=2
+make soak-raft COUNT=2
+make commits COUNT=1 ARGS='--commits 10'
+make mutants COUNT=1 ARGS='--seeds 2 --only "tasks are not spread"' GENERATED='--only allocate.pick --seeds 2'
+make corpus CORPUS=tests/fixtures/oracle
+make churn CYCLES=3
+make chaos-raft DURATION=5
+make attack CONNECTIONS=50
+make bench NAME=wal
+make release-record COMMIT="$(git rev-parse --short=7 HEAD)" ARGS="--out $scratch"
+
+# These two rewrite committed files, and the third removes the environment, so they run in a copy.
+mkdir "$scratch/copy"
+git archive HEAD | tar --extract --directory "$scratch/copy"
+mkdir "$scratch/copy/build"
+ln -s "$PWD"/build/zig-* "$scratch/copy/build/"
+make -C "$scratch/copy" enter
+make -C "$scratch/copy" lock UPGRADE=
+make -C "$scratch/copy" clean
