@@ -1,1 +1,4 @@
-"""Decides. Pure and synchronous: every decision is a function of a read-only view, the inputs and the time."""
+"""The decision engine: admission, orchestrators, allocator and scheduler.
+
+The engine is pure and synchronous. Every decision is a function of a read-only view of the state, the inputs and the time.
+"""

@@ -1,7 +1,7 @@
-"""Runs the real engine forward on a copy of the state: what would happen, in which order, how long it would take.
+"""Dry run of the engine on a copy of the state, to predict the steps of a change, their order and their duration.
 
-There is no second implementation of anything here: `step` decides, `apply` applies, and tasks walk the state machine of
-`taskstate` with the durations of a `Pace` in place of real machines. Failures are not forecast: every image starts.
+No logic is duplicated: `step` decides and the store applies. Tasks go through the `task_state` state machine with the durations
+in `TaskTimings` instead of on real nodes. Failures are not predicted: every task is assumed to start.
 """
 
 from __future__ import annotations
@@ -27,23 +27,24 @@ from stackd.engine.state.values import ACTIVE, NodeState
 from stackd.engine.step import step
 
 EVENTS_MAX = 50_000
-"""Steps of the engine after which a forecast gives up: a plan must end, whatever the stack file says."""
+"""Maximum number of engine steps in a forecast, so that planning ends for any stack file."""
 
 LOOKS_MAX = 20_000_000
-"""Task records looked at after which it gives up as well: a step looks at all tasks of the jobs it is about, so a job costs the
-square of its runs. About a minute's work, as are the steps above."""
+"""Maximum number of task records that a forecast may scan, about one minute of work like EVENTS_MAX.
+
+Each step scans all tasks of the affected jobs, so the cost of a job is quadratic in its number of runs.
+"""
 
 LOOKS_PER_REPORT = 20
-"""Task records looked at for a report of a service that is no job: those of its slot and of what else is in flux."""
+"""Estimated number of task records scanned per status report of a service that is not a job."""
 
 HORIZON = Duration(24 * HOUR)
-"""How far ahead a forecast looks."""
+"""Maximum simulated time that a forecast covers."""
 
 
 @dataclass(frozen=True, slots=True)
 class Pace:
-    """How long a node takes for one operation; images are taken to be there already. `run_ns` is how long a run of a job takes
-    until it completes, which nobody can know."""
+    """Assumed durations of task operations on a node, with images already pulled. `run_ns` is a guess for one run of a job."""
 
     prepare_ns: Duration = Duration(300 * MILLISECOND)
     start_ns: Duration = Duration(400 * MILLISECOND)
@@ -51,7 +52,7 @@ class Pace:
     run_ns: Duration = Duration(5 * SECOND)
 
     def of(self, operation: Step) -> Duration:
-        """The time of one operation; what isn't named above takes none."""
+        """Return the assumed duration of a task operation, or 0 if it has none."""
         taken = {Step.PREPARE: self.prepare_ns, Step.START: self.start_ns, Step.STOP: self.stop_ns, Step.WAIT: self.run_ns}
         return taken.get(operation, Duration(0))
 
@@ -63,7 +64,7 @@ STOPPED = "stopped"
 
 @dataclass(frozen=True, slots=True)
 class Moment:
-    """Something that a person would notice. `action` is created | running | stopped."""
+    """A user-visible task event in a forecast. `action` is "created", "running" or "stopped"."""
 
     after: Duration
     service_id: ServiceId
@@ -74,9 +75,12 @@ class Moment:
 
 @dataclass(slots=True)
 class Forecast:
-    """The outcome. `view` is the state at the end; `lowest` the lowest number of running tasks each service came to (those
-    of which a task started or ended); `waits` says what those wait for whose turn comes later. Not `complete`: a limit was
-    reached before everything had come to rest."""
+    """The result of a forecast.
+
+    `view` is the final state. `lowest` is the minimum number of running tasks of each service in which a task started or ended.
+    `waits` gives the reason for each service that waits for a dependency. `complete` is False if a limit was reached before the
+    state settled.
+    """
 
     replies: tuple[Reply, ...]
     view: View
@@ -88,7 +92,7 @@ class Forecast:
 
 
 class _CountedEntropy:
-    """Reproducible ids for tasks that will never exist."""
+    """Deterministic source of IDs for the simulated tasks of a forecast."""
 
     def __init__(self) -> None:
         self._count = 0
@@ -106,14 +110,15 @@ _LEADS_TO = {
     Step.STOP: TaskState.SHUTDOWN,
     Step.WAIT: TaskState.COMPLETE,
 }
-"""Where each operation of an agent leads. Only runs of jobs are waited for: everything else runs on."""
+"""Task state that results from each agent operation. WAIT applies only to jobs, since other tasks keep running."""
 
 
 class _Run:
-    """One forecast under way: the copy of the state, the future events, what has been noticed.
+    """A forecast in progress: the copy of the state, the queue of future events, and the results so far.
 
-    `_expected` is the report with which each task's node will end its present operation. A queued report that isn't the
-    expected one any more (the task was told to stop meanwhile) is passed over."""
+    `_expected` holds the next status that each task's node will report. A queued report that is no longer expected, because the
+    task was stopped in the meantime, is skipped.
+    """
 
     def __init__(self, store: Store, start: Instant, pace: Pace) -> None:
         self._store = store
@@ -130,7 +135,7 @@ class _Run:
         self.result = Forecast(replies=(), view=store.view)
 
     def begin(self, inputs: Sequence[Input]) -> Forecast:
-        """Only decide on the inputs."""
+        """Run a single decision on the inputs without simulating what follows."""
         self.result.replies = self._decide(inputs, self._start)
         self.result.complete = False
         return self.result
@@ -187,7 +192,7 @@ class _Run:
         heapq.heappush(self._events, (at, self._order, event))
 
     def _apply(self, transaction: Transaction, now: Instant) -> None:
-        """Apply what was decided, note what people would notice of it, and queue what the nodes will make of it."""
+        """Apply a transaction, record its task events, and queue the status reports that the nodes would send."""
         view = self._store.view
         noticed = list(_noticed(view, transaction))
         self._store.apply(self._store.index + 1, encode(transaction))
@@ -204,7 +209,7 @@ class _Run:
                 self._expect_report(present, now)
 
     def _count(self, noticed: Sequence[tuple[Task, str]]) -> None:
-        """How many run is of interest after the whole entry only: what it changes, it changes at once."""
+        """Update each service's minimum number of running tasks. A log entry is atomic, so only the count after it matters."""
         before = {task.service_id: self._running[task.service_id] for task, _ in noticed}
         for task, action in noticed:
             self._records[task.service_id] += action == CREATED
@@ -213,7 +218,7 @@ class _Run:
             self.result.lowest[service] = min(self.result.lowest.get(service, count), self._running[service])
 
     def _expect_report(self, task: Task, now: Instant) -> None:
-        """Queue the report with which the task's node will end its next operation, if it has anything to do."""
+        """Queue the status report that a node would send after its next operation on the task, if there is one."""
         view = self._store.view
         status, node = view.status_of(task.id), view.node_statuses.get(task.node_id)
         operation = next_step(status.state, task.desired)
@@ -229,14 +234,14 @@ class _Run:
 
 
 def _under_way(view: View) -> Iterator[ServiceId]:
-    """The services that wait for a deadline: looked at, they name it again."""
+    """Yield the services that may be waiting for a deadline. Reconciling them schedules their wake-ups again."""
     yield from (rollout.service_id for rollout in view.rollouts.values() if rollout.state in ACTIVE)
     yield from {task.service_id: None for task in view.succeeding_tasks()}
     yield from (service.id for service in view.services.values() if service.settings.depends_on)
 
 
 def _noticed(before: View, transaction: Transaction) -> Iterator[tuple[Task, str]]:
-    """The tasks that the transaction creates, and those that it says have begun or ceased to run."""
+    """Yield the tasks that a transaction creates, starts or stops, each with the action."""
     tasks = {row.id: row for row in transaction.puts if isinstance(row, Task)}
     for row in transaction.puts:
         if isinstance(row, Task) and row.id not in before.tasks:
@@ -262,8 +267,10 @@ def forecast(
     *,
     ahead: bool = True,
 ) -> Forecast:
-    """What follows if `inputs` are decided at `now`; only the decision itself if it isn't to look `ahead`. Works on `store`
-    itself: hand in a fork of the live one. `abandoned` is asked at every step; when it says so nobody wants to know any more,
-    and the forecast ends where it is."""
+    """Predict the effects of `inputs` at time `now`. If `ahead` is False, run only the first decision.
+
+    `store` is modified, so pass a fork of the live store. `abandoned` is called at every step, and the forecast stops early
+    when it returns True.
+    """
     run = _Run(store, now, pace or Pace())
     return run.run(inputs, abandoned) if ahead else run.begin(inputs)

@@ -1,11 +1,11 @@
-"""One decision: what follows from the state, the inputs and the time.
+"""The engine's entry point: computes one decision from the state, the inputs and the time.
 
-The pipeline: admit the inputs; then for every service they touched: count failures of its update, take the next steps in each
-slot, see that the right slots are there, update; then place what waits for a node; then reap and follow revisions. Every stage
-is level-triggered and reads what those before it wrote, so a step right after its own decision decides nothing.
+The pipeline admits the inputs. For each dirty service it then counts update failures, advances the tasks in each slot, and runs
+the orchestrator and the updater. Finally it allocates and schedules new tasks, reaps old ones and updates revisions. Every
+stage is level-triggered and sees the writes of earlier stages, so repeating a step after its decision changes nothing.
 
-A stage that fails on one service freezes that service, with the reason, and nothing else: its writes are undone and the
-others go on. A stage that fails as a whole is done without. Nothing that is stored or sent makes a step raise.
+If a stage fails for one service, its writes are undone and only that service is frozen, with the error as the reason. If a
+stage fails as a whole, it is skipped. No stored or received data can make a step raise.
 """
 
 from __future__ import annotations
@@ -49,16 +49,20 @@ from stackd.engine.state.taskstate import TaskState
 from stackd.spec.stack import ServiceMode
 
 _ERROR_LENGTH = 300
-"""Characters of an error kept as the reason why a service is frozen."""
+"""Maximum length of the error message stored for a frozen service."""
 
 FAULT = "engine.fault"
-"""The kind of the event that tells of a stage that failed on no service in particular."""
+"""Kind of the event that reports an internal error in a whole stage, rather than in one service."""
 
 
 @dataclass(frozen=True, slots=True)
 class Decision:
-    """`transaction` is None if nothing changes. One reply per input, in their order. `wakeups`: look at the service again
-    then. `rest`: what the entry had no room for; hand it in next. `reasons` says why, by record key."""
+    """The result of one engine step.
+
+    `transaction` is None if nothing changes. `replies` has one reply per input, in order. `wakeups` lists when to reconcile
+    services again. `rest` is the work that did not fit into the log entry and must be the next input. `reasons` explains the
+    changes by record key.
+    """
 
     transaction: Transaction | None
     replies: tuple[Reply, ...]
@@ -68,7 +72,7 @@ class Decision:
 
 
 def step(state: Tables, inputs: Sequence[Input], now: Instant, entropy: Entropy) -> Decision:
-    """Decide on `inputs`; `state` is the same afterwards. `now` before the state's own time counts as that."""
+    """Compute the decision for `inputs`, leaving `state` unchanged. If `now` is before the state's time, that time is used."""
     with drafting(state, max(state.now, now), entropy) as draft:
         return _decide(draft, inputs)
 
@@ -85,7 +89,7 @@ def _decide(draft: Draft, inputs: Sequence[Input]) -> Decision:
         contain("revert", partial(revert_failed, draft, dirty))
     guard = _Guard(draft)
     services = list(dirty.services)
-    for service_id in services:  # grows: what depends on a service is looked at after it
+    for service_id in services:  # the list grows: dependents are reconciled after their dependency
         if draft.full:
             draft.more[service_id] = None
         else:
@@ -106,7 +110,7 @@ def _decide(draft: Draft, inputs: Sequence[Input]) -> Decision:
     contain("networks", partial(give_back, draft))
     transaction, rest = draft.transaction(), _rest_of(draft)
     if transaction is None and [rest] == list(inputs):
-        rest = None  # else the next decision would be the same, and so on for ever
+        rest = None  # otherwise the same decision would repeat forever
     return Decision(
         transaction=transaction or _passed_time(draft, dirty),
         replies=replies,
@@ -117,7 +121,7 @@ def _decide(draft: Draft, inputs: Sequence[Input]) -> Decision:
 
 
 def _passed_time(draft: Draft, dirty: Dirty) -> Transaction | None:
-    """Nothing is to be done, but readers have something else to say once time has passed (`steady`)."""
+    """Return an empty transaction that advances cluster time if tasks may have become stable (`stability`), otherwise None."""
     return Transaction(now=draft.now) if dirty.steadied and draft.has_aged else None
 
 
@@ -128,7 +132,7 @@ def _rest_of(draft: Draft) -> Wake | None:
 
 
 def _reconcile(draft: Draft, dirty: Dirty, service_id: ServiceId) -> None:
-    """Everything about one service but placement and cleaning up."""
+    """Run the restart logic, orchestrator and updater for one service. Scheduling and reaping come later."""
     service = draft.services.get(service_id)
     if service is None:
         return
@@ -144,7 +148,7 @@ def _reconcile(draft: Draft, dirty: Dirty, service_id: ServiceId) -> None:
     account_failures(slots)
     present = draft.services.get(service_id) or service
     if present != service:
-        slots = Slots(draft, present, None)  # a failed update has turned it back
+        slots = Slots(draft, present, None)  # a failed update has rolled the service back
     for slot in draft.budgeted(service_id, slots):
         advance(slots, slot)
     orphan_lost(slots)
@@ -152,7 +156,7 @@ def _reconcile(draft: Draft, dirty: Dirty, service_id: ServiceId) -> None:
         if is_held_back(draft, present) or has_to_wait(draft, present):
             dirty.waiting.add(service_id)
             return
-        slots.widen()  # this is its beginning
+        slots.widen()  # the service gets its first tasks, so all slots are needed
     _orchestrate(slots)
     update(slots)
 
@@ -172,7 +176,7 @@ def _orchestrate(slots: Slots) -> None:
 
 
 def _mark_changed(draft: Draft, dirty: Dirty) -> None:
-    """What this decision has changed is concluded as well. There is nothing to conclude of a slot's first task."""
+    """Mark the slots that this decision changed for the final stages. A slot that only got its first task is skipped."""
     for key in draft.changed_tasks():
         task = draft.tasks.get(key)
         if task is None or task.service_id not in dirty.services:
@@ -183,7 +187,7 @@ def _mark_changed(draft: Draft, dirty: Dirty) -> None:
     for key in draft.changed(Rollout):
         before, now = draft.former(Rollout, key), draft.rollouts.get(key)
         if now is not None and (before is None or before.state is not now.state) and now.service_id in dirty.services:
-            dirty.mark([now.service_id])  # it excused what has failed
+            dirty.mark([now.service_id])  # the rollout state affects how failures in all slots are judged
 
 
 def _conclude(draft: Draft, dirty: Dirty, service_id: ServiceId) -> None:
@@ -201,11 +205,11 @@ def _conclude(draft: Draft, dirty: Dirty, service_id: ServiceId) -> None:
 
 
 def _contain(draft: Draft, stage: str, work: Callable[[], None]) -> None:
-    """Do without a stage that fails as a whole: what the others have decided stands, and people are told, once."""
+    """Run a stage. If it raises, undo its writes, keep those of the other stages, and emit one event for the error."""
     savepoint = draft.savepoint()
     try:
         work()
-    except Exception as error:  # whatever it is, it must not stop the writer
+    except Exception as error:  # no error may stop the writer loop
         draft.rollback(savepoint)
         why = both_ends(f"{type(error).__name__}: {error}", _ERROR_LENGTH)
         if not any((event.kind, event.subject, event.message) == (FAULT, stage, why) for event in draft.events.values()):
@@ -213,13 +217,15 @@ def _contain(draft: Draft, stage: str, work: Callable[[], None]) -> None:
 
 
 def _thaw(draft: Draft) -> None:
-    """Try frozen services once more: a new leader may run another version."""
+    """Unfreeze all frozen services, because a new leader may run a version that can handle them."""
     for service in [row for row in draft.services.values() if row.frozen]:
         draft.put(msgspec.structs.replace(service, frozen=""))
 
 
 class _Guard:
-    """Contains the failure of one service. A frozen service is left alone until it is submitted anew or thawed."""
+    """Isolates errors to one service by freezing it. A frozen service is skipped until it is changed or a new leader retries
+    it.
+    """
 
     def __init__(self, draft: Draft) -> None:
         self._draft = draft
@@ -231,7 +237,7 @@ class _Guard:
         savepoint = self._draft.savepoint()
         try:
             work()
-        except Exception as error:  # whatever it is, it must not stop the other services
+        except Exception as error:  # no error may stop the other services
             self._draft.rollback(savepoint)
             self._freeze(service_id, both_ends(f"{type(error).__name__}: {error}", _ERROR_LENGTH))
 

@@ -1,7 +1,7 @@
-"""Admission: what inputs change before the stages look at the result.
+"""Admission: validates the engine's inputs and writes them to the draft before the other stages run.
 
-A command is carried out completely or refused with a sentence, having changed nothing. Reports of nodes never fail: what is
-late, foreign or unknown in them is ignored.
+A command is either applied completely or rejected with a message and no change. Reports from nodes never fail: late, foreign or
+unknown entries in them are ignored.
 """
 
 from __future__ import annotations
@@ -99,7 +99,10 @@ __all__ = ["admit"]
 
 
 def admit(draft: Draft, dirty: Dirty, given: Input) -> Reply:
-    """Write what the input says to the draft and mark where to look; a refusal leaves no trace, nor does a fault of ours."""
+    """Write an input to the draft and mark the affected services as dirty.
+
+    If the input is rejected or raises an internal error, all its writes are rolled back.
+    """
     savepoint = draft.savepoint()
     try:
         if draft.level < FEATURE_LEVEL and not isinstance(given, OBSERVATIONS):
@@ -108,9 +111,11 @@ def admit(draft: Draft, dirty: Dirty, given: Input) -> Reply:
     except Refusal as refusal:
         draft.rollback(savepoint)
         return refusal.reply
-    except Exception as error:  # one input must not stop all others
+    except Exception as error:  # a failing input must not block the other inputs
         draft.rollback(savepoint)
-        return Rejected(code="engine.fault", message=f"stackd failed to decide on this: {type(error).__name__}: {error}")
+        return Rejected(
+            code="engine.fault", message=f"internal error while processing the request: {type(error).__name__}: {error}"
+        )
 
 
 def _dispatch(draft: Draft, dirty: Dirty, given: Input) -> Applied:
@@ -236,19 +241,21 @@ def _dispatch(draft: Draft, dirty: Dirty, given: Input) -> Applied:
 
 
 def _check_readable(draft: Draft, given: Input) -> None:
-    """Refuse a wish that some manager could not read: it would be stored without it."""
+    """Reject a command that uses a field above the cluster's feature level, because the field would be silently dropped."""
     need = need_of(given)
     if need.level > draft.level:
         raise Refusal(
             "cluster.upgrading",
-            f"{need.field or 'this'} needs a version of stackd that not every manager has yet",
-            "bring all managers up to date: `stackd node ls -o wide` has their versions",
+            f"{need.field or 'this request'} needs a version of stackd that not every manager has yet",
+            "upgrade all managers; `stackd node ls -o wide` shows their versions",
         )
 
 
 def _full_pass(draft: Draft, dirty: Dirty, given: FullPass) -> Applied:
-    """A new leader looks at everything, of which it has seen nothing yet; the first of all also makes the cluster's own
-    record."""
+    """Mark everything as dirty for a new leader, and reset node states and rollout deadlines.
+
+    The cluster's first leader also creates the cluster record.
+    """
     dirty.mark_all(draft)
     lose_sight(draft)
     grant_time(draft)

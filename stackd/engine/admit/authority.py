@@ -1,7 +1,7 @@
-"""Changes of the cluster's certificate authority.
+"""Admission of changes to the cluster's certificate authority (CA).
 
-Keys and secrets come sealed, and certificates made: nothing here knows cryptography. A change is made for the authority that
-was seen; if another one was quicker, it is refused, and whoever asked looks again.
+Keys and secrets arrive sealed and certificates arrive signed, so this module does no cryptography. Each change names the CA
+version that it is based on. If the CA has changed since, the change is rejected and the caller must read it again.
 """
 
 from __future__ import annotations
@@ -16,11 +16,11 @@ from stackd.engine.state.view import View
 
 
 def found_authority(draft: Draft, given: FoundAuthority) -> Applied:
-    """The first one that is given stays: a second `init` finds it."""
+    """Store the cluster's CA unless one exists, so that a second `cluster init` keeps the first CA."""
     if draft.authority is not None:
         return Applied(changed=False, version=draft.authority.version)
     draft.put(msgspec.structs.replace(given.authority, created_at=draft.now, version=draft.next_version))
-    draft.event("cluster.authority", "cluster", "the certificate authority was made", principal=given.principal)
+    draft.event("cluster.authority", "cluster", "certificate authority created", principal=given.principal)
     return Applied(changed=True, version=draft.next_version)
 
 
@@ -28,16 +28,16 @@ def rotate_token(draft: Draft, given: RotateToken) -> Applied:
     authority = _authority(draft, given.version)
     changed = msgspec.structs.replace(authority, sealed_secrets=given.sealed_secrets, version=draft.next_version)
     draft.put(changed)
-    draft.event("cluster.token", "cluster", f"the join token of {given.role}s was replaced", principal=given.principal)
+    draft.event("cluster.token", "cluster", f"{given.role} join token rotated", principal=given.principal)
     return Applied(changed=True, version=draft.next_version)
 
 
 def rotate_root(draft: Draft, given: RotateRoot) -> Applied:
-    """During a rotation the new aim takes the place of the one before; nodes go to it from wherever they are."""
+    """Start a root CA rotation. If one is already in progress, the new root replaces its target."""
     authority = _authority(draft, given.version)
     rotation = msgspec.structs.replace(given.rotation, started_at=draft.now)
     draft.put(msgspec.structs.replace(authority, rotation=rotation, version=draft.next_version))
-    draft.event("cluster.root", "cluster", "the root certificate is being replaced", principal=given.principal)
+    draft.event("cluster.root", "cluster", "root certificate rotation started", principal=given.principal)
     return Applied(changed=True, version=draft.next_version)
 
 
@@ -47,7 +47,10 @@ def finish_root_rotation(draft: Draft, given: FinishRootRotation) -> Applied:
     if rotation is None:
         return Applied(changed=False, version=authority.version)
     if behind := nodes_behind(draft):
-        raise Refusal("cluster.root.rotating", f"{len(behind)} nodes still use a certificate of the old root")
+        raise Refusal(
+            "cluster.root.rotating",
+            f"cannot finish the root rotation: {len(behind)} nodes still use a certificate of the old root",
+        )
     draft.put(
         msgspec.structs.replace(
             authority,
@@ -59,13 +62,15 @@ def finish_root_rotation(draft: Draft, given: FinishRootRotation) -> Applied:
             version=draft.next_version,
         )
     )
-    draft.event("cluster.root", "cluster", "every node uses the new root certificate; join tokens are new")
+    draft.event("cluster.root", "cluster", "root certificate rotation completed; new join tokens were generated")
     return Applied(changed=True, version=draft.next_version)
 
 
 def nodes_behind(view: View) -> list[str]:
-    """The nodes that don't use a certificate of the newest root, in order: they hold up the end of a rotation, also those that
-    are down, since the old root is all that they know (semantics 20)."""
+    """Return the sorted IDs of the nodes whose certificate was not issued by the newest root CA.
+
+    These nodes block the end of a rotation even when they are down, because they trust only the old root (semantics 20).
+    """
     authority = view.authority
     if authority is None:
         return []
@@ -81,7 +86,11 @@ def nodes_behind(view: View) -> list[str]:
 def _authority(draft: Draft, seen: int) -> Authority:
     authority = draft.authority
     if authority is None:
-        raise Refusal("cluster.authority.missing", "the cluster has no certificates", "`stackd cluster init` makes them")
+        raise Refusal(
+            "cluster.authority.missing", "the cluster has no certificate authority", "run `stackd cluster init` to create it"
+        )
     if authority.version != seen:
-        raise Refusal("cluster.authority.stale", "the certificate authority was changed by somebody else", "look again")
+        raise Refusal(
+            "cluster.authority.stale", "the certificate authority was changed by another request", "retry the command"
+        )
     return authority

@@ -1,4 +1,4 @@
-"""Backups of volumes: where they are kept, what became of them, and tasks that make way for a while."""
+"""Admission for volume backups: backup targets, backup and restore results, volume moves, and task restarts for them."""
 
 from __future__ import annotations
 
@@ -19,29 +19,29 @@ from stackd.engine.state.status import Volume, VolumeBackup
 from stackd.engine.state.taskstate import is_terminal
 
 TARGETS_MAX = 64
-"""All lie in the cluster's own record, which is written as a whole."""
+"""Maximum number of backup targets. They are stored in the cluster record, which is always rewritten as a whole."""
 
 
 def set_backup_target(draft: Draft, given: SetBackupTarget) -> Applied:
-    """Take the place of the target of this name, or forget it."""
+    """Add, replace or remove the backup target with the given name."""
     present = draft.cluster
     if present is None:
-        raise Refusal("cluster.unknown", "the cluster has no record yet", "try again in a moment")
+        raise Refusal("cluster.unknown", "the cluster is not initialized yet", "try again in a moment")
     others = tuple(one for one in present.backup_targets if one.name != given.name)
     if given.target is None and len(others) == len(present.backup_targets):
-        hint = "`stackd backup target ls` lists them"
-        raise Refusal("backup.target.unknown", f'there is no target "{given.name}"', hint)
+        hint = "run `stackd backup target ls` to list the targets"
+        raise Refusal("backup.target.unknown", f'no backup target named "{given.name}"', hint)
     if given.target is not None and len(others) >= TARGETS_MAX:
-        raise Refusal("cluster.setting", f"a cluster has at most {TARGETS_MAX} backup targets")
+        raise Refusal("cluster.setting", f"a cluster can have at most {TARGETS_MAX} backup targets")
     added = () if given.target is None else (given.target,)
     draft.put(msgspec.structs.replace(present, backup_targets=(*others, *added)))
-    text = f"backups may go to {added[0].location}" if added else "backups go there no longer"
+    text = f"backup target set to {added[0].location}" if added else "backup target removed"
     draft.event("backup.target", given.name, text, principal=given.principal)
     return Applied(changed=True, version=draft.next_version)
 
 
 def report_backup(draft: Draft, given: ReportBackup) -> Applied:
-    """Note when and how a volume was backed up. A failure leaves the last good backup on record."""
+    """Record the result of a volume or cluster backup. A failed backup keeps the record of the last successful one."""
     copy = draft.volumes.get(f"{given.name}@{given.node}") if given.name else draft.cluster
     if copy is None:
         return Applied(changed=False)
@@ -49,7 +49,12 @@ def report_backup(draft: Draft, given: ReportBackup) -> Applied:
     backup, subject = given.backup, given.name or "cluster"
     if backup.snapshot:
         backup = msgspec.structs.replace(backup, at=draft.now)
-        draft.event(f"{kind}.backed_up", subject, f"snapshot {backup.snapshot} in {backup.target}", principal=given.principal)
+        draft.event(
+            f"{kind}.backed_up",
+            subject,
+            f"backed up as snapshot {backup.snapshot} in {backup.target}",
+            principal=given.principal,
+        )
     else:
         last = known or VolumeBackup(target=backup.target)
         backup = msgspec.structs.replace(last, failed_at=draft.now, error=backup.error)
@@ -62,47 +67,50 @@ def report_backup(draft: Draft, given: ReportBackup) -> Applied:
 
 
 def note_restored(draft: Draft, given: NoteRestored) -> Applied:
-    """Have the volumes on record that a restore has made."""
+    """Record the volumes that a restore created on a node."""
     status = draft.node_statuses.get(given.node)
     hostname = status.description.hostname if status is not None else ""
     for name, backup in ((given.name, given.backup), (given.kept, None)):
         if name:
             copy = draft.volumes.get(f"{name}@{given.node}") or Volume(name=name, node_id=given.node, hostname=hostname)
             draft.put(msgspec.structs.replace(copy, since=copy.since or draft.now, backup=backup))
-    before = f"; what was there before is in {given.kept}" if given.kept else ""
-    text = f"has what snapshot {given.backup.snapshot} has, on {hostname}{before}"
+    before = f"; the previous data is in {given.kept}" if given.kept else ""
+    text = f"restored from snapshot {given.backup.snapshot} on {hostname}{before}"
     draft.event("volume.restored", given.name, text, principal=given.principal)
     return Applied(changed=True, version=draft.next_version)
 
 
 def move_volumes(draft: Draft, dirty: Dirty, given: MoveVolumes) -> Applied:
-    """Have the slots follow their data. The copies that are left are kept, and mounted by nobody."""
+    """Pin the slots that use the moved volumes to the target node. The copies on the source node are kept, but not mounted."""
     status = draft.node_statuses.get(given.to)
     hostname = status.description.hostname if status is not None else ""
     for name in given.names:
         copy = draft.volumes.get(f"{name}@{given.node}")
         if copy is None or not copy.holders:
-            raise Refusal("volume.elsewhere", f"the data of {name} is not on that node", "`stackd volume ls` shows where it is")
+            raise Refusal(
+                "volume.elsewhere",
+                f"the data of volume {name} is not on that node",
+                "run `stackd volume ls` to see which node has it",
+            )
         there = draft.volumes.get(f"{name}@{given.to}") or Volume(name=name, node_id=given.to, hostname=hostname)
         since = there.since or draft.now
         draft.put(msgspec.structs.replace(there, holders=copy.holders, since=since, backup=copy.backup))
         draft.put(msgspec.structs.replace(copy, holders=()))
-        draft.event("volume.moved", name, f"from {copy.hostname} to {hostname}", principal=given.principal)
-    _restart(draft, dirty, given.node, given.names, "its data is on another node")
-    dirty.room = True  # for tasks that wait already, as those of a drained node do
+        draft.event("volume.moved", name, f"volume moved from {copy.hostname} to {hostname}", principal=given.principal)
+    _restart(draft, dirty, given.node, given.names, "the task's volume was moved to another node")
+    dirty.room = True  # retry pending tasks, such as those evicted from a drained node
     return Applied(changed=True, version=draft.next_version)
 
 
 def restart_users(draft: Draft, dirty: Dirty, given: RestartUsers) -> Applied:
-    """Have the tasks make way."""
+    """Restart the tasks that use a volume on a node."""
     for service in _restart(draft, dirty, given.node, (given.name,), given.reason):
         draft.event("service.restarted", service.name, given.reason, stack=service.stack, principal=given.principal)
     return Applied(changed=True, version=draft.next_version)
 
 
 def _restart(draft: Draft, dirty: Dirty, node: NodeId, volumes: tuple[str, ...], reason: str) -> list[Service]:
-    """Stop the tasks on the node that use one of the volumes, whatever their restart policies say, and make one for each of
-    their slots; their services."""
+    """Replace the tasks on a node that use any of `volumes`, regardless of their restart policy. Return their services."""
     concerned: dict[ServiceId, set[SlotKey]] = {}
     restarted = []
     for task in draft.tasks_of_node(node):
@@ -115,7 +123,9 @@ def _restart(draft: Draft, dirty: Dirty, node: NodeId, volumes: tuple[str, ...],
         if service is None or service.removing:
             continue
         if active_rollout(draft, service) is not None:
-            raise Refusal("volume.rollout", f"{service.name} is just being updated", "try again when that is over")
+            raise Refusal(
+                "volume.rollout", f"service {service.name} is being updated", "try again when the update has finished"
+            )
         slots = Slots(draft, service, concerned[service_id])
         for slot in slots.in_scope():
             restarts: tuple[Instant, ...] = ()

@@ -1,4 +1,4 @@
-"""What people do by hand with one service: make it, beside those that come with their stack, and run commands in its tasks."""
+"""Admission of manual commands for a single service: creating it without a stack file, and auditing `exec` in its tasks."""
 
 from __future__ import annotations
 
@@ -20,16 +20,18 @@ def note_command(draft: Draft, given: NoteCommand) -> Applied:
     task = draft.tasks.get(given.task)
     service = draft.services.get(task.service_id) if task is not None else None
     if task is None or service is None:
-        raise Refusal("exec.not_running", "the task is gone")
+        raise Refusal("exec.not_running", "the task no longer exists")
     name = task_name(service, task)
     draft.event("task.command", name, given.deed, stack=service.stack, principal=given.principal)
     return Applied(changed=True, version=draft.next_version)
 
 
 def create_service(draft: Draft, dirty: Dirty, given: CreateService) -> Applied:
-    """Make a service of a stack, or one that belongs to none."""
+    """Create a service, either in a stack or standalone."""
     if draft.service_named(given.name) is not None:
-        raise Refusal("service.exists", f'there is a service "{given.name}" already', "`stackd service ls` lists them")
+        raise Refusal(
+            "service.exists", f'service "{given.name}" already exists', "run `stackd service ls` to list the services"
+        )
     check_not_owned(draft, given.stack, override=given.override)
     spec = existing_spec(draft, given.spec)
     check_networks(draft, given.name, spec)
@@ -50,8 +52,8 @@ def create_service(draft: Draft, dirty: Dirty, given: CreateService) -> Applied:
         iteration=int(given.settings.mode in JOBS),
         allowed=allowed,
     )
-    draft.put(service, "made by hand")
+    draft.put(service, "created manually")
     check_ports(draft, [service])
     dirty.mark([service.id])
-    draft.event("service.created", given.name, "made by hand", stack=given.stack, principal=given.principal)
+    draft.event("service.created", given.name, "created manually", stack=given.stack, principal=given.principal)
     return Applied(changed=True, version=draft.next_version)

@@ -1,4 +1,4 @@
-"""Certificates of host names, as the leader has them made; and names that lead to one service."""
+"""Admission for ingress: stores TLS certificates and ACME orders, and rejects conflicting routes."""
 
 from __future__ import annotations
 
@@ -12,13 +12,13 @@ from stackd.engine.state.view import View
 
 
 def put_certificates(draft: Draft, given: PutCertificates) -> Applied:
-    """Have these, each in place of the one before, and forget others."""
+    """Store or replace the given TLS certificates and ACME orders, and delete the finished orders and removed certificates."""
     for certificate in given.certificates:
         former = draft.certificates.get(certificate.host)
         word = "renewed" if former is not None else "issued"
         draft.put(certificate)
         if certificate.host and (former is None or former.chain != certificate.chain):
-            draft.event(f"certificate.{word}", certificate.host, f"there is a {'new ' * (word == 'renewed')}certificate")
+            draft.event(f"certificate.{word}", certificate.host, f"certificate {word}")
     for order in given.orders:
         draft.put(order)
     for host in given.finished:
@@ -29,7 +29,7 @@ def put_certificates(draft: Draft, given: PutCertificates) -> Applied:
 
 
 def check_routes(view: View, written: Iterable[Service]) -> None:
-    """Refuse if a service just written asks for a host name and path that lead to another one by its file."""
+    """Raise Refusal if one of the `written` services requests a host name and path that is configured for another service."""
     wanted = {(route.host, route.path): service for service in written for route in service.submitted.settings.routes}
     if not wanted:
         return
@@ -39,6 +39,6 @@ def check_routes(view: View, written: Iterable[Service]) -> None:
             if service.id != holder.id:
                 raise Refusal(
                     "deploy.route.conflict",
-                    f"{service.name} asks for {route}, which leads to {holder.name} already",
-                    "use another name or path, or remove the other service first",
+                    f"{service.name} requests the route {route}, which is already used by {holder.name}",
+                    "use another host name or path, or remove the other service first",
                 )

@@ -1,4 +1,4 @@
-"""What a deployment changes, in the words of the stack file and with the places there: kept with its revision."""
+"""The change list that is stored with a revision: changed stack file keys with their source positions."""
 
 from __future__ import annotations
 
@@ -12,13 +12,13 @@ from stackd.spec.changes import changed_fields, told_change
 from stackd.spec.places import Place
 
 CHANGES_KEPT = 30
-"""Of one revision. More is more than anybody reads, and it is in each snapshot."""
+"""Maximum number of changes stored per revision. Longer lists are hard to read and enlarge every snapshot."""
 
 _FILE_LENGTH = 200
 
 
 class Changes:
-    """Gathers the changes of one revision. `places` are where its files say things."""
+    """Collects the changes of one revision. `places` holds the source positions of the keys in its stack files."""
 
     def __init__(self, places: Iterable[Place]) -> None:
         self._places = {(place.service, place.key): place for place in places}
@@ -50,7 +50,7 @@ class Changes:
         self._found.append(Change(service=service, action=action, key=key, before=before, after=after, file=file, line=line))
 
     def _place(self, service: str, key: str) -> Place | None:
-        """Where the key is written, or the nearest one above it: what is gone was below that."""
+        """Return the source position of a key, or of its nearest parent if the key was removed from the file."""
         while (place := self._places.get((service, key))) is None and key:
             key = key.rpartition(".")[0]
         return place

@@ -1,4 +1,4 @@
-"""Changes of the cluster's own settings, and of who may use it from afar."""
+"""Admission of changes to cluster settings and remote users."""
 
 from __future__ import annotations
 
@@ -19,34 +19,34 @@ from stackd.engine.state.policy import in_words
 from stackd.engine.state.values import Acme
 
 HISTORY_MAX = 100
-"""The most records per slot: what a person would look through, times a thousand services."""
+"""Maximum task history limit per slot: enough for troubleshooting, yet affordable with a thousand services."""
 
 REBALANCE_MAX = 1_000
-"""The most tasks that are moved at once."""
+"""Maximum number of tasks that rebalancing may move at once."""
 
 LIFE_MIN = Duration(HOUR)
-"""Certificates that live for less would be renewed all the time (semantics 20)."""
+"""Minimum certificate lifetime. Shorter-lived certificates would be renewed constantly (semantics 20)."""
 
 LIFE_MAX = Duration(3650 * DAY)
 
 FILE_KEYS_MAX = 16
-"""Each is tried on every encrypted file. Nobody changes keys so often that files of the first are still about."""
+"""Maximum number of age keys for encrypted files. Every key is tried on every file, and keys are rarely rotated."""
 
 POOLS_MAX = 64
-"""Each is looked through for every network."""
+"""Maximum number of address pools. Each subnet allocation may search all of them."""
 
 SUBNET_BITS_MIN = 8
 SUBNET_BITS_MAX = 29
-"""The largest prefix that leaves room for a gateway and a few tasks."""
+"""Longest subnet prefix that still has addresses for a gateway and a few tasks."""
 
 _NAME = re.compile(r"[A-Za-z0-9][A-Za-z0-9._@-]{0,63}")
 
 
 def update_cluster(draft: Draft, dirty: Dirty, given: UpdateCluster) -> Applied:
-    """Store the settings that are given; everything is looked at again under them."""
+    """Update the given cluster settings and mark all services for reconciliation."""
     present = draft.cluster
     if present is None:
-        raise Refusal("cluster.unknown", "the cluster has no record yet", "try again in a moment")
+        raise Refusal("cluster.unknown", "the cluster is not initialized yet", "try again in a moment")
     changed = present
     if given.history_limit is not None:
         _check("history", given.history_limit, 1, HISTORY_MAX)
@@ -71,13 +71,13 @@ def update_cluster(draft: Draft, dirty: Dirty, given: UpdateCluster) -> Applied:
         return Applied(changed=False)
     draft.put(changed)
     dirty.mark_all(draft)
-    rights = f": stacks may use {in_words(changed.allowed)} of hosts" if changed.allowed != present.allowed else ""
-    draft.event("cluster.changed", "cluster", f"settings changed{rights}", principal=given.principal)
+    rights = f"; host access allowed for stacks: {in_words(changed.allowed)}" if changed.allowed != present.allowed else ""
+    draft.event("cluster.changed", "cluster", f"cluster settings changed{rights}", principal=given.principal)
     return Applied(changed=True, version=draft.next_version)
 
 
 def _begin_orders_anew(draft: Draft, acme: Acme, former: Acme | None) -> None:
-    """What kept names from their certificates may be right now. Another authority knows nothing of orders at the last one."""
+    """Retry all ACME orders now, because the new settings may fix them. Drop the order URLs if the ACME server changed."""
     is_same = former is not None and former.directory == acme.directory
     for order in tuple(draft.name_orders.values()):
         changed = msgspec.structs.replace(order, next_try=Instant(0), url=order.url if is_same else "")
@@ -86,17 +86,17 @@ def _begin_orders_anew(draft: Draft, acme: Acme, former: Acme | None) -> None:
 
 
 def _with_pools(cluster: Cluster, given: UpdateCluster) -> Cluster:
-    """The cluster with other pools, or subnets of another size, for the networks to come."""
+    """Return the cluster record with the requested address pools and subnet size, which apply to future networks."""
     if given.address_pools is None and given.subnet_bits is None:
         return cluster
     pools = cluster.address_pools if given.address_pools is None else given.address_pools
     bits = cluster.subnet_bits if given.subnet_bits is None else given.subnet_bits
-    _check("the mask length of subnets", bits, SUBNET_BITS_MIN, SUBNET_BITS_MAX)
+    _check("the subnet mask length", bits, SUBNET_BITS_MIN, SUBNET_BITS_MAX)
     _check("the number of address pools", len(pools), 1, POOLS_MAX)
     networks = [_pool(text, bits) for text in pools]
     for one, other in combinations(networks, 2):
         if one.overlaps(other):
-            raise Refusal("cluster.pool", f"the address pools {one} and {other} overlap")
+            raise Refusal("cluster.pool", f"address pools {one} and {other} overlap")
     return msgspec.structs.replace(cluster, address_pools=tuple(map(str, networks)), subnet_bits=bits)
 
 
@@ -104,22 +104,26 @@ def _pool(text: str, bits: int) -> ipaddress.IPv4Network:
     try:
         pool = ipaddress.IPv4Network(text)
     except ValueError as error:
-        raise Refusal("cluster.pool", f'"{text}" is no address pool: {error}', "write it as 10.64.0.0/12") from error
+        raise Refusal(
+            "cluster.pool", f'invalid address pool "{text}": {error}', "use CIDR notation, such as 10.64.0.0/12"
+        ) from error
     if pool.prefixlen < SUBNET_BITS_MIN or pool.is_loopback or pool.is_multicast:
-        raise Refusal("cluster.pool", f"{pool} is no range for the addresses of networks", "use a part of 10.0.0.0/8")
+        raise Refusal("cluster.pool", f"{pool} cannot be used as an address pool", "use a range within 10.0.0.0/8")
     if pool.prefixlen > bits:
-        raise Refusal("cluster.pool", f"the address pool {pool} has no room for a subnet of /{bits}", "use a larger pool")
+        raise Refusal("cluster.pool", f"address pool {pool} is too small for a /{bits} subnet", "use a larger pool")
     return pool
 
 
 def _set_certificate_life(draft: Draft, life_ns: Duration | None) -> bool:
-    """Let the certificates issued from now on live that long; whether that is new."""
+    """Set the lifetime of newly issued certificates. Return True if it changed."""
     if life_ns is None:
         return False
     if draft.authority is None:
-        raise Refusal("cluster.authority.missing", "the cluster has no certificates", "`stackd cluster init` makes them")
+        raise Refusal(
+            "cluster.authority.missing", "the cluster has no certificate authority", "run `stackd cluster init` to create it"
+        )
     if not LIFE_MIN <= life_ns <= LIFE_MAX:
-        raise Refusal("cluster.setting", "certificates must live between 1 hour and 10 years")
+        raise Refusal("cluster.setting", "the certificate lifetime must be between 1 hour and 10 years")
     changed = msgspec.structs.replace(draft.authority, certificate_life_ns=life_ns, version=draft.next_version)
     if life_ns == draft.authority.certificate_life_ns:
         return False
@@ -128,7 +132,7 @@ def _set_certificate_life(draft: Draft, life_ns: Duration | None) -> bool:
 
 
 def raise_level(draft: Draft, dirty: Dirty, given: RaiseLevel) -> Applied:
-    """Records may need more from now on, so everything is looked at: what could not be written is due."""
+    """Raise the cluster's feature level and reconcile everything, so that records held back by the old level are written."""
     present = draft.cluster
     if present is None or given.level <= present.feature_level:
         return Applied(changed=False)
@@ -139,39 +143,41 @@ def raise_level(draft: Draft, dirty: Dirty, given: RaiseLevel) -> Applied:
 
 
 def add_file_key(draft: Draft, given: AddFileKey) -> Applied:
-    """Have one more key, as the one that new files are encrypted for."""
+    """Add an age key for encrypted files and make it the key that new files are encrypted for."""
     present = draft.cluster
     if present is None:
-        raise Refusal("cluster.unknown", "the cluster has no record yet", "try again in a moment")
+        raise Refusal("cluster.unknown", "the cluster is not initialized yet", "try again in a moment")
     if present.file_keys and given.only_first:
         return Applied(changed=False)
     if present.file_keys and present.file_keys[-1].recipient == given.key.recipient:
         return Applied(changed=False)
     others = tuple(one for one in present.file_keys if one.recipient != given.key.recipient)
     if len(others) >= FILE_KEYS_MAX:
-        raise Refusal("cluster.setting", f"a cluster has at most {FILE_KEYS_MAX} keys for encrypted files")
+        raise Refusal("cluster.setting", f"a cluster can have at most {FILE_KEYS_MAX} keys for encrypted files")
     draft.put(msgspec.structs.replace(present, file_keys=(*others, given.key)))
-    draft.event("cluster.file_key", given.key.recipient, "opens encrypted files now", principal=given.principal)
+    draft.event("cluster.file_key", given.key.recipient, "key for encrypted files added", principal=given.principal)
     return Applied(changed=True, version=draft.next_version)
 
 
 def put_user(draft: Draft, given: PutUser) -> Applied:
-    """Let somebody in, or change the role."""
+    """Add a remote user, or change an existing user's role."""
     if not _NAME.fullmatch(given.name):
-        raise Refusal("cluster.user.name", f'"{given.name}" is no name for a user', "letters, digits and . _ @ -, up to 64")
+        raise Refusal("cluster.user.name", f'invalid user name "{given.name}"', "use up to 64 letters, digits and . _ @ -")
     present = draft.users.get(given.name)
     if present is not None and present.role is given.role:
         return Applied(changed=False, version=present.version)
     created_at = present.created_at if present is not None else draft.now
     draft.put(User(name=given.name, role=given.role, created_at=created_at, version=draft.next_version))
-    draft.event("cluster.user", given.name, f"may call as {given.role}", principal=given.principal)
+    draft.event("cluster.user", given.name, f"granted the role {given.role}", principal=given.principal)
     return Applied(changed=True, version=draft.next_version)
 
 
 def remove_user(draft: Draft, given: RemoveUser) -> Applied:
-    """Whatever certificates the user has are worth nothing from now on."""
+    """Remove a remote user, which revokes all of the user's certificates."""
     if given.name not in draft.users:
-        raise Refusal("cluster.user.unknown", f'there is no user "{given.name}"', "`stackd cluster ca users` lists them")
+        raise Refusal(
+            "cluster.user.unknown", f'no user named "{given.name}"', "run `stackd cluster ca users` to list the users"
+        )
     draft.delete(User, given.name)
     draft.event("cluster.user", given.name, "removed", principal=given.principal)
     return Applied(changed=True, version=draft.next_version)

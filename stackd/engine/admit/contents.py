@@ -1,6 +1,7 @@
-"""A config or secret gets another content, and the services that use it follow with a rolling update of their own.
+"""Content updates of configs and secrets, which trigger a rolling update of each service that uses them.
 
-A service names the content that it runs with, so nothing changes below a running task. What the services' files say stays true.
+A task spec references content by digest, so the content never changes under a running task. The services still match their
+stack files afterwards.
 """
 
 from __future__ import annotations
@@ -23,23 +24,23 @@ from stackd.spec.stack import ExternalKind, FileRef, TaskSpec
 
 
 def update_file(draft: Draft, dirty: Dirty, given: UpdateFile) -> Applied:
-    """Give a config or secret that was made by hand another content."""
+    """Replace the content of a manually created config or secret."""
     present = find(draft, given.kind, given.file.name)
     if present is None or isinstance(present, Network):
         raise Refusal(
-            "object.unknown", f'no {given.kind} named "{given.file.name}"', f"`stackd {given.kind} create` makes a new one"
+            "object.unknown", f'no {given.kind} named "{given.file.name}"', f"run `stackd {given.kind} create` to create it"
         )
     if present.stack:
         raise Refusal(
             "deploy.object.owned",
             f'{given.kind} "{present.name}" belongs to stack "{present.stack}"',
-            "change its file, and deploy the stack",
+            "edit its file and redeploy the stack",
         )
     check_file(draft, given.kind, given.file)
     if present.digest == given.file.digest:
         return Applied(changed=False, version=present.version)
     draft.put(msgspec.structs.replace(present, digest=given.file.digest, version=draft.next_version, updated_at=draft.now))
-    draft.event(f"{given.kind}.changed", present.name, "has another content", principal=given.principal)
+    draft.event(f"{given.kind}.changed", present.name, "content updated", principal=given.principal)
     follow_contents(draft, dirty, [(given.kind, present.name)], given.principal)
     dirty.garbage = True
     return Applied(changed=True, version=draft.next_version)
@@ -52,8 +53,10 @@ def follow_contents(
     principal: Principal,
     but: Container[str] = (),
 ) -> None:
-    """Have all services that use one of these configs and secrets run with the content that it has now, `but` those of some
-    stacks. A job would run once more for it, so that has to wait for its next deployment."""
+    """Update all services that use the `renewed` configs and secrets to the current content, except in the stacks in `but`.
+
+    Jobs are skipped until their next deployment, because a new spec would run them again.
+    """
     contents = {(kind, name): _digest_of(draft, kind, name) for kind, name in renewed}
     for service in list(draft.services.values()) if contents else ():
         if service.removing or service.settings.mode in JOBS or service.stack in but:
@@ -69,7 +72,7 @@ def follow_contents(
 
 
 def _renewed_spec(draft: Draft, digest: SpecDigest, contents: Mapping[tuple[ExternalKind, str], BlobDigest]) -> SpecDigest:
-    """The spec with these contents, stored if it is new; the same one if it has them already."""
+    """Return the digest of the spec with the given config and secret contents, and store that spec if it is new."""
     spec = existing_spec(draft, digest)
     changed = _with_contents(spec, contents)
     if changed is spec:
@@ -88,7 +91,7 @@ def _digest_of(draft: Draft, kind: ExternalKind, name: str) -> BlobDigest:
 
 
 def _with_contents(spec: TaskSpec, contents: Mapping[tuple[ExternalKind, str], BlobDigest]) -> TaskSpec:
-    """`spec` itself, if it has these contents already."""
+    """Return the spec with the given config and secret contents, or the same object if nothing changes."""
     container = spec.container
     configs = _renewed(container.configs, ExternalKind.CONFIG, contents)
     secrets = _renewed(container.secrets, ExternalKind.SECRET, contents)

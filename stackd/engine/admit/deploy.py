@@ -1,6 +1,6 @@
-"""Deploying: content is staged, then one manifest flips a whole revision over all its stacks, or nothing.
+"""Admission of deployments: content is staged first, then one command applies a revision to all its stacks atomically.
 
-Only what differs from the state is touched; a manifest that says what is already so writes nothing at all.
+Only records that differ from the state are written. Deploying an unchanged manifest writes nothing.
 """
 
 from __future__ import annotations
@@ -40,17 +40,17 @@ from stackd.spec.stack import ServiceSettings
 
 
 def stage_content(draft: Draft, given: StageContent) -> Applied:
-    """Store specs and blobs that are not known yet. Refuses content that doesn't have the digest it is named by."""
+    """Store new specs and blobs. Raises Refusal if content does not match its digest."""
     changed = False
     for row in given.specs:
         if spec_digest(row.spec) != row.digest:
-            raise Refusal("deploy.content.digest", f"a spec does not have the digest {row.digest}")
+            raise Refusal("deploy.content.digest", f"a staged spec does not match its digest {row.digest}")
         if row.digest not in draft.specs:
             draft.put(msgspec.structs.replace(row, staged_at=draft.now))
             changed = True
     for blob in given.blobs:
         if not blob.sealed and blob_digest(blob.data) != blob.digest:
-            raise Refusal("deploy.content.digest", f"a config does not have the digest {blob.digest}")
+            raise Refusal("deploy.content.digest", f"a staged config does not match its digest {blob.digest}")
         if blob.digest not in draft.blobs:
             draft.put(msgspec.structs.replace(blob, staged_at=draft.now))
             changed = True
@@ -60,7 +60,7 @@ def stage_content(draft: Draft, given: StageContent) -> Applied:
 
 
 def deploy_revision(draft: Draft, dirty: Dirty, given: DeployRevision) -> Applied:
-    """Make the stacks what the manifest says."""
+    """Create, update and prune stacks so that they match the revision's manifests."""
     if given.base_version and given.base_version != base_version(draft):
         raise Refusal("plan.stale", "the cluster has changed since the plan was made", "run `stackd plan` again")
     if (held := _rolled_back_before(draft, given)) is not None:
@@ -91,8 +91,10 @@ def deploy_revision(draft: Draft, dirty: Dirty, given: DeployRevision) -> Applie
 
 
 def _present_revision(view: View, given: DeployRevision) -> RevisionId | None:
-    """The revision that a manifest which changes nothing is already true by. None for a source that has moved on: which of its
-    revisions the cluster is at is worth a record, also if they mean the same."""
+    """Return the ID of the existing revision that an unchanged manifest corresponds to.
+
+    Return None if the source is at a new commit, which is recorded as a revision even if it changes nothing.
+    """
     if given.source:
         latest = latest_of(view, given.source)
         return latest.id if latest is not None and latest.label == given.label else None
@@ -101,7 +103,7 @@ def _present_revision(view: View, given: DeployRevision) -> RevisionId | None:
 
 
 def _rolled_back_before(view: View, given: DeployRevision) -> Revision | None:
-    """The source's last revision, if it is this very one and was rolled back: only a person may try it again."""
+    """Return the source's latest revision if it is the same commit and was rolled back. Only a user may retry such a commit."""
     if given.principal.kind is not PrincipalKind.SOURCE:
         return None
     latest = latest_of(view, given.source)
@@ -110,27 +112,27 @@ def _rolled_back_before(view: View, given: DeployRevision) -> Revision | None:
 
 
 def _check_new(view: View, given: DeployRevision) -> None:
-    """What is made by itself takes nobody's name."""
+    """Raise Refusal if a new standalone service has the name of an existing stack or service."""
     for stack in given.stacks:
         if stack.name in view.stacks or view.service_named(stack.name) is not None:
             kind = "stack" if stack.name in view.stacks else "service"
-            hint = "give it another name; `stackd service update` changes one that is there"
-            raise Refusal("service.exists", f'there is a {kind} "{stack.name}" already', hint)
+            hint = "choose another name, or run `stackd service update` to change an existing service"
+            raise Refusal("service.exists", f'{kind} "{stack.name}" already exists', hint)
 
 
 def _check_manifest(view: View, given: DeployRevision) -> None:
-    """Refuse what can't be carried out as a whole: duplicate names, missing content, stacks of other owners."""
+    """Raise Refusal if a revision has duplicate stack names, missing content, or stacks that belong to another owner."""
     names = Counter([*(stack.name for stack in given.stacks), *given.prune])
     for name, number in names.items():
         if number > 1:
-            raise Refusal("deploy.stack.duplicate", f'stack "{name}" is in this revision more than once')
+            raise Refusal("deploy.stack.duplicate", f'stack "{name}" appears more than once in this revision')
     for stack in given.stacks:
         _check_owner(view, given, stack)
         check_order(stack)
         for service in stack.services:
             if service.spec not in view.specs:
                 raise Refusal(
-                    "deploy.content.missing", f"the spec of {stack.name}_{service.name} was not staged", "stage it again"
+                    "deploy.content.missing", f"the spec of {stack.name}_{service.name} was not staged", "retry the deployment"
                 )
             _check_blobs(view, stack, service)
 
@@ -139,12 +141,12 @@ def _check_owner(view: View, given: DeployRevision, stack: StackManifest) -> Non
     present = view.stacks.get(stack.name)
     if present is None or present.owner.source == stack.owner.source or given.adopt:
         return
-    owner = f'source "{present.owner.source}"' if present.owner.source else "whoever applied it by hand"
+    owner = f'source "{present.owner.source}"' if present.owner.source else "a manual deployment"
     how = f"`stackd sync {given.source} --adopt`" if given.source else "--adopt"
     raise Refusal(
         "deploy.owner",
         f'stack "{stack.name}" belongs to {owner} ({present.owner.file or "no file"})',
-        f"give the stack another name, or take it over with {how}",
+        f"rename the stack, or take it over with {how}",
     )
 
 
@@ -155,13 +157,12 @@ def _check_blobs(view: View, stack: StackManifest, service: ServiceManifest) -> 
             raise Refusal(
                 "deploy.content.missing",
                 f'the content of "{ref.source}" for {stack.name}_{service.name} was not staged',
-                "stage it again",
+                "retry the deployment",
             )
 
 
 class _Deployment:
-    """One deployment under way. `written` are the services that were created or changed, `services` all that have to be looked
-    at."""
+    """A deployment in progress. `written` lists the created or changed services, and `services` all that need reconciling."""
 
     def __init__(self, draft: Draft, dirty: Dirty, given: DeployRevision) -> None:
         self._draft = draft
@@ -177,12 +178,17 @@ class _Deployment:
         self._changes = Changes(given.places)
 
     def put_objects(self, manifest: StackManifest) -> None:
-        """The stack's networks, configs and secrets, before any service: they may be another stack's externals."""
+        """Write a stack's networks, configs and secrets. They come before all services, as other stacks may use them as
+        external.
+        """
         if self._objects.put(manifest):
             self._changed_objects.add(manifest.name)
 
     def follow_contents(self) -> None:
-        """Other stacks may use what this revision has renewed. Its own have it in their manifests, and may have to wait."""
+        """Update the services of other stacks that use a config or secret whose content this revision changed.
+
+        The revision's own stacks get the new content from their manifests, and may have to wait for their dependencies.
+        """
         own = {stack.name for stack in self._given.stacks}
         follow_contents(self._draft, self._dirty, self._objects.renewed, self._given.principal, but=own)
 
@@ -195,24 +201,26 @@ class _Deployment:
             name = self._name_of(manifest.name, one.name, present)
             service = present.pop(name, None)
             if service is not None and service.settings.mode is not one.settings.mode:
-                self._drop(service, "its mode changes, which makes it another service")
+                self._drop(service, "the service is recreated because its mode changed")
                 service = None
             wrote = self._put_service(manifest, one, service, name) or wrote
         self._run_again(manifest)
         for service in present.values():
-            self._drop(service, "no longer in the stack")
+            self._drop(service, "removed from the stack file")
             wrote = True
         wrote = self._objects.drop_unlisted(manifest) or wrote
         self._put_stack_row(manifest, wrote)
 
     def _name_of(self, stack: str, key: str, present: Collection[str]) -> str:
-        """The name of the service that the file has under `key`. One that was made by itself keeps its short one."""
+        """Return the full name of the service defined under `key` in a stack file. A standalone service keeps its short
+        name.
+        """
         scoped = f"{stack}_{key}"
         is_alone = key == stack and (self._given.alone or (stack in present and scoped not in present))
         return stack if is_alone else scoped
 
     def _run_again(self, manifest: StackManifest) -> None:
-        """The jobs that run with each deployment do so although they are as before."""
+        """Start a new iteration of the unchanged jobs that are configured to run on every deployment."""
         changed = {service.id for service in self.written if service.stack == manifest.name}
         for one in manifest.services if changed and not self._given.back_from else ():
             service = self._draft.service_named(f"{manifest.name}_{one.name}")
@@ -227,7 +235,7 @@ class _Deployment:
                 spec_version=version,
                 updated_at=self._draft.now,
             )
-            self._draft.put(again, "its stack is deployed")
+            self._draft.put(again, "the job runs on every deployment of its stack")
             self.services.append(again.id)
             self.written.append(again)
 
@@ -248,8 +256,10 @@ class _Deployment:
         self._draft.event(kind, subject, message, stack=stack, principal=principal, revision=revision)
 
     def _resolved(self, stack: StackManifest, one: ServiceManifest) -> ServiceManifest:
-        """The service with the contents of its external configs and secrets as they are now. Refuses a network that nobody
-        has made."""
+        """Return the service manifest with its external configs and secrets resolved to their current content.
+
+        Raises Refusal if the service uses a network that does not exist.
+        """
         draft, name = self._draft, f"{stack.name}_{one.name}"
         spec = existing_spec(draft, one.spec)
         check_networks(draft, name, spec)
@@ -281,13 +291,13 @@ class _Deployment:
         self._tell(kind, manifest.name, message, manifest.name)
 
     def _put_service(self, stack: StackManifest, one: ServiceManifest, service: Service | None, name: str) -> bool:
-        """Create or change one service; returns whether anything was written."""
+        """Create or update one service. Return True if anything was written."""
         wanted = existing_spec(self._draft, one.spec)
         allowed = self.rights.granted(stack.name, name, wanted, service, source=stack.owner.source)
         if service is None:
             service = self._create(stack, one, allowed, name)
         elif self._given.back_from and service.iteration:
-            return False  # what a job has done stays done, and no earlier version of it has to cope with that
+            return False  # never revert a job: its effects remain, and an older version may not handle them
         else:
             as_wanted = self._confirmed(service, self._keep_force(service, one.spec), one.settings, allowed)
             if as_wanted is not None:
@@ -305,7 +315,9 @@ class _Deployment:
     def _confirmed(
         self, service: Service, spec: SpecDigest, settings: ServiceSettings, allowed: tuple[str, ...]
     ) -> Service | None:
-        """The service without what was changed by hand, if it is, or waits to be, what is wanted; None if that is new."""
+        """Return the service with its override cleared if its current or pending version matches the manifest, otherwise
+        None.
+        """
         version = service.next
         if (spec, settings) == (service.spec, service.settings):
             return msgspec.structs.replace(service, override=False, allowed=allowed, next=None)
@@ -314,7 +326,10 @@ class _Deployment:
         return msgspec.structs.replace(service, override=False, next=msgspec.structs.replace(version, allowed=allowed))
 
     def _change(self, service: Service, one: ServiceManifest, allowed: tuple[str, ...]) -> Service:
-        """Submit another version of the service, or let it wait for its turn: whether it has to is seen once all is there."""
+        """Apply a new version of a service, or store it as pending if it may have to wait for its dependencies.
+
+        The dependencies are checked later, once the whole revision has been written.
+        """
         draft, spec = self._draft, self._keep_force(service, one.spec)
         version = NextVersion(spec=spec, settings=one.settings, spec_version=draft.next_version, at=draft.now, allowed=allowed)
         if not self._given.back_from and may_wait(draft, service, version):
@@ -336,7 +351,9 @@ class _Deployment:
         )
 
     def _keep_force(self, service: Service, wanted: SpecDigest) -> SpecDigest:
-        """The service's present spec, if it differs from the wanted one only by updates forced by hand."""
+        """Return the digest of the current spec if it differs from `wanted` only in the force-update counter, otherwise
+        `wanted`.
+        """
         if wanted == service.spec:
             return wanted
         present = existing_spec(self._draft, service.spec)
@@ -359,20 +376,20 @@ class _Deployment:
             iteration=int(one.settings.mode in JOBS),
             allowed=allowed,
         )
-        draft.put(service, "new in the stack")
+        draft.put(service, "added to the stack")
         self._changes.created(service.name)
         self._tell("service.created", service.name, "created", stack.name)
         return service
 
     def prune_stack(self, name: str) -> None:
-        """Remove a stack that the source no longer has; one that it doesn't own is left alone."""
+        """Remove a stack that is no longer in the source, unless the stack has another owner."""
         stack = self._draft.stacks.get(name)
         if stack is not None and stack.owner.source == self._given.source:
             self.touched = True
             for service in self._draft.services_of_stack(name):
                 if not service.removing:
                     self._changes.removed(service.name)
-            drop_stack(self._draft, self._dirty, stack, "no longer in its source", self._given.principal)
+            drop_stack(self._draft, self._dirty, stack, "the stack was removed from its source", self._given.principal)
 
     def revision(self, manifests: tuple[ManifestDigest, ...]) -> Revision:
         given = self._given

@@ -1,4 +1,4 @@
-"""What shows why a revision has failed. It stays with the revision, because the tasks that it is about are soon gone."""
+"""Details of the failed tasks of a revision. They are stored with the revision, because task records are soon deleted."""
 
 from __future__ import annotations
 
@@ -11,13 +11,13 @@ from stackd.engine.state.values import Evidence
 from stackd.engine.state.view import View
 
 MOST_SERVICES = 5
-"""Of how many services there is evidence; more fail for the same reason, or make no better reading."""
+"""Maximum number of services with failure details per revision. Further services usually fail for the same reason."""
 
 _BADLY = (TaskState.FAILED, TaskState.REJECTED)
 
 
 def evidence_of(view: View, revision: Revision) -> tuple[Evidence, ...]:
-    """Of each service that the revision changed the last task that failed with it."""
+    """Return the details of the last failed task of each service that the revision changed."""
     return tuple(_evidence(view, revision))[:MOST_SERVICES]
 
 

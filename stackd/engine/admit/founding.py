@@ -1,4 +1,4 @@
-"""Stacks that come to be because something is made for them by hand."""
+"""Implicit creation of a stack when a service, network, config or secret is manually created in it."""
 
 from __future__ import annotations
 
@@ -8,8 +8,8 @@ from stackd.engine.state.values import Owner, Principal
 
 
 def found_stack(draft: Draft, name: str, principal: Principal) -> None:
-    """Make the stack, unless it is there, or "" for none."""
+    """Create the stack if it does not exist. An empty name means no stack."""
     if not name or name in draft.stacks:
         return
     draft.put(Stack(name=name, owner=Owner(), created_at=draft.now, updated_at=draft.now, version=draft.next_version))
-    draft.event("stack.created", name, "made by hand", stack=name, principal=principal)
+    draft.event("stack.created", name, "created manually", stack=name, principal=principal)

@@ -1,7 +1,7 @@
-"""What the writer loop hands to `step`: client commands, reports of nodes, and due timers.
+"""The inputs that the writer loop passes to `step`: client commands, node reports and expired timers.
 
-Inputs say where to look; the view says what is true. Client commands that see a stale version, a missing object or a
-conflict are answered with a `Rejected` and change nothing. Inputs are not stored; only the transaction they lead to is.
+Inputs mark the objects to reconcile; the facts come from the view. A command with a stale version, a missing object or a
+conflict gets a `Rejected` reply and changes nothing. Inputs are not stored, only the resulting transaction is.
 """
 
 from __future__ import annotations
@@ -42,22 +42,27 @@ from stackd.spec.stack import ROUTES_LEVEL, BackupSettings, ExternalKind, Networ
 
 
 class StageContent(Record):
-    """Store content-addressed specs and blobs ahead of the manifest that needs them. Already known ones cost nothing."""
+    """Command to store content-addressed specs and blobs before the deployment that needs them. Known content is skipped."""
 
     specs: tuple[SpecRow, ...] = ()
     blobs: tuple[Blob, ...] = ()
 
 
 class DeployRevision(Record):
-    """Flip to a whole revision, over all its stacks, or change nothing.
+    """Command to deploy a revision to all its stacks atomically.
 
-    `prune` names stacks to remove because the source no longer has them. `adopt` allows taking over stacks of another owner.
-    `principal` is who asked, and `role` how far the certificate of a person reaches. `base_version` is that of the state it was
-    planned on (`written`), 0 any. `places` are where things are written, as far as that is known. `back_from`: these are kept
-    manifests of an earlier revision, and the source stays at them until it has another commit than this. `left` are stacks that
-    the source has changed, and that stay as they were for now. `reverts`: if it ends badly, it gives way to what had converged
-    before; its source may say so as well. `alone`: these are new stacks of one service each, which is called as its stack.
-    `homes`: where their data is already."""
+    - `prune`: stacks to remove because the source no longer has them.
+    - `adopt`: allow taking over stacks from another owner.
+    - `principal`, `role`: the caller, and the role in the caller's certificate.
+    - `base_version`: the `base_version` of the state that the plan was made for, or 0 for any state.
+    - `places`: the known source positions of the stack file keys.
+    - `back_from`: for a revert to an earlier revision's manifests, the commit being reverted. The source is held until it has a
+      different commit.
+    - `left`: stacks that changed in the source but are not deployed yet.
+    - `reverts`: on failure, revert to the last converged revision. The source's settings can also enable this.
+    - `alone`: each stack is new and has one standalone service with the stack's name.
+    - `homes`: the nodes that already have the services' volume data.
+    """
 
     label: str
     source: str
@@ -86,7 +91,7 @@ class ScaleService(Record):
 
 
 class ForceUpdate(Record):
-    """Replace all tasks of a service with the same spec."""
+    """Command to replace all tasks of a service even though its spec is unchanged."""
 
     name: str
     principal: Principal
@@ -94,7 +99,7 @@ class ForceUpdate(Record):
 
 
 class SetSpec(Record):
-    """Imperative change of one service (for example its image); `spec` was staged before. `role` is as in `DeployRevision`."""
+    """Command to change one service directly, for example its image. `spec` must be staged; `role` is the caller's role."""
 
     name: str
     spec: SpecDigest
@@ -106,8 +111,11 @@ class SetSpec(Record):
 
 
 class CreateService(Record):
-    """Make one service. `name` is its whole name, and `stack` "" for one that belongs to none; `spec` was staged before. `role`
-    is as in `DeployRevision`."""
+    """Command to create one service.
+
+    `name` is the full name, and `stack` is "" for a service without a stack. `spec` must be staged; `role` is the caller's
+    role.
+    """
 
     name: str
     stack: str
@@ -119,7 +127,7 @@ class CreateService(Record):
 
 
 class NoteCommand(Record):
-    """Somebody runs a program beside a task, or asks something of it: `deed` says what. Changes nothing; it is on record."""
+    """Command to record an audit event for an `exec` or another request to a task. `deed` describes the action."""
 
     task: TaskId
     deed: str
@@ -134,7 +142,7 @@ class RollbackService(Record):
 
 
 class PauseService(Record):
-    """Stop the rollout of a service, or `resume` it."""
+    """Command to pause or `resume` the rollout of a service."""
 
     name: str
     principal: Principal
@@ -142,7 +150,9 @@ class PauseService(Record):
 
 
 class RemoveService(Record):
-    """`keeps_objects`: the networks, configs and secrets of its stack stay, also if it was the last service."""
+    """Command to remove a service. With `keeps_objects`, removing the last one keeps the stack's networks, configs and
+    secrets.
+    """
 
     name: str
     principal: Principal
@@ -157,9 +167,11 @@ class RemoveStack(Record):
 
 
 class UpdateCluster(Record):
-    """Change settings of the cluster; None leaves one as it is. `address_pools` and `subnet_bits` count for networks that get
-    their subnets from now on. `allow` is added to what stack files may ask of hosts, after `disallow` was taken away.
-    `no_backup`: the state is backed up no longer."""
+    """Command to change cluster settings. A field that is None is left unchanged.
+
+    `address_pools` and `subnet_bits` apply to subnets allocated from now on. `disallow` is removed from the host access
+    allowlist, then `allow` is added. `no_backup` turns off backups of the cluster state.
+    """
 
     principal: Principal
     history_limit: int | None = None
@@ -177,7 +189,7 @@ class UpdateCluster(Record):
 
 
 class CreateNetwork(Record):
-    """Make a network by hand, for a `stack` or for none."""
+    """Command to create a network manually, optionally in a `stack`."""
 
     spec: NetworkSpec
     principal: Principal
@@ -185,7 +197,7 @@ class CreateNetwork(Record):
 
 
 class AttachContainer(Record):
-    """Give a container that is no task an address on a network. `container` is the id that its engine gave it."""
+    """Command to give a standalone container an address on a network. `container` is its Docker container ID."""
 
     needs_level: ClassVar[int] = 5
 
@@ -197,8 +209,10 @@ class AttachContainer(Record):
 
 
 class DetachContainer(Record):
-    """Take a container off a network, or off all (""). `container` is its name or its id, or how that begins; if several have
-    the name, the one of the node `node_id` is meant."""
+    """Command to detach a standalone container from a network, or from all networks if `network` is "".
+
+    `container` is a name, an ID or an ID prefix. If several containers have the name, the one on `node_id` is chosen.
+    """
 
     network: str
     container: str
@@ -207,7 +221,7 @@ class DetachContainer(Record):
 
 
 class RenewNetworkKeys(Record):
-    """Have the nodes of encrypted networks change their keys."""
+    """Command to rotate the WireGuard keys of the nodes on encrypted networks."""
 
     needs_level: ClassVar[int] = 5
 
@@ -215,7 +229,7 @@ class RenewNetworkKeys(Record):
 
 
 class CreateFile(Record):
-    """Make a config or secret by hand, for a `stack` or for none; its content was staged before."""
+    """Command to create a config or secret manually, optionally in a `stack`. The content must be staged."""
 
     kind: ExternalKind
     file: FileManifest
@@ -224,8 +238,10 @@ class CreateFile(Record):
 
 
 class UpdateFile(Record):
-    """Give a config or secret that was made by hand another content, which was staged before; the services that use it are
-    updated. Only the name and digest of `file` count."""
+    """Command to replace the content of a manually created config or secret and update the services that use it.
+
+    The content must be staged. Only the name and digest of `file` are used.
+    """
 
     kind: ExternalKind
     file: FileManifest
@@ -233,7 +249,7 @@ class UpdateFile(Record):
 
 
 class RelabelFile(Record):
-    """Give a config or secret other labels. `version` is what the client has seen."""
+    """Command to replace the labels of a config or secret. `version` is the version that the client last read."""
 
     kind: ExternalKind
     name: str
@@ -244,7 +260,7 @@ class RelabelFile(Record):
 
 
 class RemoveObject(Record):
-    """Remove a network, config or secret that nothing uses."""
+    """Command to remove an unused network, config or secret."""
 
     kind: ExternalKind
     name: str
@@ -253,8 +269,11 @@ class RemoveObject(Record):
 
 
 class PutSource(Record):
-    """Follow this source. One that was there stays suspended if it was. `new`: refuse if there is one of the name. Unless
-    `with_credentials`, those of before stay as long as it leads to the same repository."""
+    """Command to add or update a source. A suspended source stays suspended.
+
+    With `new`, the command is rejected if the name exists. Without `with_credentials`, the stored credentials are kept as long
+    as the repository location is the same.
+    """
 
     source: Source
     principal: Principal
@@ -263,14 +282,14 @@ class PutSource(Record):
 
 
 class RemoveSource(Record):
-    """Follow a source no longer. Its stacks run on and belong to nobody."""
+    """Command to remove a source. Its stacks keep running without an owning source."""
 
     name: str
     principal: Principal
 
 
 class ApproveSource(Record):
-    """Let this commit of a source go ahead, `at_once`: also outside of its windows."""
+    """Command to approve a commit of a source. With `at_once`, it is deployed even outside the deployment windows."""
 
     name: str
     commit: str
@@ -279,7 +298,7 @@ class ApproveSource(Record):
 
 
 class SuspendSource(Record):
-    """Stop to follow a source for this time (0: until somebody resumes it), or resume it."""
+    """Command to suspend syncing of a source for `span_ns` (0: until resumed), or to `resume` it."""
 
     name: str
     principal: Principal
@@ -289,8 +308,11 @@ class SuspendSource(Record):
 
 
 class ReportSource(Record):
-    """The result of looking at a source; with an error, nothing else of the state changes. Since when something `waits`, the
-    state knows. `outlets` None: where news go stays as it is. `passed` are commits of which nothing was deployed."""
+    """Report of the result of polling a source. A report with an error changes nothing but the source's status.
+
+    The engine fills in the start time of each of the `waits`. If `outlets` is None, the notification settings stay unchanged.
+    `passed` lists the commits that were not deployed.
+    """
 
     name: str
     seen: str
@@ -305,7 +327,7 @@ class ReportSource(Record):
 
 
 class ReportNews(Record):
-    """People and the forge were told what has become of a source; `untold` is why somebody was not, "" if all were."""
+    """Report of the notifications and commit statuses sent for a source. `untold` is the delivery error, or "" if none."""
 
     name: str
     told: tuple[Told, ...]
@@ -313,8 +335,10 @@ class ReportNews(Record):
 
 
 class RegisterNode(Record):
-    """An agent has opened a session, or has more to say. Creates the node if it is new and `node` is given. `trouble` keeps it
-    from its work, None if nothing does; `remark` is what people should know of it though it works."""
+    """Report that an agent opened a session or updated its node description. An unknown node is created if `node` is set.
+
+    `trouble` is the condition that prevents the node from running tasks, or None. `remark` is a warning about a working node.
+    """
 
     id: NodeId
     description: NodeDescription
@@ -327,7 +351,7 @@ class RegisterNode(Record):
 
 
 class ReportNode(Record):
-    """The dispatcher's verdict on a node's session."""
+    """Report from the dispatcher that the state of a node's session changed."""
 
     id: NodeId
     state: NodeState
@@ -335,8 +359,10 @@ class ReportNode(Record):
 
 
 class RemoveNode(Record):
-    """Take a node out of the cluster for good. One that is ready, or at least not known to be down, only with `force`: what
-    runs there is given up, and goes on until somebody stops it."""
+    """Command to remove a node from the cluster permanently.
+
+    A node that is not known to be down requires `force`. Its tasks are then orphaned and keep running until stopped manually.
+    """
 
     id: NodeId
     principal: Principal
@@ -344,14 +370,16 @@ class RemoveNode(Record):
 
 
 class AdmitNode(Record):
-    """A node has shown a join token. One that is known already stays as it is: it hadn't heard the answer."""
+    """Command to add a node that presented a join token. A known node is left unchanged, as it is retrying a lost response."""
 
     node: Node
     hostname: str = ""
 
 
 class UpdateNode(Record):
-    """Change what people say of a node; None leaves a setting as it is. `labels` are added or replaced."""
+    """Command to change a node's availability, role or labels. None leaves a setting unchanged; `labels` are added or
+    replaced.
+    """
 
     id: NodeId
     principal: Principal
@@ -362,28 +390,31 @@ class UpdateNode(Record):
 
 
 class LeaveCluster(Record):
-    """A node goes for good: its tasks move, and it is forgotten as soon as it is no manager any more."""
+    """Command by which a node leaves the cluster. Its tasks are rescheduled, and it is deleted once it is not a manager."""
 
     id: NodeId
     principal: Principal
 
 
 class ReportManagers(Record):
-    """The members of consensus as the leader sees them; nodes that aren't named are none."""
+    """Report of the Raft members as seen by the leader. Nodes that are not listed are not managers."""
 
     managers: tuple[tuple[NodeId, ManagerStatus], ...]
 
 
 class FoundAuthority(Record):
-    """Give the cluster its certificate authority, if it has none."""
+    """Command to create the cluster's certificate authority if it has none."""
 
     authority: Authority
     principal: Principal
 
 
 class RotateToken(Record):
-    """Replace the secret of a role's join token: `sealed_secrets` holds those of both roles. `version` is that of the authority
-    that was seen (so also below)."""
+    """Command to rotate the join token of a role.
+
+    `sealed_secrets` holds the token secrets of both roles. `version` is the CA version that the caller read, as in the root
+    rotation commands.
+    """
 
     role: Role
     sealed_secrets: bytes
@@ -392,7 +423,7 @@ class RotateToken(Record):
 
 
 class RotateRoot(Record):
-    """Begin to replace the root, or replace it by another one than was begun with."""
+    """Command to start a root CA rotation, or to change the target of a rotation in progress."""
 
     rotation: RootRotation
     version: int
@@ -400,14 +431,16 @@ class RotateRoot(Record):
 
 
 class FinishRootRotation(Record):
-    """Trust only the new root from now on. Refused as long as a node uses a certificate of another one."""
+    """Command to finish a root CA rotation and trust only the new root. Rejected while any node uses a certificate of
+    another.
+    """
 
     sealed_secrets: bytes
     version: int
 
 
 class AddFileKey(Record):
-    """Open files that are encrypted for this key as well, and encrypt new ones for it. `only_first`: unless there is a key."""
+    """Command to add an age key for decrypting files and encrypting new ones. With `only_first`, do nothing if a key exists."""
 
     key: FileKey
     principal: Principal
@@ -415,7 +448,7 @@ class AddFileKey(Record):
 
 
 class SetLogin(Record):
-    """Open a registry with this from now on, or with nothing any more (None)."""
+    """Command to set the credentials for an image registry, or to remove them if `login` is None."""
 
     registry: str
     login: SealedLogin | None
@@ -423,7 +456,7 @@ class SetLogin(Record):
 
 
 class SetImages(Record):
-    """Have these images in the cluster, in place of others of the same name, or (`removed`) have them no longer."""
+    """Command to add or replace pushed `images` in the cluster and delete those named in `removed`."""
 
     principal: Principal
     images: tuple[PushedImage, ...] = ()
@@ -431,7 +464,7 @@ class SetImages(Record):
 
 
 class PutUser(Record):
-    """Let a person call from afar, or give one another role."""
+    """Command to add a remote user or change a user's role."""
 
     name: str
     role: UserRole
@@ -444,15 +477,17 @@ class RemoveUser(Record):
 
 
 class ReportTasks(Record):
-    """Statuses from one node. Reports of tasks that are not assigned to that node are ignored."""
+    """Report of task statuses from one node. Statuses of tasks that are not assigned to that node are ignored."""
 
     node_id: NodeId
     statuses: tuple[TaskStatus, ...]
 
 
 class Wake(Record):
-    """Look at these services again: at everything, or only at what waits for a deadline (a timer). Those that are `unfilled`
-    only lack tasks that there was no room for."""
+    """Request to reconcile services again: completely if `whole`, otherwise only the slots that wait for a deadline.
+
+    The services in `unfilled` only lack tasks that did not fit into the previous log entry.
+    """
 
     services: tuple[ServiceId, ...]
     whole: bool = True
@@ -460,7 +495,7 @@ class Wake(Record):
 
 
 class ReleaseVolume(Record):
-    """The slots that have their data in the copies of a volume may start without it, or with what lies on the node `to`."""
+    """Command to unpin slots from a volume's node, so that they start without the data or with the copy on the node `to`."""
 
     name: str
     principal: Principal
@@ -468,7 +503,7 @@ class ReleaseVolume(Record):
 
 
 class RemoveVolume(Record):
-    """Delete the copy of a volume on a node."""
+    """Command to delete the copy of a volume on one node."""
 
     name: str
     node: NodeId
@@ -476,14 +511,14 @@ class RemoveVolume(Record):
 
 
 class ReportVolumes(Record):
-    """A node has deleted these volumes, as it was told to."""
+    """Report that a node has deleted the volumes that it was asked to delete."""
 
     node_id: NodeId
     removed: tuple[str, ...]
 
 
 class SetBackupTarget(Record):
-    """Keep backups in this target from now on, or know the one of this `name` no longer (None)."""
+    """Command to add or replace the backup target called `name`, or to remove it if `target` is None."""
 
     name: str
     target: BackupTarget | None
@@ -491,8 +526,10 @@ class SetBackupTarget(Record):
 
 
 class ReportBackup(Record):
-    """A copy of a volume was backed up, or ("" as `name`) the cluster's own state, or that has failed: then `backup` has no
-    snapshot. Its times are those of the decision."""
+    """Report of a backup of a volume, or of the cluster state if `name` is "".
+
+    After a failure, `backup` has no snapshot. The engine sets its timestamps to the time of the decision.
+    """
 
     name: str
     node: NodeId
@@ -501,8 +538,7 @@ class ReportBackup(Record):
 
 
 class NoteRestored(Record):
-    """A node has laid out this `backup` in its volume `name`. What was there before is in the volume `kept` ("": nothing
-    was)."""
+    """Report that a node restored `backup` into the volume `name`. `kept` is the volume with the previous data, or ""."""
 
     name: str
     node: NodeId
@@ -512,7 +548,9 @@ class NoteRestored(Record):
 
 
 class RestartUsers(Record):
-    """Stop the tasks on a node that use a volume. Others take their place there, which the node starts when it is done."""
+    """Command to replace the tasks that use a volume on a node. The node starts the replacements once its volume work is
+    done.
+    """
 
     name: str
     node: NodeId
@@ -521,8 +559,7 @@ class RestartUsers(Record):
 
 
 class PutCertificates(Record):
-    """Certificates of host names that were made, and names that need theirs no longer. `orders` are how far those are that are
-    asked for, `finished` those that are over."""
+    """Command to store issued TLS `certificates` and pending ACME `orders`, and to delete the `removed` and `finished` ones."""
 
     certificates: tuple[Certificate, ...] = ()
     removed: tuple[str, ...] = ()
@@ -531,7 +568,7 @@ class PutCertificates(Record):
 
 
 class MoveVolumes(Record):
-    """What these volumes have on a `node` is on the node `to` by now. The slots whose data that is run there from now on."""
+    """Report that volumes were copied from `node` to the node `to`. The slots that use them run on the new node from now on."""
 
     names: tuple[str, ...]
     node: NodeId
@@ -540,13 +577,13 @@ class MoveVolumes(Record):
 
 
 class FullPass(Record):
-    """Look at everything: the first input of a new leader."""
+    """Request to reconcile everything. It is the first input of a new leader."""
 
     cluster_id: str = ""
 
 
 class RaiseLevel(Record):
-    """Every manager can read what comes with this feature level, from now on."""
+    """Report that all managers support the given feature level."""
 
     level: int
 
@@ -623,11 +660,11 @@ OBSERVATIONS = (
     ReportVolumes,
     ReportBackup,
 )
-"""Inputs that say what is so, and not what somebody wants."""
+"""Input types that report observed state, as opposed to commands that request a change."""
 
 
 class Applied(Record):
-    """A command was carried out. `changed` is False for a no-op, which writes nothing. `revision` is set by deploys."""
+    """Reply to a successful command. `changed` is False for a no-op, which writes nothing. Deployments set `revision`."""
 
     changed: bool
     version: int = 0
@@ -635,8 +672,7 @@ class Applied(Record):
 
 
 class Violation(Record):
-    """Something in the file of `stack` that may not be. `key` is the path under which the file says it, such as
-    `services.web.privileged`."""
+    """A policy violation in the file of `stack`. `key` is the path of the offending key, such as `services.web.privileged`."""
 
     code: str
     message: str
@@ -646,8 +682,10 @@ class Violation(Record):
 
 
 class Rejected(Record):
-    """A command was refused and nothing changed: a dotted code, one sentence, and what to do next. Where stack files are the
-    reason, `violations` are all that was found in them."""
+    """Reply to a rejected command, with an error code, a message and a hint. Nothing was changed.
+
+    If stack files caused the rejection, `violations` lists all problems found in them.
+    """
 
     code: str
     message: str

@@ -1,7 +1,7 @@
-"""Nodes that join, change their role and leave; and who the managers are.
+"""Admission of membership changes: nodes that join, change role or leave, and the set of managers.
 
-`Node.role` is what is wanted. A manager stays one until consensus has let go of it, which `ReportManagers` tells; only then is
-a node that leaves forgotten.
+`Node.role` is the desired role. A node remains a manager until `ReportManagers` shows that it has left the Raft group. Only
+then is a leaving node deleted.
 """
 
 from __future__ import annotations
@@ -22,11 +22,13 @@ from stackd.engine.state.view import View
 
 
 def admit_node(draft: Draft, given: AdmitNode) -> Applied:
-    """A node that has a valid token becomes a member. Its state is known once its agent has connected."""
+    """Add a node with a valid join token to the cluster. Its status is unknown until its agent connects."""
     known = draft.nodes.get(given.node.id)
     if known is not None:
         if known.leaving:
-            raise Refusal("node.leaving", f"{_name(draft, known.id)} is leaving the cluster", "try again when it is gone")
+            raise Refusal(
+                "node.leaving", f"{_name(draft, known.id)} is leaving the cluster", "try again once the node has left"
+            )
         return Applied(changed=False, version=known.version)
     draft.put(msgspec.structs.replace(given.node, created_at=draft.now, version=draft.next_version))
     draft.event("node.joined", given.hostname or given.node.id, f"joined the cluster as {given.node.role}")
@@ -56,7 +58,7 @@ def leave_cluster(draft: Draft, dirty: Dirty, given: LeaveCluster) -> Applied:
     if node.role is Role.MANAGER:
         _check_not_last(draft, node)
     name = _name(draft, node.id)
-    draft.event("node.left", name, "leaves the cluster", principal=given.principal)
+    draft.event("node.left", name, "node is leaving the cluster", principal=given.principal)
     if status is None or status.manager is None:
         forget(draft, dirty, node)
     else:
@@ -67,7 +69,7 @@ def leave_cluster(draft: Draft, dirty: Dirty, given: LeaveCluster) -> Applied:
 
 
 def report_managers(draft: Draft, dirty: Dirty, given: ReportManagers) -> Applied:
-    """Store what has changed. A node without a status gets it with its agent's first word, and is reported then."""
+    """Store changes in Raft membership. A node without a status is skipped until its agent has registered."""
     present = dict(given.managers)
     changed = False
     for status in list(draft.node_statuses.values()):
@@ -84,7 +86,7 @@ def report_managers(draft: Draft, dirty: Dirty, given: ReportManagers) -> Applie
 
 
 def managers_wanted(view: View) -> set[NodeId]:
-    """The nodes that are to be managers."""
+    """Return the IDs of the nodes whose desired role is manager."""
     return {node.id for node in view.nodes.values() if node.role is Role.MANAGER}
 
 
@@ -93,7 +95,7 @@ def _check_not_last(view: View, node: Node) -> None:
         raise Refusal(
             "node.demote.last",
             f"{_name(view, node.id)} is the only manager",
-            "promote another node first; to end the cluster, `stackd cluster leave --force` there",
+            "promote another node first, or run `stackd cluster leave --force` on that node to dissolve the cluster",
         )
 
 
@@ -103,7 +105,7 @@ def _with_availability(node: Node, availability: Availability | None) -> Node:
 
 def _with_labels(node: Node, given: UpdateNode) -> Node:
     if any(not name for name, _ in given.labels):
-        raise Refusal("node.label.bad", "a label needs a name", "write it as name=value")
+        raise Refusal("node.label.bad", "a label name cannot be empty", "write the label as name=value")
     labels = {name: value for name, value in node.labels if name not in given.labels_removed} | dict(given.labels)
     return msgspec.structs.replace(node, labels=pairs(labels))
 
@@ -111,7 +113,7 @@ def _with_labels(node: Node, given: UpdateNode) -> Node:
 def _announce(draft: Draft, before: Node, after: Node, given: UpdateNode) -> None:
     name = _name(draft, before.id)
     if after.availability is not before.availability:
-        draft.event("node.availability", name, f"set to {after.availability}", principal=given.principal)
+        draft.event("node.availability", name, f"availability set to {after.availability}", principal=given.principal)
     if after.role is not before.role:
         word = "promoted" if after.role is Role.MANAGER else "demoted"
         draft.event("node.role", name, f"{word} to {after.role}", principal=given.principal)
@@ -120,13 +122,15 @@ def _announce(draft: Draft, before: Node, after: Node, given: UpdateNode) -> Non
 
 
 def _announce_manager(draft: Draft, status: NodeStatus, reported: ManagerStatus | None) -> None:
-    """Who leads and how addresses move is no news; a manager that comes, goes or can't be reached is. One comes with its vote:
-    a member without one may never have been reached."""
+    """Emit an event when a voting manager is added, removed, or changes reachability.
+
+    Leader and address changes emit none. Non-voting members are ignored, because they may never have been reachable.
+    """
     before, now, name = _with_vote(status.manager), _with_vote(reported), _name(draft, status.id)
     if before is None and now is not None:
-        draft.event("node.manager", name, "is a manager now")
+        draft.event("node.manager", name, "node is now a manager")
     elif before is not None and now is None:
-        draft.event("node.manager", name, "is no manager any more")
+        draft.event("node.manager", name, "node is no longer a manager")
     elif before is not None and now is not None and before.reachable is not now.reachable:
         draft.event("node.manager", name, "the manager is reachable again" if now.reachable else "the manager is unreachable")
 
@@ -138,7 +142,9 @@ def _with_vote(manager: ManagerStatus | None) -> ManagerStatus | None:
 def _node(view: View, node_id: NodeId) -> Node:
     node = view.nodes.get(node_id)
     if node is None:
-        raise Refusal("node.unknown", f"node {node_id} is not a member of this cluster", "`stackd node ls` lists them")
+        raise Refusal(
+            "node.unknown", f"node {node_id} is not a member of this cluster", "run `stackd node ls` to list the nodes"
+        )
     return node
 
 

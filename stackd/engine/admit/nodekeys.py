@@ -1,4 +1,4 @@
-"""Lets nodes of encrypted networks change their keys: on demand, and each as soon as all others are ready for it."""
+"""Rotation of WireGuard keys for encrypted networks. A node's new key is activated once all other nodes are ready for it."""
 
 from __future__ import annotations
 
@@ -15,18 +15,20 @@ from stackd.engine.state.view import View
 
 
 def renew_network_keys(draft: Draft, given: RenewNetworkKeys) -> Applied:
-    """Ask all nodes for new keys."""
+    """Ask all nodes to generate new WireGuard keys."""
     present = draft.cluster
     if present is None:
-        raise Refusal("cluster.unknown", "the cluster has no record yet", "try again in a moment")
+        raise Refusal("cluster.unknown", "the cluster is not initialized yet", "try again in a moment")
     draft.put(msgspec.structs.replace(present, key_round=present.key_round + 1))
-    draft.event("cluster.network_keys", "cluster", "nodes of encrypted networks get new keys", principal=given.principal)
+    draft.event("cluster.network_keys", "cluster", "key rotation started for encrypted networks", principal=given.principal)
     return Applied(changed=True, version=draft.next_version)
 
 
 def take_up_keys(draft: Draft, status: NodeStatus) -> None:
-    """A node has said something new, or is down: let those keys count that everybody is ready for. While a node is out of touch
-    none does, as it would not hear of it; one that is down has no tasks any more."""
+    """Activate the announced WireGuard keys that all peers are ready for, after a node's status changed.
+
+    No key is activated while a peer is unreachable, because it would miss the switch. Down nodes have no tasks and are ignored.
+    """
     if status.state is not NodeState.DOWN and not (said_after(status, NEXT) or said_after(status, READY)):
         return
     coming = [one for one in draft.node_statuses.values() if next_key_of(one)]
@@ -42,7 +44,7 @@ def take_up_keys(draft: Draft, status: NodeStatus) -> None:
 
 
 def encrypting(view: View) -> list[NodeStatus]:
-    """The nodes that have somebody on an encrypted network, and can encrypt."""
+    """Return the nodes that support encryption and have a task, container or proxy endpoint on an encrypted network."""
     encrypted = {network.id for network in view.networks.values() if network.spec.is_encrypted}
     return [one for one in view.node_statuses.values() if key_of(one) and encrypted and _is_on(view, one, encrypted)]
 

@@ -1,4 +1,4 @@
-"""Reports of nodes and their agents, and what people say of nodes."""
+"""Admission of node registrations, node state changes, node removals and task status reports."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ from stackd.engine.state.values import NodeState, Role
 
 
 def register_node(draft: Draft, dirty: Dirty, given: RegisterNode) -> Applied:
-    """An agent is there: the node is what it says, and ready if nothing troubles it."""
+    """Store the description that an agent reported. The node becomes ready unless it reports a failing condition."""
     if given.id not in draft.nodes:
         if given.node is None:
             raise Refusal("node.unknown", f"node {given.id} is not a member of this cluster")
@@ -46,15 +46,21 @@ def register_node(draft: Draft, dirty: Dirty, given: RegisterNode) -> Applied:
 
 
 def _state_of(view: Draft, before: NodeStatus | None, given: RegisterNode) -> NodeState:
-    """A node in trouble gets no new tasks. It counts as down where nobody looks after its tasks and others are to run them."""
+    """Return the state of a registering node.
+
+    An unhealthy node gets no new tasks. It counts as down if its tasks are unsupervised and other nodes should take them over.
+    """
     if given.trouble is None:
         return NodeState.READY
     return NodeState.DOWN if given.trouble.unattended and _gives_up(view, before, given) else NodeState.DISCONNECTED
 
 
 def _gives_up(draft: Draft, before: NodeStatus | None, given: RegisterNode) -> bool:
-    """Whether the node's work is for others. If there is no other it is left where it is: an engine that comes back may still
-    have it all. What was given up once stays so until the node is well."""
+    """Return True if the tasks of an unhealthy node should move to other nodes.
+
+    They stay if no other node is available, because Docker Engine may recover with its containers intact. Once they move, the
+    decision holds until the node is healthy.
+    """
     if given.trouble is None or draft.level < TROUBLE_LEVEL:
         return False
     if before is not None and (before.trouble or (before.state is NodeState.DOWN and given.trouble.unattended)):
@@ -68,8 +74,8 @@ def report_node(draft: Draft, dirty: Dirty, given: ReportNode) -> Applied:
     if before is None:
         raise Refusal("node.unknown", f"node {given.id} is not a member of this cluster")
     if before.state is NodeState.DOWN and given.state is NodeState.DISCONNECTED:
-        return Applied(changed=False)  # it was in trouble, and its tasks are elsewhere by now
-    is_known = before.state is given.state and not before.trouble  # until now the agent of a node in trouble was there
+        return Applied(changed=False)  # the node was unhealthy, and its tasks have already been rescheduled
+    is_known = before.state is given.state and not before.trouble  # an unhealthy node's agent was connected until now
     at = before.at if is_known else draft.now
     trouble = "" if given.state is NodeState.DOWN else before.trouble
     status = msgspec.structs.replace(before, state=given.state, message=given.message, at=at, trouble=trouble)
@@ -85,29 +91,33 @@ def _put_status(draft: Draft, dirty: Dirty, before: NodeStatus | None, status: N
     sighted = before is not None and before.state is NodeState.UNKNOWN and status.state is NodeState.READY
     if not sighted and (before is None or before.state is not status.state):
         name = status.description.hostname or status.id
-        is_well = status.state is NodeState.READY  # whatever there is to remark of it
+        is_well = status.state is NodeState.READY  # a warning about a ready node is left out of the event
         told = "" if is_well else status.message
         draft.event(f"node.{status.state}", name, told or f"the node is {status.state}")
     return Applied(changed=True, version=draft.next_version)
 
 
 def lose_sight(draft: Draft) -> None:
-    """A new leader hasn't heard of any node: until they have registered nothing is known of those that aren't down. Since
-    when a node is down stays as it is."""
+    """Set the state of all nodes that are not down to unknown, until they register with the new leader.
+
+    Down nodes keep the time at which they went down.
+    """
     for status in list(draft.node_statuses.values()):
         if status.state not in (NodeState.DOWN, NodeState.UNKNOWN):
             draft.put(msgspec.structs.replace(status, state=NodeState.UNKNOWN, at=draft.now, message="", trouble=""))
 
 
 def remove_node(draft: Draft, dirty: Dirty, given: RemoveNode) -> Applied:
-    """Forget a node that people take out."""
+    """Remove a node from the cluster at a user's request."""
     node = draft.nodes.get(given.id)
     if node is None:
-        raise Refusal("node.unknown", f"node {given.id} is not a member of this cluster", "`stackd node ls` lists them")
+        raise Refusal(
+            "node.unknown", f"node {given.id} is not a member of this cluster", "run `stackd node ls` to list the nodes"
+        )
     status = draft.node_statuses.get(given.id)
     name = status.description.hostname if status is not None and status.description.hostname else given.id
     if _is_manager(node, status):
-        raise Refusal("node.remove.manager", f"{name} is a manager", "demote it first: `stackd node demote`")
+        raise Refusal("node.remove.manager", f"{name} is a manager", "demote it first with `stackd node demote`")
     if status is not None and status.state is not NodeState.DOWN and not given.force:
         raise Refusal("node.remove.up", f"{name} is not down", "stop stackd on that node first, or use --force")
     forget(draft, dirty, node)
@@ -116,21 +126,28 @@ def remove_node(draft: Draft, dirty: Dirty, given: RemoveNode) -> Applied:
 
 
 def _is_manager(node: Node, status: NodeStatus | None) -> bool:
-    """Whether it takes part in consensus, or is about to. One of a cluster that was restored from a backup, or went on alone
-    after a lost quorum, is down and takes no part."""
+    """Return True if the node is a Raft member or is about to become one.
+
+    After a restore from backup or a recovery from quorum loss, the former managers are down and are not members.
+    """
     if status is None:
         return node.role is Role.MANAGER
     return status.manager is not None or (node.role is Role.MANAGER and status.state is not NodeState.DOWN)
 
 
 def forget(draft: Draft, dirty: Dirty, node: Node) -> None:
-    """Delete a node with all that is known of it; what it was given and has not ended is orphaned (semantics 23)."""
+    """Delete a node's records and mark its unfinished tasks as orphaned (semantics 23)."""
     dirty.mark_node(draft, node.id)
     for task in draft.tasks_of_node(node.id):
         present = draft.status_of(task.id)
         if present.state < TaskState.COMPLETE:
             orphaned = msgspec.structs.replace(
-                present, state=TaskState.ORPHANED, at=draft.now, message="orphaned", error="its node was removed", reason=""
+                present,
+                state=TaskState.ORPHANED,
+                at=draft.now,
+                message="orphaned",
+                error="the task's node was removed",
+                reason="",
             )
             draft.put(orphaned)
     forget_guests(draft, dirty, node.id)
@@ -139,7 +156,7 @@ def forget(draft: Draft, dirty: Dirty, node: Node) -> None:
 
 
 def report_tasks(draft: Draft, dirty: Dirty, given: ReportTasks) -> Applied:
-    """Take over what a node says of its tasks: forward only, and only of tasks that are its own."""
+    """Store the task statuses that a node reports. States only move forward, and tasks of other nodes are ignored."""
     changed = False
     for reported in given.statuses:
         task = draft.tasks.get(reported.id)
@@ -153,7 +170,7 @@ def report_tasks(draft: Draft, dirty: Dirty, given: ReportTasks) -> Applied:
 def _report_task(draft: Draft, dirty: Dirty, node_id: NodeId, task: Task, reported: TaskStatus) -> bool:
     before = draft.status_of(task.id)
     if before.state < TaskState.ASSIGNED:
-        return False  # a report of something this node was not given yet
+        return False  # the task has not been assigned to this node yet
     if reported.state is before.state:
         return _refresh(draft, before, reported)
     if not may_move(before.state, reported.state) or reported.state is TaskState.REMOVE:
@@ -175,7 +192,9 @@ def _report_task(draft: Draft, dirty: Dirty, node_id: NodeId, task: Task, report
 
 
 def _refresh(draft: Draft, before: TaskStatus, reported: TaskStatus) -> bool:
-    """More detail on a known state; nothing has to be decided on it."""
+    """Update the details of a task status whose state is unchanged, which needs no reconciliation. Return True if any
+    changed.
+    """
     status = msgspec.structs.replace(
         before,
         message=reported.message,
@@ -191,7 +210,7 @@ def _refresh(draft: Draft, before: TaskStatus, reported: TaskStatus) -> bool:
 
 
 def _announce_failure(draft: Draft, task: Task, status: TaskStatus) -> None:
-    """A task that ended by itself and not well is news; one that was told to stop is not."""
+    """Emit an event if a task failed or was rejected, unless it had been asked to stop."""
     if task.desired > TaskState.COMPLETE or status.state not in (TaskState.FAILED, TaskState.REJECTED):
         return
     service: Service | None = draft.services.get(task.service_id)

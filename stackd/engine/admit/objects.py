@@ -1,6 +1,6 @@
-"""Networks, configs and secrets made and removed by hand, and what making them means, also for stacks.
+"""Validation, creation and removal of networks, configs and secrets, for both manual commands and stacks.
 
-What people write must make sense by itself here: whether there is a subnet for it is the allocator's question.
+Each object is validated on its own. The allocator decides later whether a subnet is available.
 """
 
 from __future__ import annotations
@@ -29,7 +29,7 @@ _NAME_LENGTH = {ExternalKind.NETWORK: 63, ExternalKind.CONFIG: 64, ExternalKind.
 
 
 def find(view: View, kind: ExternalKind, name: str) -> NamedObject | None:
-    """The object of this kind and name."""
+    """Return the network, config or secret with the given name, or None."""
     match kind:
         case ExternalKind.NETWORK:
             return view.networks.get(name)
@@ -40,32 +40,32 @@ def find(view: View, kind: ExternalKind, name: str) -> NamedObject | None:
 
 
 def check_name(view: View, kind: ExternalKind, name: str) -> None:
-    """Refuse names that are not names, and a second spelling of one that exists (semantics 1.1)."""
+    """Raise Refusal if an object name is invalid, or differs from an existing name only in case (semantics 1.1)."""
     if not _NAME.fullmatch(name) or len(name) > _NAME_LENGTH[kind]:
         raise Refusal(
             "object.name",
-            f'"{name}" can\'t be the name of a {kind}',
-            "letters, digits and . _ - between, at most 63 characters",
+            f'invalid {kind} name "{name}"',
+            "use at most 63 letters, digits and . _ -, starting and ending with a letter or digit",
         )
     if kind is ExternalKind.NETWORK and name.lower() in PREDEFINED:
-        raise Refusal("object.name", f'every node has a network "{name}" of its own', "choose another name")
+        raise Refusal("object.name", f'"{name}" is the name of a predefined network', "choose another name")
     other = next((one for one in view.spellings(kind, name) if one != name), None)
     if other is not None:
-        raise Refusal("object.exists", f'there is a {kind} "{other}", which differs from "{name}" only in case')
+        raise Refusal("object.exists", f'{kind} "{other}" already exists and differs from "{name}" only in case')
 
 
 def listed(names: list[str]) -> str:
-    """Some names in a sentence."""
+    """Format up to five names as a comma-separated list for a message."""
     return ", ".join(names[:5]) + (f" and {len(names) - 5} more" if len(names) > 5 else "")
 
 
 def _check_network(spec: NetworkSpec) -> None:
-    """Refuse pools that make no sense in themselves (semantics 27)."""
+    """Raise Refusal if a network's IPAM pools are invalid or overlap each other (semantics 27)."""
     ranges: list[Range] = []
     for pool in spec.pools:
         if not pool.subnet:
             if pool.gateway or pool.ip_range:
-                raise Refusal("network.pool", f'network "{spec.name}": a gateway or a range needs a subnet that it lies in')
+                raise Refusal("network.pool", f'network "{spec.name}": a gateway or IP range requires a subnet')
             continue
         try:
             space_of(pool)
@@ -77,7 +77,7 @@ def _check_network(spec: NetworkSpec) -> None:
 
 
 def put_network(draft: Draft, dirty: Dirty, spec: NetworkSpec, stack: str) -> None:
-    """Make a network; it gets its subnets in the same decision, if there are any."""
+    """Create a network. The allocator assigns its subnets in the same decision, if any are free."""
     _check_network(spec)
     network = Network(
         name=spec.name,
@@ -94,19 +94,19 @@ def put_network(draft: Draft, dirty: Dirty, spec: NetworkSpec, stack: str) -> No
 
 
 def check_file(view: View, kind: ExternalKind, file: FileManifest) -> None:
-    """Refuse a config or secret whose content nobody has given."""
+    """Raise Refusal if a config or secret uses a driver, or its content was not staged."""
     if file.driver:
         raise Refusal(
             "deploy.secret.driver",
-            f'{kind} "{file.name}" is to come from the driver "{file.driver}", and no node has such a driver',
-            "give its content in a file",
+            f'{kind} "{file.name}" uses the driver "{file.driver}", which no node provides',
+            "provide its content in a file",
         )
     if file.digest not in view.blobs:
-        raise Refusal("deploy.content.missing", f'the content of {kind} "{file.name}" was not staged', "stage it again")
+        raise Refusal("deploy.content.missing", f'the content of {kind} "{file.name}" was not staged', "retry the command")
 
 
 def put_file(draft: Draft, kind: ExternalKind, file: FileManifest, stack: str) -> None:
-    """Make a config or secret."""
+    """Create a config or secret."""
     if kind is ExternalKind.CONFIG:
         draft.put(
             Config(
@@ -159,35 +159,43 @@ def create_file(draft: Draft, given: CreateFile) -> Applied:
 def _check_new(view: View, kind: ExternalKind, name: str) -> None:
     check_name(view, kind, name)
     if find(view, kind, name) is not None:
-        raise Refusal("object.exists", f'there is a {kind} "{name}" already', f"`stackd {kind} ls` lists them")
+        raise Refusal("object.exists", f'{kind} "{name}" already exists', f"run `stackd {kind} ls` to list the {kind}s")
 
 
 def _created(draft: Draft, kind: ExternalKind, name: str, principal: Principal) -> Applied:
-    draft.event(f"{kind}.created", name, "made by hand", principal=principal)
+    draft.event(f"{kind}.created", name, "created manually", principal=principal)
     return Applied(changed=True, version=draft.next_version)
 
 
 def relabel_file(draft: Draft, given: RelabelFile) -> Applied:
-    """Give a config or secret other labels; the services that use it don't notice."""
+    """Replace the labels of a config or secret without updating the services that use it."""
     row = find(draft, given.kind, given.name)
     if row is None or isinstance(row, Network):
-        raise Refusal("object.unknown", f'no {given.kind} named "{given.name}"', f"`stackd {given.kind} ls` lists them")
+        raise Refusal(
+            "object.unknown", f'no {given.kind} named "{given.name}"', f"run `stackd {given.kind} ls` to list the {given.kind}s"
+        )
     if row.version != given.version:
-        raise Refusal("object.stale", f'{given.kind} "{given.name}" has changed since', "read it again")
+        raise Refusal(
+            "object.stale", f'{given.kind} "{given.name}" has changed since it was read', "read the current version and retry"
+        )
     check_not_owned(draft, row.stack, override=given.override)
     if row.labels == given.labels:
         return Applied(changed=False, version=row.version)
     draft.put(msgspec.structs.replace(row, labels=given.labels, version=draft.next_version, updated_at=draft.now))
-    draft.event(f"{given.kind}.changed", row.name, "has other labels", principal=given.principal)
+    draft.event(f"{given.kind}.changed", row.name, "labels changed", principal=given.principal)
     return Applied(changed=True, version=draft.next_version)
 
 
 def remove_object(draft: Draft, dirty: Dirty, given: RemoveObject) -> Applied:
-    """Remove an object; refused, naming the users, while a service uses it (semantics 26, 27), or a task that is to run is in
-    the network: the service may be in the middle of leaving it, and go back."""
+    """Remove a network, config or secret. Raises Refusal, listing the users, if a service uses it (semantics 26, 27).
+
+    A network is also in use while a live task is attached, because an update that leaves the network may be rolled back.
+    """
     row = find(draft, given.kind, given.name)
     if row is None:
-        raise Refusal("object.unknown", f'no {given.kind} named "{given.name}"', f"`stackd {given.kind} ls` lists them")
+        raise Refusal(
+            "object.unknown", f'no {given.kind} named "{given.name}"', f"run `stackd {given.kind} ls` to list the {given.kind}s"
+        )
     if row.stack and not row.removing:
         check_not_owned(draft, row.stack, override=given.override)
     users = services_using(draft, given.kind, given.name)
@@ -197,8 +205,8 @@ def remove_object(draft: Draft, dirty: Dirty, given: RemoveObject) -> Applied:
         verb = "is" if len(users) == 1 else "are"
         raise Refusal(
             "object.in_use",
-            f'{given.kind} "{given.name}" can\'t be removed: {listed(users)} {verb} using it',
-            "remove or change them first",
+            f'cannot remove {given.kind} "{given.name}": {listed(users)} {verb} using it',
+            "remove or update the services and containers that use it first",
         )
     delete_object(draft, row)
     dirty.garbage = dirty.subnets = True

@@ -1,4 +1,4 @@
-"""Services that depend on one another have an order: what a stack's `depends_on` has to satisfy."""
+"""Validation of the `depends_on` graph of a stack."""
 
 from __future__ import annotations
 
@@ -7,23 +7,25 @@ from stackd.engine.state.manifest import StackManifest
 
 
 def check_order(stack: StackManifest) -> None:
-    """Refuse a service that needs one which the stack doesn't have, and services that wait for one another for ever."""
+    """Raise Refusal if a required dependency is not in the stack, or if the dependencies form a cycle."""
     needs = {one.name: [dependency.service for dependency in one.settings.depends_on] for one in stack.services}
     for one in stack.services:
         for dependency in one.settings.depends_on:
             if dependency.required and dependency.service not in needs:
                 raise Refusal(
                     "deploy.depends.missing",
-                    f'{stack.name}_{one.name} depends on "{dependency.service}", which the stack does not have',
-                    "add the service, or make the dependency optional: `required: false`",
+                    f'{stack.name}_{one.name} depends on "{dependency.service}", which is not in the stack',
+                    "add the service, or make the dependency optional with `required: false`",
                 )
     if cycle := _cycle_in(needs):
         path = " -> ".join((*cycle, cycle[0]))
-        raise Refusal("deploy.depends.cycle", f"services of {stack.name} depend on one another: {path}", "break the circle")
+        raise Refusal(
+            "deploy.depends.cycle", f"dependency cycle in stack {stack.name}: {path}", "remove one of these dependencies"
+        )
 
 
 def _cycle_in(needs: dict[str, list[str]]) -> list[str]:
-    """The first circle, in the order in which each waits for the next; empty if there is none."""
+    """Return the services of the first dependency cycle in order, or an empty list if there is none."""
     free: set[str] = set()
     for start in needs:
         path: list[str] = []

@@ -1,5 +1,4 @@
-"""A rollout that people stop, and let go on. Where it has come to it stays: nothing more is taken down, and tasks that fail are
-replaced as always."""
+"""Manual pausing and resuming of rollouts. While paused, no more tasks are updated, but failed tasks are still restarted."""
 
 from __future__ import annotations
 
@@ -12,19 +11,18 @@ from stackd.engine.state.values import ACTIVE, PAUSED, RolloutState
 
 
 def pause_service(draft: Draft, dirty: Dirty, given: PauseService) -> Applied:
-    """Stop the rollout of a service, or go on with one that is paused, for whatever reason; each is no error where it is so
-    already."""
+    """Pause a service's rollout, or resume one that was paused for any reason. Both operations are idempotent."""
     service = service_of(draft, given.name)
     rollout = draft.rollouts.get(service.id)
     if rollout is None or rollout.spec_version != service.spec_version or rollout.state not in (*ACTIVE, *PAUSED):
-        hint = f"`stackd service rollback {service.name}` takes back the last change"
-        raise Refusal("service.pause.none", f"no rollout of {service.name} is under way", hint)
+        hint = f"run `stackd service rollback {service.name}` to undo the last change"
+        raise Refusal("service.pause.none", f"no rollout of {service.name} is in progress", hint)
     is_paused = rollout.state in PAUSED
     if is_paused is not given.resume:
         return Applied(changed=False, version=service.version)
     is_rollback = rollout.state in (RolloutState.ROLLBACK_STARTED, RolloutState.ROLLBACK_PAUSED)
     what = "rollback" if is_rollback else "update"
-    if given.resume:  # anew: whoever lets it go on has seen what has failed
+    if given.resume:  # start a new rollout, so that the failures the user has seen no longer count
         state = RolloutState.ROLLBACK_STARTED if is_rollback else RolloutState.UPDATING
         start_rollout(draft, service, state, f"{what} resumed by {given.principal.name}", total=0)
     else:

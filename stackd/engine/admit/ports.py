@@ -1,6 +1,7 @@
-"""No two services publish the same port over the whole cluster (semantics 27).
+"""Admission check for conflicts between published ports (semantics 27).
 
-Host-mode ports of two services may be equal, as they can live on different nodes; an ingress port takes it everywhere.
+Two services may publish the same port in host mode, because they can run on different nodes. An ingress-mode port is reserved
+on all nodes.
 """
 
 from __future__ import annotations
@@ -16,7 +17,7 @@ Number = tuple[str, int]
 
 
 def check_ports(view: View, written: Iterable[Service]) -> None:
-    """Refuse if one of the services just written publishes a port that another service has, or was given."""
+    """Raise Refusal if one of the `written` services publishes a port that another service has requested or been allocated."""
     wanted: dict[Number, list[tuple[Service, Port]]] = {}
     for service in written:
         for port in _published(view, service):
@@ -30,23 +31,23 @@ def check_ports(view: View, written: Iterable[Service]) -> None:
             if service.id != holder.id and PublishMode.INGRESS in (port.mode, taken.mode):
                 raise Refusal(
                     "deploy.port.conflict",
-                    f"{service.name} publishes port {port.published}/{port.protocol}, which {holder.name} has already",
+                    f"{service.name} publishes port {port.published}/{port.protocol}, which is already used by {holder.name}",
                     "choose another port, or remove the other service first",
                 )
 
 
 def _check_mode(service: Service, port: Port) -> None:
-    """A port of the whole cluster leads to the service's virtual address: without one there is nowhere to lead to."""
+    """Raise Refusal for an ingress-mode port in `dnsrr` mode, because there is no virtual IP to forward it to."""
     if service.settings.endpoint_mode is EndpointMode.DNSRR and port.mode is PublishMode.INGRESS:
         raise Refusal(
             "deploy.port.dnsrr",
-            f"{service.name} publishes port {port.published or port.target} in the whole cluster, but has no virtual address",
-            "publish it with `mode: host`, or leave out `endpoint_mode: dnsrr`",
+            f"{service.name} publishes port {port.published or port.target} in ingress mode, but has no virtual IP",
+            "publish the port with `mode: host`, or remove `endpoint_mode: dnsrr`",
         )
 
 
 def _taken(view: View) -> Iterator[tuple[Service, Port]]:
-    """Every published port with the service that has it, also those that the engine has chosen."""
+    """Yield every published port with its service, including dynamically allocated ports."""
     for service in view.services.values():
         if service.removing:
             continue
@@ -59,7 +60,7 @@ def _taken(view: View) -> Iterator[tuple[Service, Port]]:
 
 
 def _published(view: View, service: Service) -> tuple[Port, ...]:
-    """What it publishes, and what it will."""
+    """Return the ports published by the service's current spec and by its pending spec."""
     digests = dict.fromkeys((service.spec, service.submitted.spec))
     rows = (view.specs.get(digest) for digest in digests)
     return tuple(dict.fromkeys(port for row in rows if row is not None for port in row.spec.ports))

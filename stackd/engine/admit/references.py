@@ -1,7 +1,7 @@
-"""Networks, configs and secrets by name: who uses them, and letting go of those that nobody asks for any more.
+"""Reference lookups and garbage collection for networks, configs and secrets.
 
-An object that leaves its stack stays until no service needs it, not even to be rolled back, and no task that hasn't ended has
-it in its spec. Contents are not the objects' business: a task's spec names them by digest, and they live as long as it does.
+An object that was removed from its stack is kept while a service needs it, even for a rollback, or while an unfinished task
+references it. Content is collected separately: a task spec references it by digest, and it lives as long as that spec.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ NamedObject = Network | Config | Secret
 
 
 def names_in(spec: TaskSpec, kind: ExternalKind) -> set[str]:
-    """The names of the objects of a kind that a spec uses."""
+    """Return the names of the networks, configs or secrets that a spec uses."""
     match kind:
         case ExternalKind.NETWORK:
             return {one.network for one in spec.networks}
@@ -34,7 +34,7 @@ def names_in(spec: TaskSpec, kind: ExternalKind) -> set[str]:
 
 
 def services_using(view: View, kind: ExternalKind, name: str) -> list[str]:
-    """The names of the services whose present spec uses the object, in order."""
+    """Return the sorted names of the services whose current spec uses a network, config or secret."""
     return sorted(
         service.name
         for service in view.services.values()
@@ -43,14 +43,13 @@ def services_using(view: View, kind: ExternalKind, name: str) -> list[str]:
 
 
 def tasks_using(view: View, kind: ExternalKind, name: str) -> int:
-    """How many tasks that haven't ended have the object in their spec."""
+    """Return the number of unfinished tasks whose spec uses a network, config or secret."""
     specs = {row.digest for row in view.specs.values() if name in names_in(row.spec, kind)}
     return sum(task.spec in specs and not is_terminal(view.status_of(task.id).state) for task in view.tasks.values())
 
 
 def services_attached(view: View, network: str) -> list[str]:
-    """The names of the services of which a task that is to run is in the network, in order: during an update also by a spec
-    of before."""
+    """Return the sorted names of the services with a live task on a network, including old tasks during an update."""
     specs = {row.digest for row in view.specs.values() if network in names_in(row.spec, ExternalKind.NETWORK)}
     present = [task for task in view.tasks.values() if is_live(task) and not is_terminal(view.status_of(task.id).state)]
     joined = {task.service_id for task in present if task.spec in specs}
@@ -58,7 +57,7 @@ def services_attached(view: View, network: str) -> list[str]:
 
 
 def collect_objects(draft: Draft) -> None:
-    """Delete the objects that are to go and that nothing needs any more."""
+    """Delete the networks, configs and secrets that are marked for removal and no longer used."""
     leaving = list(_leaving(draft))
     if not leaving:
         return
@@ -81,7 +80,7 @@ def _leaving(view: View) -> Iterator[tuple[ExternalKind, NamedObject]]:
 
 
 def _needed(view: View) -> dict[ExternalKind, set[str]]:
-    """What services, as they are, were or will be, and tasks name."""
+    """Return, by kind, the object names used by unfinished tasks and by the current, previous and pending service specs."""
     digests = {task.spec for task in view.tasks.values() if not is_terminal(view.status_of(task.id).state)}
     for service in view.services.values():
         if not service.removing:
@@ -95,14 +94,19 @@ def _needed(view: View) -> dict[ExternalKind, set[str]]:
 
 
 def guests_on(view: View, network: Network) -> list[str]:
-    """The names of the containers on a network that are no tasks, in order."""
+    """Return the sorted names of the standalone containers attached to a network."""
     return sorted(one.name for one in view.guests.values() if any(held.network == network.id for held in one.attachments))
 
 
 def delete_object(draft: Draft, row: NamedObject) -> None:
-    """Remove the object's record. A network's subnet is given back when the last address in it is free."""
+    """Delete a network, config or secret. A network's subnet is released later, when its last address is freed."""
     draft.delete(type(row), row.name)
     if isinstance(row, Network) and (status := draft.network_statuses.get(row.id)) is not None:
         draft.put(msgspec.structs.replace(status, removed=True))
     word = type(row).__name__.lower()
-    draft.event(f"{word}.removed", row.name, "nothing uses it any more" if row.removing else "removed by hand", stack=row.stack)
+    draft.event(
+        f"{word}.removed",
+        row.name,
+        "removed because it is no longer used" if row.removing else "removed manually",
+        stack=row.stack,
+    )

@@ -1,4 +1,4 @@
-"""How admission refuses a command, and the lookups that refuse."""
+"""The exception that rejects a command during admission, and lookup helpers that raise it."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ _SUGGESTED = 3
 
 
 class Refusal(Exception):
-    """The command is refused; `reply` is the answer. Never leaves admission."""
+    """Raised to reject a command. Admission always catches it and returns its `reply` to the caller."""
 
     def __init__(self, code: str, message: str, hint: str = "", violations: tuple[Violation, ...] = ()) -> None:
         super().__init__(message)
@@ -18,40 +18,40 @@ class Refusal(Exception):
 
 
 def service_of(view: View, name: str, version: int | None = None) -> Service:
-    """The service with this scoped name. Refuses if there is none, or if the caller saw another version of it."""
+    """Return the service with the given full name. Raises Refusal if it does not exist or is not at the expected `version`."""
     service = view.service_named(name)
     if service is None:
         raise Refusal("service.unknown", f'no service named "{name}"', hint_for_service(view, name))
     if version is not None and version != service.version:
         raise Refusal(
             "service.stale",
-            f"{name} has changed: it has version {service.version}, the request was made for version {version}",
-            "look at it again and repeat the request",
+            f"{name} has changed: it is at version {service.version}, but the request is based on version {version}",
+            "inspect the service again and retry the request",
         )
     return service
 
 
 def hint_for_service(view: View, name: str) -> str:
-    """For a name that no service has. People who know Compose leave out the stack."""
+    """Return a hint for an unknown service name. Compose users often omit the stack prefix, so matching names are suggested."""
     names = (service.name for service in view.services.values() if service.name == f"{service.stack}_{name}")
     meant = " or ".join(f'"{one}"' for one in sorted(names)[:_SUGGESTED])
-    return f"did you mean {meant}?" if meant else "`stackd service ls` lists them"
+    return f"did you mean {meant}?" if meant else "run `stackd service ls` to list the services"
 
 
 def stack_of(view: View, name: str) -> Stack:
-    """The stack with this name. Refuses if there is none."""
+    """Return the stack with the given name. Raises Refusal if it does not exist."""
     stack = view.stacks.get(name)
     if stack is None:
-        raise Refusal("stack.unknown", f'no stack named "{name}"', "`stackd stack ls` lists them")
+        raise Refusal("stack.unknown", f'no stack named "{name}"', "run `stackd stack ls` to list the stacks")
     return stack
 
 
 def check_not_owned(view: View, stack_name: str, *, override: bool) -> None:
-    """Refuse a change by hand of what a source owns: it would be undone by the next sync."""
+    """Raise Refusal for a manual change to a stack that a source owns, because the next sync would undo it."""
     stack = view.stacks.get(stack_name)
     if stack is not None and stack.owner.source and not override:
         raise Refusal(
             "deploy.owned",
             f'stack "{stack_name}" is owned by source "{stack.owner.source}"',
-            f"edit {stack.owner.file or 'its file'} there, or use --override to change it until the next sync",
+            f"edit {stack.owner.file or 'its file'} in the source, or use --override to change the stack until the next sync",
         )

@@ -1,4 +1,4 @@
-"""Where nodes get images: logins to registries, which come sealed, and images that the cluster has itself."""
+"""Admission of sealed registry credentials and of images pushed to the cluster."""
 
 from __future__ import annotations
 
@@ -9,46 +9,58 @@ from stackd.engine.admit.refusal import Refusal
 from stackd.engine.state.draft import Draft
 
 LOGINS_MAX = 64
-"""All lie in the cluster's own record, which is written as a whole."""
+"""Maximum number of registry logins. They are stored in the cluster record, which is always rewritten as a whole."""
 
 
 IMAGES_MAX = 256
-"""Every manager has all of them on its disk, and all lie in the cluster's own record."""
+"""Maximum number of pushed images. Every manager stores all of them on disk, and the cluster record lists them."""
 
 
 def set_login(draft: Draft, given: SetLogin) -> Applied:
-    """Take the place of the registry's login before, or forget it."""
+    """Add, replace or remove the credentials for a registry."""
     present = draft.cluster
     if present is None:
-        raise Refusal("cluster.unknown", "the cluster has no record yet", "try again in a moment")
+        raise Refusal("cluster.unknown", "the cluster is not initialized yet", "try again in a moment")
     others = tuple(one for one in present.logins if one.registry != given.registry)
     if given.login is None and len(others) == len(present.logins):
-        raise Refusal("registry.not_found", f"the cluster has no login to {given.registry}", "`stackd registry ls` lists them")
+        raise Refusal(
+            "registry.not_found",
+            f"the cluster is not logged in to {given.registry}",
+            "run `stackd registry ls` to list the logins",
+        )
     if given.login is not None and len(others) >= LOGINS_MAX:
-        raise Refusal("cluster.setting", f"a cluster has logins to at most {LOGINS_MAX} registries")
+        raise Refusal("cluster.setting", f"a cluster can have at most {LOGINS_MAX} registry logins")
     added = () if given.login is None else (given.login,)
     draft.put(msgspec.structs.replace(present, logins=(*others, *added)))
-    text = "the cluster has a login" if added else "the cluster has no login any more"
+    text = "registry credentials stored" if added else "registry credentials removed"
     draft.event("registry.login" if added else "registry.logout", given.registry, text, principal=given.principal)
     return Applied(changed=True, version=draft.next_version)
 
 
 def set_images(draft: Draft, given: SetImages) -> Applied:
-    """Have images in the cluster, or have them no longer."""
+    """Add pushed images to the cluster, or remove them."""
     present = draft.cluster
     if present is None:
-        raise Refusal("cluster.unknown", "the cluster has no record yet", "try again in a moment")
+        raise Refusal("cluster.unknown", "the cluster is not initialized yet", "try again in a moment")
     known = {one.name for one in present.images}
     for name in given.removed:
         if name not in known:
-            raise Refusal("image.not_pushed", f'nobody has pushed an image "{name}"', "`stackd image ls --pushed` lists them")
+            raise Refusal(
+                "image.not_pushed",
+                f'no pushed image named "{name}"',
+                "run `stackd image ls --pushed` to list the pushed images",
+            )
     replaced = {*given.removed, *(one.name for one in given.images)}
     images = (*(one for one in present.images if one.name not in replaced), *given.images)
     if len(images) > IMAGES_MAX:
-        raise Refusal("cluster.setting", f"a cluster has at most {IMAGES_MAX} images of its own", "`stackd image rm --pushed`")
+        raise Refusal(
+            "cluster.setting",
+            f"a cluster can have at most {IMAGES_MAX} pushed images",
+            "remove unused images with `stackd image rm --pushed`",
+        )
     draft.put(msgspec.structs.replace(present, images=images))
     for one in given.images:
-        draft.event("image.pushed", one.name, "every node can have it", principal=given.principal)
+        draft.event("image.pushed", one.name, "image pushed to the cluster", principal=given.principal)
     for name in given.removed:
-        draft.event("image.removed", name, "the cluster has it no longer", principal=given.principal)
+        draft.event("image.removed", name, "image removed from the cluster", principal=given.principal)
     return Applied(changed=True, version=draft.next_version)

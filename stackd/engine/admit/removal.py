@@ -1,4 +1,4 @@
-"""Removing stacks and services. What is removed loses its name at once; its record goes with its last task."""
+"""Removal of stacks and services. A removed service frees its name at once; its record is deleted after its last task."""
 
 from __future__ import annotations
 
@@ -16,17 +16,20 @@ def remove_stack(draft: Draft, dirty: Dirty, given: RemoveStack) -> Applied:
     """Remove a stack with all its services."""
     stack = stack_of(draft, given.name)
     check_not_owned(draft, given.name, override=given.override)
-    drop_stack(draft, dirty, stack, "removed by hand", given.principal)
+    drop_stack(draft, dirty, stack, "removed manually", given.principal)
     return Applied(changed=True, version=draft.next_version)
 
 
 def remove_service(draft: Draft, dirty: Dirty, given: RemoveService) -> Applied:
-    """Remove a service. With the last one go the stack's networks, configs and secrets, unless a source owns it and will bring
-    it back; its name stays known, so that removing the stack as well is no error."""
+    """Remove a service.
+
+    Removing a stack's last service also removes its networks, configs and secrets, unless a source owns the stack and will
+    restore it. The stack record stays, so that removing the stack afterwards succeeds.
+    """
     service = service_of(draft, given.name)
     check_not_owned(draft, service.stack, override=given.override)
-    drop_service(draft, dirty, service, "removed by hand")
-    draft.event("service.removing", service.name, "removed by hand", stack=service.stack, principal=given.principal)
+    drop_service(draft, dirty, service, "removed manually")
+    draft.event("service.removing", service.name, "removed manually", stack=service.stack, principal=given.principal)
     stack = draft.stacks.get(service.stack)
     is_empty = all(other.removing for other in draft.services_of_stack(service.stack))
     if stack is not None and is_empty and not stack.owner.source and not given.keeps_objects:

@@ -1,8 +1,8 @@
-"""`--on-failure revert`: a revision that has ended badly gives way to what had converged before, as if somebody had gone back.
+"""Automatic revert of a failed revision to the last converged one (`--on-failure revert`).
 
-The source then stays there until it has another commit (`Source.hold`), so the bad one isn't tried again. That happens in the
-decision after the one that found the failure, and once more when another manager takes over: what has given way is no longer
-the latest. A way back that fails itself leads no further back.
+The source is then held (`Source.hold`) until it has a new commit, so the bad commit is not retried. The revert runs in the
+decision after the failure was detected, and is checked again after a leader change; a reverted revision is no longer the
+latest, so it is not reverted twice. A revert that fails is not itself reverted.
 """
 
 from __future__ import annotations
@@ -21,11 +21,11 @@ from stackd.engine.state.values import SYSTEM, RevisionState
 from stackd.engine.state.view import View
 
 FAILED_TO_REVERT = "revision.stays"
-"""The kind of the event that tells why a revision that has failed stays."""
+"""Kind of the event that explains why a failed revision could not be reverted."""
 
 
 def revert_failed(draft: Draft, dirty: Dirty) -> None:
-    """Go back from every revision that is to give way."""
+    """Revert every failed revision that has automatic revert enabled."""
     for failed in list(_giving_way(draft)):
         savepoint = draft.savepoint()
         try:
@@ -43,7 +43,7 @@ def _giving_way(view: View) -> Iterator[Revision]:
 
 
 def _is_present(view: View, revision: Revision) -> bool:
-    """Whether nothing newer has been deployed in its place."""
+    """Return True if no newer revision has replaced this one."""
     if revision.source:
         return latest_of(view, revision.source) == revision
     stacks = [view.stacks.get(name) for name in revision.stacks]
@@ -51,7 +51,10 @@ def _is_present(view: View, revision: Revision) -> bool:
 
 
 def _way_back(view: View, failed: Revision) -> DeployRevision:
-    """What the source had at its last good revision; of what people apply, each stack as it last converged."""
+    """Build the deployment that reverts a failed revision.
+
+    A source returns to its last converged revision. Manually applied stacks each return to their own last converged manifest.
+    """
     stacks: dict[str, StackManifest] = {}
     targets: list[Revision] = []
     for name in ("",) if failed.source else failed.stacks:
@@ -75,7 +78,7 @@ def _way_back(view: View, failed: Revision) -> DeployRevision:
 
 
 def _brought(view: View, failed: Revision, stacks: dict[str, StackManifest]) -> Iterator[str]:
-    """The stacks that have come with the failed commit. Others that the earlier one lacks stay: people remove those."""
+    """Yield the stacks that the failed commit created. Other stacks missing from the target revision are left to the user."""
     for stack in view.stacks.values():
         is_its_own = bool(failed.source) and stack.owner.source == failed.source
         if is_its_own and stack.name not in stacks and stack.created_at >= failed.created_at:

@@ -1,8 +1,8 @@
-"""Revisions: recorded by a deployment, and followed until the services that they changed have converged, or one has failed.
+"""Tracking of revisions from deployment until their services have converged or one has failed.
 
-The reported result is the truth: a revision has converged when its tasks run, not when it was accepted. It is about what the
-revision changed and nothing else: an earlier one that goes on, waits or has failed has a result of its own, and what a later
-one changes again is that one's. A revision of which nothing is left in this way is superseded.
+A revision converges when its tasks are running, not when it is accepted. Its result covers only the services that it changed.
+Earlier revisions have their own results, and a service that is changed again belongs to the later revision. A revision with no
+services left is superseded.
 """
 
 from __future__ import annotations
@@ -23,11 +23,11 @@ from stackd.engine.state.values import RevisionState, RolloutState
 from stackd.engine.state.view import View
 
 REVISIONS_KEPT = 100
-"""Revisions on record; the oldest finished ones go first."""
+"""Maximum number of stored revisions. The oldest finished revisions are deleted first."""
 
 
 def latest_of(view: View, source: str) -> Revision | None:
-    """The newest revision of a source."""
+    """Return the newest revision of a source, or None."""
     return max(
         (revision for revision in view.revisions.values() if revision.source == source),
         key=lambda revision: (revision.created_at, revision.id),
@@ -36,8 +36,10 @@ def latest_of(view: View, source: str) -> Revision | None:
 
 
 def last_good(view: View, source: str, *, stack: str = "") -> Revision | None:
-    """The last revision of a source before its present one that had converged and is kept; of what people apply, the last that
-    had this `stack`. Going back again leads further back."""
+    """Return the last converged revision before the source's current one whose manifests are still stored.
+
+    For manual deployments, only revisions that include `stack` count. Repeated reverts go further back in the history.
+    """
     own = [row for row in view.revisions.values() if row.source == source and (not stack or stack in row.stacks)]
     latest = max(own, key=lambda row: (row.created_at, row.id), default=None)
     own = [row for row in own if not row.back_from]
@@ -47,7 +49,7 @@ def last_good(view: View, source: str, *, stack: str = "") -> Revision | None:
 
 
 def trim_revisions(draft: Draft) -> None:
-    """Delete the oldest revisions that are over, and that no stack names, beyond REVISIONS_KEPT."""
+    """Delete the oldest finished revisions that no stack references, down to REVISIONS_KEPT."""
     surplus = len(draft.revisions) - REVISIONS_KEPT
     if surplus <= 0:
         return
@@ -59,7 +61,10 @@ def trim_revisions(draft: Draft) -> None:
 
 
 def keep_manifests(draft: Draft, stacks: Iterable[StackManifest]) -> tuple[ManifestDigest, ...]:
-    """Store the manifests that a revision deploys. None of them if the entry has no room: then it can't be gone back to."""
+    """Store a revision's manifests and return their digests.
+
+    If they do not fit into the log entry, none are stored and the revision cannot be a revert target.
+    """
     manifests = [manifest_of(stack) for stack in stacks]
     new = [manifest for manifest in manifests if manifest.digest not in draft.manifests]
     if not draft.grow(sum(len(encode(manifest)) for manifest in new)):
@@ -70,7 +75,7 @@ def keep_manifests(draft: Draft, stacks: Iterable[StackManifest]) -> tuple[Manif
 
 
 def follow_revisions(draft: Draft, dirty: Dirty) -> None:
-    """Finish the rolling revisions whose outcome is known now. Only those with a dirty service can have moved."""
+    """Finish the rolling revisions whose outcome is now known. Only revisions with a dirty service are checked."""
     for revision in sorted(draft.revisions_in(RevisionState.ROLLING), key=lambda row: row.created_at):
         touched = [service for service in revision.services if service in dirty.services]
         if not touched and revision.services:
@@ -86,37 +91,43 @@ def follow_revisions(draft: Draft, dirty: Dirty) -> None:
 
 
 def _own_services(view: View, revision: Revision) -> list[Service]:
-    """The services that are still as this revision has made them."""
+    """Return the services that have not been changed since this revision deployed them."""
     rows = (view.services.get(key) for key in revision.services)
     ours = (row for row in rows if row is not None and not row.removing and row.revision == revision.id)
     return [row for row in ours if not row.override or _was_rolled_back(view, row, revision) or _is_rolling_back(view, row)]
 
 
 def _why_nothing_is_left(view: View, revision: Revision) -> str:
-    """Why none of what the revision changed is its own any more; "" if something is, or if it changed no service."""
+    """Return the reason why a revision is superseded, or "" if it still owns a service or changed none."""
     if not revision.services or _own_services(view, revision):
         return ""
     rows = [row for key in revision.services if (row := view.services.get(key)) is not None and not row.removing]
     if not rows:
-        return "all its services were removed"
+        return "all services of the revision were removed"
     later = [found for row in rows if (found := view.revisions.get(row.revision)) is not None and found.id != revision.id]
-    return f"superseded by {max(later, key=lambda one: one.created_at).label}" if later else "its services were changed by hand"
+    return (
+        f"superseded by {max(later, key=lambda one: one.created_at).label}"
+        if later
+        else "the services of the revision were changed manually"
+    )
 
 
 def _is_all_new(view: View, revision: Revision) -> bool:
-    """Whether its stacks have come with it: then it has taken the place of nothing, and nothing is left over from before."""
+    """Return True if the revision created all its stacks, in which case it leaves no garbage to collect."""
     stacks = [view.stacks.get(name) for name in revision.stacks]
     return bool(stacks) and all(stack is not None and stack.created_at >= revision.created_at for stack in stacks)
 
 
 def _is_underway(draft: Draft, revision: Revision) -> bool:
-    """Whether any task of the revision's services is still to run, so that nobody has to look at all of them."""
+    """Return True if any task of the revision's services has yet to start. This avoids scanning all their tasks."""
     return any(draft.ledger.underway.count(service.id) for service in _own_services(draft, revision))
 
 
 def _outcome(view: View, revision: Revision, services: Container[ServiceId], dirty: Dirty) -> tuple[RevisionState, str] | None:
-    """How the revision ended as far as these services go, and of dirty ones their dirty slots; None while one of them goes on.
-    A failure of one is a failure of the whole."""
+    """Return the revision's final state and message based on `services`, or None while any of them is in progress.
+
+    Only the dirty slots of dirty services are checked. One failed service fails the whole revision.
+    """
     converged = True
     for service in _own_services(view, revision):
         if service.id not in services:
@@ -133,7 +144,7 @@ def _outcome(view: View, revision: Revision, services: Container[ServiceId], dir
 def _was_rolled_back(view: View, service: Service, revision: Revision) -> bool:
     rollout = view.rollouts.get(service.id)
     if rollout is None or service.next is not None:
-        return False  # what waits has not been tried
+        return False  # a pending version has not been tried yet
     return rollout.state is RolloutState.ROLLBACK_COMPLETED and rollout.started_at >= revision.created_at
 
 

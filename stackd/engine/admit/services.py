@@ -1,6 +1,6 @@
-"""Changes of one service: by hand, and as part of a deployment.
+"""Changes to a single service, made manually or as part of a deployment.
 
-Every submission moves the service's version and keeps what was there before for a rollback, one level deep.
+Every change increments the service's version and keeps the previous spec for a rollback. Only one previous spec is kept.
 """
 
 from __future__ import annotations
@@ -27,10 +27,10 @@ from stackd.spec.stack import REPLICAS_MAX, ServiceSettings, TaskSpec
 
 
 def existing_spec(view: View, digest: SpecDigest) -> TaskSpec:
-    """The spec with this digest. Refuses if it was not staged."""
+    """Return the spec with the given digest. Raises Refusal if it was not staged."""
     row = view.specs.get(digest)
     if row is None:
-        raise Refusal("deploy.content.missing", f"the spec {digest} was not staged", "stage it again")
+        raise Refusal("deploy.content.missing", f"the spec {digest} was not staged", "retry the command")
     return row.spec
 
 
@@ -44,7 +44,7 @@ def change_service(
     principal: Principal,
     **fields: Any,
 ) -> Service:
-    """Submit another spec or other settings for a service; a frozen one is tried again."""
+    """Store a new spec or new settings for a service. A frozen service is unfrozen and retried."""
     scaled_only = spec == service.spec and _unscaled(settings) == _unscaled(service.settings)
     rollout = draft.rollouts.get(service.id)
     rolling = rollout is not None and rollout.state in ACTIVE
@@ -60,7 +60,7 @@ def change_service(
         frozen="",
         **fields,
     )
-    draft.put(changed, "changed by a new submission")
+    draft.put(changed, "the service was updated")
     if scaled_only and rollout is not None:
         _carry_rollout(draft, service, changed, rollout)
     dirty.mark([service.id])
@@ -80,7 +80,9 @@ def _unscaled(settings: ServiceSettings) -> ServiceSettings:
 
 
 def _rescaled_previous(service: Service, settings: ServiceSettings) -> Any:
-    """Scaling in the middle of an update must not make the spec that is being rolled out the one to go back to."""
+    """Return the rollback target with the new replica count, so that scaling during an update keeps the old spec as that
+    target.
+    """
     previous = service.previous
     if previous is None:
         return None
@@ -88,23 +90,23 @@ def _rescaled_previous(service: Service, settings: ServiceSettings) -> Any:
 
 
 def _carry_rollout(draft: Draft, before: Service, after: Service, rollout: Rollout) -> None:
-    """A scaled service goes on with the rollout it has: paused stays paused."""
+    """Keep the current rollout of a service that was only scaled, so that a paused rollout stays paused."""
     if rollout.spec_version == before.spec_version:
         draft.put(msgspec.structs.replace(rollout, spec_version=after.spec_version))
 
 
 def _what_changed(view: View, before: Service, after: Service) -> str:
-    """The fields that differ, in the words of the stack file."""
+    """Describe the differences between two versions of a service, using stack file keys."""
     old, new = view.specs.get(before.spec), view.specs.get(after.spec)
     specs = changed_fields(old.spec, new.spec) if old is not None and new is not None else []
     changes = [*changed_fields(before.settings, after.settings), *specs]
     if [field for field, _, _ in changes] == ["replicas"]:
         return f"scaled from {before.settings.replicas} to {after.settings.replicas}"
-    return changes_in_words(changes) or "submitted again"
+    return changes_in_words(changes) or "redeployed without changes"
 
 
 def drop_service(draft: Draft, dirty: Dirty, service: Service, why: str) -> None:
-    """Begin to remove a service: it loses its name at once, its record goes with its last task."""
+    """Mark a service for removal. Its name is freed at once, and its record is deleted after its last task."""
     draft.put(msgspec.structs.replace(service, removing=True, frozen="", version=draft.next_version, updated_at=draft.now), why)
     dirty.mark([service.id])
 
@@ -113,7 +115,7 @@ def scale_service(draft: Draft, dirty: Dirty, given: ScaleService) -> Applied:
     service = service_of(draft, given.name, given.version)
     check_not_owned(draft, service.stack, override=given.override)
     if service.settings.mode in EVERYWHERE:
-        raise Refusal("service.scale.global", f"{service.name} is global: it runs once on every node")
+        raise Refusal("service.scale.global", f"cannot scale {service.name}: a global service runs one task on every node")
     if not 0 <= given.replicas <= REPLICAS_MAX:
         raise Refusal("service.scale.range", f"replicas must be between 0 and {REPLICAS_MAX}, not {given.replicas}")
     if given.replicas == service.settings.replicas:
@@ -126,7 +128,10 @@ def scale_service(draft: Draft, dirty: Dirty, given: ScaleService) -> Applied:
 
 
 def force_update(draft: Draft, dirty: Dirty, given: ForceUpdate) -> Applied:
-    """Replace all tasks: the spec's counter makes it another spec. What the source says stays true, so nobody is asked."""
+    """Replace all tasks of a service by incrementing the spec's force counter.
+
+    The service still matches its source, so no override is required.
+    """
     service = service_of(draft, given.name, given.version)
     present = existing_spec(draft, service.spec)
     spec = msgspec.structs.replace(present, force=present.force + 1)
@@ -142,10 +147,12 @@ def set_spec(draft: Draft, dirty: Dirty, given: SetSpec) -> Applied:
     check_not_owned(draft, service.stack, override=given.override)
     existing_spec(draft, given.spec)
     if given.settings.mode is not service.settings.mode:
-        raise Refusal("service.mode", f"the mode of {service.name} can't be changed", "remove the service and deploy it again")
+        raise Refusal(
+            "service.mode", f"cannot change the mode of service {service.name}", "remove the service and deploy it again"
+        )
     if given.spec == service.spec and given.settings == service.settings:
         return Applied(changed=False, version=service.version)
-    service = msgspec.structs.replace(service, next=None)  # this is newer
+    service = msgspec.structs.replace(service, next=None)  # this change supersedes the pending version
     rights = Rights(draft, given.principal, given.role)
     allowed = rights.granted(service.stack, service.name, existing_spec(draft, given.spec), service)
     rights.check()
@@ -161,7 +168,7 @@ def _submit(
     principal: Principal,
     **fields: Any,
 ) -> Applied:
-    """A change by hand: on a stack that a source owns it is an override until the next sync."""
+    """Apply a manual change to a service. If a source owns the stack, the change is an override until the next sync."""
     override = _is_owned(draft, service) or service.override
     changed = change_service(draft, dirty, service, spec, settings, principal=principal, override=override, **fields)
     check_ports(draft, [changed])
@@ -179,7 +186,7 @@ def rollback_service(draft: Draft, dirty: Dirty, given: RollbackService) -> Appl
     if service.next is not None:
         return _withdraw(draft, dirty, service, given.principal)
     if service.previous is None:
-        raise Refusal("service.rollback.none", f"{service.name} has no previous spec to go back to")
+        raise Refusal("service.rollback.none", f"{service.name} has no previous spec to roll back to")
     existing_spec(draft, service.previous.spec)
     if _is_owned(draft, service):
         service = msgspec.structs.replace(service, override=True)
@@ -187,15 +194,15 @@ def rollback_service(draft: Draft, dirty: Dirty, given: RollbackService) -> Appl
     restored = service_of(draft, given.name)
     check_ports(draft, [restored])
     dirty.mark([service.id])
-    draft.event("service.changed", service.name, "rolled back by hand", stack=service.stack, principal=given.principal)
+    draft.event("service.changed", service.name, "rolled back manually", stack=service.stack, principal=given.principal)
     return Applied(changed=True, version=restored.version)
 
 
 def _withdraw(draft: Draft, dirty: Dirty, service: Service, principal: Principal) -> Applied:
-    """The last change waits for its turn, so going back from it replaces nothing."""
+    """Roll back a service by discarding its pending version, which replaces no tasks."""
     override = _is_owned(draft, service) or service.override
     draft.put(msgspec.structs.replace(service, next=None, override=override, version=draft.next_version, updated_at=draft.now))
     dirty.mark([service.id])
-    message = "the version that waited is taken back"
+    message = "pending update cancelled"
     draft.event("service.changed", service.name, message, stack=service.stack, principal=principal)
     return Applied(changed=True, version=draft.next_version)

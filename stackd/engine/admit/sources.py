@@ -1,4 +1,4 @@
-"""Sources, whether they are followed, and the results of looking at them."""
+"""Admission for GitOps sources: adding, removing, suspending and approving them, and recording poll results."""
 
 from __future__ import annotations
 
@@ -36,22 +36,24 @@ from stackd.engine.state.values import (
 from stackd.engine.state.view import View
 
 HELD, UNAPPROVED, WAITING = "source.held", "source.unapproved", "source.waiting"
-"""What a source meets that is kept at an earlier revision, or whose commit somebody has to approve, or of which every change
-waits by the source's own settings."""
+"""Refusal codes for a source that is held at an earlier revision, needs an approval, or defers all changes by its settings."""
 
 PATIENCE = (HELD, UNAPPROVED, WAITING)
-"""Refusals that are no errors: the source asks again at its next look."""
+"""Refusal codes that defer a deployment and are not errors. The source retries at its next poll."""
 
 PASSED_KEPT = 30
-"""Commits on record of which nothing was deployed; they are written with each result of a look."""
+"""Maximum number of skipped commits stored per source. The list is rewritten with every poll result."""
 
 
 def put_source(draft: Draft, given: PutSource) -> Applied:
-    """Follow the source from now on. If it leads elsewhere and owns stacks, what is missing there may be a mistake."""
+    """Add or update a source.
+
+    If a source that owns stacks changes location, it is marked as moved, because stacks missing there may be a mistake.
+    """
     before = draft.sources.get(given.source.name)
     if given.new and before is not None:
-        hint = f"`stackd source update {before.name}` changes it"
-        raise Refusal("source.exists", f'there is a source "{before.name}" already, which follows {before.location}', hint)
+        hint = f"run `stackd source update {before.name}` to change it"
+        raise Refusal("source.exists", f'source "{before.name}" already exists and follows {before.location}', hint)
     has_moved = before is not None and _leads_elsewhere(before, given.source)
     owns = any(stack.owner.source == given.source.name for stack in draft.stacks.values())
     allowed = None if given.source.allowed is None else checked_list(given.source.allowed)
@@ -68,59 +70,59 @@ def put_source(draft: Draft, given: PutSource) -> Applied:
         reverts=given.source.reverts if given.with_credentials or before is None else before.reverts,
     )
     if source.needs_approval and source.approval is None and (latest := latest_of(draft, source.name)) is not None:
-        # What runs has needed none.
+        # The commit that is already deployed counts as approved.
         approval = Approval(commit=latest.label, at=draft.now, principal=given.principal)
         source = msgspec.structs.replace(source, approval=approval)
     if lowered(source, draft.level) == before:
         return Applied(changed=False)
     draft.put(source)
     if before is None:
-        draft.delete(SourceStatus, source.name)  # of a look at one that had the name before
+        draft.delete(SourceStatus, source.name)  # left over from an earlier source with the same name
     what = "changed" if before is not None else "added"
-    draft.event(f"source.{what}", given.source.name, f"follows {given.source.location}", principal=given.principal)
+    draft.event(f"source.{what}", given.source.name, f"syncing from {given.source.location}", principal=given.principal)
     return Applied(changed=True, version=draft.next_version)
 
 
 def _credentials_for(source: Source, before: Source | None) -> SealedCredentials | None:
-    """Those that are on record, unless they would go to another repository."""
+    """Return the source's stored credentials, or None if its repository location changed."""
     return before.credentials if before is not None and before.location == source.location else None
 
 
 def remove_source(draft: Draft, given: RemoveSource) -> Applied:
-    """Forget a source. Its stacks stay, and whoever applies them next owns them."""
+    """Remove a source. Its stacks keep running, and the next deployment of each stack becomes its owner."""
     source = _source(draft, given.name)
     for stack in list(draft.stacks.values()):
         if stack.owner.source == source.name:
             draft.put(msgspec.structs.replace(stack, owner=msgspec.structs.replace(stack.owner, source="")))
     draft.delete(Source, source.name)
     draft.delete(SourceStatus, source.name)
-    draft.event("source.removed", source.name, f"no longer follows {source.location}", principal=given.principal)
+    draft.event("source.removed", source.name, f"stopped syncing from {source.location}", principal=given.principal)
     return Applied(changed=True, version=draft.next_version)
 
 
 def suspend_source(draft: Draft, given: SuspendSource) -> Applied:
-    """Stop to follow a source, or go on with it; each is no error where it is so already."""
+    """Suspend or resume a source. Both operations are idempotent."""
     source = _source(draft, given.name)
     if given.resume:
         if source.suspension is None and source.hold is None:
             return Applied(changed=False)
-        hold = source.hold if source.suspension is not None else None  # what was true before it was suspended is so again
+        hold = source.hold if source.suspension is not None else None  # a hold from before the suspension stays in effect
         draft.put(msgspec.structs.replace(source, suspension=None, hold=hold))
-        draft.event("source.resumed", source.name, "is followed again", principal=given.principal)
+        draft.event("source.resumed", source.name, "syncing resumed", principal=given.principal)
         return Applied(changed=True, version=draft.next_version)
     until = after(draft.now, given.span_ns) if given.span_ns else Instant(0)
     suspension = Suspension(at=draft.now, principal=given.principal, reason=given.reason, until=until)
     draft.put(msgspec.structs.replace(source, suspension=suspension))
-    draft.event("source.suspended", source.name, given.reason or "is no longer followed", principal=given.principal)
+    draft.event("source.suspended", source.name, given.reason or "syncing suspended", principal=given.principal)
     return Applied(changed=True, version=draft.next_version)
 
 
 def approve_source(draft: Draft, given: ApproveSource) -> Applied:
-    """Let a commit go ahead, also one from which somebody went back."""
+    """Approve a commit for deployment, even if it was reverted before."""
     source = _source(draft, given.name)
     status = draft.source_statuses.get(given.name)
     if not source.needs_approval and not (status is not None and status.waits):
-        hint = f"`stackd source update {given.name} --approval manual` changes that"
+        hint = f"run `stackd source update {given.name} --approval manual` to require approvals"
         raise Refusal("source.automatic", f'source "{given.name}" needs no approval', hint)
     approval = Approval(commit=given.commit, at=draft.now, principal=given.principal, at_once=given.at_once)
     before = source.approval
@@ -128,12 +130,12 @@ def approve_source(draft: Draft, given: ApproveSource) -> Applied:
         return Applied(changed=False)
     hold = source.hold if source.hold is not None and source.hold.commit != given.commit else None
     draft.put(msgspec.structs.replace(source, approval=approval, hold=hold))
-    draft.event("source.approved", source.name, f"{given.commit} may be deployed", principal=given.principal)
+    draft.event("source.approved", source.name, f"commit {given.commit} approved for deployment", principal=given.principal)
     return Applied(changed=True, version=draft.next_version)
 
 
 def patience_for(source: Source | None, commit: str) -> str:
-    """Why the source's commit isn't deployed for now: one of PATIENCE, or ""."""
+    """Return the code from DEFERRAL_CODES that explains why a commit is not deployed yet, or "" if it may be deployed."""
     if source is None:
         return ""
     if source.hold is not None and source.hold.commit == commit:
@@ -143,29 +145,33 @@ def patience_for(source: Source | None, commit: str) -> str:
 
 
 def check_followed(view: View, given: DeployRevision) -> None:
-    """Refuse what a source asks for that was suspended while it was read, and a commit that has to wait."""
+    """Raise Refusal if the source was suspended while it was being polled, or if the commit is held or unapproved."""
     source = view.sources.get(given.source) if given.principal.kind is PrincipalKind.SOURCE else None
     if source is not None and source.suspension is not None:
-        raise Refusal("source.suspended", f'source "{given.source}" is suspended', f"`stackd source resume {given.source}`")
+        raise Refusal(
+            "source.suspended",
+            f'source "{given.source}" is suspended',
+            f"run `stackd source resume {given.source}` to resume it",
+        )
     if code := patience_for(source, given.label):
-        raise Refusal(code, f"{given.label} isn't deployed for now")
+        raise Refusal(code, f"deployment of {given.label} is deferred")
 
 
 def approver_of(view: View, given: DeployRevision) -> str:
-    """Who has let this commit go ahead, "" where nobody has to."""
+    """Return the user who approved the deployed commit, or "" if it was not approved."""
     source = view.sources.get(given.source) if given.principal.kind is PrincipalKind.SOURCE else None
     approval = source.approval if source is not None else None
     return str(approval.principal) if approval is not None and approval.commit == given.label else ""
 
 
 def reverts(view: View, given: DeployRevision) -> bool:
-    """Whether the source wants this commit to give way if it fails."""
+    """Return True if the deployment's source is configured to revert failed commits."""
     source = view.sources.get(given.source) if given.principal.kind is PrincipalKind.SOURCE else None
     return source is not None and source.reverts
 
 
 def hold_source(draft: Draft, given: DeployRevision) -> None:
-    """Keep a source at the revision that somebody went back to; a newer commit lets it go on."""
+    """Hold a source at the revision that it was reverted to, or clear the hold when a newer commit is deployed."""
     source = draft.sources.get(given.source)
     if source is not None:
         hold = Hold(commit=given.back_from, at=draft.now, principal=given.principal) if given.back_from else None
@@ -174,12 +180,12 @@ def hold_source(draft: Draft, given: DeployRevision) -> None:
 
 def _source(view: View, name: str) -> Source:
     if (source := view.sources.get(name)) is None:
-        raise Refusal("source.not_found", f'there is no source "{name}"', "`stackd source ls` lists them")
+        raise Refusal("source.not_found", f'no source named "{name}"', "run `stackd source ls` to list the sources")
     return source
 
 
 def _leads_elsewhere(before: Source, after: Source) -> bool:
-    """A directory that isn't known to belong to anybody may be the same."""
+    """Return True if a source's location changed. A directory whose node is unknown is assumed to be on the same node."""
     is_another_node = bool(before.node and after.node) and before.node != after.node
     return is_another_node or _place(before) != _place(after)
 
@@ -189,7 +195,7 @@ def _place(source: Source) -> tuple[object, ...]:
 
 
 def report_source(draft: Draft, given: ReportSource) -> Applied:
-    """Record the result of looking at a source; the same result again writes nothing."""
+    """Record the result of polling a source. An unchanged result writes nothing."""
     before = draft.source_statuses.get(given.name)
     status = SourceStatus(
         name=given.name,
@@ -208,7 +214,7 @@ def report_source(draft: Draft, given: ReportSource) -> Applied:
     )
     source = draft.sources.get(given.name)
     if source is not None and source.moved and given.revision and not (given.error or given.held_prune):
-        draft.put(msgspec.structs.replace(source, moved=False))  # all that it owns is there, or was let go
+        draft.put(msgspec.structs.replace(source, moved=False))  # all its stacks exist at the new location or were pruned
     if lowered(status, draft.level) == before:
         return Applied(changed=source != draft.sources.get(given.name))
     draft.put(msgspec.structs.replace(status, at=draft.now))
@@ -217,7 +223,7 @@ def report_source(draft: Draft, given: ReportSource) -> Applied:
 
 
 def report_news(draft: Draft, given: ReportNews) -> Applied:
-    """Remember what people were told of a source, so that nobody tells them again."""
+    """Record the notifications sent for a source, so that they are not sent again."""
     status = draft.source_statuses.get(given.name)
     if status is None or (status.told, status.untold) == (given.told, given.untold):
         return Applied(changed=False)
@@ -226,21 +232,21 @@ def report_news(draft: Draft, given: ReportNews) -> Applied:
 
 
 def _waiting_since(wait: Wait, before: SourceStatus | None, now: Instant) -> Wait:
-    """The wait with the time at which it began: a newer commit doesn't begin it anew."""
+    """Return the wait with its original start time. A newer commit does not reset that time."""
     earlier = before.waits if before is not None else ()
     began = (one.since for one in earlier if (one.stack, one.reason) == (wait.stack, wait.reason))
     return msgspec.structs.replace(wait, since=next(began, now))
 
 
 def _passed(view: View, known: tuple[PassedCommit, ...], given: ReportSource) -> tuple[PassedCommit, ...]:
-    """The commits of which nothing was deployed, the latest last. What waited has been overtaken by a newer one."""
+    """Return the source's skipped commits, oldest first. A commit that was waiting is marked as superseded by a newer one."""
     found = {one.commit: one for one in known}
     deployed = {row.label for row in view.revisions.values() if row.source == given.name} if given.passed else set()
     for one in given.passed:
-        if one.error or one.commit not in deployed:  # a look that wasn't reported may have deployed it
+        if one.error or one.commit not in deployed:  # an unreported poll may have deployed the commit
             found[one.commit] = msgspec.structs.replace(one, at=found[one.commit].at if one.commit in found else view.now)
     if not given.error and all(one.commit != given.seen for one in given.passed):
-        found.pop(given.seen, None)  # it was deployed after all
+        found.pop(given.seen, None)  # the commit has been deployed since
     return tuple(
         msgspec.structs.replace(one, newer=given.seen)
         if given.seen not in ("", one.commit) and not (one.error or one.newer)
@@ -251,7 +257,7 @@ def _passed(view: View, known: tuple[PassedCommit, ...], given: ReportSource) ->
 
 def _held_back(status: SourceStatus) -> str:
     stacks = ", ".join(status.held_prune)
-    return f"the removal of {stacks} is held back until `stackd sync {status.name} --approve-prune`"
+    return f"pruning of {stacks} needs approval: run `stackd sync {status.name} --approve-prune`"
 
 
 def _announce(draft: Draft, before: SourceStatus | None, status: SourceStatus) -> None:
@@ -259,12 +265,12 @@ def _announce(draft: Draft, before: SourceStatus | None, status: SourceStatus) -
     if status.error and status.error != had_error:
         draft.event("source.error", status.name, status.error)
     elif had_error and not status.error:
-        draft.event("source.recovered", status.name, "can be read again")
+        draft.event("source.recovered", status.name, "the source is readable again")
     known = {(wait.stack, wait.reason) for wait in before.waits} if before is not None else set()
     for wait in status.waits:
         if (wait.stack, wait.reason) not in known:
-            what = "an approval" if wait.reason is WaitReason.APPROVAL else "its window"
-            draft.event("source.waits", status.name, f"{wait.stack or 'a commit'} waits for {what}", stack=wait.stack)
+            what = "approval" if wait.reason is WaitReason.APPROVAL else "its deployment window"
+            draft.event("source.waits", status.name, f"{wait.stack or 'a commit'} is waiting for {what}", stack=wait.stack)
     held = before.held_prune if before is not None else ()
     if status.held_prune and status.held_prune != held:
         draft.event("source.prune_held", status.name, _held_back(status))

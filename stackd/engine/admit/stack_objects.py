@@ -1,7 +1,7 @@
-"""The networks, configs and secrets of a stack, and what it needs to find in the cluster.
+"""Deployment of a stack's networks, configs and secrets, and checks of its external references.
 
-A stack owns the objects that its file describes; one that another stack or a person made is taken over only with --adopt.
-What it no longer lists goes as soon as nothing uses it.
+A stack owns the objects that its file defines. Taking over an object from another stack or a user requires --adopt. Objects
+that are no longer in the file are deleted once they are unused.
 """
 
 from __future__ import annotations
@@ -24,17 +24,17 @@ from stackd.spec.stack import ExternalKind, FileRef, NetworkSpec, TaskSpec
 
 
 class StackObjects:
-    """Brings the objects of one stack to what its manifest says."""
+    """Reconciles the networks, configs and secrets of a stack with its manifest."""
 
     def __init__(self, draft: Draft, dirty: Dirty, given: DeployRevision) -> None:
         self._draft = draft
         self._dirty = dirty
         self._given = given
         self.renewed: list[tuple[ExternalKind, str]] = []
-        """The configs and secrets that have got another content."""
+        """The configs and secrets whose content changed."""
 
     def put(self, stack: StackManifest) -> bool:
-        """Make and change the objects that the manifest lists; whether anything was written."""
+        """Create or update the networks, configs and secrets in a manifest. Return True if anything was written."""
         wrote = False
         for spec in stack.networks:
             wrote = self._put_network(stack, spec) or wrote
@@ -46,7 +46,7 @@ class StackObjects:
     def _put_network(self, stack: StackManifest, spec: NetworkSpec) -> bool:
         known = self._draft.networks.get(spec.name)
         if known is not None and known.stack == stack.name and known.spec == spec and not known.removing:
-            return False  # nearly always: of hundreds of stacks one has changed
+            return False  # fast path: usually only one of hundreds of stacks has changed
         present = self._present(stack, ExternalKind.NETWORK, spec.name)
         assert present is None or isinstance(present, Network)
         if present is None:
@@ -58,13 +58,13 @@ class StackObjects:
         return self._update(present, stack, spec=spec)
 
     def _replace_network(self, stack: StackManifest, present: Network, spec: NetworkSpec) -> None:
-        """Another network takes its name, unless something is attached to the present one."""
+        """Recreate a network with a new spec. Raises Refusal if the existing network is in use."""
         users = services_using(self._draft, ExternalKind.NETWORK, spec.name)
         if users or tasks_using(self._draft, ExternalKind.NETWORK, spec.name):
             raise Refusal(
                 "deploy.network.changed",
-                f'network "{spec.name}" can\'t be changed while {listed(users) or "tasks"} use it',
-                "give it another `name:`, and its services move over with their rolling update",
+                f'cannot change network "{spec.name}" while it is used by {listed(users) or "tasks"}',
+                "give the network a new `name:`; its services then move to it in a rolling update",
             )
         delete_object(self._draft, present)
         put_network(self._draft, self._dirty, spec, stack.name)
@@ -91,29 +91,29 @@ class StackObjects:
         return True
 
     def _present(self, stack: StackManifest, kind: ExternalKind, name: str) -> NamedObject | None:
-        """The object of this name, if the stack may have it."""
+        """Return the existing object with this name, or None. Raises Refusal if the stack may not take it over."""
         check_name(self._draft, kind, name)
         present = find(self._draft, kind, name)
         if present is None or present.stack == stack.name or present.removing or self._given.adopt:
             return present
         if present.stack and self._gives_up(present.stack, kind, name):
             return present
-        owner = f'stack "{present.stack}"' if present.stack else "whoever made it by hand"
+        owner = f'stack "{present.stack}"' if present.stack else "no stack: it was created manually"
         raise Refusal(
             "deploy.object.owned",
             f'{kind} "{name}" belongs to {owner}',
-            "give it another name, use it as `external: true`, or take it over with --adopt",
+            "rename it, reference it with `external: true`, or take it over with --adopt",
         )
 
     def _gives_up(self, owner: str, kind: ExternalKind, name: str) -> bool:
-        """Whether this very revision takes the object from the stack that owns it."""
+        """Return True if the same revision removes the object from the stack that owns it."""
         if owner in self._given.prune:
             return True
         other = next((one for one in self._given.stacks if one.name == owner), None)
         return other is not None and name not in _listed_names(other, kind)
 
     def drop_unlisted(self, stack: StackManifest) -> bool:
-        """Let go of the objects that the stack had and no longer lists; whether there are any."""
+        """Mark the stack's objects that are no longer in its manifest for removal. Return True if there were any."""
         gone: list[NamedObject] = []
         for kind in ExternalKind:
             if present := objects_of(self._draft, kind, stack.name):
@@ -128,7 +128,7 @@ def _unlabelled(spec: NetworkSpec) -> NetworkSpec:
 
 
 def objects_of(view: View, kind: ExternalKind, stack: str) -> list[NamedObject]:
-    """The objects of this kind that the stack owns, also those that are to go."""
+    """Return the networks, configs or secrets that a stack owns, including those marked for removal."""
     match kind:
         case ExternalKind.NETWORK:
             return list(view.networks_of_stack(stack))
@@ -149,19 +149,19 @@ def _listed_names(stack: StackManifest, kind: ExternalKind) -> set[str]:
 
 
 def drop_objects(draft: Draft, dirty: Dirty, rows: Iterable[NamedObject]) -> None:
-    """Nobody asks for these any more: they go when nothing uses them."""
+    """Mark networks, configs or secrets for removal. They are deleted once they are unused."""
     for row in rows:
         draft.put(msgspec.structs.replace(row, removing=True))
         dirty.garbage = True
 
 
 def drop_objects_of(draft: Draft, dirty: Dirty, stack: str) -> None:
-    """Let go of everything that a removed stack owned."""
+    """Mark all networks, configs and secrets of a removed stack for removal."""
     drop_objects(draft, dirty, [row for kind in ExternalKind for row in objects_of(draft, kind, stack) if not row.removing])
 
 
 def check_externals(view: View, stack: StackManifest) -> None:
-    """Refuse a stack that needs something the cluster doesn't have."""
+    """Raise Refusal if a stack references an external network, config or secret that does not exist."""
     for external in stack.externals:
         if external.kind is ExternalKind.NETWORK and external.name in PREDEFINED:
             continue
@@ -170,23 +170,23 @@ def check_externals(view: View, stack: StackManifest) -> None:
             raise Refusal(
                 "deploy.external.missing",
                 f'stack "{stack.name}" needs the {external.kind} "{external.name}", which is not in the cluster',
-                f"make it first: `stackd {external.kind} create {external.name}`, or deploy the stack that has it",
+                f"create it with `stackd {external.kind} create {external.name}`, or deploy the stack that defines it",
             )
 
 
 def check_networks(view: View, service: str, spec: TaskSpec) -> None:
-    """Refuse a service that joins a network nobody has made."""
+    """Raise Refusal if a service uses a network that does not exist."""
     for one in spec.networks:
         if one.network not in view.networks and one.network not in PREDEFINED:
             raise Refusal(
                 "deploy.network.unknown",
                 f'{service} joins the network "{one.network}", which is neither in its stack nor in the cluster',
-                f"make it first: `stackd network create {one.network}`",
+                f"create it with `stackd network create {one.network}`",
             )
 
 
 def with_contents(view: View, service: str, spec: TaskSpec) -> TaskSpec:
-    """`spec` with the digests of external configs and secrets filled in, as they are in the cluster now."""
+    """Return `spec` with the current digests of its external configs and secrets filled in."""
     container = spec.container
     if all(ref.digest for ref in (*container.configs, *container.secrets)):
         return spec
@@ -203,6 +203,6 @@ def _resolved(view: View, kind: ExternalKind, service: str, ref: FileRef) -> Fil
         raise Refusal(
             "deploy.external.missing",
             f'{service} needs the {kind} "{ref.source}", which is not in the cluster',
-            f"make it first: `stackd {kind} create {ref.source}`",
+            f"create it with `stackd {kind} create {ref.source}`",
         )
     return msgspec.structs.replace(ref, digest=found.digest, template=ref.template or found.template)

@@ -1,4 +1,4 @@
-"""Versions that wait for their turn (`slots.turns`): beside the present one while something is in the way, then submitted."""
+"""Pending service versions: stored beside the current version until their dependencies are ready (`slots.update_order`)."""
 
 from __future__ import annotations
 
@@ -14,16 +14,20 @@ from stackd.engine.state.values import SYSTEM, NextVersion
 
 
 def may_wait(draft: Draft, service: Service, version: NextVersion) -> bool:
-    """Whether what the service is to become may have to wait. What replaces no task doesn't, nor does what has nothing to lose:
-    a job waits before each iteration, and so does a service of which nothing runs (`slots.dependencies`)."""
+    """Return True if a new version of a service may have to wait for its dependencies.
+
+    A change that replaces no tasks never waits. Jobs and services without tasks take the new version at once, because they wait
+    before starting tasks anyway (`slots.dependencies`).
+    """
     if version.spec == service.spec or service.frozen or service.settings.mode in JOBS or draft.level < TURNS_LEVEL:
         return False
     return orders_changes(version.settings) and has_begun(draft, service)
 
 
 def take_turn(draft: Draft, dirty: Dirty, service: Service) -> Service:
-    """Submit the next version of the service if nothing is in its way any more; look again when time alone will have changed
-    that."""
+    """Apply a service's pending version if no dependency blocks it. Otherwise schedule a wake-up if a deadline could unblock
+    it.
+    """
     version = service.next
     if version is None or service.removing:
         return service
@@ -37,7 +41,7 @@ def take_turn(draft: Draft, dirty: Dirty, service: Service) -> Service:
 
 
 def _submit(draft: Draft, dirty: Dirty, service: Service, version: NextVersion) -> Service:
-    """It is the submission that was made then, by whoever made it."""
+    """Apply a pending version with the spec version and principal of its original deployment."""
     revision = draft.revisions.get(service.revision)
     changed = change_service(
         draft,

@@ -1,1 +1,4 @@
-"""Which addresses and ports networks, services and tasks get (semantics 15). Decided and stored here; nodes carry it out."""
+"""The allocator: assigns subnets, IP addresses and ports to networks, services and tasks (semantics 15).
+
+Allocations are decided and stored here, and the nodes apply them.
+"""

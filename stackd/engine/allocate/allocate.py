@@ -1,7 +1,7 @@
-"""The allocate stage: subnets for new networks, endpoints of the services, addresses of their waiting tasks.
+"""The allocation stage: subnets for new networks, endpoints for services, and IP addresses for new tasks.
 
-A task gets all of its addresses in the decision that makes it, before it is placed, or none: then it stays NEW, its status
-says what is missing, and it is looked at again when an address has become free. What a task was given is never changed.
+A task gets either all its addresses or none, in the decision that creates it and before it is scheduled. Without addresses it
+stays NEW, its status gives the reason, and it is retried when an address is freed. A task's addresses never change.
 """
 
 from __future__ import annotations
@@ -26,7 +26,7 @@ from stackd.engine.state.view import View
 from stackd.spec.stack import TaskSpec
 
 ATTACHMENT_BYTES = 60
-"""About what one attachment adds to a task in the entry."""
+"""Estimated size that one network attachment adds to a task in the log entry, in bytes."""
 
 MISSING = "allocate.network.missing"
 
@@ -34,7 +34,7 @@ Guard = Callable[[ServiceId, Callable[[], None]], None]
 
 
 def allocate(draft: Draft, dirty: Dirty, guard: Guard) -> None:
-    """Give the dirty services and their waiting tasks what they need; what can't be served goes to `dirty.unaddressed`."""
+    """Allocate endpoints for the dirty services and addresses for their new tasks. Failed tasks go to `dirty.unaddressed`."""
     if dirty.subnets:
         provide(draft)
         _look_again_for_networks(draft)
@@ -51,13 +51,13 @@ def allocate(draft: Draft, dirty: Dirty, guard: Guard) -> None:
 
 
 def _look_again_for_networks(draft: Draft) -> None:
-    """Networks have come or gone: one that tasks wait for may be there again."""
+    """Retry the tasks that wait for a missing network, because networks were created or removed."""
     waiting = (task for task in draft.addressless_tasks() if draft.status_of(task.id).reason == MISSING)
     draft.more.update((task.service_id, None) for task in waiting)
 
 
 def _is_concerned(view: View, service_id: ServiceId) -> bool:
-    """Whether the service has, or needs, anything that is allocated."""
+    """Return True if the service has an endpoint, or has networks or ports that need one."""
     service = view.services.get(service_id)
     row = view.specs.get(service.spec) if service is not None else None
     if row is None:
@@ -71,7 +71,7 @@ def _needs_anything(view: View, task: Task) -> bool:
 
 
 def _age(view: View, tasks: Sequence[Task], service_id: ServiceId) -> tuple[int, str]:
-    """Whoever waits longest comes first."""
+    """Return a sort key that puts the service with the longest-waiting task first."""
     return min((task.created_at for task in tasks), default=view.now), service_id
 
 
@@ -102,8 +102,10 @@ def _serve(draft: Draft, dirty: Dirty, service_id: ServiceId, tasks: list[Task],
 
 
 def networks_of(view: View, spec: TaskSpec) -> list[NetworkStatus]:
-    """The networks of a spec in which stackd gives out addresses, in the order of the spec. Raises Unaddressable if one is
-    missing or has no subnet yet."""
+    """Return the spec's networks whose addresses stackd manages, in the spec's order.
+
+    Raises AllocationError if a network is missing or has no subnet yet.
+    """
     found: list[NetworkStatus] = []
     for wanted in spec.networks:
         network = view.networks.get(wanted.network)
@@ -111,7 +113,7 @@ def networks_of(view: View, spec: TaskSpec) -> list[NetworkStatus]:
         if network is None or status is None:
             if wanted.network in PREDEFINED:
                 continue
-            raise Unaddressable(MISSING, f'there is no network "{wanted.network}"')
+            raise Unaddressable(MISSING, f'network "{wanted.network}" does not exist')
         if not is_addressed(network.spec):
             continue
         if status.reason:
@@ -121,7 +123,7 @@ def networks_of(view: View, spec: TaskSpec) -> list[NetworkStatus]:
 
 
 def _address(draft: Draft, task: Task, picker: Picker) -> bool:
-    """Give the task an address in each of its networks, or in none; False if the entry has no room for them."""
+    """Allocate an address on each of the task's networks, all or none. Return False if the log entry is full."""
     spec = spec_of(draft, task.spec)
     networks = networks_of(draft, spec)
     if not networks:
@@ -136,13 +138,13 @@ def _address(draft: Draft, task: Task, picker: Picker) -> bool:
 
 
 def _say_why(draft: Draft, service: Service, refused: list[tuple[Task, Unaddressable]]) -> None:
-    """Say on each task what it waits for; an event tells once per service."""
+    """Store the allocation error in each task's status, and emit one event for the service."""
     news = False
     for task, error in refused:
         status = draft.status_of(task.id)
         news = news or not status.reason
         draft.put(
-            msgspec.structs.replace(status, message="waiting for an address", error=error.sentence, reason=error.code),
+            msgspec.structs.replace(status, message="waiting for an IP address", error=error.sentence, reason=error.code),
         )
     if news:
         task, error = refused[0]
@@ -151,8 +153,7 @@ def _say_why(draft: Draft, service: Service, refused: list[tuple[Task, Unaddress
 
 
 def give_back(draft: Draft) -> None:
-    """At the end of a decision: forget networks that nothing uses any more, and look again at the tasks that wait for an
-    address if this decision has made one free."""
+    """Release the subnets of unused removed networks, and retry tasks that wait for an address if this decision freed one."""
     leaving, waiting = draft.leaving_networks(), draft.addressless_tasks()
     if not leaving and not waiting:
         return
@@ -162,8 +163,7 @@ def give_back(draft: Draft) -> None:
 
 
 def _has_freed(draft: Draft) -> bool:
-    """Whether something may be free that was not before this decision: the address of a task or of a container that is none,
-    or what an endpoint had."""
+    """Return True if this decision may have freed an address or port of a task, an attached container or a service endpoint."""
     if draft.changed(Endpoint) or draft.changed(Guest):
         return True
     return any(

@@ -1,6 +1,6 @@
-"""An address for each entry node on the networks of services that host names lead to.
+"""Allocation of proxy endpoints: one IP address per ingress node on the network of each service that has routes.
 
-Its proxy reaches tasks from there, like any other task on the network. Nothing is given out while no node is an entry node.
+The ingress proxy reaches the service's tasks from that address. Nothing is allocated while the cluster has no ingress node.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ from stackd.spec.stack import ROUTES_LEVEL
 
 
 def settle_doorways(draft: Draft, dirty: Dirty) -> None:
-    """Give entry nodes what they lack for the dirty services, and take it from nodes that are none any more."""
+    """Allocate missing proxy endpoints for the dirty services, and release those of nodes that are no longer ingress nodes."""
     if draft.level < ROUTES_LEVEL or not (draft.changed(Node) or draft.entry_nodes()):
         return
     has_changed = any(entry_ports(draft.former(Node, id)) != entry_ports(draft.nodes.get(id)) for id in draft.changed(Node))
@@ -48,7 +48,7 @@ def _close(draft: Draft, entries: Sequence[NodeId]) -> None:
 
 
 def _open(draft: Draft, service: Service, entries: Sequence[NodeId], picker: Picker) -> None:
-    """On the first network of the service. What can't be had now is tried again with the next change of the service."""
+    """Allocate proxy endpoints on the service's first network. A failure is retried when the service next changes."""
     try:
         for status in networks_of(draft, spec_of(draft, service.spec))[:1]:
             known = {doorway.node_id for doorway in status.doorways}
@@ -58,4 +58,4 @@ def _open(draft: Draft, service: Service, entries: Sequence[NodeId], picker: Pic
                     status = msgspec.structs.replace(status, doorways=(*status.doorways, doorway))
                     draft.put(status)
     except Unaddressable:
-        pass  # its tasks say why
+        pass  # the statuses of the service's tasks report the error

@@ -1,7 +1,7 @@
-"""What a service is reached at: a virtual address on each of its networks, and published ports (semantics 15.3).
+"""Allocation of service endpoints: a virtual IP on each network, and published ports (semantics 15.3).
 
-Both are sticky: an address stays as long as the service is on the network, a port that the engine chose as long as the
-service publishes that target. Ports that are published by name of number are checked at admission, for the whole cluster.
+Both are stable. A virtual IP is kept while the service is on the network, and a dynamic port while the service publishes that
+target port. Explicit port numbers are checked for cluster-wide conflicts at admission.
 """
 
 from __future__ import annotations
@@ -19,13 +19,13 @@ from stackd.spec.stack import EndpointMode, Port, PublishMode, TaskSpec
 
 DYNAMIC_FIRST = 30_000
 DYNAMIC_LAST = 32_767
-"""Where ports come from that a service publishes without a number (semantics 15.3)."""
+"""Range of dynamic ports, used when a service publishes a port without a number (semantics 15.3)."""
 
 NO_PORT = "allocate.port.exhausted"
 
 
 def settle_endpoint(draft: Draft, service: Service, spec: TaskSpec, networks: list[NetworkStatus], picker: Picker) -> Endpoint:
-    """Bring the service's endpoint up to date; its `reason` says what it lacks."""
+    """Update a service's endpoint and return it. If allocation fails, the endpoint's `reason` holds the error code."""
     present = draft.endpoints.get(service.id) or Endpoint(service_id=service.id)
     wanted = networks if service.settings.endpoint_mode is EndpointMode.VIP else []
     endpoint = msgspec.structs.replace(present, reason="", error="")
@@ -42,7 +42,7 @@ def settle_endpoint(draft: Draft, service: Service, spec: TaskSpec, networks: li
 
 
 def _with_addresses(endpoint: Endpoint, wanted: list[NetworkStatus], picker: Picker) -> Endpoint:
-    """One virtual address per wanted network: those of other networks are given back."""
+    """Return the endpoint with one virtual IP per wanted network, releasing those on other networks."""
     ids = {status.id for status in wanted}
     kept = tuple(one for one in endpoint.virtual if one.network in ids)
     lacking = lacks(kept, wanted)
@@ -52,8 +52,10 @@ def _with_addresses(endpoint: Endpoint, wanted: list[NetworkStatus], picker: Pic
 
 
 def _with_ports(draft: Draft, service: Service, spec: TaskSpec, endpoint: Endpoint) -> Endpoint:
-    """The published ports, with a number for those of the cluster that have none. Ports of a node in host mode without one
-    are left to the node."""
+    """Return the endpoint with the spec's published ports, allocating a number for ingress-mode ports that have none.
+
+    For host-mode ports without a number, the node chooses one.
+    """
     kept = _chosen_before(spec, endpoint)
     ports: list[Port] = []
     used: set[tuple[str, int]] | None = None
@@ -70,7 +72,9 @@ def _with_ports(draft: Draft, service: Service, spec: TaskSpec, endpoint: Endpoi
 
 
 def _chosen_before(spec: TaskSpec, endpoint: Endpoint) -> dict[tuple[str, int], int]:
-    """The numbers chosen earlier, by protocol and target; not those that the service has come to ask for itself."""
+    """Return the previously allocated dynamic ports by protocol and target, except numbers that the spec now requests
+    explicitly.
+    """
     asked = {(port.protocol, port.published) for port in spec.ports if port.published}
     return {
         (port.protocol, port.target): port.published
@@ -86,7 +90,7 @@ def _values(kept: dict[tuple[str, int], int]) -> set[tuple[str, int]]:
 
 
 def _used(view: View, service: Service) -> Iterator[tuple[str, int]]:
-    """Every port that any service publishes or was given, and those that this one names itself."""
+    """Yield the explicit published ports of all services and the allocated ports of all other services."""
     for other in view.services.values():
         row = view.specs.get(other.spec)
         if row is not None and not other.removing:
@@ -100,9 +104,9 @@ def _free_port(port: Port, used: set[tuple[str, int]]) -> int:
     for number in range(DYNAMIC_FIRST, DYNAMIC_LAST + 1):
         if (port.protocol, number) not in used:
             return number
-    raise Unaddressable(NO_PORT, f"no port of {DYNAMIC_FIRST} to {DYNAMIC_LAST} is left for target {port.target}")
+    raise Unaddressable(NO_PORT, f"no free port between {DYNAMIC_FIRST} and {DYNAMIC_LAST} for target port {port.target}")
 
 
 def drop_endpoint(draft: Draft, service: Service) -> None:
-    """The service is on its way out: what it was reached at is free."""
+    """Release the virtual IPs and published ports of a service that is being removed."""
     draft.delete(Endpoint, service.id)

@@ -1,7 +1,7 @@
-"""Arithmetic of addresses: ranges as whole numbers, and first fit among ranges that are taken. Pure.
+"""IP address arithmetic: address ranges as integers, and first-fit search for free subnets.
 
-An address inside a pool is an offset from the pool's first one; what is stored and shown is text with the length of its
-prefix, "10.0.16.5/20".
+An address within a pool is an offset from the pool's first address. Stored and displayed addresses use CIDR notation, such as
+"10.0.16.5/20".
 """
 
 from __future__ import annotations
@@ -16,14 +16,14 @@ from typing import Literal
 from stackd.spec.stack import Pool
 
 OFFSETS_MAX = 1 << 24
-"""Addresses of one pool that are given out: as many as a VXLAN has room for in any sense, and few enough to count."""
+"""Maximum number of addresses allocated from one pool: more than any VXLAN network needs, yet few enough to scan."""
 
 Version = Literal[4, 6]
 
 
 @dataclass(frozen=True, slots=True)
 class Range:
-    """The addresses `first` to `last`, both included, of one IP version."""
+    """An inclusive range of IP addresses of one IP version."""
 
     version: Version
     first: int
@@ -38,8 +38,9 @@ class Range:
 
 @dataclass(frozen=True, slots=True)
 class Space:
-    """A pool, computed: its `subnet`, the `usable` addresses for tasks and services, and the `gateway`, which lies in the
-    subnet and is never given out."""
+    """A parsed address pool: its `subnet`, the `usable` range for tasks and services, and the `gateway`, which is never
+    allocated.
+    """
 
     subnet: Range
     prefix: int
@@ -48,26 +49,27 @@ class Space:
 
     @property
     def capacity(self) -> int:
-        """How many addresses can be given out."""
+        """Return the number of addresses that can be allocated from the pool."""
         return self.usable.last - self.usable.first + 1 - (self.gateway in self.usable)
 
     def text(self, address: int) -> str:
-        """An address of this pool as it is stored."""
+        """Format an address of this pool in CIDR notation."""
         return f"{_address(self.subnet.version, address)}/{self.prefix}"
 
 
 def subnet_range(text: str) -> Range:
-    """The range that a subnet in CIDR form spans. Raises ValueError."""
+    """Return the address range of a subnet in CIDR notation. Raises ValueError if it is invalid."""
     network = ipaddress.ip_network(text, strict=False)
     return Range(4 if network.version == 4 else 6, int(network.network_address), int(network.broadcast_address))
 
 
-@functools.lru_cache(maxsize=8192)  # a pool or two per network, asked for with each address
+@functools.lru_cache(maxsize=8192)  # a network has one or two pools, and they are parsed for every allocated address
 def space_of(pool: Pool) -> Space:
-    """The pool, whose subnet is set. Raises ValueError with a sentence where its parts don't fit together.
+    """Parse a pool that has a subnet. Raises ValueError if its subnet, range and gateway are inconsistent.
 
-    Left out are the first address of the subnet, in IPv4 the last one, and the gateway, which without a word is the first
-    that is left."""
+    The usable addresses exclude the network address, the IPv4 broadcast address and the gateway. The gateway defaults to the
+    first usable address.
+    """
     subnet = subnet_range(pool.subnet)
     prefix = int(pool.subnet.partition("/")[2] or (32 if subnet.version == 4 else 128))
     usable = Range(subnet.version, subnet.first + 1, subnet.last - (subnet.version == 4))
@@ -75,23 +77,23 @@ def space_of(pool: Pool) -> Space:
     if pool.ip_range:
         within = subnet_range(pool.ip_range)
         if within.version != subnet.version or within.first not in subnet or within.last not in subnet:
-            raise ValueError(f"the range {pool.ip_range} does not lie in the subnet {pool.subnet}")
+            raise ValueError(f"IP range {pool.ip_range} is outside the subnet {pool.subnet}")
         usable = Range(subnet.version, max(usable.first, within.first), min(usable.last, within.last))
     usable = Range(subnet.version, usable.first, min(usable.last, usable.first + OFFSETS_MAX - 1))
     if usable.last < usable.first:
-        raise ValueError(f"the subnet {pool.subnet} has no room for a task")
+        raise ValueError(f"subnet {pool.subnet} has no usable addresses")
     return Space(subnet, prefix, usable, gateway)
 
 
 def _inside(text: str, subnet: Range, what: str) -> int:
     address = ipaddress.ip_address(text)
     if address.version != subnet.version or int(address) not in subnet:
-        raise ValueError(f"the {what} {text} does not lie in its subnet")
+        raise ValueError(f"{what} {text} is outside its subnet")
     return int(address)
 
 
 def address_number(text: str) -> tuple[Version, int]:
-    """An address as a number, with or without the length of a prefix. Raises ValueError."""
+    """Parse an IP address, with or without a prefix length, into its version and integer value. Raises ValueError."""
     address = ipaddress.ip_address(text.partition("/")[0])
     return (4 if address.version == 4 else 6), int(address)
 
@@ -103,7 +105,7 @@ def _address(version: Version, number: int) -> str:
 
 
 class TakenRanges:
-    """Ranges that are in use, and the first one that isn't. Ranges may touch and may overlap."""
+    """A set of used address ranges that can find the first free subnet. Added ranges may touch or overlap."""
 
     def __init__(self, taken: Iterable[Range]) -> None:
         self._by_version: dict[Version, list[tuple[int, int]]] = {4: [], 6: []}
@@ -111,7 +113,7 @@ class TakenRanges:
             self.add(one)
 
     def add(self, taken: Range) -> None:
-        """Take a range, joined with those it meets, so that what is kept never overlaps."""
+        """Mark an address range as used, merging it with adjacent and overlapping ranges."""
         ranges = self._by_version[taken.version]
         first, last = taken.first, taken.last
         start = end = bisect_right(ranges, (first, first))
@@ -127,7 +129,7 @@ class TakenRanges:
         return self._blocking(wanted) is not None
 
     def first_free(self, pool: Range, prefix: int) -> str | None:
-        """The first subnet of /`prefix` in `pool` that overlaps with nothing; None if there is none."""
+        """Return the first unused subnet of length `prefix` in `pool`, or None."""
         bits = 32 if pool.version == 4 else 128
         size = 1 << (bits - prefix)
         start = -(-pool.first // size) * size
@@ -139,7 +141,7 @@ class TakenRanges:
         return None
 
     def _blocking(self, wanted: Range) -> int | None:
-        """The last address of a range that overlaps with `wanted`."""
+        """Return the last address of a used range that overlaps `wanted`, or None."""
         ranges = self._by_version[wanted.version]
         at = bisect_left(ranges, (wanted.last + 1, 0))
         return ranges[at - 1][1] if at and ranges[at - 1][1] >= wanted.first else None

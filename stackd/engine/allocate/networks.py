@@ -1,7 +1,7 @@
-"""Subnets, gateways and VXLAN ids for networks (semantics 15.2), and taking them back.
+"""Allocation and release of subnets, gateways and VXLAN IDs for networks (semantics 15.2).
 
-A network that can't get its subnet keeps the reason and is tried again when another one has gone. A network that is removed
-keeps its subnet until the last address in it has come back, so nothing is ever given out twice.
+If allocation fails, the network's status keeps the reason, and it is retried when another network is released. A removed
+network keeps its subnet until its last address is freed, so no address is ever allocated twice.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ from stackd.engine.state.view import View
 from stackd.spec.stack import NetworkSpec, Pool
 
 PREDEFINED = frozenset({"bridge", "host", "none"})
-"""Networks that every node has, without anybody making them."""
+"""Names of the predefined networks that exist on every node."""
 
 VXLAN_FIRST = 4096
 VXLAN_LAST = (1 << 24) - 1
@@ -33,7 +33,7 @@ TAKEN = "allocate.subnet.taken"
 
 
 class _Unavailable(Exception):
-    """The network can't have what it asks for now."""
+    """Raised when a network's subnet or VXLAN ID cannot be allocated."""
 
     def __init__(self, code: str, sentence: str) -> None:
         super().__init__(sentence)
@@ -42,18 +42,18 @@ class _Unavailable(Exception):
 
 
 def is_addressed(spec: NetworkSpec) -> bool:
-    """Whether stackd gives out the addresses of such a network."""
+    """Return True if stackd manages the IP addresses of a network with this spec."""
     return spec.driver not in NODE_LOCAL and spec.ipam_driver in ("", "default")
 
 
 def unallocated(network: Network) -> NetworkStatus:
-    """The status of a network that has just been made."""
+    """Return the initial status of a new network, before allocation."""
     reason = PENDING if is_addressed(network.spec) else ""
     return NetworkStatus(id=network.id, name=network.name, reason=reason)
 
 
 def provide(draft: Draft) -> bool:
-    """Give every network that lacks it its subnet, in the order in which they were made; whether one has got it."""
+    """Allocate subnets to the networks that have none, oldest first. Return True if any allocation succeeded."""
     waiting = [
         (network.created_at, network.name, status)
         for status in draft.subnetless_networks()
@@ -71,13 +71,13 @@ def provide(draft: Draft) -> bool:
 
 
 def _taken(draft: Draft) -> TakenRanges:
-    """What new subnets must not overlap with: those given out, and the addresses of the nodes themselves."""
+    """Return the ranges that a new subnet must not overlap: allocated subnets and the nodes' own addresses."""
     ranges = [space_of(pool).subnet for status in draft.network_statuses.values() for pool in status.pools]
     for node in draft.node_statuses.values():
         try:
             version, number = address_number(node.address)
         except ValueError:
-            continue  # a node without an address, or with a name
+            continue  # the node has no address, or a host name instead of an IP address
         ranges.append(Range(version, number, number))
     return TakenRanges(ranges)
 
@@ -100,7 +100,7 @@ def _provide(draft: Draft, network: Network, status: NetworkStatus, taken: Taken
 
 
 def _pools(view: View, spec: NetworkSpec, taken: TakenRanges) -> tuple[Pool, ...]:
-    """The pools of a network, complete with subnet and gateway."""
+    """Return a network's address pools with the subnet and gateway filled in."""
     wanted = list(spec.pools)
     versions = {subnet_range(pool.subnet).version for pool in wanted if pool.subnet}
     if 4 not in versions and not any(not pool.subnet for pool in wanted):
@@ -115,7 +115,7 @@ def _pool(view: View, wanted: Pool, taken: TakenRanges) -> Pool:
     if not wanted.subnet:
         return _complete(msgspec.structs.replace(wanted, subnet=_free_v4(view, taken)))
     if taken.overlapping(subnet_range(wanted.subnet)):
-        raise _Unavailable(TAKEN, f"the subnet {wanted.subnet} overlaps with {_overlapped(view, wanted.subnet)}")
+        raise _Unavailable(TAKEN, f"subnet {wanted.subnet} overlaps with {_overlapped(view, wanted.subnet)}")
     return _complete(wanted)
 
 
@@ -125,7 +125,7 @@ def _complete(pool: Pool) -> Pool:
 
 
 def _overlapped(view: View, subnet: str) -> str:
-    """Whose subnet it is that another one overlaps with, in words."""
+    """Describe the network or node address that a subnet overlaps, for an error message."""
     wanted = subnet_range(subnet)
     for status in view.network_statuses.values():
         if any(space_of(pool).subnet.overlaps(wanted) for pool in status.pools):
@@ -140,44 +140,46 @@ def _free_v4(view: View, taken: TakenRanges) -> str:
         if pool.version == 4 and (subnet := taken.first_free(pool, cluster.subnet_bits)) is not None:
             return subnet
     pools = ", ".join(cluster.address_pools)
-    raise _Unavailable(EXHAUSTED, f"no subnet of /{cluster.subnet_bits} is left in {pools}")
+    raise _Unavailable(EXHAUSTED, f"no free /{cluster.subnet_bits} subnet in {pools}")
 
 
 def _free_v6(view: View, taken: TakenRanges) -> str:
-    """A unique local subnet (RFC 4193): the 40 bits that make it unique are the cluster's."""
+    """Return a free IPv6 unique local subnet (RFC 4193), whose 40-bit global ID is derived from the cluster ID."""
     name = view.cluster.id if view.cluster is not None else ""
     unique = int.from_bytes(hashlib.sha256(name.encode()).digest()[:5], "big")
     first = (0xFD << 120) | (unique << 80)
     subnet = taken.first_free(Range(6, first, first + (1 << 80) - 1), V6_PREFIX)
     if subnet is None:
-        raise _Unavailable(EXHAUSTED, "no IPv6 subnet is left")
+        raise _Unavailable(EXHAUSTED, "no free IPv6 subnet")
     return subnet
 
 
 def _vni(spec: NetworkSpec, used: set[int]) -> int:
-    """The id that the network asks for, else the next after the highest."""
+    """Return the VXLAN ID that the network requests, or else the next ID after the highest one in use."""
     asked = dict(spec.driver_options).get(_VXLAN_OPTION, "").partition(",")[0].strip()
     if asked:
         if not asked.isdecimal() or int(asked) in used:
-            raise _Unavailable(TAKEN, f"the VXLAN id {asked} is in use by another network")
+            raise _Unavailable(TAKEN, f"VXLAN ID {asked} is in use by another network")
         return int(asked)
     following = max(used, default=VXLAN_FIRST - 1) + 1
     if following <= VXLAN_LAST:
         return following
     free = next((number for number in range(VXLAN_FIRST, VXLAN_LAST + 1) if number not in used), None)
     if free is None:
-        raise _Unavailable(EXHAUSTED, "no VXLAN id is left")
+        raise _Unavailable(EXHAUSTED, "no free VXLAN ID")
     return free
 
 
 def _is_used(view: View, status: NetworkStatus) -> bool:
-    """Whether a task or a service has an address there; entry nodes are only there for these."""
+    """Return True if a task or service has an address on the network. Proxy endpoints only serve those, so they do not
+    count.
+    """
     of_entries = sum(len(tuple(texts(attachment))) for attachment in doorways_held(status))
     return view.ledger.addresses.population(status.id) > of_entries
 
 
 def release(draft: Draft) -> bool:
-    """Forget the removed networks in which nothing has an address any more; whether there was one."""
+    """Free the subnets of removed networks that have no addresses in use. Return True if any was freed."""
     empty = [status for status in draft.leaving_networks() if not _is_used(draft, status)]
     for status in empty:
         draft.delete(NetworkStatus, status.id)

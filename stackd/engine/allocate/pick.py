@@ -1,6 +1,7 @@
-"""Picking one address of a network that nobody has (semantics 15.2).
+"""IP address management: allocation of free addresses within a network (semantics 15.2).
 
-Addresses are given out in turn, not lowest first: one that has just become free is still known to others as somebody else.
+Addresses are allocated round-robin rather than lowest first, because peers may still associate a recently freed address with
+its previous owner.
 """
 
 from __future__ import annotations
@@ -19,7 +20,7 @@ from stackd.engine.state.status import NetworkStatus
 from stackd.engine.state.values import Attachment
 
 CROWDED_PERCENT = 80
-"""From this share of addresses in use on, people are told; below three quarters of it they will be told again."""
+"""Address usage, in percent, that triggers a warning. The warning is re-armed when usage falls below three quarters of this."""
 
 _VERSIONS: tuple[Version, ...] = (4, 6)
 
@@ -28,7 +29,7 @@ ADDRESS_TAKEN = "allocate.address.taken"
 
 
 class Unaddressable(Exception):
-    """There is no address to give. `code` and `sentence` say why."""
+    """Raised when an address or port cannot be allocated. `code` and `message` give the reason."""
 
     def __init__(self, code: str, sentence: str) -> None:
         super().__init__(sentence)
@@ -38,8 +39,11 @@ class Unaddressable(Exception):
 
 @dataclass(slots=True)
 class _Cursors:
-    """Where giving out has come to in one network. `warned`: people know that it is crowded. `full_at`: the addresses in use
-    when none of an IP version was left; it is searched again only once there are fewer."""
+    """Allocation position in the pools of one network.
+
+    `warned` is True if the low-address warning was emitted. `full_at` holds the usage at which an IP version ran out; its pools
+    are searched again only when the usage is lower.
+    """
 
     status: NetworkStatus
     spaces: tuple[Space, ...]
@@ -50,7 +54,7 @@ class _Cursors:
 
 @dataclass(slots=True)
 class Picker:
-    """Gives out addresses for one decision; `finish` stores where it has come to in each network."""
+    """Allocates IP addresses during one decision. `finish` stores the allocation position of each network."""
 
     draft: Draft
     _networks: dict[NetworkId, _Cursors] = field(default_factory=dict)
@@ -58,9 +62,11 @@ class Picker:
     def attach(
         self, networks: Iterable[NetworkStatus], requested: Mapping[str, tuple[str, ...]] = MappingProxyType({})
     ) -> Attachments:
-        """A free address in each of `networks`, or one of each IP version that it has. They are taken once the record of who
-        gets them is written. `requested` are addresses that have to be had, by the name of the network. Raises
-        Unaddressable."""
+        """Return an attachment for each of `networks`, with one free address per IP version. Raises AllocationError.
+
+        The addresses count as used only once their owner's record is written. `requested` maps network names to static
+        addresses.
+        """
         before = [(cursors, cursors.offsets.copy()) for cursors in map(self._cursors, networks)]
         try:
             return tuple(self._attachment(cursors, requested.get(cursors.status.name, ())) for cursors, _ in before)
@@ -81,25 +87,25 @@ class Picker:
         if found is None:
             spaces = tuple(space_of(pool) for pool in status.pools)
             found = self._networks[status.id] = _Cursors(status, spaces, list(status.cursors), warned=status.crowded)
-            found.warned = found.warned and self._is_crowded(found)  # it may have emptied since
+            found.warned = found.warned and self._is_crowded(found)  # usage may have dropped since the warning
         return found
 
     def _requested(self, cursors: _Cursors, version: Version, requested: tuple[str, ...]) -> str:
-        """The address that is asked for, "" if none is."""
+        """Return the requested static address of this IP version, or "" if there is none."""
         for text in requested:
             asked, number = address_number(text)
             if asked != version:
                 continue
             space = next((one for one in cursors.spaces if one.subnet.version == version and number in one.subnet), None)
             if space is None or number == space.gateway:
-                raise Unaddressable(ADDRESS_TAKEN, f'the address {text} can\'t be had in network "{cursors.status.name}"')
+                raise Unaddressable(ADDRESS_TAKEN, f'address {text} is not assignable in network "{cursors.status.name}"')
             if not self.draft.ledger.addresses.is_free(cursors.status.id, space.text(number)):
-                raise Unaddressable(ADDRESS_TAKEN, f'the address {text} in network "{cursors.status.name}" is in use')
+                raise Unaddressable(ADDRESS_TAKEN, f'address {text} in network "{cursors.status.name}" is in use')
             return space.text(number)
         return ""
 
     def _next(self, cursors: _Cursors, version: Version) -> str:
-        """The next free address after the last one that was given out, pool by pool."""
+        """Return the next free address after the most recently allocated one, trying each pool in order."""
         status, used = cursors.status, self.draft.ledger.addresses.population(cursors.status.id)
         for at, space in enumerate(cursors.spaces):
             if space.subnet.version != version or used >= cursors.full_at.get(version, used + 1):
@@ -113,10 +119,10 @@ class Picker:
                     return text
         cursors.full_at[version] = used
         subnets = ", ".join(pool.subnet for pool in status.pools)
-        raise Unaddressable(NO_ADDRESS, f'no address is left in network "{status.name}" ({subnets})')
+        raise Unaddressable(NO_ADDRESS, f'no free address in network "{status.name}" ({subnets})')
 
     def finish(self) -> None:
-        """Store how far each network has come, and tell once when one begins to run out."""
+        """Store each network's allocation position, and warn once when a network is running out of addresses."""
         for cursors in self._networks.values():
             present = self.draft.network_statuses.get(cursors.status.id)
             if present is None:
@@ -127,7 +133,7 @@ class Picker:
             self.draft.put(msgspec.structs.replace(present, cursors=tuple(cursors.offsets), crowded=crowded))
 
     def _is_crowded(self, cursors: _Cursors) -> bool:
-        """Whether so much is in use that people have to know, or have been told and need not be told again."""
+        """Return True if address usage is above the warning threshold, which is lower once the warning has been emitted."""
         used, threshold = self.draft.ledger.addresses.population(cursors.status.id), CROWDED_PERCENT * _capacity(cursors)
         return 100 * used >= (threshold * 3 // 4 if cursors.warned else threshold)
 
@@ -137,14 +143,17 @@ class Picker:
         self.draft.event(
             "network.crowded",
             cursors.status.name,
-            f"{used} of {capacity} addresses are in use; a network with a larger subnet, or a second one, gives room",
+            f"{used} of {capacity} addresses are in use; use a network with a larger subnet, or add a second network",
             stack=network.stack if network is not None else "",
         )
 
 
 def _capacity(cursors: _Cursors) -> int:
-    """Addresses of all pools together; that of the scarcer IP version counts twice over where there are both, since each
-    holder has one of either."""
+    """Return the total number of addresses in a network's pools.
+
+    For a dual-stack network this is twice the capacity of the smaller IP version, because each attachment uses one address of
+    each.
+    """
     by_version = {
         version: sum(space.capacity for space in cursors.spaces if space.subnet.version == version) for version in _VERSIONS
     }
@@ -153,6 +162,6 @@ def _capacity(cursors: _Cursors) -> int:
 
 
 def lacks(attachments: Attachments, networks: list[NetworkStatus]) -> list[NetworkStatus]:
-    """The networks in which there is no address among `attachments` yet."""
+    """Return the networks on which `attachments` has no address yet."""
     have = {one.network for one in attachments if any(texts(one))}
     return [status for status in networks if status.id not in have]

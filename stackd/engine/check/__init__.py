@@ -1,7 +1,7 @@
-"""Checks a state, and a step from one state to the next, against what must always hold.
+"""Invariant checks for a state and for a transition between two states.
 
-Shared by the tests and the simulator (after each commit). A finding is a sentence; no findings is well.
-What nodes do by themselves (crash, fail, vanish) is no violation: only what the engine decides is judged.
+The tests and the simulator run them after each commit. Each violation is reported as a message. Only the engine's decisions are
+checked: a node that crashes, fails or disappears is not a violation.
 """
 
 from __future__ import annotations
@@ -25,7 +25,7 @@ from stackd.spec.stack import UpdateOrder
 
 
 def check_state(view: View) -> list[str]:
-    """What is wrong with a state, whatever led to it."""
+    """Return the invariant violations in a state."""
     return [
         *_check_references(view),
         *_check_slots(view),
@@ -37,42 +37,42 @@ def check_state(view: View) -> list[str]:
 
 
 def _check_levels(view: View) -> Iterator[str]:
-    """Nothing is on record that some manager can't read."""
+    """Check that no stored record needs a higher feature level than the cluster has."""
     level = view.cluster.feature_level if view.cluster is not None else 1
     if level == FEATURE_LEVEL:
         return
     for kind, table in TABLE_OF.items():
         for row in getattr(view, table).values():
             if need_of(row).level > level:
-                yield f"the {kind.__name__} {row.key} needs level {need_of(row).level}, the cluster has {level}"
+                yield f"{kind.__name__} {row.key} needs feature level {need_of(row).level}, but the cluster is at level {level}"
 
 
 def _check_references(view: View) -> Iterator[str]:
     for service in view.services.values():
         if service.spec not in view.specs:
-            yield f"{service.name} names the spec {service.spec}, which is missing"
+            yield f"{service.name} references the missing spec {service.spec}"
         elif service.previous is not None and service.previous.spec not in view.specs:
-            yield f"{service.name} could be rolled back to the spec {service.previous.spec}, which is missing"
+            yield f"the previous spec {service.previous.spec} of {service.name} is missing"
         elif service.submitted.spec not in view.specs:
-            yield f"{service.name} waits to become the spec {service.submitted.spec}, which is missing"
+            yield f"the pending spec {service.submitted.spec} of {service.name} is missing"
     for task in view.tasks.values():
         if task.service_id not in view.services:
             yield f"task {task.id} belongs to the service {task.service_id}, which is missing"
         if task.spec not in view.specs:
-            yield f"task {task.id} names the spec {task.spec}, which is missing"
+            yield f"task {task.id} references the missing spec {task.spec}"
         if TaskState.ASSIGNED <= view.status_of(task.id).state <= TaskState.RUNNING and not task.node_id:
             yield f"task {task.id} is assigned to no node"
     for revision in view.revisions.values():
         manifests = [view.manifests.get(digest) for digest in revision.manifests]
         if any(row is None or any(one.spec not in view.specs for one in row.stack.services) for row in manifests):
-            yield f"the revision {revision.id} can't be gone back to: something that it names is missing"
+            yield f"revision {revision.id} references a missing manifest or spec"
     for status in view.statuses.values():
         if status.id not in view.tasks:
-            yield f"there is a status of task {status.id}, which is missing"
+            yield f"a status exists for the missing task {status.id}"
 
 
 def _check_slots(view: View) -> Iterator[str]:
-    """A slot has one task that should run; beside it the one that it is updated to, and the one that it is moved to."""
+    """Check that each slot has at most one active task, plus one for an update and one for a move."""
     for service in view.services.values():
         for key, slot in slots_of(view, service).items():
             free = [task for task in slot.live if not slot.is_held(task) and task.desired is not TaskState.READY]
@@ -84,8 +84,10 @@ def _check_slots(view: View) -> Iterator[str]:
 
 
 def _check_listeners(view: View) -> Iterator[str]:
-    """No port of a node is held twice by tasks that run or start, as far as the node is known to be there; the tasks of one
-    service that share it hold it once, also on a node that can't do that any more: it could when they were placed."""
+    """Check that no two starting or running tasks use the same port on a node.
+
+    Tasks of one service that share a port count once, even if the node has lost that ability since they were scheduled.
+    """
     for node in view.nodes.values():
         held: dict[Listener, set[str]] = {}
         for task in view.tasks_of_node(node.id):
@@ -101,7 +103,7 @@ def _check_listeners(view: View) -> Iterator[str]:
 
 
 def _check_ledger(view: View) -> Iterator[str]:
-    """The derived accounts say what a count of all tasks says."""
+    """Check that the ledger's per-node usage matches a recount of all tasks."""
     counted: dict[NodeId, Usage] = {}
     for task in view.tasks.values():
         charge = charge_of(task, view.statuses.get(task.id), view.specs)
@@ -109,11 +111,11 @@ def _check_ledger(view: View) -> Iterator[str]:
             counted[charge.node_id] = counted.get(charge.node_id, UNUSED).plus(charge)
     for node in view.nodes.values():
         if view.ledger.usage(node.id) != counted.get(node.id, UNUSED):
-            yield f"the account of node {node.id} does not say what its tasks take up"
+            yield f"the recorded resource usage of node {node.id} does not match its tasks"
 
 
 def check_transition(old: View, new: View) -> list[str]:
-    """What is wrong with the step from one state to the next."""
+    """Return the invariant violations in the transition from one state to the next."""
     return [
         *_check_monotonic(old, new),
         *_check_assignments(old, new),
@@ -125,7 +127,7 @@ def check_transition(old: View, new: View) -> list[str]:
 
 def _check_monotonic(old: View, new: View) -> Iterator[str]:
     if new.now < old.now:
-        yield "cluster time went back"
+        yield "cluster time went backwards"
     for before in old.tasks.values():
         after = new.tasks.get(before.id)
         if after is None:
@@ -135,7 +137,7 @@ def _check_monotonic(old: View, new: View) -> Iterator[str]:
         if before.node_id and after.node_id != before.node_id:
             yield f"task {before.id} moved from node {before.node_id} to {after.node_id}"
         if after.spec != before.spec or after.slot != before.slot:
-            yield f"task {before.id} changed what it is"
+            yield f"the spec or slot of task {before.id} changed"
     for status in old.statuses.values():
         later = new.statuses.get(status.id)
         if later is not None and later.state < status.state:
@@ -151,14 +153,16 @@ def _check_assignments(old: View, new: View) -> Iterator[str]:
         node = new.nodes.get(task.node_id)
         status = new.node_statuses.get(task.node_id)
         if node is None or status is None or status.state is not NodeState.READY:
-            yield f"task {task.id} was given to node {task.node_id}, which is not ready"
+            yield f"task {task.id} was assigned to node {task.node_id}, which is not ready"
         elif node.availability is not Availability.ACTIVE:
-            yield f"task {task.id} was given to node {task.node_id}, which is set to {node.availability}"
+            yield f"task {task.id} was assigned to node {task.node_id}, which is set to {node.availability}"
 
 
 def _check_floor(old: View, new: View) -> Iterator[str]:
-    """Tasks taken down by an update are at most `parallelism` slots at once. Taking down for another reason (scaling,
-    eviction, removal, a service frozen) is not the updater's doing."""
+    """Check that an update takes down at most `parallelism` slots at once.
+
+    Tasks stopped for other reasons (scaling, eviction, removal, a frozen service) do not count.
+    """
     for service in new.services.values():
         taken = _slots_taken_down(old, new, service)
         if not taken:
@@ -167,12 +171,11 @@ def _check_floor(old: View, new: View) -> Iterator[str]:
         width = config.parallelism or len(slots_of(new, service))
         moving = _slots_in_transition(new, service)
         if moving > width:
-            yield f"{moving} slots of {service.name} are in transition, its update allows {width}"
+            yield f"{moving} slots of {service.name} are being updated at once, but the parallelism is {width}"
 
 
 def _slots_taken_down(old: View, new: View, service: Service) -> int:
-    """Slots in which this step told a running task to stop for a successor that doesn't run yet. An old task that is told
-    to stop because its successor runs takes nothing down."""
+    """Count the slots in which this step stopped a running task before its replacement was running."""
     rollout = new.rollouts.get(service.id)
     if service.removing or rollout is None or rollout.state not in ACTIVE:
         return 0
@@ -184,7 +187,7 @@ def _slots_taken_down(old: View, new: View, service: Service) -> int:
 
 
 def _was_replaced(old: View, new: View, task: Task) -> bool:
-    """Whether this step took down a running task that could have stayed."""
+    """Return True if this step stopped a running task that was not being evicted."""
     before = old.tasks.get(task.id)
     if before is None or not is_live(before) or task.desired is not TaskState.SHUTDOWN:
         return False
@@ -192,8 +195,10 @@ def _was_replaced(old: View, new: View, task: Task) -> bool:
 
 
 def _slots_in_transition(view: View, service: Service) -> int:
-    """Slots whose new task has been let go by the updater and doesn't run yet. What was begun by an update that was overtaken
-    is on its way only once it has been started; a slot whose node takes no more tasks is no longer the updater's."""
+    """Count the slots whose new task was released by the updater but is not running yet.
+
+    A task of a superseded update counts only once it is starting. Slots whose node accepts no more tasks are ignored.
+    """
     moving: set[tuple[int, NodeId]] = set()
     wanted = Wanted(view, service)
     for key, slot in slots_of(view, service).items():

@@ -1,4 +1,4 @@
-"""The part of the checker that is about what is given out once: addresses, subnets, ports, resources, places on a node."""
+"""Invariant checks for exclusive allocations: IP addresses, subnets, ports, resource reservations and replicas per node."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ from stackd.spec.stack import PublishMode, Resources
 
 
 def check_allocation(view: View) -> Iterator[str]:
-    """What is wrong with what a state says was given out."""
+    """Yield the violations among the addresses, subnets, ports and generic resources allocated in a state."""
     yield from _check_addresses(view)
     yield from _check_subnets(view)
     yield from _check_ports(view)
@@ -25,7 +25,7 @@ def check_allocation(view: View) -> Iterator[str]:
 
 
 def _check_addresses(view: View) -> Iterator[str]:
-    """Every address is held once and lies in its network, and the index knows the same ones."""
+    """Check that each IP address has one owner, lies in its network, and matches the address index."""
     held: Counter[tuple[str, str]] = Counter()
     for attachments in _held(view):
         for one in attachments:
@@ -33,20 +33,20 @@ def _check_addresses(view: View) -> Iterator[str]:
     for (network_id, text), count in held.items():
         status = view.network_statuses.get(network_id)
         if view.ledger.addresses.uses(NetworkId(network_id), text) != count:
-            yield f"the index does not say that the address {text} of network {network_id} is in use"
+            yield f"the address index has a wrong use count for {text} in network {network_id}"
         if count > 1:
-            yield f"the address {text} of network {network_id} is held {count} times"
+            yield f"address {text} of network {network_id} is allocated {count} times"
         if status is None:
-            yield f"the address {text} is held in the network {network_id}, which is missing"
+            yield f"address {text} is allocated in the missing network {network_id}"
             continue
         version, number = address_number(text)
         spaces = [space for space in map(space_of, status.pools) if space.subnet.version == version]
         if not any(number in space.subnet and number != space.gateway for space in spaces):
-            yield f'the address {text} does not lie in network "{status.name}"'
+            yield f'address {text} is outside network "{status.name}"'
     counts = Counter(network_id for network_id, _ in held.elements())
     for status in view.network_statuses.values():
         if view.ledger.addresses.population(status.id) != counts[status.id]:
-            yield f'the index does not say how many addresses of network "{status.name}" are in use'
+            yield f'the address index has a wrong total for network "{status.name}"'
 
 
 def _held(view: View) -> Iterator[Attachments]:
@@ -57,7 +57,7 @@ def _held(view: View) -> Iterator[Attachments]:
 
 
 def _check_subnets(view: View) -> Iterator[str]:
-    """No two networks share a subnet or a VXLAN id."""
+    """Check that no two networks share a subnet or a VXLAN ID."""
     subnets: list[tuple[Range, str]] = []
     for status in view.network_statuses.values():
         for pool in status.pools:
@@ -71,34 +71,34 @@ def _check_subnets(view: View) -> Iterator[str]:
 
 
 def _check_ports(view: View) -> Iterator[str]:
-    """No two services have one port of the whole cluster."""
+    """Check that no two services publish the same ingress-mode port."""
     ports: Counter[tuple[str, int]] = Counter()
     for endpoint in view.endpoints.values():
         service = view.services.get(endpoint.service_id)
         if service is None:
-            yield f"there is an endpoint of service {endpoint.service_id}, which is missing"
+            yield f"an endpoint exists for the missing service {endpoint.service_id}"
         elif not service.removing and not service.frozen:
             ports.update(
                 (port.protocol, port.published)
                 for port in endpoint.ports
                 if port.mode is PublishMode.INGRESS and port.published
             )
-    yield from (f"{count} services have port {port}/{protocol}" for (protocol, port), count in ports.items() if count > 1)
+    yield from (f"{count} services publish port {port}/{protocol}" for (protocol, port), count in ports.items() if count > 1)
 
 
 def _check_names(view: View) -> Iterator[str]:
-    """No value of a generic resource is used by two tasks of a node that run or start."""
+    """Check that no named generic resource is used by two starting or running tasks on a node."""
     used: Counter[tuple[NodeId, str, str]] = Counter()
     for task in view.tasks.values():
         if task.generic and TaskState.STARTING <= view.status_of(task.id).state <= TaskState.RUNNING:
             used.update((task.node_id, one.kind, name) for one in task.generic for name in one.names)
     for (node_id, kind, name), count in used.items():
         if count > 1:
-            yield f"node {node_id} has {count} tasks with the {kind} {name}"
+            yield f"{count} tasks on node {node_id} use the same {kind} {name}"
 
 
 def check_placements(old: View, new: View) -> Iterator[str]:
-    """What is wrong with the tasks that a step has placed: no node was given more than it has, by our own hand."""
+    """Check that the tasks scheduled in this step exceed neither a node's resources nor the replicas-per-node limit."""
     placed: dict[NodeId, list[Task]] = {}
     for task in new.tasks.values():
         if old.status_of(task.id).state < TaskState.ASSIGNED <= new.status_of(task.id).state <= TaskState.RUNNING:
@@ -109,8 +109,11 @@ def check_placements(old: View, new: View) -> Iterator[str]:
 
 
 def _check_room(new: View, node_id: NodeId, placed: list[Task]) -> Iterator[str]:
-    """A node may have too much on it already: it has shrunk, or a successor that never started is stopping beside the task it
-    was to follow. Then nothing came on top of that."""
+    """Check that newly scheduled tasks do not overcommit a node's CPU or memory.
+
+    A node may already be overcommitted, because it shrank or an unstarted replacement is stopping beside its predecessor. Then
+    its usage must not grow.
+    """
     status = new.node_statuses.get(node_id)
     specs = [row.spec for task in placed if (row := new.specs.get(task.spec)) is not None]
     if status is None or all(spec.reservations == NOTHING for spec in specs):
@@ -120,11 +123,11 @@ def _check_room(new: View, node_id: NodeId, placed: list[Task]) -> Iterator[str]
         asked = any(getattr(spec.reservations, field) for spec in specs)
         most = max(getattr(described, field), getattr(before, field))
         if asked and getattr(after, field) > most:
-            yield f"node {node_id} was given more tasks than it has {field} for"
+            yield f"the tasks assigned to node {node_id} reserve more {field} than it has"
 
 
 def _in_use(view: View, node_id: NodeId, but: Sequence[Task] = ()) -> Resources:
-    """What the tasks of a node reserve, all `but` these; a successor and its predecessor there reserve it once."""
+    """Return the resources reserved by a node's tasks, except those in `but`. A task and its replacement there count once."""
     total = view.ledger.usage(node_id).reserved
     left_out = {task.id for task in but}
     for task in view.tasks_of_node(node_id):
@@ -136,7 +139,7 @@ def _in_use(view: View, node_id: NodeId, but: Sequence[Task] = ()) -> Resources:
 
 
 def _check_crowding(new: View, node_id: NodeId, placed: list[Task]) -> Iterator[str]:
-    """No node has more tasks of a service than its spec allows; of several specs that are placed the most generous counts."""
+    """Check the limit on replicas per node. If tasks of several specs were scheduled, the highest limit applies."""
     for service_id in {task.service_id for task in placed}:
         service = new.services.get(service_id)
         specs = [row.spec for task in placed if task.service_id == service_id and (row := new.specs.get(task.spec)) is not None]
@@ -146,4 +149,4 @@ def _check_crowding(new: View, node_id: NodeId, placed: list[Task]) -> Iterator[
         succeeding = sum(task.node_id == node_id and takes_over(new, service, task) for task in new.tasks_in_flux(service_id))
         count = new.ledger.members(service_id, node_id) - succeeding
         if count > max(limits):
-            yield f"node {node_id} has {count} tasks of {service.name}, which allows {max(limits)}"
+            yield f"node {node_id} has {count} tasks of {service.name}, but the limit is {max(limits)}"

@@ -1,6 +1,6 @@
-"""Checks of what services ask for beyond numbers: jobs, moves off drained nodes, fences, the order of coming up.
+"""Invariant checks for jobs, start-first drains, fencing and dependency order.
 
-As in `check`, a finding is a sentence, and only what the engine decides is judged.
+As in the rest of `check`, each violation is a message, and only the engine's decisions are checked.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ from stackd.spec.stack import ServiceMode, UpdateOrder
 
 
 def check_services(old: View, new: View) -> Iterator[str]:
-    """What is wrong with the step from one state to the next."""
+    """Yield the per-service invariant violations in the transition from one state to the next."""
     for service in new.services.values():
         if service.removing or service.frozen or service.spec not in new.specs:
             continue
@@ -35,7 +35,7 @@ def check_services(old: View, new: View) -> Iterator[str]:
 
 
 def _check_job(old: View, new: View, service: Service) -> Iterator[str]:
-    """A job neither begins more runs than it is to complete, nor more than may run at once."""
+    """Check that a job exceeds neither its total number of completions nor its concurrency limit."""
     if service.settings.mode is not ServiceMode.REPLICATED_JOB:
         return
     runs, before = runs_of(new, service), runs_of(old, service)
@@ -43,14 +43,14 @@ def _check_job(old: View, new: View, service: Service) -> Iterator[str]:
         return
     begun = len(runs.active) + len(runs.completed)
     if begun > service.settings.replicas:
-        yield f"{service.name} has begun {begun} runs, {service.settings.replicas} are to complete"
+        yield f"job {service.name} has started {begun} runs, but needs only {service.settings.replicas} completions"
     width = service.settings.max_concurrent or service.settings.replicas
     if len(runs.active) > width:
-        yield f"{len(runs.active)} runs of {service.name} are under way at once, {width} may be"
+        yield f"job {service.name} has {len(runs.active)} concurrent runs, but the limit is {width}"
 
 
 def _check_moves(old: View, new: View, service: Service) -> Iterator[str]:
-    """A task that is taken over from runs until the other one does, or has had its time."""
+    """Check that a task moved off a drained node keeps running until its replacement runs or times out."""
     if not service.settings.drain_start_first:
         return
     for slot in slots_of(new, service).values():
@@ -60,7 +60,7 @@ def _check_moves(old: View, new: View, service: Service) -> Iterator[str]:
                 continue
             in_time = not mover.overlap_until or new.now < mover.overlap_until
             if in_time and _drains(new, left) and new.status_of(left.id).state is TaskState.RUNNING:
-                yield f"task {left.id} was told to stop before {mover.id} had taken over from it"
+                yield f"task {left.id} was stopped before its replacement {mover.id} was running"
 
 
 def _was_told_to_stop(old: View, task: Task) -> bool:
@@ -74,7 +74,7 @@ def _drains(view: View, task: Task) -> bool:
 
 
 def _check_fences(old: View, new: View, service: Service) -> Iterator[str]:
-    """Nothing is let go in a slot while a fenced task may still run there."""
+    """Check that no task is started in a slot where a fenced task may still be running."""
     if config_of(service, new.rollouts.get(service.id)).order is UpdateOrder.START_FIRST:
         return
     for key, slot in slots_of(new, service).items():
@@ -82,7 +82,7 @@ def _check_fences(old: View, new: View, service: Service) -> Iterator[str]:
             if not _was_let_go(old, task):
                 continue
             for other in _that_may_run(new, slot, task):
-                yield f"task {task.id} was let go in slot {key} of {service.name}, where {other.id} may still run"
+                yield f"task {task.id} was started in slot {key} of {service.name}, where {other.id} may still run"
 
 
 def _was_let_go(old: View, task: Task) -> bool:
@@ -92,29 +92,31 @@ def _was_let_go(old: View, task: Task) -> bool:
 
 
 def _that_may_run(view: View, slot: Slot, task: Task) -> list[Task]:
-    """Other tasks of the slot, fenced ones, that nobody can be sure have stopped."""
+    """Return the other fenced tasks of the slot that are not known to have stopped."""
     started = [one for one in slot.tasks if one.id != task.id and view.status_of(one.id).running_at]
     return [one for one in started if one.spec in view.specs and spec_of(view, one.spec).fence and not is_down(view, one)]
 
 
 def _check_order(old: View, new: View, service: Service) -> Iterator[str]:
-    """A service has its first tasks only when it may have them. What it waited for may be told to stop in the same step,
-    because its node is drained for example: whoever looked at it before that saw it run."""
+    """Check that a service gets its first tasks only when its dependencies are satisfied.
+
+    A dependency that is stopped in the same step, for example by a drain, is accepted, because it was running when checked.
+    """
     before = old.services.get(service.id)
     begins = has_begun(new, service) and not (before is not None and has_begun(old, before))
     needed = [task for other in needed_by(new, service) for task in new.tasks_of_service(other.id)] if begins else []
     if begins and not any(_was_told_to_stop(old, task) for task in needed):
         for why in obstacles(new, service):
-            yield f"{service.name} has its first tasks although it {why}"
+            yield f"{service.name} got its first tasks although it {why}"
 
 
 def _check_turn(old: View, new: View, service: Service) -> Iterator[str]:
-    """A version that waited takes the place of the one before only when nothing is in its way."""
+    """Check that a pending service version is applied only when no dependency blocks it."""
     before = old.services.get(service.id)
     version = before.next if before is not None else None
     if version is None or service.next is not None:
         return
     if (service.spec, service.spec_version) != (version.spec, version.spec_version):
-        return  # it was taken back, or another one has come
+        return  # the pending version was cancelled or superseded
     for hurdle in in_the_way(new, msgspec.structs.replace(service, next=version)):
-        yield f"{service.name} has changed although it {hurdle.why}"
+        yield f"{service.name} was updated although it {hurdle.why}"

@@ -1,1 +1,1 @@
-"""Which node takes which task. Pure functions over records handed in: no store, no clock."""
+"""The scheduler: assigns tasks to nodes. Its functions work on the records passed in, with no I/O and no clock."""

@@ -1,9 +1,10 @@
-"""The accounts of the nodes as placing a group of tasks needs them: what the ledger says, charged with each placement.
+"""The scheduler's per-node resource accounting: the usage from the ledger plus the placements made so far.
 
-A successor that waits for its predecessor on the same node is charged only with what it needs beyond that one, and counts as
-no further task there: they never run at once.
+A replacement task that waits for its predecessor on the same node is charged only for what it needs in addition, and does not
+count as an extra task, because the two never run at once.
 
-An account is made when its node comes up, so that a decision costs what it places and not what the cluster has.
+A NodeInfo is built only when its node is considered, so the cost of a decision depends on the tasks placed, not on cluster
+size.
 """
 
 from __future__ import annotations
@@ -24,11 +25,11 @@ from stackd.engine.state.view import View
 from stackd.spec.stack import Resources, UpdateOrder
 
 FAILURE_WINDOW = Duration(5 * MINUTE)
-"""How long a failure counts against a node (semantics 12.6)."""
+"""Time for which a task failure lowers a node's rank (semantics 12.6)."""
 
 
 class Accounts:
-    """One account per node that comes up, for one group after the other (`count_for`)."""
+    """Lazily built NodeInfo objects for scheduling one task group at a time. Call `start_group` before each group."""
 
     def __init__(self, view: View) -> None:
         self._view = view
@@ -39,7 +40,7 @@ class Accounts:
         self._failures: Counter[NodeId] = Counter()
 
     def count_for(self, service: Service, digest: SpecDigest) -> None:
-        """Begin with another group: active tasks of its service and recent failures of its spec are what counts now."""
+        """Reset the counts for a new task group: the active tasks of its service and the recent failures of its spec."""
         view, failures = self._view, self._view.ledger.failures
         since = Instant(view.now - FAILURE_WINDOW)
         self._seen = {}
@@ -49,26 +50,30 @@ class Accounts:
         self._members = Counter(dict(view.ledger.members_of(service.id)))
         self._members.subtract(task.node_id for task in view.tasks_in_flux(service.id) if takes_over(view, service, task))
 
-    # The nodes as `place` asks for them.
+    # The NodeProvider interface, used by `place`.
 
     def get(self, node_id: NodeId) -> NodeInfo | None:
-        """The account of a node."""
+        """Return the NodeInfo of a node, or None if the node is unknown."""
         info = self._seen.get(node_id) or self._open_account(node_id)
         if info is not None:
             self._seen[node_id] = info
         return info
 
     def all(self) -> list[NodeInfo]:
-        """The accounts of all nodes, in the order of their ids."""
+        """Return the NodeInfo of every node, sorted by node ID."""
         node_ids = sorted(node.id for node in self._view.nodes.values())
         return [info for node_id in node_ids if (info := self.get(node_id)) is not None]
 
     def ranked(self) -> Iterator[Candidate]:
-        """The open nodes, best first, and among them perhaps some that are not. Failures are told by the account only."""
+        """Yield the schedulable nodes, best first, possibly with some unschedulable ones. Only a NodeInfo reflects recent
+        failures.
+        """
         return heapq.merge(sorted(map(candidate, self._seen.values())), self._unseen(frozenset(self._seen)))
 
     def _unseen(self, seen: frozenset[NodeId]) -> Iterator[Candidate]:
-        """The other nodes by what ledger and counts say: first those that have no task of the service."""
+        """Yield the nodes that have no NodeInfo yet, ranked by the ledger, starting with those that have no task of the
+        service.
+        """
         ledger = self._view.ledger
         members = {NodeId(node_id): count for node_id, count in self._members.items() if count > 0 and node_id not in seen}
         for load, key in ledger.by_load:
@@ -103,8 +108,9 @@ class Accounts:
         )
 
     def _shared_ports(self, node_id: NodeId, used: Usage) -> set[Listener]:
-        """Of the ports that the group would share: those that nobody has on the node but tasks which share them too, on the
-        same addresses."""
+        """Return the group's sharable ports that are used on the node only by tasks of the same service, on the same
+        addresses.
+        """
         wanted = self._sharable.keys() & used.ports.keys()
         if not wanted:
             return set()
@@ -118,7 +124,9 @@ class Accounts:
 
 
 def discount_of(view: View, service: Service, task: Task) -> Discount | None:
-    """What the task this one waits for holds: free for it, since it starts only when that one has stopped."""
+    """Return the resources and ports of the task's predecessor, which the task can reuse because it starts after that one
+    stops.
+    """
     predecessor = _predecessor(view, service, task)
     held = view.ledger.charge(predecessor.id) if predecessor is not None else None
     if held is None:
@@ -136,7 +144,7 @@ def _predecessor(view: View, service: Service, task: Task) -> Task | None:
 
 
 def shared_with_predecessor(view: View, task: Task) -> Resources | None:
-    """What a successor and its predecessor both hold on one node, though they never will at once."""
+    """Return the resources that a task and its predecessor both reserve on the same node, but never use at once."""
     service = view.services.get(task.service_id)
     predecessor = _predecessor(view, service, task) if service is not None else None
     own = view.ledger.charge(task.id)
@@ -149,7 +157,7 @@ def shared_with_predecessor(view: View, task: Task) -> Resources | None:
 
 
 def takes_over(view: View, service: Service, task: Task) -> bool:
-    """Whether the task is prepared on the node of one that it will take the place of: they never run at once."""
+    """Return True if the task is prepared on the same node as the task it replaces, so that they never run at once."""
     predecessor = _predecessor(view, service, task)
     if predecessor is None or predecessor.node_id != task.node_id:
         return False

@@ -1,7 +1,7 @@
-"""Gives waiting tasks a node: fills in the accounts of the nodes, lets `schedule` place group by group, writes the result.
+"""The scheduling stage: groups the pending tasks, places each group on nodes, and writes the assignments.
 
-A task that can't be placed stays PENDING with a reason code and a sentence; it is looked at again when a node changes or
-room appears, never by a timer.
+A task that cannot be placed stays PENDING with a reason code and a message. It is retried when a node changes or capacity is
+freed, never on a timer.
 """
 
 from __future__ import annotations
@@ -30,14 +30,14 @@ from stackd.engine.state.view import View
 from stackd.spec.stack import TaskSpec
 
 PART = 200
-"""Tasks of a group that are placed before the room in the entry is looked at again."""
+"""Number of tasks that are placed between checks of the log entry's size."""
 
 Guard = Callable[[ServiceId, Callable[[], None]], None]
-"""Runs a piece of work for one service so that its failure touches no other."""
+"""Type of a function that runs work for one service and isolates its failure from the other services."""
 
 
 def assign(draft: Draft, dirty: Dirty, guard: Guard) -> None:
-    """Place the waiting tasks of the dirty services."""
+    """Assign the pending tasks of the dirty services to nodes."""
     groups = _groups(draft, dirty)
     if not groups:
         return
@@ -53,11 +53,11 @@ def assign(draft: Draft, dirty: Dirty, guard: Guard) -> None:
         guard(service_id, partial(_assign_group, draft, service_id, digest, tasks, accounts))
     for service_id, number in unplaced.items():
         if number >= UNPLACED_MAX > draft.number_unplaced(service_id):
-            draft.unfilled[service_id] = None  # no more were made as long as so many waited
+            draft.unfilled[service_id] = None  # task creation was paused while this many tasks were pending
 
 
 def _groups(draft: Draft, dirty: Dirty) -> dict[tuple[ServiceId, SpecDigest], list[Task]]:
-    """Waiting tasks by service and spec, the oldest service first."""
+    """Group the pending tasks by service and spec, starting with the service that has the oldest task."""
     waiting = [
         task
         for task in draft.waiting_tasks()
@@ -108,7 +108,7 @@ def _assign_group(draft: Draft, service_id: ServiceId, digest: SpecDigest, tasks
 
 
 def _parts(draft: Draft, service_id: ServiceId, tasks: list[Task]) -> Iterator[list[Task]]:
-    """Tasks made in this decision, which are in the entry anyway, then as many of the others as the entry has room for."""
+    """Yield batches of tasks to place: first those already in this log entry, then as many others as fit into it."""
     fresh = [task for task in tasks if task.id in draft.changed(Task)]
     if fresh:
         yield fresh
@@ -117,23 +117,26 @@ def _parts(draft: Draft, service_id: ServiceId, tasks: list[Task]) -> Iterator[l
 
 
 ENCRYPTED = "encrypted"
-"""In place of a driver: the node can encrypt what its networks send to others."""
+"""Pseudo network driver that a node advertises if it supports encrypted networks."""
 
 
 def network_drivers(view: View, spec: TaskSpec) -> list[str]:
-    """The drivers that a node needs for the networks of a spec; those that stackd or every node has are not asked for."""
+    """Return the network drivers that a node needs for a spec, excluding those built into stackd or present on every node."""
     specs = [row.spec for one in spec.networks if (row := view.networks.get(one.network)) is not None]
     drivers = {one.driver for one in specs} - {OVERLAY, *NODE_LOCAL}
     return sorted(drivers | ({ENCRYPTED} if any(one.is_encrypted for one in specs) and anybody_encrypts(view) else set()))
 
 
 def anybody_encrypts(view: View) -> bool:
-    """Where no node can, encrypted networks end at each of them, as they always have; else the others are no place for them."""
+    """Return True if any node supports encrypted networks.
+
+    If so, tasks on such networks are scheduled only on those nodes. Otherwise encrypted networks are local to each node.
+    """
     return any(f"network:{ENCRYPTED}" in status.description.features for status in view.node_statuses.values())
 
 
 def _assign_task(draft: Draft, task: Task, node_id: NodeId, given: Generic) -> Task:
-    task = draft.tasks.get(task.id) or task  # it may have been given its addresses since it was made
+    task = draft.tasks.get(task.id) or task  # the allocator may have added addresses since the task was created
     task = msgspec.structs.replace(task, node_id=node_id, generic=given)
     draft.put(task)
     status = draft.status_of(task.id)
@@ -146,7 +149,7 @@ def _assign_task(draft: Draft, task: Task, node_id: NodeId, given: Generic) -> T
 
 
 def _leave_waiting(draft: Draft, service: Service, refused: list[tuple[Task, Verdict]]) -> None:
-    """Say why on each task; an event tells once per service that something could not be placed."""
+    """Mark tasks as pending with the reason why they cannot be placed, and emit one event for the service."""
     news = False
     for task, verdict in refused:
         status = draft.status_of(task.id)

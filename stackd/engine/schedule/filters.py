@@ -1,6 +1,6 @@
-"""The filters a node passes to take a task, in SwarmKit's order, each explaining itself (semantics 12.3).
+"""Scheduler filters that a node must pass to receive a task, in SwarmKit's order (semantics 12.3).
 
-A filter looks at one node and one demand and knows nothing of other nodes. The first that refuses is the node's verdict.
+Each filter checks one node against one task's requirements. The first filter that fails gives the reason for that node.
 """
 
 from __future__ import annotations
@@ -14,23 +14,25 @@ from stackd.engine.state.resources import covers
 from stackd.engine.state.values import Availability, NodeState
 
 SHARES_PORTS = "ports-shared"
-"""Said by nodes that lead a published port to several tasks."""
+"""Feature flag of nodes that can load-balance a published port across several tasks."""
 
 SHARES_TOLD_PORTS = "ports-told"
-"""Said by nodes without root: they can do it, and map ports, if a task listens where it is told (`.Task.Port`)."""
+"""Feature flag of rootless nodes that can share and map ports if the task listens on its assigned port (`.Task.Port`)."""
 
 ON_ONE_ADDRESS = "ports-on-one-address"
-"""Said by nodes whose owner has set on which address ports are published that name none. So no other node may lead there."""
+"""Feature flag of nodes with a default bind address for published ports. Other nodes must not forward traffic to them."""
 
 FETCHES_FILES = "side-files"
-"""Said by nodes that fetch what a task mounts of its stack's files."""
+"""Feature flag of nodes that can fetch the repository files that a task mounts."""
 
 
 @dataclass(frozen=True, slots=True, eq=False)
 class Filter:
-    """One reason to refuse a node. `sentence` says it of so many nodes, `check` whether a node passes. A demand that has
-    nothing in the field `of` can't be refused, so no node is asked. A filter that is `about_usage` may change its mind when a
-    task on the node comes or goes, the others only when the node itself changes."""
+    """A scheduler filter. `check` returns True if a node passes, and `template` is the message for the rejected nodes.
+
+    The filter is skipped if the requirements field named by `of` is empty. The result of an `about_usage` filter can change
+    when tasks come and go on the node; other results change only with the node itself.
+    """
 
     code: str
     sentence: str
@@ -39,7 +41,7 @@ class Filter:
     about_usage: bool = False
 
     def explain(self, nodes: int) -> str:
-        """The part of a sentence that says why `nodes` nodes were refused."""
+        """Return the filter's message for the given number of rejected nodes."""
         return self.sentence.format("1 node" if nodes == 1 else f"{nodes} nodes")
 
 
@@ -48,7 +50,10 @@ def _is_ready(demand: Demand, info: NodeInfo) -> bool:
 
 
 def _has_plugins(demand: Demand, info: NodeInfo) -> bool:
-    """Drivers of volumes, networks and logs. A node that names none of a kind is taken to have them: it doesn't say."""
+    """Return True if the node has the required volume, network and log drivers.
+
+    A node that lists no drivers of a kind is assumed to have them all.
+    """
     features = info.status.description.features
     return all(
         word in features
@@ -62,7 +67,7 @@ _ARCHITECTURES = {"x86_64": "amd64", "aarch64": "arm64"}
 
 
 def _is_platform(demand: Demand, info: NodeInfo) -> bool:
-    """A node that doesn't say what it is suits no demand for a platform; two names of one architecture are the same."""
+    """Return True if the node has the required OS and architecture. Aliases are accepted; an unknown platform never matches."""
     description = info.status.description
     return all(
         not wanted or _architecture(wanted) == _architecture(present)
@@ -75,7 +80,7 @@ def _architecture(name: str) -> str:
 
 
 def _has_free_ports(demand: Demand, info: NodeInfo) -> bool:
-    """Tasks of one service may share a port in ingress mode where the node says that it can lead it to several."""
+    """Return True if the task's ports are free. Replicas may share an ingress-mode port on nodes that can load-balance it."""
     taken = info.used_ports & demand.ports
     if shares_ports(info.status.description.features, told=demand.listens_where_told):
         taken -= info.shared_ports & demand.shared_ports
@@ -83,7 +88,10 @@ def _has_free_ports(demand: Demand, info: NodeInfo) -> bool:
 
 
 def shares_ports(features: Collection[str], *, told: bool) -> bool:
-    """Whether a node with these features leads a port to several tasks. `told`: they listen where they are told."""
+    """Return True if a node with these features can load-balance a port across several tasks.
+
+    `uses_assigned_port` says whether the tasks listen on the port that the node assigns to them.
+    """
     return SHARES_PORTS in features or (told and SHARES_TOLD_PORTS in features)
 
 
@@ -107,17 +115,17 @@ FILTERS = (
     ),
     Filter(
         "schedule.executor",
-        "nothing to run tasks with on {}",
+        "no executor available on {}",
         lambda demand, info: bool(info.status.description.executors),
     ),
     Filter(
         "schedule.executor_missing",
-        "the executor it asks for is missing on {}",
+        "requested executor missing on {}",
         lambda demand, info: demand.executor in info.status.description.executors,
         of="executor",
     ),
     Filter("schedule.plugin", "missing plugin on {}", _has_plugins, of="plugins"),
-    # A node without a network namespace for each task can only publish a port under its own number.
+    # A node without per-task network namespaces cannot map a published port to a different target port.
     Filter("schedule.ports_map", "published ports have to equal target ports on {}", _maps_ports, of="maps_ports"),
     Filter(
         "schedule.constraints",
@@ -140,19 +148,19 @@ FILTERS = (
         of="max_per_node",
         about_usage=True,
     ),
-    # Volumes that follow a task need a node that can attach them.
+    # Cluster volumes need a node that can attach them.
     Filter("schedule.volumes", "cluster volumes can't be attached on {}", _says("cluster-volumes"), of="cluster_volumes"),
-    # Files that lie beside a stack file in git come from the managers. Nodes of earlier versions don't know that.
+    # Files next to a stack file in git are fetched from the managers, which older nodes cannot do.
     Filter(
         "schedule.files",
-        "files from git can't be mounted by the earlier version of stackd on {}",
+        "stackd is too old to mount files from git on {}",
         _says(FETCHES_FILES),
         of="side_files",
     ),
-    # A volume that a slot has given up is kept; another task that found it would take it for its own.
+    # A released volume copy stays on its node, and a new task there would mistake the stale data for its own.
     Filter(
         "schedule.volume_stale",
-        "old data in a volume of the same name on {} (`stackd volume ls`)",
+        "stale volume of the same name on {} (see `stackd volume ls`)",
         lambda demand, info: info.id not in demand.avoids,
         of="avoids",
     ),
@@ -162,10 +170,10 @@ _NOTHING_ASKED = Demand()
 
 
 def concerned(demand: Demand) -> tuple[Filter, ...]:
-    """The filters that can refuse this demand, in order."""
+    """Return the filters that apply to the given task requirements, in order."""
     return tuple(each for each in FILTERS if not each.of or getattr(demand, each.of) != getattr(_NOTHING_ASKED, each.of))
 
 
 def refusal(filters: Sequence[Filter], demand: Demand, info: NodeInfo) -> Filter | None:
-    """The first filter that refuses the node; None if it may take the task."""
+    """Return the first filter that rejects the node, or None if the node passes all of them."""
     return next((each for each in filters if not each.check(demand, info)), None)

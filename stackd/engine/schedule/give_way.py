@@ -1,8 +1,8 @@
-"""Start-first where both tasks never fit: the slot is updated stop-first instead, and people are told.
+"""Fallback from a start-first to a stop-first update when the old and new task cannot fit at the same time.
 
-With a host port on every node, one task per node, or a full cluster, a start-first task would wait for ever for what only the
-task that it replaces will free. It gives way when nothing else is about to free anything: neither a task that is stopping, nor
-another slot of the same update.
+With a host port on every node, a limit of one task per node, or a full cluster, a start-first task would wait forever for its
+predecessor's resources. The fallback applies, with an event, only if no stopping task and no other slot of the update is about
+to free resources.
 """
 
 from __future__ import annotations
@@ -26,7 +26,7 @@ from stackd.spec.stack import UpdateOrder
 
 
 def give_way(draft: Draft, group: Group, nodes: Nodes, placements: Placements) -> None:
-    """Place what has found no node where it can take the place of the task that it replaces; `placements` tells the rest."""
+    """Retry the unplaced start-first tasks as stop-first, using their predecessors' resources, and update `placements`."""
     if _something_frees_room(draft, group, nodes, placements):
         return
     tasks = [_stop_first(task) for task in group.tasks if _may_give_way(draft, group, task)]
@@ -34,15 +34,15 @@ def give_way(draft: Draft, group: Group, nodes: Nodes, placements: Placements) -
     second = place(replace(group, tasks=tasks), nodes, discounts)
     for task in tasks:
         if task.id in second.assigned:
-            draft.put(_stop_first(draft.tasks.get(task.id) or task), "fits nowhere beside the task that it replaces")
+            draft.put(_stop_first(draft.tasks.get(task.id) or task), "no node can run the old and the new task at once")
             name, why = task_name(group.service, task), placements.unplaced.pop(task.id).sentence
-            draft.event("rollout.gave_way", name, f"the old task has to stop first: {why}", stack=group.service.stack)
+            draft.event("rollout.gave_way", name, f"falling back to stop-first: {why}", stack=group.service.stack)
     placements.assigned |= second.assigned
     placements.given |= second.given
 
 
 def _something_frees_room(view: View, group: Group, nodes: Nodes, placements: Placements) -> bool:
-    """Whether a task is stopping, or one of the service has a place (or is given one now) and will have another one stopped."""
+    """Return True if a task is stopping, or a scheduled start-first task of the service will soon stop its predecessor."""
     if any(info.stopping and info.status.state is NodeState.READY for info in nodes.all()):
         return True
     placed = [task for task in view.tasks_in_flux(group.service.id) if task.node_id or task.id in placements.assigned]
@@ -54,7 +54,7 @@ def _may_give_way(view: View, group: Group, task: Task) -> bool:
 
 
 def _runs_beside(view: View, group: Group, task: Task) -> bool:
-    """Whether the task is to run before the one that it replaces is told to stop."""
+    """Return True if the task must be running before its predecessor is stopped (start-first)."""
     order = task.order or config_of(group.service, view.rollouts.get(group.service.id)).order
     old = view.tasks.get(task.replaces)
     return order is UpdateOrder.START_FIRST and old is not None and is_live(old)

@@ -1,4 +1,4 @@
-"""Sends tasks to the node where their data is, and says why one isn't there yet and what people can do."""
+"""Volume affinity: schedules tasks on the node that has their volumes, and explains the options if that is not possible."""
 
 from __future__ import annotations
 
@@ -21,14 +21,16 @@ from stackd.spec.stack import WhenLost
 ELSEWHERE = "schedule.volume_elsewhere"
 
 NOWHERE = Verdict(ELSEWHERE, "", lacks_room=False)
-"""Of a task that can be on no node; the words follow."""
+"""Result for a task whose volumes are on different nodes. `explain_affinity` adds the message."""
 
-IN_USE = Verdict(ELSEWHERE, "the task before it is still stopping there", lacks_room=False)
+IN_USE = Verdict(ELSEWHERE, "the previous task is still stopping on that node", lacks_room=False)
 
 
 def let_go_of_lost(draft: Draft, service_id: ServiceId, digest: SpecDigest, tasks: list[Task]) -> None:
-    """Give up the data of the tasks that is lost, where the service asks for that. This comes before anything is placed: what
-    one service lets go of may have held others."""
+    """Release the tasks' volumes on lost nodes, if the service is configured to start without its data.
+
+    This runs before any placement, because a released volume may also have pinned other services.
+    """
     service = draft.services.get(service_id)
     if service is None or service.settings.when_lost is not WhenLost.EMPTY or service.settings.mode in EVERYWHERE:
         return
@@ -38,15 +40,18 @@ def let_go_of_lost(draft: Draft, service_id: ServiceId, digest: SpecDigest, task
 
 
 def homes_of(view: View, service: Service, tasks: list[Task], volumes: tuple[str, ...]) -> dict[TaskId, Home]:
-    """Where the tasks have to go because their data is there; those of global services are where they have to be."""
+    """Return the volume affinity of each task that has one. Tasks of global services are already bound to a node."""
     if not volumes or service.settings.mode in EVERYWHERE:
         return {}
     return {task.id: home for task in tasks if (home := home_of(view, service, task, volumes)) is not None}
 
 
 def kept_out_of(view: View, tasks: list[Task], homes: dict[TaskId, Home]) -> dict[TaskId, Verdict]:
-    """The tasks that can't go where their data is, whatever room there is. One that may start at once, because the node of the
-    one before it was given up, has to wait if that one is still there after all."""
+    """Return the tasks that cannot be placed on their volumes' node, regardless of capacity.
+
+    This includes a task that was allowed to start because its predecessor's node was lost, if the predecessor turns out to be
+    running.
+    """
     kept_out = {}
     for task in tasks:
         home = homes.get(task.id)
@@ -58,7 +63,7 @@ def kept_out_of(view: View, tasks: list[Task], homes: dict[TaskId, Home]) -> dic
 
 
 def _is_in_use(view: View, task: Task, node_id: NodeId) -> bool:
-    """Whether an earlier task of the slot has yet to stop on the node."""
+    """Return True if an earlier task of the same slot is still stopping on the node."""
     others = view.tasks_in_slots(task.service_id, {key_of(task)})
     return any(not is_live(other) and other.node_id == node_id and not is_down(view, other) for other in others)
 
@@ -68,22 +73,24 @@ def sent_home(task: Task, home: Home | None) -> Task:
 
 
 def verdict_on(draft: Draft, home: Home | None, verdict: Verdict) -> Verdict:
-    """Why the task is not where its data is, and the ways out."""
+    """Extend a placement failure with the location of the task's volumes and the commands that resolve it."""
     if home is None:
         return verdict
     name, where = home.copy.name, home.copy.hostname or home.copy.node_id
     if home.other is not None:
         other = home.other.hostname or home.other.node_id
-        why = f"its volumes are on two nodes, {name} on {where} and {home.other.name} on {other}"
-        return Verdict(ELSEWHERE, f"{why}: `stackd volume release` lets go of one", lacks_room=False)
+        why = f"the task's volumes are on two nodes, {name} on {where} and {home.other.name} on {other}"
+        return Verdict(ELSEWHERE, f"{why}; release one with `stackd volume release`", lacks_room=False)
     if away := why_away(draft, home):
         ways = f"bring {where} back,{_way_with_data(draft, home)} or start without the data: `stackd volume release {name}`"
-        return Verdict(ELSEWHERE, f"its volume {name} is on {where}, which {away}; {ways}", lacks_room=False)
-    return replace(verdict, sentence=f"its volume {name} is on {where}: {verdict.sentence}")
+        return Verdict(ELSEWHERE, f"volume {name} is on {where}, which {away}; {ways}", lacks_room=False)
+    return replace(verdict, sentence=f"volume {name} is on {where}: {verdict.sentence}")
 
 
 def _way_with_data(view: View, home: Home) -> str:
-    """A node that answers can hand over all of it; else there may be a backup."""
+    """Return a hint for keeping the data: move the volume if its node is reachable, otherwise restore a backup if there is
+    one.
+    """
     copy, status = home.copy, view.node_statuses.get(home.copy.node_id)
     if status is not None and status.state is NodeState.READY:
         return f" move the data: `stackd volume move {copy.name} --to NODE`,"

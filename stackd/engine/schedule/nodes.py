@@ -1,7 +1,7 @@
-"""What the scheduler knows of a node, what a task demands of it, and what a replaced task still holds there.
+"""The scheduler's data types: node information, task requirements, and the resources reusable from a replaced task.
 
-`NodeInfo` is a scratch account, filled by the caller from the state and charged with each placement, so that the next
-group sees what the last one took. It is never stored.
+A `NodeInfo` is temporary and never stored. The caller builds it from the state, and each placement is charged to it, so that
+later groups see what earlier groups reserved.
 """
 
 from __future__ import annotations
@@ -23,10 +23,11 @@ from stackd.spec.templating import listens_where_told
 
 @dataclass(frozen=True, slots=True)
 class Discount:
-    """What the task being replaced holds on its node, free for its successor and for nobody else. Only for a successor
-    that starts once its predecessor has stopped; with start-first both need room.
+    """Resources and ports held by a task being replaced, which only its replacement may reuse.
 
-    `counted` says whether the task is among the node's `tasks_total` and `tasks_of_service`."""
+    This applies only to stop-first replacements; with start-first, both tasks need capacity. `counted` is True if the old task
+    is included in the node's `tasks_total` and `tasks_of_service`.
+    """
 
     node_id: NodeId
     resources: Resources = NOTHING
@@ -36,9 +37,11 @@ class Discount:
 
 @dataclass(frozen=True, slots=True)
 class Demand:
-    """What each task of a group asks of a node. `shared_ports` are those of its ports that the tasks of a service may have
-    together, where the node can do that. `plugins` are words like "volume:nfs"; `platform` is (os, architecture), "" for
-    any; `max_per_node` 0 is any number of tasks of the service."""
+    """The requirements that each task of a group places on a node.
+
+    `shared_ports` are the ports that replicas may share on nodes that support it. `plugins` holds names such as "volume:nfs".
+    `platform` is (os, architecture), with "" for any. A `max_per_node` of 0 means no limit.
+    """
 
     reservations: Resources = NOTHING
     ports: frozenset[Listener] = frozenset()
@@ -56,8 +59,10 @@ class Demand:
 
     @classmethod
     def of(cls, spec: TaskSpec, network_drivers: Iterable[str] = (), avoids: frozenset[NodeId] = frozenset()) -> Demand:
-        """`network_drivers` are those of the networks that the spec joins; `avoids` the nodes with old data under the names of
-        its volumes."""
+        """Build the requirements of a spec.
+
+        `network_drivers` are the drivers of its networks, and `avoids` the nodes with stale copies of its volumes.
+        """
         return cls(
             reservations=spec.reservations,
             ports=listeners(spec),
@@ -79,8 +84,7 @@ Addresses = Mapping[Listener, frozenset[str]]
 
 
 def shared_addresses(spec: TaskSpec) -> Addresses:
-    """The ports in ingress mode, with the addresses of the node that they are for: on a node that can do it they lead to all
-    tasks of the service there."""
+    """Return the spec's ingress-mode ports with their bind addresses. Capable nodes balance them across the service's tasks."""
     found: dict[Listener, frozenset[str]] = {}
     for port in spec.ports:
         if port.published and port.mode is PublishMode.INGRESS:
@@ -90,12 +94,12 @@ def shared_addresses(spec: TaskSpec) -> Addresses:
 
 
 def shared_listeners(spec: TaskSpec) -> frozenset[Listener]:
-    """Those ports alone."""
+    """Return the spec's ingress-mode ports, which replicas on one node may share."""
     return frozenset(shared_addresses(spec))
 
 
 def _plugins(spec: TaskSpec, network_drivers: Iterable[str]) -> tuple[str, ...]:
-    """The drivers that a node has to have (semantics 12.3): `volume:`, `network:` and `log:` with their names."""
+    """Return the drivers that a node needs for a spec, prefixed with `volume:`, `network:` or `log:` (semantics 12.3)."""
     words = {f"network:{driver}" for driver in network_drivers}
     for mount in spec.container.mounts:
         if mount.type is MountType.VOLUME and mount.driver not in ("", LOCAL_DRIVER):
@@ -106,20 +110,22 @@ def _plugins(spec: TaskSpec, network_drivers: Iterable[str]) -> tuple[str, ...]:
 
 
 def _platform(text: str) -> tuple[str, str]:
-    """Operating system and architecture of `os[/arch[/variant]]`."""
+    """Parse `os[/arch[/variant]]` into the operating system and architecture."""
     system, _, rest = text.partition("/")
     return system.lower(), rest.partition("/")[0].lower()
 
 
 @dataclass(slots=True)
 class NodeInfo:
-    """One node as the scheduler sees it: `available` is what it describes less what its tasks reserve (below zero after it
-    shrank), `tasks_total` and `tasks_of_service` count its active tasks, the latter those of the group's service;
-    `recent_failures` are those of the group's spec on this node in the last five minutes.
+    """The scheduler's view of one node while it places one task group.
 
-    `shared_ports` are those of the used ports that only tasks of the group's service have, and would share.
-    `slots_of_service` counts tasks of the group's service as well, but also those that are about to be replaced: for limits,
-    where `tasks_of_service` is for ranking. `stopping` counts the tasks that still hold room but are to stop."""
+    - `available`: the node's resources minus all reservations; negative if the node has shrunk.
+    - `tasks_total`, `tasks_of_service`: its active tasks, in total and of the group's service; used for ranking.
+    - `recent_failures`: failures of the group's spec on the node in the last five minutes.
+    - `slots_of_service`: tasks of the service, including those about to be replaced; used for limits.
+    - `stopping`: tasks that are stopping but still hold resources.
+    - `shared_ports`: used ports that only tasks of the group's service hold and can share.
+    """
 
     node: Node
     status: NodeStatus
@@ -137,7 +143,7 @@ class NodeInfo:
         return self.node.id
 
     def freed(self, discount: Discount) -> NodeInfo:
-        """The node as the successor of the discounted task sees it: a copy."""
+        """Return a copy of the NodeInfo with the replaced task's resources and ports freed."""
         return NodeInfo(
             node=self.node,
             status=self.status,
@@ -151,7 +157,7 @@ class NodeInfo:
         )
 
     def charge(self, demand: Demand, discount: Discount | None = None) -> Generic:
-        """Account for one more task, in place of the discounted one; returns the generic resources it is given."""
+        """Reserve resources for one more task, reusing those of the task it replaces. Return its assigned generic resources."""
         given: Generic = ()
         if demand.reservations != NOTHING:
             held = self._passed_on(discount) if discount is not None else NOTHING
@@ -171,6 +177,6 @@ class NodeInfo:
         return still_offered(self.status.description.resources, discount.resources)
 
     def forget(self) -> None:
-        """One task that is counted here is about to be replaced."""
+        """Remove a task that is about to be replaced from the node's task counts."""
         self.tasks_total -= 1
         self.tasks_of_service -= 1

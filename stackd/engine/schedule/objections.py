@@ -1,5 +1,7 @@
-"""All that each node has against a task, where the scheduler stops at the first reason. It is for people who want to know what
-would help. Reads only."""
+"""Read-only report of all the filters that each node fails for a task, for troubleshooting.
+
+The scheduler itself stops at the first failed filter.
+"""
 
 from __future__ import annotations
 
@@ -15,14 +17,14 @@ from stackd.engine.state.view import View
 
 
 class Objections(NamedTuple):
-    """The filters that refuse the task on a node, in their order; none if it would take the task."""
+    """The filters that one node fails for a task, in order. Empty if the node can run the task."""
 
     info: NodeInfo
     filters: tuple[Filter, ...]
 
 
 class Comparison(NamedTuple):
-    """What the task asks for, and what each node says to that. `home` is where its data is, None if it may go anywhere."""
+    """A task's requirements and the filter results of each node. `home` is the task's volume affinity, or None."""
 
     demand: Demand
     nodes: tuple[Objections, ...]
@@ -30,8 +32,10 @@ class Comparison(NamedTuple):
 
 
 def compare_nodes(view: View, service: Service, task: Task | None = None) -> Comparison:
-    """The nodes that may come up for the task, in the order of their ids: one that belongs to a node has only that. Without a
-    task: for one more of the service."""
+    """Run all filters on each candidate node for a task, in node ID order.
+
+    A task that is bound to a node has only that candidate. If `task` is None, check for one more replica of the service.
+    """
     digest = task.spec if task is not None else service.spec
     row = view.specs.get(digest)
     if row is None:

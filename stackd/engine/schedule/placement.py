@@ -1,8 +1,8 @@
-"""Placing a group: identical tasks of one service and one spec, spread over the nodes that pass the filters.
+"""Placement of a task group: identical tasks of one service and spec, spread over the nodes that pass the filters.
 
-Nothing here knows the store. The caller fills in the accounts of the nodes, writes the result, and comes again when
-something has changed that could help: there is no timer and no memory. Invariants: no node is charged beyond what it has,
-a listener exists once per node, and the result depends on what is given, never on its order.
+This module has no state, timers or store access. The caller provides the node information, writes the result, and retries after
+relevant changes. Invariants: no node is overcommitted, each port is used once per node, and the result does not depend on the
+order of the input.
 """
 
 from __future__ import annotations
@@ -26,8 +26,10 @@ NO_NODE = "schedule.no_node"
 
 @dataclass(frozen=True, slots=True)
 class Group:
-    """Identical tasks. One that already names a node (global services) is only confirmed there or refused.
-    `network_drivers` are those of the networks that they join, `avoids` the nodes with old data in their volumes."""
+    """A group of identical tasks to place. A task that is already bound to a node (global services) is only checked there.
+
+    `network_drivers` are the drivers of their networks, and `avoids` the nodes with stale copies of their volumes.
+    """
 
     service: Service
     spec: TaskSpec
@@ -38,8 +40,11 @@ class Group:
 
 @dataclass(frozen=True, slots=True)
 class Verdict:
-    """Why a task could not be placed. `code` is the filter's where one filter refused all nodes. `lacks_room` tells that
-    some node was refused only for what other tasks hold there, so that a task which ends may help."""
+    """The reason why a task could not be placed.
+
+    `code` is the filter's code if one filter rejected all nodes. `lacks_room` is True if a node was rejected only because of
+    its current usage, so that another task ending may help.
+    """
 
     code: str
     sentence: str
@@ -48,8 +53,7 @@ class Verdict:
 
 @dataclass(slots=True)
 class Placements:
-    """The outcome: every task of the group is in exactly one of the first two. `given` are the generic resources that
-    assigned tasks were given."""
+    """The result of placing a group. Each task is in `assigned` or `unplaced`; `given` holds the assigned generic resources."""
 
     assigned: dict[TaskId, NodeId] = field(default_factory=dict)
     unplaced: dict[TaskId, Verdict] = field(default_factory=dict)
@@ -57,10 +61,13 @@ class Placements:
 
 
 def place(group: Group, nodes: Nodes, discounts: Mapping[TaskId, Discount]) -> Placements:
-    """Find a node for each task and charge it. `discounts` say what the replaced task of a task holds; a successor stays on
-    its predecessor's node unless another is better."""
+    """Choose a node for each task of a group and reserve its resources there.
+
+    `discounts` holds the reusable resources of each task's predecessor. A replacement stays on that node unless another is
+    better.
+    """
     placing = _Placing(group, nodes)
-    # Successors come first, in the order of their slots: they take no more than their predecessors had.
+    # Place replacements first, in slot order, because they need no more than their predecessors had.
     tasks = sorted(group.tasks, key=lambda task: (task.id not in discounts, task.slot, task.id))
     placing.forget_replaced([discounts[task.id] for task in tasks if task.id in discounts])
     for task in tasks:
@@ -69,7 +76,7 @@ def place(group: Group, nodes: Nodes, discounts: Mapping[TaskId, Discount]) -> P
 
 
 class _Placing:
-    """One run over one group."""
+    """State of the placement of one task group."""
 
     def __init__(self, group: Group, nodes: Nodes) -> None:
         self.result = Placements()
@@ -81,7 +88,7 @@ class _Placing:
         self._exhausted: Verdict | None = None
 
     def forget_replaced(self, discounts: Sequence[Discount]) -> None:
-        """Rank the nodes as if the replaced tasks were gone, or a rolling update would drift from node to node."""
+        """Exclude the replaced tasks from the node ranking. Otherwise a rolling update would shift tasks from node to node."""
         for discount in discounts:
             info = self._nodes.get(discount.node_id)
             if info is not None and discount.counted:
@@ -122,14 +129,14 @@ class _Placing:
             self._tree.placed(info)
 
     def _own(self, discount: Discount | None) -> NodeInfo | None:
-        """The node of the replaced task, if its successor may take over there."""
+        """Return the node of the replaced task if the replacement passes the filters there, otherwise None."""
         info = self._nodes.get(discount.node_id) if discount else None
         if info is None or discount is None or self._refusal(info.freed(discount)) is not None:
             return None
         return info
 
     def _whole_tree(self) -> Tree:
-        """The nodes as they are now, divided by what to spread over."""
+        """Return the spread tree of the nodes, building it on first use."""
         if self._tree is None:
             self._tree = Tree(self._spread, self._nodes, lambda info: self._refusal(info) is None)
         return self._tree
@@ -138,7 +145,9 @@ class _Placing:
         return refusal(self._filters, self._demand, info)
 
     def _verdict_of_all(self) -> Verdict:
-        """Why no node takes one more task; the same for all that are left, since room only ever shrinks in a run."""
+        """Return the reason why no node accepts another task. It is cached, because capacity only shrinks while a group is
+        placed.
+        """
         if self._exhausted is None:
             nodes = self._nodes.all()
             refusals: dict[Filter, list[NodeInfo]] = {}
@@ -152,9 +161,9 @@ class _Placing:
         return all(each.about_usage or each.check(self._demand, info) for each in self._filters)
 
     def _verdict(self, refusals: Mapping[Filter, Sequence[NodeInfo]], *, lacks_room: bool) -> Verdict:
-        """SwarmKit's sentence, the counts of each filter with most refusals first; then what is lacking, in the same order."""
+        """Build SwarmKit's "no suitable node" message with details, listing the filter that rejected the most nodes first."""
         if not refusals:
-            return Verdict(NO_NODE, "no suitable node (there is none to choose from)", lacks_room)
+            return Verdict(NO_NODE, "no suitable node (no nodes are available)", lacks_room)
         ordered = sorted(refusals.items(), key=lambda item: (-len(item[1]), item[0].code))
         reasons = "; ".join(each.explain(len(refused)) for each, refused in ordered)
         lacking = "; ".join(filter(None, (shortfall(each.code, self._demand, refused) for each, refused in ordered)))

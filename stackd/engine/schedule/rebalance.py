@@ -1,8 +1,8 @@
-"""Evening out what runs when a node has joined or come back: optional, a few tasks at a time.
+"""Optional rebalancing of running tasks, a few at a time, after a node joins or recovers.
 
-A task is moved only from a node that has at least two tasks of its service more than another one which would take it, and the
-task that takes over has to run before the old one is stopped. A node must have been ready for a while first, so that one that
-comes and goes moves nothing. A task that could not be moved is left where it is.
+A task is moved only if its node has at least two more tasks of the service than an eligible node. The new task must be running
+before the old one is stopped. The target node must have been ready for a while, so a flapping node causes no moves. A failed
+move is not retried.
 """
 
 from __future__ import annotations
@@ -27,16 +27,16 @@ from stackd.engine.state.taskstate import TaskState
 from stackd.spec.stack import ServiceMode
 
 SETTLED_AFTER = Duration(30 * SECOND)
-"""How long a node has to be ready before tasks are moved to it."""
+"""Time for which a node must be ready before tasks are moved to it."""
 
 WORTH = 2
-"""The difference between two nodes from which on a move makes it smaller."""
+"""Minimum difference in task count between two nodes at which a move improves the balance."""
 
 Guard = Callable[[ServiceId, Callable[[], None]], None]
 
 
 def rebalance(draft: Draft, dirty: Dirty, guard: Guard) -> None:
-    """Begin as many moves as the cluster's setting leaves room for."""
+    """Start as many task moves as the cluster's rebalance limit allows."""
     most = draft.cluster.rebalance_tasks if draft.cluster is not None else 0
     if not most:
         return
@@ -52,13 +52,13 @@ def rebalance(draft: Draft, dirty: Dirty, guard: Guard) -> None:
 
 
 def _candidates(draft: Draft, dirty: Dirty) -> Iterator[Service]:
-    """The services of this decision; all of them if a node has changed."""
+    """Yield the services that may be rebalanced: the dirty ones, or all of them if a node has changed."""
     services = list(draft.services.values()) if dirty.room else map(draft.services.get, list(dirty.services))
     yield from (service for service in services if service is not None and _is_calm(draft, service))
 
 
 def _is_calm(draft: Draft, service: Service) -> bool:
-    """Whether nothing else is going on with the service that moves tasks, and moving them is allowed at all."""
+    """Return True if the service's tasks may be moved and the service is not frozen, being updated or being removed."""
     row = draft.specs.get(service.spec)
     return (
         row is not None
@@ -73,7 +73,7 @@ def _is_calm(draft: Draft, service: Service) -> bool:
 
 
 class _Move:
-    """The search for one task of a service that would be better on another node."""
+    """Finds one task of a service that should move to a less loaded node, and starts the move."""
 
     def __init__(self, draft: Draft, service: Service, accounts: Accounts) -> None:
         self._draft = draft
@@ -100,13 +100,15 @@ class _Move:
                 return
 
     def _leaving(self) -> list[NodeId]:
-        """The nodes of the tasks that are being moved already."""
+        """Return the nodes of the service's tasks that are already being moved."""
         movers = [task for task in self._draft.tasks_in_flux(self._service.id) if is_mover(task) and is_live(task)]
         old = (self._draft.tasks.get(task.replaces) for task in movers)
         return [task.node_id for task in old if task is not None and is_live(task)]
 
     def _takes(self, info: NodeInfo) -> bool:
-        """Whether the node would take one more task, now; one that has only just become ready is asked again later."""
+        """Return True if the node can accept another task now. For a node that has just become ready, schedule a later
+        check.
+        """
         if refusal(self._filters, self._demand, info) is not None:
             return False
         settled = after(info.status.at, SETTLED_AFTER)
@@ -114,7 +116,9 @@ class _Move:
         return settled <= self._draft.now
 
     def _movable(self, node_id: NodeId) -> tuple[Slot, Task] | None:
-        """A task on the node that runs as wanted, alone in its slot, and has not been tried to move before."""
+        """Return an up-to-date running task on the node that is alone in its slot and has had no earlier move attempt, or
+        None.
+        """
         for slot in reversed(slots_of(self._draft, self._service).values()):
             live = slot.live
             task = live[0] if len(live) == 1 and live[0].node_id == node_id else None
@@ -127,5 +131,5 @@ class _Move:
     def _move(self, slot: Slot, task: Task) -> None:
         move_task(Slots(self._draft, self._service, {slot.key}), slot, task, task.restarts, "rebalanced")
         name = task_name(self._service, task)
-        self._draft.event("task.rebalanced", name, "moves to a node with fewer tasks", stack=self._service.stack)
+        self._draft.event("task.rebalanced", name, "moving the task to a node with fewer tasks", stack=self._service.stack)
         self.begun = True

@@ -1,7 +1,7 @@
-"""Whether waiting will do: tasks of a service that no node takes, or that a node refuses to run however often it is asked.
+"""Read-only detection of stuck tasks: those that no node is suitable for, or that a node keeps rejecting.
 
-The engine goes on trying all the same, because a person may mend the cause at any time. Who waits for the service wants to know
-that nothing will come by itself. Reads only.
+The engine keeps retrying, because the cause may be fixed at any time. A client that waits for the service uses this to stop
+waiting early.
 """
 
 from __future__ import annotations
@@ -18,24 +18,28 @@ from stackd.engine.state.taskstate import BY_ITSELF, TaskState
 from stackd.engine.state.view import View
 
 LASTING = frozenset(one.code for one in FILTERS if not one.about_usage) - {"schedule.not_ready", "schedule.executor"}
-"""Why no node takes a task, as long as nobody changes a node or the service. Others make room, come back, or get their engine
-back."""
+"""Scheduling failure codes that persist until a user changes a node or the service.
+
+Other failures can clear by themselves, when capacity is freed or a node or its Docker Engine recovers.
+"""
 
 
 SOON = Duration(10 * SECOND)
-"""For a next try that comes within this time one may wait: a registry can have hiccups, and another node the image."""
+"""Longest restart delay that is worth waiting for after a rejection. A registry may recover, or another node have the image."""
 
 
 class Stuck(NamedTuple):
-    """Why a task doesn't run, in words, and since when that is so."""
+    """The reason why a task is stuck, and the time since when."""
 
     reason: str
     at: Instant
 
 
 def refusal_of(view: View, service: Service) -> Stuck | None:
-    """The first slot that gets no task by waiting: no node suits it; or its last one was refused, and the one before it too,
-    or the next try is far off. None while it may still come."""
+    """Return the reason for the service's first stuck slot, or None if waiting may still help.
+
+    A slot is stuck if no node is suitable, if its last two tasks were rejected, or if one was and the restart delay is long.
+    """
     if service.removing or service.spec not in view.specs:
         return None
     wanted = Wanted(view, service)
@@ -53,7 +57,7 @@ def refusal_of(view: View, service: Service) -> Stuck | None:
 
 
 def _refused_in_a_row(view: View, wanted: Wanted, iteration: int, slot: Slot) -> list[TaskStatus]:
-    """The latest tries of the wanted spec that were refused, the last one first; none if one is running."""
+    """Return the slot's latest consecutive rejected attempts of the desired spec, newest first. Empty if a task is running."""
     refused: list[TaskStatus] = []
     for task in reversed(slot.tasks):
         status = view.status_of(task.id)
@@ -69,7 +73,9 @@ def _refused_in_a_row(view: View, wanted: Wanted, iteration: int, slot: Slot) ->
 
 
 def _is_refused(status: TaskStatus) -> bool:
-    """Whether the executor said that it can't run the task at all. A program that ran and ended is none of that, nor one that
-    was never healthy: those have an exit code."""
+    """Return True if the executor could not start the task at all.
+
+    A program that ran and exited, or never became healthy, has an exit code and does not count.
+    """
     never_ran = not status.running_at and status.exit_code is None
     return status.state is TaskState.REJECTED or (status.state is TaskState.FAILED and never_ran)

@@ -1,7 +1,7 @@
-"""What the nodes that refuse a task lack, in words that people can act on.
+"""Details for scheduling failure messages: the resources, ports or constraints that the rejected nodes lack.
 
-The sentences are stored with every task that waits. So they tell what is asked for and what nodes have in all, which stays as
-it is, and not what happens to be free at the moment.
+The messages are stored with every pending task. They therefore give the requested amounts and the nodes' total capacity, which
+are stable, rather than the currently free amounts.
 """
 
 from __future__ import annotations
@@ -21,13 +21,13 @@ _KINDS_NAMED = 3
 
 
 def shortfall(code: str, demand: Demand, refused: Refused) -> str:
-    """What the filter with this code found lacking on the nodes that it refused; "" where its name says everything."""
+    """Describe what the nodes rejected by a filter lack, or return "" if the filter's own message is enough."""
     tell = _TOLD.get(code)
     return tell(demand, refused) if tell is not None else ""
 
 
 def _states(demand: Demand, refused: Refused) -> str:
-    """Why nodes are not available: "2 down, 1 drained"."""
+    """Summarize why nodes are unavailable, such as "2 down, 1 drained"."""
     words = Counter(map(_state, refused))
     return ", ".join(f"{number} {word}" for word, number in sorted(words.items()))
 
@@ -41,7 +41,7 @@ def _state(info: NodeInfo) -> str:
 
 
 def _resources(demand: Demand, refused: Refused) -> str:
-    """What is asked for of each kind that is short somewhere, and the most that any of the nodes has of it in all."""
+    """Describe the requested amount of each insufficient resource, with the largest node's capacity if that is too small."""
     wanted = _amounts(demand.reservations)
     free = [_amounts(info.available) for info in refused]
     whole = [_amounts(info.status.description.resources) for info in refused]
@@ -49,13 +49,13 @@ def _resources(demand: Demand, refused: Refused) -> str:
     for kind, amount in wanted.items():
         if any(one.get(kind, 0) < amount for one in free):
             most = max(one.get(kind, 0) for one in whole)
-            limit = f" (the largest has {_worded(kind, most)})" if most < amount else ""
+            limit = f" (the largest node has {_worded(kind, most)})" if most < amount else ""
             told.append(f"{_worded(kind, amount)}{limit}")
-    return f"it asks for {' and '.join(told)}"
+    return f"the task reserves {' and '.join(told)}"
 
 
 def _amounts(resources: Resources) -> dict[str, int]:
-    """How much there is of each kind that has a number."""
+    """Return the amount of CPU, memory and each generic resource, by kind."""
     generic = {one.kind: one.amount + len(one.names) for one in resources.generic}
     return {kind: amount for kind, amount in _named(resources) if amount} | generic
 
@@ -75,7 +75,7 @@ def _worded(kind: str, amount: int) -> str:
 
 
 def _constraints(demand: Demand, refused: Refused) -> str:
-    """The constraints that most of the nodes fail."""
+    """List the placement constraints that the most nodes fail."""
     failed = Counter(text for info in refused for text in demand.constraints if not matches((text,), info.node, info.status))
     return _first_of(text for text, _ in failed.most_common())
 
@@ -83,7 +83,11 @@ def _constraints(demand: Demand, refused: Refused) -> str:
 def _ports(demand: Demand, refused: Refused) -> str:
     taken = {port for info in refused for port in demand.ports & info.used_ports}
     by_own = all(demand.ports & info.used_ports <= info.shared_ports & demand.shared_ports for info in refused)
-    why = "by another task of the service, and tasks can't share ports there" if by_own else "which each node has once"
+    why = (
+        "used by another task of the service on nodes that cannot share ports"
+        if by_own
+        else "which can be bound only once per node"
+    )
     return f"{_first_of(f'{number}/{protocol}' for protocol, number in sorted(taken))}, {why}"
 
 
@@ -101,5 +105,5 @@ _TOLD: dict[str, Callable[[Demand, Refused], str]] = {
     "schedule.constraints": _constraints,
     "schedule.platform": lambda demand, refused: "/".join(filter(None, demand.platform)),
     "schedule.port_in_use": _ports,
-    "schedule.max_per_node": lambda demand, refused: f"{demand.max_per_node} for each",
+    "schedule.max_per_node": lambda demand, refused: f"at most {demand.max_per_node} per node",
 }

@@ -1,12 +1,11 @@
-"""Spreading identical tasks over nodes that may all take them: the ranking, and the tree of spread preferences.
+"""The spread strategy: node ranking and the decision tree for placement preferences.
 
-Each preference divides the nodes by the value of a label; nodes without the label are a branch of their own. A task goes
-down the branch that has the fewest tasks of the service so far, level by level, to the best node of the leaf it comes to. So
-each level evens out the totals, not only the new tasks (semantics 12.5). Without preferences the tree is a single leaf.
+Each preference partitions the nodes by the value of a label; nodes without the label form their own branch. At each level a
+task takes the branch with the fewest tasks of the service, and then the best node of the leaf. Each level thus balances the
+total counts, not only the new tasks (semantics 12.5). Without preferences the tree is a single leaf.
 
-Branches and leaves always give out their best, and equal nodes never differ by more than one task. A leaf takes the nodes as
-they come, best first, and looks at no more of them than it needs: n tasks cost O(n log n) however many nodes there are, and
-with preferences O(m + n log m) for m nodes.
+Branches and leaves always return their best node, so equal nodes never differ by more than one task. A leaf consumes nodes
+lazily, best first. Placing n tasks costs O(n log n) for any number of nodes, or O(m + n log m) for m nodes with preferences.
 """
 
 from __future__ import annotations
@@ -20,23 +19,25 @@ from stackd.base.ids import NodeId
 from stackd.engine.schedule.nodes import NodeInfo
 
 FAILING = 5
-"""From this many recent failures of a spec on, a node is only taken if all others fail as well (semantics 12.6)."""
+"""Number of recent failures of a spec at which a node is chosen only if all others are failing too (semantics 12.6)."""
 
 Rank = tuple[int, int, int]
 
 Standing = tuple[tuple[int, ...], Rank]
-"""How good a place in the tree is, less is better: the tasks in its branches from the root on, then the node's rank."""
+"""Score of a node in the spread tree, lower is better: the task counts of its branches from the root, then its rank."""
 
 Candidate = tuple[Rank, NodeId]
-"""A node with its rank: what the order in which nodes come up is made of."""
+"""A node's rank and ID, which together determine the order in which nodes are considered."""
 
 _NODE_LABEL = "node.labels."
 _ENGINE_LABEL = "engine.labels."
 
 
 def rank(info: NodeInfo) -> Rank:
-    """How good a node is for one more task, less is better: few failures if it fails at all, few tasks of the service, few
-    tasks in total (semantics 12.6)."""
+    """Return a node's rank for the next task; lower is better (semantics 12.6).
+
+    Nodes are compared by repeated failures, then by tasks of the service, then by total tasks.
+    """
     failures = info.recent_failures if info.recent_failures >= FAILING else 0
     return failures, info.tasks_of_service, info.tasks_total
 
@@ -46,27 +47,30 @@ def candidate(info: NodeInfo) -> Candidate:
 
 
 class Nodes(Protocol):
-    """The nodes that a group is placed on, with accounts of those that come up."""
+    """Interface to the nodes on which a task group is placed."""
 
     def get(self, node_id: NodeId) -> NodeInfo | None:
-        """The account of a node; None if there is no such node."""
+        """Return the NodeInfo of a node, or None if the node is unknown."""
         ...
 
     def all(self) -> Sequence[NodeInfo]:
-        """The accounts of all nodes, in any order."""
+        """Return the NodeInfo of every node, in any order."""
         ...
 
     def ranked(self) -> Iterator[Candidate]:
-        """The nodes that may take a task, best first: as they are now, whatever is placed while they are gone through. A
-        node's account may turn out to be worse than its rank here, never better."""
+        """Yield the candidate nodes, best first, as ranked at the time of the call. Later placements do not affect the order.
+
+        A node's actual rank may be worse than the yielded rank, but never better.
+        """
         ...
 
 
 class Leaf:
-    """The nodes of one branch, best first; among equals the smallest id, so that the order given doesn't matter.
+    """The nodes of one branch of the spread tree, best first. Ties go to the smallest ID, so input order does not matter.
 
-    A node gets its account, and is asked whether it takes a task, only when it comes up: most never do. It only ever becomes
-    worse than it was `ranked`, so that it comes up in time, and has its place corrected then."""
+    A node's NodeInfo is built and filtered only when the node is considered, which most never are. Ranks can only get worse
+    than in `ranked`, so a node is considered early enough, and its position is corrected then.
+    """
 
     def __init__(
         self,
@@ -81,7 +85,7 @@ class Leaf:
         self._heap: list[tuple[Rank, NodeId, NodeInfo]] = []
 
     def best(self) -> NodeInfo | None:
-        """The best node that takes one more task; one that doesn't is not asked again."""
+        """Return the best node that accepts another task, or None. Nodes that fail the filters are dropped."""
         while self._come_up():
             known, node_id, info = self._heap[0]
             current = rank(info)
@@ -94,7 +98,7 @@ class Leaf:
         return None
 
     def _come_up(self) -> bool:
-        """Have all those on the heap that may be better than what is on top of it; returns whether there is any."""
+        """Push all candidates that may beat the top of the heap onto it. Return True if the heap is not empty."""
         while self._next is not None and (not self._heap or self._next < self._heap[0]):
             info = self._account(self._next[1])
             if info is not None:
@@ -105,7 +109,7 @@ class Leaf:
 
 @dataclass(slots=True)
 class _Branch:
-    """A part of the tree. `tasks` counts the service's tasks on all its nodes, also on those that take none."""
+    """A subtree of the spread tree. `tasks` counts the service's tasks on all its nodes, including ineligible ones."""
 
     tasks: int = 0
     children: dict[str, _Branch] = field(default_factory=dict)
@@ -114,7 +118,7 @@ class _Branch:
     heap: list[tuple[int, str]] | None = None
 
     def best(self, takes: Callable[[NodeInfo], bool]) -> NodeInfo | None:
-        """The best node of the child with the fewest tasks; a child that is full is not asked again."""
+        """Return the best node of the child branch with the fewest tasks, or None. Full branches are dropped."""
         if not self.children:
             if self.leaf is None:
                 self.leaf = Leaf(iter(sorted(map(candidate, self.nodes.values()))), self.nodes.get, takes)
@@ -136,8 +140,11 @@ class _Branch:
 
 
 class Tree:
-    """The nodes of a cluster, divided by `preferences` such as "node.labels.zone". `takes` says whether a node takes one more
-    task. Counts only rise, and room only shrinks, while it is in use. Dividing takes all nodes: each counts for its branch."""
+    """Decision tree that partitions the nodes by placement `preferences`, such as "node.labels.zone".
+
+    `accepts` returns True if a node can take another task. While the tree is in use, task counts only rise and capacity only
+    shrinks. Partitioning reads all nodes, because each one counts toward its branch.
+    """
 
     def __init__(self, preferences: Sequence[str], nodes: Nodes, takes: Callable[[NodeInfo], bool]) -> None:
         self._preferences = tuple(one for one in preferences if one.startswith((_NODE_LABEL, _ENGINE_LABEL)))
@@ -154,11 +161,11 @@ class Tree:
             branch.nodes[info.id] = info
 
     def best(self) -> NodeInfo | None:
-        """The node for the next task; None if none takes it."""
+        """Return the best node for the next task, or None if no node accepts it."""
         return self._root.best(self._takes)
 
     def placed(self, info: NodeInfo) -> None:
-        """One more task is on the node."""
+        """Count a newly placed task in each branch that contains the node."""
         for branch in self._path(info):
             branch.tasks += 1
 
@@ -172,7 +179,7 @@ class Tree:
             yield branch
 
     def _values(self, info: NodeInfo) -> Iterator[str]:
-        """The node's value for each preference; "" where it has none."""
+        """Yield the node's label value for each placement preference, or "" if it lacks the label."""
         for preference in self._preferences:
             if preference.startswith(_NODE_LABEL):
                 labels, name = info.node.labels, preference[len(_NODE_LABEL) :]

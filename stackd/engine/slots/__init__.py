@@ -1,1 +1,1 @@
-"""Which tasks there should be: slots of replicated services, nodes of global ones."""
+"""The orchestrators, restart logic, rolling updater and task reaper, which decide which tasks each service should have."""

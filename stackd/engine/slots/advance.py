@@ -1,16 +1,16 @@
-"""What comes next in a slot, as one table (semantics 4, 5, 6, 9 and 14). Each row sees what those above it have done.
+"""The task lifecycle within a slot (semantics 4, 5, 6, 9 and 14).
 
-| a task | then |
-|---|---|
-| was prepared for an update on a node that it has to leave | goes; the updater makes another one in time |
-| runs that takes over from another one, or is out of time | the other one stops |
-| has to leave its node | another one takes over from it if the service asks for that, else another one replaces it |
-| has ended | another one replaces it, if its restart policy allows |
-| was prepared, and its time has come | starts |
+These rules run in order, and each sees the results of the earlier ones:
 
-A replacement is made at once and prepared while the restart delay runs. It gets the service's present spec. Delays, attempts
-and what a task waits for are stored, so a new leader goes on where the old one stopped. What an update replaces is `update`'s,
-which slots there are is for the orchestrators to say.
+- A task prepared for an update on a node that it must leave is removed. The updater creates another one later.
+- When the new task of a move is running or times out, the old task is stopped.
+- A task that must leave its node is moved start-first if the service asks for that, and otherwise replaced.
+- A task that has ended is replaced if its restart policy allows.
+- A prepared task is started when its start gate opens.
+
+A replacement is created immediately with the service's current spec and is prepared during the restart delay. Delays, attempts
+and start gates are stored, so a new leader continues where the old one stopped. Rolling updates belong to `updater`, and the
+set of slots to the orchestrators.
 """
 
 from __future__ import annotations
@@ -31,7 +31,7 @@ from stackd.spec.stack import ServiceMode
 
 
 def advance(slots: Slots, slot: Slot) -> None:
-    """Take the next steps in one slot."""
+    """Run the task lifecycle rules on one slot."""
     if slots.service.settings.mode is ServiceMode.REPLICATED:
         _drop_prepared(slots, slot)
         _finish_moves(slots, slot)
@@ -41,7 +41,10 @@ def advance(slots: Slots, slot: Slot) -> None:
 
 
 def _drop_prepared(slots: Slots, slot: Slot) -> None:
-    """This comes first: it is no successor for a task that has to leave as well. One that has failed stays, as a try."""
+    """Remove prepared update tasks whose node must be left. Failed ones are kept, because they count as attempts.
+
+    This runs first, so that such a task is not taken for the replacement of a task that must also leave.
+    """
     for task in slot.live:
         if is_terminal(slots.draft.status_of(task.id).state):
             continue
@@ -55,9 +58,9 @@ def _finish_moves(slots: Slots, slot: Slot) -> None:
         runs = draft.status_of(mover.id).state is TaskState.RUNNING
         left = next((task for task in slot.live if task.id == mover.replaces), None)
         if left is not None and runs:
-            slots.stop(left, "the task that takes over runs")
+            slots.stop(left, "the replacement task is running")
         elif left is not None and 0 < mover.overlap_until <= draft.now:
-            slots.stop(left, "the task that takes over did not run in time")
+            slots.stop(left, "the replacement task did not start in time")
         elif left is not None:
             draft.wake(mover.overlap_until, slots.service.id)
         if runs:
@@ -65,8 +68,10 @@ def _finish_moves(slots: Slots, slot: Slot) -> None:
 
 
 def _leave(slots: Slots, slot: Slot) -> None:
-    """Tasks of global services are only stopped: their place is that node. What takes over from another task goes first, so
-    that the other one is looked at in a slot that has what it will have."""
+    """Move or replace the slot's tasks that must leave their node. Tasks of global services are only stopped.
+
+    The new task of a move is handled first, so that the old task is evaluated against the slot's final contents.
+    """
     draft, service = slots.draft, slots.service
     for task in sorted(slot.live, key=lambda task: not is_mover(task)):
         reason = "" if has_completed(draft, task) else why_leaving(draft, task)
@@ -75,12 +80,14 @@ def _leave(slots: Slots, slot: Slot) -> None:
         if service.settings.mode in EVERYWHERE:
             slots.stop(task, reason)
         elif any(is_mover(other) and other.replaces == task.id for other in slot.live) and not is_lost(draft, task):
-            continue  # it goes when the other one runs
+            continue  # the task is stopped once its replacement is running
         elif (failed := failed_mover(draft, slot, task)) is not None and not is_lost(draft, task):
             draft.wake(failed.overlap_until, service.id)
         elif may_move(slots, slot, task):
             move_task(slots, slot, task, attempts_after(draft, service, task), reason)
-            draft.event("task.moved", task_name(service, task), f"moves to another node: {reason}", stack=service.stack)
+            draft.event(
+                "task.moved", task_name(service, task), f"moving the task to another node: {reason}", stack=service.stack
+            )
         else:
             _replace(slots, slot, task, reason, evicted=True)
 
@@ -94,11 +101,11 @@ def _follow_ended(slots: Slots, slot: Slot) -> None:
         if takes_tasks(draft, slots.service, slots.wanted.spec, slot.key):
             _replace(slots, slot, task, f"the task has ended: {status.error or status.state.word}")
         else:
-            slots.stop(task, "the node takes no new task of this service")
+            slots.stop(task, "the node accepts no new tasks of this service")
 
 
 def _start_due(slots: Slots, slot: Slot) -> None:
-    """Start every held task whose gate has opened, or whose predecessor is gone without the updater's doing."""
+    """Start each prepared task whose start gate has opened, or whose predecessor ended without the updater stopping it."""
     draft = slots.draft
     for task in slot.live:
         if task.desired is not TaskState.READY:
@@ -108,36 +115,36 @@ def _start_due(slots: Slots, slot: Slot) -> None:
             draft.wake(gate.not_before, slots.service.id)
         elif slot.is_held(task):
             if task is slot.live[-1] and all(slot.is_held(other) for other in slot.live):
-                slots.start(task, "the task it replaces is gone")
+                slots.start(task, "the task being replaced has ended")
         elif gate is None or not gate.after:
-            slots.start(task, "its time has come")
+            slots.start(task, "the start delay has elapsed")
         elif (predecessor := draft.tasks.get(gate.after)) is None or is_down(draft, predecessor):
-            slots.start(task, "what it waited for has stopped")
+            slots.start(task, "the previous task has stopped")
         else:
             draft.wake(fence_end(draft, predecessor), task.service_id)
 
 
 def _replace(slots: Slots, slot: Slot, task: Task, reason: str, *, evicted: bool = False) -> None:
-    """Stop `task` for good and, if its restart policy allows, make a successor for its slot."""
+    """Shut down `task` and create a replacement in its slot if the restart policy allows."""
     draft, service, wanted = slots.draft, slots.service, slots.wanted
     if task.gate is not None and task.gate.not_before > draft.now and not evicted:
-        draft.wake(task.gate.not_before, service.id)  # failed before its start was due: no faster than the delay
+        draft.wake(task.gate.not_before, service.id)  # it failed before its start time; still wait out the delay
         return
     allowed = _may_be_followed(slots, slot, task)
     others = [other for other in slot.live if other.id != task.id]
     standing = [other for other in others if not (slot.is_held(other) or is_terminal(draft.status_of(other.id).state))]
     slots.stop(task, reason)
     if task.iteration != service.iteration:
-        return  # a run of a job that has been started anew: what comes next is not its successor
+        return  # the task belongs to an earlier iteration of the job and is not replaced
     if any(is_mover(other) and other.replaces == task.id for other in others):
-        return  # what takes over from it does so now
+        return  # the new task of the move already replaces it
     if standing and wanted.is_clean(task):
         if allowed and not evicted and not _is_paused(slots):
             _prepare_again(slots, slot, task, reason)
     elif standing or any(wanted.is_clean(other) for other in others):
-        return  # the slot has a successor already
+        return  # the slot already has a replacement
     elif not allowed:
-        message = f"not restarted, the restart policy says no: {reason}"
+        message = f"the restart policy allows no restart: {reason}"
         draft.event("task.given_up", task_name(service, task), message, stack=service.stack)
     elif wanted.is_clean(task) or active_rollout(draft, service) is None:
         _make_successor(slots, slot, task, reason)
@@ -146,7 +153,10 @@ def _replace(slots: Slots, slot: Slot, task: Task, reason: str, *, evicted: bool
 
 
 def _may_be_followed(slots: Slots, slot: Slot, task: Task) -> bool:
-    """Whether the restart policy allows a successor. That of a task of an earlier spec is one more try of the present one."""
+    """Return True if the restart policy allows replacing the task.
+
+    Replacing a task with an outdated spec counts as another attempt of the current spec.
+    """
     last = None if slots.wanted.is_clean(task) else last_try(slots.draft, slots.service, slot)
     return may_restart(slots.draft, task) and (last is None or may_restart(slots.draft, last))
 
@@ -157,8 +167,10 @@ def _is_paused(slots: Slots) -> bool:
 
 
 def _prepare_again(slots: Slots, slot: Slot, failed: Task, reason: str) -> None:
-    """What was to take over from a task that still runs has failed: try again, without hurry, and leave the start to
-    whoever made it."""
+    """Recreate a failed replacement after the restart delay, while the old task keeps running.
+
+    The updater or the move that created the failed task decides when the new one starts.
+    """
     due = after(slots.draft.now, policy_of(slots.draft, failed).delay_ns)
     slots.make(
         slot.key,
@@ -176,8 +188,10 @@ def _prepare_again(slots: Slots, slot: Slot, failed: Task, reason: str) -> None:
 
 
 def _update_early(slots: Slots, slot: Slot, task: Task, reason: str) -> None:
-    """A task of the old spec is lost during an update: its slot is updated now, out of turn, and is part of the rollout.
-    The restart delay is for tasks that fail again and again; this is another spec."""
+    """Update a slot immediately, as part of the rollout, because its old task was lost during the update.
+
+    The restart delay is skipped, since it protects against crash loops and the new task has a different spec.
+    """
     draft, service = slots.draft, slots.service
     rollout = active_rollout(draft, service)
     successor = slots.make(
@@ -192,7 +206,9 @@ def _update_early(slots: Slots, slot: Slot, task: Task, reason: str) -> None:
 
 
 def _make_successor(slots: Slots, slot: Slot, task: Task, reason: str) -> None:
-    """The successor stays part of the rollout that the task was made for, unless that one has been counted."""
+    """Create a task's replacement after the restart delay. It stays part of the task's rollout unless the failure was
+    counted.
+    """
     draft, service = slots.draft, slots.service
     node = draft.nodes.get(task.node_id)
     drained = node is not None and node.availability is Availability.DRAIN

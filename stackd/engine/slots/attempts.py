@@ -1,4 +1,4 @@
-"""What a new task inherits from the tries before it in its slot: the restarts that count, and how often it has failed."""
+"""Restart and failure counts that a new task inherits from the earlier tasks in its slot."""
 
 from __future__ import annotations
 
@@ -11,26 +11,26 @@ from stackd.engine.state.view import View
 
 
 def failures_with(view: View, service: Service, task: Task) -> int:
-    """How many tasks of the service's present spec have failed in the slot, `task` included."""
+    """Return the number of failed tasks of the service's current spec in the slot, including `task`."""
     has_failed = view.status_of(task.id).state in (TaskState.FAILED, TaskState.REJECTED)
     return task.failures + has_failed if task.spec == service.spec else 0
 
 
 def attempts_after(view: View, service: Service, task: Task) -> tuple[Instant, ...]:
-    """The restarts that count for the successor of `task`, this one included: none after a change of spec."""
+    """Return the restart times that count against the replacement of `task`, including now. A spec change resets them."""
     if task.spec != service.spec:
         return ()
     return counted(policy_of(view, task), (*task.restarts, view.now), view.now)
 
 
 def attempts_so_far(view: View, service: Service, slot: Slot) -> tuple[Instant, ...]:
-    """The restarts that count for a task of the present rollout that follows none of its tries: those of the last one."""
+    """Return the restart times that a new task of the current rollout inherits from the rollout's last attempt in the slot."""
     last = last_try(view, service, slot)
     return attempts_after(view, service, last) if last is not None else ()
 
 
 def last_try(view: View, service: Service, slot: Slot) -> Task | None:
-    """The last task that the present rollout made for the slot and that has ended by itself."""
+    """Return the current rollout's last task in the slot that ended without being stopped, or None."""
     rollout = view.rollouts.get(service.id)
     if rollout is None or rollout.spec_version != service.spec_version:
         return None

@@ -1,7 +1,7 @@
-"""The order in which the services of a stack come up: what a service waits for before it has its first tasks.
+"""Startup order within a stack: the `depends_on` conditions that must hold before a service gets its first tasks.
 
-Only a service of which nothing runs waits (a new one, one that was scaled up from nothing, another iteration of a job). Later
-restarts and updates of what it depends on don't touch it.
+Only a service without tasks waits: a new service, one scaled up from zero, or a new iteration of a job. Later restarts and
+updates of its dependencies do not affect it.
 """
 
 from __future__ import annotations
@@ -21,33 +21,34 @@ from stackd.spec.stack import Dependency, DependencyCondition, ServiceMode
 
 
 def is_held_back(draft: Draft, service: Service) -> bool:
-    """Whether the service, which has not begun, may not have its first tasks yet; comes back when time alone will have
-    changed that."""
+    """Return True if a service without tasks must wait for its dependencies. Schedule a wake-up if a deadline could unblock
+    it.
+    """
     for dependency in service.settings.depends_on:
         draft.wake(_settled_at(draft, service, dependency), service.id)
     return any(obstacles(draft, service))
 
 
 def waits_for(view: View, service: Service) -> str:
-    """What the service waits for before it has tasks, "" for nothing."""
+    """Describe the first dependency that keeps a service from getting its first tasks, or return ""."""
     if has_begun(view, service):
         return ""
     return next(obstacles(view, service), "")
 
 
 def obstacles(view: View, service: Service) -> Iterator[str]:
-    """The conditions of the service that don't hold, each as what it waits for."""
+    """Yield a message for each unmet `depends_on` condition of the service."""
     return (why for one in service.settings.depends_on if (why := _obstacle(view, service, one)))
 
 
 def needed_by(view: View, service: Service) -> Iterator[Service]:
-    """The services there are that the service depends on."""
+    """Yield the existing services that the service depends on."""
     rows = (view.service_named(_full_name(service, one)) for one in service.settings.depends_on)
     return (row for row in rows if row is not None)
 
 
 def has_begun(view: View, service: Service) -> bool:
-    """Whether anything of the service runs, or is to run; of a job, anything of its present iteration."""
+    """Return True if the service has a live task or, for a job, any task of its current iteration."""
     if service.iteration:
         return any(task.iteration == service.iteration for task in view.each_task_of_service(service.id))
     return any(is_live(task) for task in view.each_task_of_service(service.id))
@@ -79,7 +80,7 @@ def _obstacle(view: View, service: Service, dependency: Dependency) -> str:
 
 
 def wanted_of(view: View, service: Service) -> int:
-    """How many tasks of the service are to run, or to complete."""
+    """Return the service's desired number of running tasks or, for a job, of completions."""
     match service.settings.mode:
         case ServiceMode.REPLICATED:
             return service.settings.replicas
@@ -98,8 +99,10 @@ def _completed(view: View, service: Service) -> int:
 
 
 def _healthy_at(view: View, service: Service) -> Iterator[Instant]:
-    """Since when each task that runs can be relied on: one with a health check runs only when it is healthy; one without has
-    to have stood the monitor window."""
+    """Yield the time from which each running task of the service counts as healthy.
+
+    A task with a health check is healthy once it is running. Without one, it must survive the monitor period.
+    """
     for task in view.each_task_of_service(service.id):
         status = view.status_of(task.id)
         if running_of(task, status) is not None:
@@ -108,7 +111,9 @@ def _healthy_at(view: View, service: Service) -> Iterator[Instant]:
 
 
 def _settled_at(view: View, service: Service, dependency: Dependency) -> Instant:
-    """When the next task that runs will count as healthy; 0 if none will by time alone, or others have to run first."""
+    """Return the time at which the dependency's next task becomes healthy, or 0 if time alone will not satisfy the
+    condition.
+    """
     other = view.service_named(_full_name(service, dependency))
     if other is None or dependency.condition is not DependencyCondition.HEALTHY:
         return Instant(0)

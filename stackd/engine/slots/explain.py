@@ -1,7 +1,11 @@
-"""Says in one sentence why a task doesn't run, or why a service has not converged. Reads only.
+"""Read-only service health, with one-line explanations of why a task is not running or a service has not converged.
 
-Health is one word: `healthy` (all is as wanted), `progressing` (on the way, nothing has gone wrong), `degraded` (something
-fails or can't be placed, and is tried again), `failed` (nothing more happens without a person).
+The health values are:
+
+- `healthy`: the service is in its desired state.
+- `progressing`: it is converging without errors.
+- `degraded`: tasks fail or cannot be scheduled, and are retried.
+- `failed`: no progress is possible without user action.
 """
 
 from __future__ import annotations
@@ -46,7 +50,9 @@ FAILED = "failed"
 
 
 class ServiceHealth(NamedTuple):
-    """`converged`: every wanted slot runs the wanted spec (or is done with it), nothing is left over, no rollout is open."""
+    """A service's health. `converged` is True if all slots run or completed the desired spec, with no surplus or open
+    rollout.
+    """
 
     health: str
     converged: bool
@@ -54,7 +60,7 @@ class ServiceHealth(NamedTuple):
 
 
 class Kind(enum.StrEnum):
-    """What sort of thing keeps a service from being converged."""
+    """Category of the condition that keeps a service from converging."""
 
     UNDERWAY = "underway"
     FROZEN = "frozen"
@@ -66,7 +72,7 @@ class Kind(enum.StrEnum):
 
 
 class Trouble(NamedTuple):
-    """What keeps a service from being converged, in words. `task` is the one that it is about, if it is one."""
+    """A condition that keeps a service from converging, with its message. `task` is the affected task, if any."""
 
     health: str
     kind: Kind
@@ -80,7 +86,10 @@ class Trouble(NamedTuple):
 
 
 class _Trouble(NamedTuple):
-    """One of many. Of thousands one is told, so the others are not put into words. `is_stop`: old tasks haven't ended yet."""
+    """A ServiceCondition whose text is built lazily, because only one of thousands may be shown.
+
+    `is_stop` is True if the condition is that old tasks are still stopping.
+    """
 
     health: str
     words: Callable[[], str]
@@ -94,26 +103,26 @@ class _Trouble(NamedTuple):
 
 
 def service_health(view: View, service: Service, scope: Scope = None) -> ServiceHealth:
-    """The health of a service, and the first reason why it isn't converged; with a `scope`, as far as those slots go."""
+    """Return a service's health and the main reason why it has not converged. With `scope`, check only those slots."""
     trouble = service_trouble(view, service, scope)
     return ServiceHealth(HEALTHY, True, "") if trouble is None else ServiceHealth(trouble.health, False, trouble.sentence)
 
 
 def service_trouble(view: View, service: Service, scope: Scope = None) -> Trouble | None:
-    """The worst that keeps the service from being converged; None if it is."""
+    """Return the most severe condition that keeps the service from converging, or None if it has converged."""
     if service.frozen:
         return Trouble(FAILED, Kind.FROZEN, "frozen", service.frozen)
     if service.removing:
         left = len(view.tasks_of_service(service.id))
         return Trouble(PROGRESSING, Kind.UNDERWAY, f"being removed, {_are(left)} left")
     if service.spec not in view.specs:
-        return Trouble(FAILED, Kind.FROZEN, f"its spec {service.spec} is missing")
+        return Trouble(FAILED, Kind.FROZEN, f"the service's spec {service.spec} is missing")
     if (trouble := _trouble_of_turn(view, service)) is not None:
         return trouble
     rollout = view.rollouts.get(service.id)
     if rollout is not None and rollout.state in PAUSED:
         what, _, why = rollout.message.partition(": ")
-        if not rollout.cause:  # by hand: nothing has failed, and it goes on when somebody says so
+        if not rollout.cause:  # paused manually: nothing has failed, and a user can resume it
             return Trouble(PROGRESSING, Kind.PAUSED, what, why)
         return Trouble(FAILED, Kind.PAUSED, what, why, view.tasks.get(rollout.failed[-1]) if rollout.failed else None)
     troubles = _job_troubles(view, service, scope) if service.iteration else _troubles(view, service, scope)
@@ -127,20 +136,24 @@ def service_trouble(view: View, service: Service, scope: Scope = None) -> Troubl
 
 
 def _trouble_of_turn(view: View, service: Service) -> Trouble | None:
-    """What the service waits for before it becomes what it was last asked to be. That has failed with what it waits for."""
+    """Return the condition of a service that waits for a dependency, or None. If the dependency has failed, so has the
+    service.
+    """
     found = in_the_way(view, service)
     if not found:
-        return Trouble(PROGRESSING, Kind.TURN, "is about to be updated") if service.next is not None else None
+        return Trouble(PROGRESSING, Kind.TURN, "update is about to start") if service.next is not None else None
     roots = [one for one in found if not in_the_way(view, one.service)] or found
     for one in roots:
-        trouble = service_trouble(view, one.service, set())  # what has failed for good is known without looking at all of it
+        trouble = service_trouble(view, one.service, set())  # a permanent failure is visible without scanning the slots
         if one.is_lost or (trouble is not None and trouble.health == FAILED):
-            return Trouble(FAILED, Kind.TURN, one.why, trouble.sentence if trouble is not None else "it was rolled back")
+            return Trouble(
+                FAILED, Kind.TURN, one.why, trouble.sentence if trouble is not None else "the dependency was rolled back"
+            )
     return Trouble(PROGRESSING, Kind.TURN, roots[0].why)
 
 
 def _job_troubles(view: View, service: Service, scope: Scope) -> list[_Trouble]:
-    """What keeps a job from being completed, and how far it has come as a whole."""
+    """Return the conditions that keep a job from completing, followed by its overall progress."""
     runs = runs_of(view, service, scope)
     done, wanted = (len(runs.completed), wanted_completions(view, service)) if scope is None else (0, 0)
     troubles = [_trouble_of_given_up(view, service, slot.latest) for slot in runs.given_up.values()]
@@ -167,7 +180,7 @@ def _degraded_by(view: View, service: Service, failed: Task) -> _Trouble:
 
 
 def _troubles(view: View, service: Service, scope: Scope) -> list[_Trouble]:
-    """Everything that keeps the service from being converged, slot by slot."""
+    """Return all conditions that keep the service from converging, slot by slot."""
     slots = slots_of(view, service, scope)
     wanted = Wanted(view, service)
     filled = [slot for slot in slots.values() if slot.live or _counts_as_done(view, service, wanted, slot)]
@@ -185,7 +198,9 @@ def _troubles(view: View, service: Service, scope: Scope) -> list[_Trouble]:
 
 
 def _still_stopping(view: View, tasks: list[Task]) -> str:
-    """A program that ignores its stop signal takes all the time that it has: people wonder what they wait for."""
+    """Describe the tasks that are still stopping. The grace period is shown because a task that ignores SIGTERM uses all of
+    it.
+    """
     row = view.specs.get(tasks[0].spec)
     limit = f" (stop_grace_period: {row.spec.container.stop_grace_ns / SECOND:g} s)" if row is not None else ""
     return f"{_are(len(tasks), 'old task')} still stopping{limit}"
@@ -200,7 +215,7 @@ def _counts_as_done(view: View, service: Service, wanted: Wanted, slot: Slot) ->
 
 
 def _difference(view: View, service: Service, wanted: Wanted, filled: set[SlotKey]) -> tuple[int, int]:
-    """How many slots are not filled but should be, and the other way round."""
+    """Return the numbers of missing and surplus slots of a service."""
     if service.settings.mode is ServiceMode.REPLICATED:
         return max(0, service.settings.replicas - len(filled)), max(0, len(filled) - service.settings.replicas)
     due: set[SlotKey] = {(0, node.id) for node in view.nodes.values()}
@@ -209,7 +224,7 @@ def _difference(view: View, service: Service, wanted: Wanted, filled: set[SlotKe
 
 
 def _may_hold(view: View, wanted: Wanted, node_id: NodeId) -> bool:
-    """Whether the node may have a task of a global service."""
+    """Return True if a global service's task may stay on the node."""
     return not why_evicting(view, node_id) and (is_paused(view, node_id) or node_suits(view, wanted.spec, node_id))
 
 
@@ -221,7 +236,7 @@ def _still_stops(view: View, task: Task) -> bool:
 
 
 def _trouble_in(view: View, service: Service, wanted: Wanted, slot: Slot) -> _Trouble | None:
-    """What keeps one filled slot from being as wanted; None if it is."""
+    """Return the condition that keeps a filled slot from its desired state, or None."""
     live = slot.live
     if not live:
         return _trouble_of_finished(view, service, wanted, slot.latest)
@@ -230,7 +245,9 @@ def _trouble_in(view: View, service: Service, wanted: Wanted, slot: Slot) -> _Tr
     if running and len(live) == 1:
         return _trouble_of_unsteady(view, service, slot, running[0])
     if running:
-        return _Trouble(PROGRESSING, lambda: f"{task_name(service, running[0])} has taken over, the old one is still there")
+        return _Trouble(
+            PROGRESSING, lambda: f"{task_name(service, running[0])} is running, but the task it replaces has not stopped yet"
+        )
     failed = _last_failure(view, slot)
     if failed is not None and wanted.is_clean(failed) and not _has_recovered(view, slot, failed):
         return _degraded_by(view, service, failed)
@@ -240,20 +257,20 @@ def _trouble_in(view: View, service: Service, wanted: Wanted, slot: Slot) -> _Tr
 
 
 def _trouble_of_unsteady(view: View, service: Service, slot: Slot, task: Task) -> _Trouble | None:
-    """What runs has to run for a while before it counts."""
+    """Return a condition if a running task has not yet run long enough to count as stable, otherwise None."""
     at = steady_at(view, service, slot, task)
     if at <= view.now:
         return None
     if failed := failures_of(view, slot, task):
         return _degraded_by(view, service, failed[-1])
     watched = service.settings.update.monitor_ns / SECOND
-    return _Trouble(PROGRESSING, lambda: f"{task_name(service, task)} runs, and is watched for {watched:g} s")
+    return _Trouble(PROGRESSING, lambda: f"{task_name(service, task)} is running and is monitored for {watched:g} s")
 
 
 def _trouble_of_finished(view: View, service: Service, wanted: Wanted, task: Task) -> _Trouble | None:
     status = view.status_of(task.id)
     if not wanted.is_clean(task):
-        return _Trouble(PROGRESSING, lambda: f"{task_name(service, task)} is to be replaced")
+        return _Trouble(PROGRESSING, lambda: f"{task_name(service, task)} is waiting to be replaced")
     if status.state is TaskState.COMPLETE:
         return None
     return _trouble_of_given_up(view, service, task)
@@ -264,57 +281,57 @@ def _runs(view: View, task: Task) -> bool:
 
 
 def _has_recovered(view: View, slot: Slot, failed: Task) -> bool:
-    """Whether a task that came after the one that failed runs: what goes on in the slot now is another matter."""
+    """Return True if a task newer than the failed one is running in the slot."""
     return any(_runs(view, task) for task in slot.tasks[slot.tasks.index(failed) + 1 :])
 
 
 def _last_failure(view: View, slot: Slot) -> Task | None:
-    """The latest task of the slot that has ended, if it ended badly."""
+    """Return the slot's most recently ended task if it failed or was rejected, otherwise None."""
     over = [task for task in slot.tasks if is_terminal(view.status_of(task.id).state)]
     bad = over and view.status_of(over[-1].id).state in (TaskState.FAILED, TaskState.REJECTED)
     return over[-1] if bad else None
 
 
 def explain_task(view: View, task: Task) -> str:
-    """Why a task isn't running, in one sentence; "running" if it is."""
+    """Return a one-line explanation of why a task is not running, or "running"."""
     status = view.status_of(task.id)
     if is_terminal(status.state):
         words = status.error or status.message or "no reason given"
         again = "" if may_restart(view, task) or not is_live(task) else ", and its restart policy allows no further attempt"
         return f"{status.state.word}: {words}{again}"
     if not is_live(task):
-        return "told to stop" + (", but its node does not answer" if is_lost(view, task) else "")
+        return "asked to stop" + (", but its node is unreachable" if is_lost(view, task) else "")
     if status.state is TaskState.RUNNING:
         return "running"
     if status.state < TaskState.ASSIGNED:
-        return status.error or "waits for a node"
+        return status.error or "waiting for a node"
     if is_lost(view, task):
-        return "its node does not answer"
+        return "the task's node is unreachable"
     if status.state is TaskState.READY and task.desired is TaskState.READY:
         return _explain_hold(view, task)
     return status.error or status.message or status.state.word
 
 
 def explain_rest(rollout: Rollout, config: UpdateConfig, now: Instant) -> str:
-    """For what and until when a rollout waits by its own settings, though nothing hinders it; "" if it doesn't."""
+    """Describe the monitor period or update delay that a rollout is waiting for, or return ""."""
     if rollout.monitor_until > now:
-        return f"watches the new tasks until {_clock(rollout.monitor_until)} (monitor)"
+        return f"monitoring the new tasks until {_clock(rollout.monitor_until)} (monitor)"
     resting = [at for at in rollout.not_before if at > now]
     left = rollout.total - rollout.done
     if config.delay_ns and left > 0 and len(resting) >= (config.parallelism or left):
-        return f"goes on at {_clock(min(resting))} (delay)"
+        return f"continuing at {_clock(min(resting))} (delay)"
     return ""
 
 
 def _clock(at: Instant) -> str:
-    """The time of day, rounded up to the second."""
+    """Format a time of day in UTC, rounded up to the second."""
     return f"{datetime.fromtimestamp(-(-at // SECOND), UTC):%H:%M:%S} UTC"
 
 
 def _explain_hold(view: View, task: Task) -> str:
     gate = task.gate
     if gate is None:
-        return "prepared, waits for its turn in the update"
+        return "prepared, waiting for its turn in the update"
     if gate.not_before > view.now:
-        return "prepared, waits for the restart delay"
-    return f"prepared, waits for task {gate.after} to stop" if gate.after else "prepared, about to start"
+        return "prepared, waiting for the restart delay"
+    return f"prepared, waiting for task {gate.after} to stop" if gate.after else "prepared, about to start"

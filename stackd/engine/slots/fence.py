@@ -1,9 +1,9 @@
-"""Fencing: when a task on a node that nobody can reach has certainly stopped.
+"""Fencing: the time by which a task on an unreachable node is guaranteed to have stopped.
 
-A service may ask that its tasks never run twice (`TaskSpec.fence`). An agent that has heard nothing from a manager for the
-length of its lease begins to stop them by itself. So a successor may start once the lease has run out and the task had its
-time to stop; before that the lost task counts as running. The lease ends at the latest `lease_ns` after the node was
-declared down, since it was last heard before that.
+A service can require that its tasks never run twice (`TaskSpec.fence`). An agent that loses contact with the managers stops
+those tasks when its lease expires. A replacement may therefore start after the lease and the stop grace period; until then the
+lost task counts as running. The lease expires at most `lease_ns` after the node was marked down, because its last heartbeat was
+earlier.
 """
 
 from __future__ import annotations
@@ -15,15 +15,18 @@ from stackd.engine.state.values import NodeState
 from stackd.engine.state.view import View
 
 MARGIN = Duration(5 * SECOND)
-"""Added to lease and grace: for a node's clock that goes slow (a tenth of a lease of 15 s, and far more than real clocks are
-off), for the kill after the grace, and for the agent to notice."""
+"""Safety margin added to the lease and the stop grace period.
+
+It covers a slow node clock (a tenth of a 15 s lease, far more than real drift), the final SIGKILL and the agent's reaction
+time.
+"""
 
 DEFAULT_LEASE = Duration(15 * SECOND)
-"""While there is no cluster record yet."""
+"""Lease duration used until the cluster record exists."""
 
 
 def fence_end(view: View, task: Task) -> Instant:
-    """When a fenced task that is out of reach has certainly stopped; 0 if it isn't fenced, or within reach, or has ended."""
+    """Return the time by which an unreachable fenced task has stopped, or 0 if it is unfenced, reachable or has ended."""
     row = view.specs.get(task.spec)
     if row is None or not row.spec.fence or not task.node_id:
         return Instant(0)
@@ -35,7 +38,9 @@ def fence_end(view: View, task: Task) -> Instant:
 
 
 def _out_of_reach_at(view: View, task: Task) -> Instant:
-    """When the node was given up. The task of a removed node is orphaned in that moment."""
+    """Return the time at which the task's node was marked down or removed, or 0. Removing a node orphans its tasks at that
+    time.
+    """
     status = view.status_of(task.id)
     if status.state is TaskState.ORPHANED:
         return status.at

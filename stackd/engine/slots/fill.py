@@ -1,4 +1,4 @@
-"""Filling and emptying one slot: what all orchestrators do."""
+"""Helpers shared by all orchestrators for filling and emptying a slot."""
 
 from __future__ import annotations
 
@@ -12,27 +12,34 @@ from stackd.engine.state.model import Task
 from stackd.engine.state.taskstate import BY_ITSELF
 
 UNPLACED_MAX = 1_000
-"""Tasks of one service that may be without a node. While so many are, more of them would only wait as well, and every decision
-that frees room looks at all that wait. It is more than one entry makes, so what finds its place at once is never held up."""
+"""Maximum number of unscheduled tasks per service.
+
+More tasks would only wait as well, and every decision that frees capacity scans all pending tasks. The limit exceeds what one
+log entry can create, so tasks that can be scheduled immediately are never delayed.
+"""
 
 
 def room_to_wait(slots: Slots) -> int:
-    """How many more tasks of the service may be made. When some that wait have found a node, the others are made
-    (`assign`)."""
+    """Return how many more tasks the service may create before it reaches the limit of unscheduled tasks.
+
+    `assign` triggers the creation of the rest once pending tasks are scheduled.
+    """
     return max(0, UNPLACED_MAX - slots.draft.number_unplaced(slots.service.id))
 
 
 def fill_slot(slots: Slots, key: SlotKey) -> None:
-    """Make a task for a slot that is at hand and has no live one. The attempts of what was there count on under the same spec,
-    a task that is still stopping there is waited for, and if what was there had another spec than the one that is being rolled
-    out, the slot is part of that rollout."""
+    """Create a task in a loaded slot that has no live task.
+
+    The task inherits the slot's restart count if the spec is unchanged, and waits for any task that is still stopping there. If
+    the previous task had an outdated spec, the slot becomes part of the active rollout.
+    """
     draft, service = slots.draft, slots.service
     slot = slots.get(key) or slots.open(key)
     if not slot.tasks:
         slots.make(key, "the slot is empty")
         draft.opened.add((service.id, *key))
         return
-    latest, reason = slot.latest, "the slot has no task that should run"
+    latest, reason = slot.latest, "the slot has no live task"
     same = latest.spec == service.spec and latest.iteration == service.iteration
     rollout = None if same else active_rollout(draft, service)
     is_held = still_stopping(draft, slot) is not None
@@ -49,12 +56,12 @@ def fill_slot(slots: Slots, key: SlotKey) -> None:
 
 
 def _attempts(slots: Slots, before: Task) -> tuple[Instant, ...]:
-    """The restarts that count; to follow a task that has ended by itself is one more."""
+    """Return the restart times that a new task inherits from `before`, plus one if `before` ended without being stopped."""
     ended = slots.draft.status_of(before.id).state in BY_ITSELF
     return attempts_after(slots.draft, slots.service, before) if ended else before.restarts
 
 
 def empty_slot(slots: Slots, slot: Slot, reason: str) -> None:
-    """Remove all tasks of a slot that is not wanted, with their records."""
+    """Stop all tasks of a surplus slot and mark their records for removal."""
     for task in list(slot.tasks):
         slots.remove(task, reason)

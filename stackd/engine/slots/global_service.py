@@ -1,6 +1,6 @@
-"""One task on every node that suits the service (semantics 6).
+"""The global orchestrator: runs one task of a service on every eligible node (semantics 6).
 
-A node that joins or returns gets its task at once, outside of any rolling update.
+A node that joins or recovers gets its task immediately, outside any rolling update.
 """
 
 from __future__ import annotations
@@ -12,23 +12,23 @@ from stackd.engine.state.model import Node
 
 
 def reconcile(slots: Slots) -> None:
-    """Fill the slots of eligible nodes, empty those of nodes that are gone."""
+    """Create a task on each eligible node, and remove the tasks of nodes that left the cluster."""
     draft = slots.draft
     for node in draft.budgeted(slots.service.id, nodes_in(draft, slots.scope)):
         _reconcile_node(slots, node)
     for slot in slots:
         if slot.key[1] not in draft.nodes:
-            empty_slot(slots, slot, "the node is gone")
+            empty_slot(slots, slot, "the node was removed")
 
 
 def _reconcile_node(slots: Slots, node: Node) -> None:
     draft, slot = slots.draft, slots.get((0, node.id))
     if why_evicting(draft, node.id):
-        return  # what was there has been stopped
+        return  # its tasks have already been stopped
     if not node_suits(draft, slots.wanted.spec, node.id):
         for task in slot.live if slot else ():
             if is_paused(draft, node.id) and task.spec == slots.service.spec:
-                continue  # it is the node that has changed, not the service
+                continue  # only the node changed, and a paused node keeps its tasks
             slots.stop(task, "the node no longer satisfies the service's constraints")
         return
     if is_paused(draft, node.id) or trouble_of(draft, node.id):

@@ -1,9 +1,9 @@
-"""Jobs: services whose tasks are to complete (semantics 7).
+"""The job orchestrators, for services whose tasks run to completion (semantics 7).
 
-A replicated job completes as many runs as it has replicas, at most `max_concurrent` of them at a time; a global job one run
-on every node. Each submission of another spec is another iteration and starts from nothing; other settings change the one
-that is under way. A run that has failed is repeated as the restart policy says. When that says no the slot is given up, and
-with it the iteration can't complete any more: nothing else takes its place.
+A replicated job completes one run per replica, at most `max_concurrent` at a time. A global job completes one run on every
+node. A new spec starts a new iteration from scratch, whereas other settings apply to the current iteration. A failed run is
+retried according to the restart policy. If the policy allows no retry, the slot is abandoned and the iteration can no longer
+complete.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ from stackd.engine.state.taskstate import is_terminal
 
 
 def reconcile_replicated(slots: Slots) -> None:
-    """Start as many runs as are missing and may run at once; take back what is too much."""
+    """Start the missing runs of a replicated job up to its concurrency limit, and remove surplus runs."""
     service = slots.service
     _end_earlier_iterations(slots)
     runs = runs_of(slots.draft, service, slots.scope)
@@ -28,25 +28,25 @@ def reconcile_replicated(slots: Slots) -> None:
     if missing < 0:
         for slot in sorted(runs.active.values(), key=lambda slot: slot.key)[missing:]:
             del runs.active[slot.key]
-            empty_slot(slots, slot, f"only {wanted} completions are wanted")
+            empty_slot(slots, slot, f"the job needs only {wanted} completions")
     starting = max(0, min(missing, (service.settings.max_concurrent or wanted) - runs.number_active))
     starting = min(starting, room_to_wait(slots))
     unused = (key for number in count(1) if not runs.have(key := (number, NodeId(""))))
     _fill(slots, list(islice(unused, starting)))
     for slot in slots:
         if not runs.have(slot.key) and slot.key[0] > wanted:
-            empty_slot(slots, slot, f"only {wanted} completions are wanted")
+            empty_slot(slots, slot, f"the job needs only {wanted} completions")
 
 
 def reconcile_global(slots: Slots) -> None:
-    """Run once on every node that takes tasks; a node that joins later runs the job as well."""
+    """Run a global job once on every eligible node, including nodes that join later."""
     draft, service, scope = slots.draft, slots.service, slots.scope
     _end_earlier_iterations(slots)
     runs = runs_of(draft, service, scope)
     _fill(slots, [key for key in wanted_slots(draft, service, scope) if not runs.have(key)])
     for slot in slots:
         if slot.key[1] not in draft.nodes:
-            empty_slot(slots, slot, "the node is gone")
+            empty_slot(slots, slot, "the node was removed")
 
 
 def _fill(slots: Slots, keys: list[SlotKey]) -> None:
@@ -56,12 +56,12 @@ def _fill(slots: Slots, keys: list[SlotKey]) -> None:
 
 
 def _end_earlier_iterations(slots: Slots) -> None:
-    """What still runs of them goes with its record; what is over stays as history."""
+    """Remove the unfinished tasks of a job's earlier iterations. Finished tasks are kept as history."""
     for slot in slots:
         for task in list(slot.tasks):
             if task.iteration == slots.service.iteration:
                 continue
             if is_terminal(slots.draft.status_of(task.id).state):
-                slots.stop(task, "the job has been started anew")
+                slots.stop(task, "a new iteration of the job has started")
             else:
-                slots.remove(task, "the job has been started anew")
+                slots.remove(task, "a new iteration of the job has started")

@@ -1,7 +1,6 @@
-"""What earlier revisions deployed is kept for a while, so that it can be compared and gone back to: their manifests, and the
-specs and contents that these name.
+"""Retention of the manifests, specs and content of recent revisions, for diffs and reverts.
 
-Secrets are among them, sealed as always: one that was replaced is gone for good when no kept revision had it.
+This includes sealed secrets. A replaced secret is deleted for good once no retained revision references it.
 """
 
 from __future__ import annotations
@@ -17,20 +16,20 @@ from stackd.engine.state.manifest import Manifest, StackManifest
 from stackd.engine.state.view import View
 
 REVISIONS_KEPT_WHOLE = 50
-"""Revisions whose manifests are kept, of all sources together."""
+"""Number of revisions whose manifests are retained, across all sources."""
 
 KEPT_BYTES = 16 * 1024 * 1024
-"""What may be kept for them alone, beside what is in use: each manager has it in memory, and in its snapshots."""
+"""Maximum size of the data retained only for old revisions, in bytes. Every manager holds it in memory and in snapshots."""
 
 KEPT_FILES_BYTES = 1024**3
-"""The same of the files that services mount from git: each manager has them on its disk."""
+"""Maximum size of the files mounted from git that are retained only for old revisions. Every manager stores them on disk."""
 
 SPEC_BYTES = 1024
-"""Estimate for a spec or a manifest."""
+"""Estimated size of one spec or manifest, in bytes."""
 
 
 def spare_manifests(draft: Draft, specs: set[SpecDigest], blobs: set[BlobDigest]) -> None:
-    """Add what the latest revisions need to what is in use; the others give theirs up."""
+    """Add the specs and blobs of recent revisions to the sets in use, and delete the manifests of older revisions."""
     kept: set[ManifestDigest] = set()
     left, left_on_disk = KEPT_BYTES, KEPT_FILES_BYTES
     files = _files_of(draft, specs)
@@ -44,7 +43,7 @@ def spare_manifests(draft: Draft, specs: set[SpecDigest], blobs: set[BlobDigest]
         more_files = {name: size for name, size in _files_of(draft, more_specs).items() if name not in files}
         left_on_disk -= sum(more_files.values())
         if number >= REVISIONS_KEPT_WHOLE or left < 0 or left_on_disk < 0:
-            left = -1  # one that is older is of no use without those between
+            left = -1  # drop all older revisions too, so that the history has no gaps
             draft.put(msgspec.structs.replace(revision, manifests=()))
             continue
         kept.update(row.digest for row in new)
@@ -57,14 +56,14 @@ def spare_manifests(draft: Draft, specs: set[SpecDigest], blobs: set[BlobDigest]
 
 
 def has_room(draft: Draft) -> bool:
-    """Whether the entry has room for more; if not, the rest is for the next one."""
+    """Return True if the log entry is not full. Otherwise schedule garbage collection to continue in the next entry."""
     if draft.full:
         draft.more[CONTENT] = None
     return not draft.full
 
 
 def contents_of(view: View, stack: StackManifest) -> Iterator[BlobDigest]:
-    """What the stack brings itself, and what its specs name."""
+    """Yield the digests of the configs and secrets that a stack defines or that its specs reference."""
     yield from (one.digest for one in (*stack.configs, *stack.secrets) if one.digest)
     for service in stack.services:
         if (row := view.specs.get(service.spec)) is not None:
@@ -72,7 +71,7 @@ def contents_of(view: View, stack: StackManifest) -> Iterator[BlobDigest]:
 
 
 def _files_of(view: View, specs: Iterable[SpecDigest]) -> dict[str, int]:
-    """The contents that these specs mount from git, with their sizes."""
+    """Return the size of each file tree that the specs mount from git, by content ID."""
     rows = (view.specs.get(digest) for digest in specs)
     mounts = (mount for row in rows if row is not None for mount in row.spec.container.mounts)
     return {mount.content: mount.size_bytes for mount in mounts if mount.content}

@@ -1,7 +1,7 @@
-"""Moves: a task that runs well gets its place taken over by one on another node, which has to run before it is stopped.
+"""Start-first moves: a healthy task is stopped only after its replacement is running on another node.
 
-Draining does so where the service asks for it. The new task has `order` start-first and is let go at once; when it runs, or
-when it has had its time, the old one is told to stop. Unlike in an update both have the same spec, and either is as good.
+A drain uses moves if the service asks for them. The new task has `order` start-first and starts immediately. The old task is
+stopped when the new one is running or times out. Unlike in an update, both tasks have the same spec.
 """
 
 from __future__ import annotations
@@ -20,13 +20,15 @@ from stackd.spec.stack import ServiceMode, UpdateOrder
 
 
 def is_mover(task: Task) -> bool:
-    """Whether the task takes over from another one that is to run until then."""
+    """Return True if the task is the new task of a move, whose predecessor keeps running until it has started."""
     return task.order is UpdateOrder.START_FIRST and bool(task.replaces)
 
 
 def may_move(slots: Slots, slot: Slot, task: Task) -> bool:
-    """Whether the task is to be moved off its drained node, and not just replaced. It has to run as wanted, alone in its slot
-    unfenced (a fenced one never runs twice), and not be tied to the node by its data."""
+    """Return True if the task should be moved off its drained node start-first, rather than stopped and replaced.
+
+    The task must be running, up to date and alone in its slot. It must not be fenced or pinned to the node by a volume.
+    """
     view, settings = slots.draft, slots.service.settings
     node = view.nodes.get(task.node_id)
     return (
@@ -50,8 +52,10 @@ def _is_out_of_time(view: View, slot: Slot, task: Task) -> bool:
 
 
 def failed_mover(view: View, slot: Slot, task: Task) -> Task | None:
-    """What was to take over from the task and has failed, if its restart policy allows no further attempt. Then the task
-    stays where it is for the time that is left."""
+    """Return the failed replacement of a task being moved if its restart policy allows no retry, otherwise None.
+
+    In that case the old task keeps running until the move's deadline.
+    """
     before = earlier_mover(slot, task)
     if before is None or _is_out_of_time(view, slot, task) or may_restart(view, before):
         return None
@@ -59,13 +63,12 @@ def failed_mover(view: View, slot: Slot, task: Task) -> Task | None:
 
 
 def earlier_mover(slot: Slot, task: Task) -> Task | None:
-    """The last task that was to take over from `task` and has ended."""
+    """Return the last stopped replacement from an earlier attempt to move `task`, or None."""
     return next((one for one in reversed(slot.tasks) if is_mover(one) and one.replaces == task.id and not is_live(one)), None)
 
 
 def move_task(slots: Slots, slot: Slot, task: Task, restarts: tuple[Instant, ...], reason: str) -> None:
-    """Make the task that takes over from `task`. At the progress deadline of the service it has had its time, together with
-    those that were to take over before it."""
+    """Create the start-first replacement of `task`. All attempts of one move share the service's progress deadline."""
     draft, service = slots.draft, slots.service
     deadline = config_of(service, draft.rollouts.get(service.id)).progress_deadline_ns
     before = earlier_mover(slot, task)
@@ -73,7 +76,7 @@ def move_task(slots: Slots, slot: Slot, task: Task, restarts: tuple[Instant, ...
     draft.wake(until, service.id)
     slots.make(
         slot.key,
-        f"takes over: {reason}",
+        f"replaces a moved task: {reason}",
         replaces=task.id,
         restarts=restarts,
         order=UpdateOrder.START_FIRST,

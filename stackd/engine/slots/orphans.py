@@ -1,4 +1,4 @@
-"""Tasks of nodes that have been down for a day are given up: nobody waits for their end any longer."""
+"""Marks tasks as orphaned when their node has been down for a day, so that nothing waits for them to stop."""
 
 from __future__ import annotations
 
@@ -16,11 +16,11 @@ from stackd.engine.state.taskstate import TaskState
 from stackd.engine.state.values import NodeState
 
 ORPHANED_AFTER = Duration(DAY)
-"""How long a node may be down before its tasks are given up (SwarmKit's value)."""
+"""Time for which a node may be down before its tasks are orphaned, as in SwarmKit."""
 
 
 def orphan_lost(slots: Slots) -> None:
-    """Give up the tasks of nodes that have been down for long, and come back when others will have been."""
+    """Orphan the service's tasks on nodes that have been down for too long, and schedule a wake-up for the others."""
     draft = slots.draft
     for task, node in list(_lost_tasks(slots)):
         due = after(node.at, ORPHANED_AFTER)
@@ -32,13 +32,13 @@ def orphan_lost(slots: Slots) -> None:
             state=TaskState.ORPHANED,
             at=draft.now,
             message="orphaned",
-            error="its node has been down for too long",
+            error="the task's node has been down for too long",
         )
         draft.put(orphaned)
 
 
 def _lost_tasks(slots: Slots) -> Iterator[tuple[Task, NodeStatus]]:
-    """The tasks on nodes that are down: those in scope, or all of them when a deadline has come."""
+    """Yield the service's tasks on down nodes: those in scope, or all of them if a deadline has expired."""
     view = slots.draft
     if slots.scope is not None and DEADLINE not in slots.scope:
         tasks = [task for slot in slots.in_scope() for task in slot.tasks]

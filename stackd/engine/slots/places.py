@@ -1,7 +1,7 @@
-"""Slots as the updater sees them: which task is the new one, which are old, and what is dirty (semantics 8.2).
+"""The updater's read-only view of slots: the new task, the old tasks, and whether the slot is dirty (semantics 8.2).
 
-Reads only. A rolling update of thousands of slots can't look at all of them at every step: `upcoming` goes on from where the
-rollout has come to.
+A rolling update of thousands of slots cannot scan them all in every step, so `upcoming_slots` continues from the rollout's
+cursor.
 """
 
 from __future__ import annotations
@@ -21,14 +21,17 @@ from stackd.engine.state.taskstate import BY_ITSELF, TaskState
 from stackd.engine.state.view import SLOTS_PER_BLOCK, View
 
 BEYOND_ALL: SlotKey = (2**31, NodeId(""))
-"""A key behind those of all slots."""
+"""Slot key that sorts after all real slot keys."""
 
 
 @dataclass(slots=True)
 class Place:
-    """A slot as the updater sees it: the live task of the wanted spec, if any, and the other live ones. `up`: one of those
-    runs or starts. `clean_end`: nothing runs and nothing has to, because the last task has the wanted spec and is done.
-    `moving`: the slot is in transition."""
+    """The update state of a slot.
+
+    `new` is the live task with the desired spec, if any, and `old` the other live tasks. `up` is True if an old task is
+    starting or running. `clean_end` is True if the last task had the desired spec and needs no restart. `moving` is True if the
+    slot is in transition.
+    """
 
     slot: Slot
     new: Task | None
@@ -43,12 +46,12 @@ class Place:
 
     @property
     def held(self) -> bool:
-        """Whether the new task is prepared and waits for its turn."""
+        """Return True if the slot's new task is prepared and waiting for the updater to start it."""
         return self.new is not None and self.slot.is_held(self.new)
 
 
 def place_of(slots: Slots, slot: Slot) -> Place | None:
-    """None if the slot is not to be updated: it isn't filled, or (of a global service) its node takes no task."""
+    """Return the update state of a slot, or None if the slot is empty or its node accepts no tasks of the global service."""
     view, wanted, live = slots.draft, slots.wanted, slot.live
     if not (live or is_finished(view, slot)) or not takes_tasks(view, slots.service, wanted.spec, slot.key):
         return None
@@ -62,8 +65,10 @@ def place_of(slots: Slots, slot: Slot) -> Place | None:
 
 
 def is_due(slots: Slots, place: Place) -> bool:
-    """Whether the updater has something to do in the slot. One that was given up keeps its old task, because its new one
-    failed and its restart policy allows no further attempt."""
+    """Return True if the slot still needs updating.
+
+    A slot keeps its old task if the new task failed and the restart policy allows no further attempt.
+    """
     return place.dirty and not _is_given_up(slots, place)
 
 
@@ -80,8 +85,10 @@ def _is_given_up(slots: Slots, place: Place) -> bool:
 
 
 def _is_in_transition(view: View, wanted: Wanted, slot: Slot) -> bool:
-    """Whether a new task of the slot has been let go and doesn't run yet. One of an update that was overtaken counts only if
-    it has been started: else nobody waits for it."""
+    """Return True if the slot's new task has been released but is not running yet.
+
+    A task of a superseded update counts only once it is starting.
+    """
     for task in slot.live:
         state = view.status_of(task.id).state
         let_go = task.replaces and not slot.is_held(task) and state < TaskState.RUNNING
@@ -91,7 +98,7 @@ def _is_in_transition(view: View, wanted: Wanted, slot: Slot) -> bool:
 
 
 def upcoming(slots: Slots, rollout: Rollout) -> Iterator[Place]:
-    """The slots from the rollout's cursor on in which there is something to do, except those that are looked at anyway."""
+    """Yield the slots that need updating from the rollout's cursor on, except those already in scope."""
     known = {slot.key for slot in slots}
     for slot in _slots_from(slots, rollout):
         if slot.key >= rollout.cursor and slot.key not in known:
@@ -101,7 +108,7 @@ def upcoming(slots: Slots, rollout: Rollout) -> Iterator[Place]:
 
 
 def _slots_from(slots: Slots, rollout: Rollout) -> Iterator[Slot]:
-    """The slots from about the cursor on, in the order of their keys."""
+    """Yield the service's slots in key order, starting at or shortly before the rollout's cursor."""
     view, service = slots.draft, slots.service
     if rollout.cursor >= BEYOND_ALL:
         return

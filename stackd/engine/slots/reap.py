@@ -1,7 +1,6 @@
-"""Deletes what is over: tasks that are to be removed, history beyond its limit, services without tasks, and content that
-nothing names any more (semantics 11).
+"""The task reaper: deletes removed tasks, excess task history, removed services and unreferenced content (semantics 11).
 
-The newest record of a slot always stays, so that a slot whose last task failed for good is known to be over.
+The newest task of a slot is always kept, so that a permanently failed slot is not filled again.
 """
 
 from __future__ import annotations
@@ -24,30 +23,32 @@ from stackd.engine.state.taskstate import TaskState, is_terminal
 from stackd.engine.state.view import View
 
 DEFAULT_HISTORY = 5
-"""Records per slot, the live one included, while there is no cluster record yet."""
+"""Task history limit per slot, including the live task, used until the cluster record exists."""
 
 STAGED_FOR = Duration(10 * MINUTE)
-"""How long content that nothing names yet is kept for the deployment it was staged for. Then somebody looks whether it came."""
+"""Time for which staged but unreferenced content is kept for its deployment, before garbage collection checks it again."""
 
 
 def with_leaving(draft: Draft, service: Service, scope: Scope) -> Scope:
-    """`scope`; at a deadline also with the slots whose tasks are to be removed: a fence may have ended there, and nothing else
-    happens."""
+    """Return `scope`, extended after a deadline by the slots with tasks marked for removal.
+
+    Their fence may have expired, which no other input reports.
+    """
     if scope is None or DEADLINE not in scope:
         return scope
     return scope | {key_of(task) for task in draft.tasks_to_remove(service.id)}
 
 
 def remove_all(slots: Slots) -> None:
-    """Let all tasks of a removed service go. They have been told when one of them reports."""
+    """Mark all tasks of a removed service for removal. Partial passes skip this, because a full pass has already done it."""
     if slots.scope is not None:
         return
     for task in slots.draft.budgeted(slots.service.id, [task for slot in slots for task in slot.tasks]):
-        slots.remove(task, "the service is removed")
+        slots.remove(task, "the service was removed")
 
 
 def reap(slots: Slots) -> None:
-    """Delete the task records of the service that are of no more use; and the service, once it is removed and has none."""
+    """Delete the service's obsolete task records, and delete a removed service once it has no tasks."""
     draft, service = slots.draft, slots.service
     in_scope = slots.in_scope()
     for task in draft.budgeted(service.id, [task for slot in in_scope for task in slot.tasks if not is_live(task)]):
@@ -61,23 +62,22 @@ def reap(slots: Slots) -> None:
     elif not draft.has_tasks(service.id):
         draft.delete(Rollout, service.id)
         draft.delete(Service, service.id)
-        draft.event("service.removed", service.name, "all its tasks are gone", stack=service.stack)
+        draft.event("service.removed", service.name, "the service and all its tasks were removed", stack=service.stack)
 
 
 def _end_unplaced(draft: Draft, task: Task) -> None:
-    """A task that was told to stop before any node had it has stopped."""
+    """Mark a task as shut down if it was stopped before it was assigned to a node."""
     status = draft.status_of(task.id)
     if status.state < TaskState.ASSIGNED:
         draft.put(
             msgspec.structs.replace(
-                status, state=TaskState.SHUTDOWN, at=draft.now, message="stopped before it was placed", error="", reason=""
+                status, state=TaskState.SHUTDOWN, at=draft.now, message="stopped before it was scheduled", error="", reason=""
             )
         )
 
 
 def _may_go(view: View, task: Task) -> bool:
-    """Whether nothing is to be known of the task any more: it will never run (again), and nobody waits until it has certainly
-    stopped."""
+    """Return True if a task's record can be deleted: the task will never run again, and its fence has expired."""
     state = view.status_of(task.id).state
     return (is_terminal(state) or state < TaskState.ASSIGNED) and fence_end(view, task) <= view.now
 
@@ -101,7 +101,7 @@ def _trim_history(draft: Draft, service: Service, slots: Iterable[Slot]) -> None
 
 
 def _history_limit(view: View, service: Service) -> int:
-    """Records kept per slot. With a limit of attempts all of them are kept, as in SwarmKit."""
+    """Return the number of task records to keep per slot. With `max_attempts`, all attempts are kept, as in SwarmKit."""
     row = view.specs.get(service.spec)
     attempts = row.spec.restart.max_attempts if row is not None else 0
     cluster: Cluster | None = view.cluster
@@ -110,8 +110,11 @@ def _history_limit(view: View, service: Service) -> int:
 
 
 def collect_content(draft: Draft) -> None:
-    """Delete specs that no task, kept revision or service (as it is, was or will be) names, and blobs that no spec, config,
-    secret or kept revision names, except what was staged a moment ago."""
+    """Delete the specs and blobs that are no longer referenced, except those staged recently.
+
+    Specs are referenced by tasks, retained revisions and current, previous or pending service versions. Blobs are referenced by
+    specs, configs, secrets and retained revisions.
+    """
     specs: set[SpecDigest] = {task.spec for task in draft.tasks.values()}
     for service in draft.services.values():
         specs.add(service.spec)

@@ -1,6 +1,6 @@
-"""Fills the slots of replicated services and empties those that are too many (semantics 4 and 5).
+"""The replicated orchestrator: scales a service to its desired number of slots (semantics 4 and 5).
 
-New tasks get the present spec at once: scaling up during an update does not go through the updater.
+New tasks get the current spec immediately, so scaling up during an update bypasses the updater.
 """
 
 from __future__ import annotations
@@ -21,10 +21,11 @@ _NO_NODE = NodeId("")
 
 
 def reconcile(slots: Slots) -> None:
-    """Bring the number of filled slots to the wanted one. Slots that died and aren't filled again lose their history.
+    """Fill or empty slots to match the replica count. Dead slots that are not refilled lose their history.
 
-    Only the service changes how many are wanted; otherwise there is something to do if a slot has died, or if an earlier entry
-    had no room for all of them."""
+    The replica count changes only with the service. A partial pass therefore has work only if a slot lost its task, or if an
+    earlier log entry was too full to fill all slots.
+    """
     draft, service = slots.draft, slots.service
     if slots.scope is not None and UNFILLED not in slots.scope and not _has_lost_any(slots):
         return
@@ -46,7 +47,7 @@ def reconcile(slots: Slots) -> None:
 
 
 def _has_lost_any(slots: Slots) -> bool:
-    """Whether a slot has lost its last task. One that is being removed was given up, and is no loss."""
+    """Return True if a slot in scope lost its last live task. Slots that are being removed do not count."""
     return any(
         not slot.live and not is_finished(slots.draft, slot) and slot.latest.desired is not TaskState.REMOVE
         for slot in slots.in_scope()
@@ -54,14 +55,16 @@ def _has_lost_any(slots: Slots) -> bool:
 
 
 def free_numbers(filled: Container[SlotKey]) -> Iterator[SlotKey]:
-    """The slots that are not filled, lowest first."""
+    """Yield the keys of the unfilled slots, lowest number first."""
     return (key for number in count(1) if (key := (number, _NO_NODE)) not in filled)
 
 
 def choose_survivors(view: View, slots: Sequence[Slot], wanted: int) -> list[Slot]:
-    """The slots that stay when there are more than `wanted` (semantics 5): those that go first are unplaced or in
-    the middle of an update, then the extra copies on the fullest nodes, there the ones that don't run and the highest
-    numbers."""
+    """Return the `wanted` slots to keep when scaling down (semantics 5).
+
+    Unscheduled slots and slots in the middle of an update are removed first, then slots on the most loaded nodes. Within a
+    node, slots that are not running go first, then the highest numbers.
+    """
     ordered = sorted(slots, key=lambda slot: (not _runs(view, slot), slot.key))
     on_node: Counter[NodeId] = Counter()
     ranked: list[tuple[int, int, Slot]] = []

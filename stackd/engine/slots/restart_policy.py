@@ -1,4 +1,4 @@
-"""Whether a task that ended is to be replaced (semantics 9): the policy, and the attempts it counts."""
+"""Evaluation of the restart policy and counting of restart attempts (semantics 9)."""
 
 from __future__ import annotations
 
@@ -10,15 +10,17 @@ from stackd.spec.stack import RestartCondition, RestartPolicy
 
 
 def policy_of(view: View, task: Task) -> RestartPolicy:
-    """The policy the task was started with: that of its own spec, not of the service's present one."""
+    """Return the restart policy from the task's own spec, which may differ from the service's current spec."""
     row = view.specs.get(task.spec)
     return row.spec.restart if row is not None else RestartPolicy()
 
 
 def may_restart(view: View, task: Task) -> bool:
-    """Whether the task's policy allows a replacement now that it has ended or been evicted. Every restart counts as an
-    attempt, also one after an eviction; restarts after the end of the task don't. A run of a job that has completed is never
-    repeated, whatever the policy says (semantics 7)."""
+    """Return True if the restart policy allows replacing a task that has ended or been evicted.
+
+    Every restart counts as an attempt, including one after an eviction, but restarts after the task ended do not. A completed
+    run of a job is never repeated, regardless of the policy (semantics 7).
+    """
     policy = policy_of(view, task)
     status = view.status_of(task.id)
     if policy.condition is RestartCondition.NONE:
@@ -30,7 +32,7 @@ def may_restart(view: View, task: Task) -> bool:
 
 
 def counted(policy: RestartPolicy, restarts: tuple[Instant, ...], ended_at: Instant) -> tuple[Instant, ...]:
-    """The restarts that count against `max_attempts` at `ended_at`; none are kept when attempts are unlimited."""
+    """Return the restart times that count against `max_attempts` at `ended_at`. Empty if attempts are unlimited."""
     if policy.max_attempts == 0:
         return ()
     if policy.window_ns:

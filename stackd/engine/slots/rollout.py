@@ -1,7 +1,7 @@
-"""The record of a rolling update: beginning one, counting its failures, watching that it gets on, pausing it, turning it
-back (semantics 8.3, 8.5).
+"""The state of a rolling update: starting it, counting failures, the progress deadline, pause and rollback (semantics 8.3,
+8.5).
 
-`update.py` moves the tasks; this module moves the state. Every change of state has a message and is an event.
+`updater` replaces the tasks, and this module maintains the Rollout record. Every state change has a message and emits an event.
 """
 
 from __future__ import annotations
@@ -27,21 +27,21 @@ from stackd.spec.stack import FailureAction, UpdateConfig
 
 
 def config_of(service: Service, rollout: Rollout | None) -> UpdateConfig:
-    """The settings that govern the service's rollout: those for rollbacks while it is one."""
+    """Return the service's rollback config during a rollback, otherwise its update config."""
     if rollout is not None and rollout.state is RolloutState.ROLLBACK_STARTED:
         return service.settings.rollback
     return service.settings.update
 
 
 def active_rollout(view: View, service: Service) -> Rollout | None:
-    """The rollout under way to what the service is now, if there is one."""
+    """Return the rollout in progress for the service's current spec version, or None."""
     rollout = view.rollouts.get(service.id)
     current = rollout is not None and rollout.state in ACTIVE and rollout.spec_version == service.spec_version
     return rollout if current else None
 
 
 def put_rollout(draft: Draft, rollout: Rollout, **fields: Any) -> Rollout:
-    """Store `rollout` with `fields` changed; a change of state becomes an event."""
+    """Store `rollout` with the given `fields` changed, and emit an event if its state changed."""
     changed = msgspec.structs.replace(rollout, **fields)
     draft.put(changed)
     if changed.state is not rollout.state:
@@ -56,7 +56,7 @@ def _announce(draft: Draft, rollout: Rollout) -> None:
 
 
 def start_rollout(draft: Draft, service: Service, state: RolloutState, message: str, *, total: int, cause: str = "") -> Rollout:
-    """Begin another rollout of the service, to the spec it has now."""
+    """Start a new rollout to the service's current spec."""
     previous = draft.rollouts.get(service.id)
     rollout = Rollout(
         service_id=service.id,
@@ -76,10 +76,11 @@ def start_rollout(draft: Draft, service: Service, state: RolloutState, message: 
 
 
 def open_rollout(draft: Draft, service: Service, todo: int, moving: int) -> Rollout | None:
-    """The rollout that applies to the service as submitted, begun if slots are to be replaced; None if there is none. `todo`
-    counts the slots to replace, `moving` those that are being replaced already.
+    """Return the rollout for the service's current spec version, starting one if slots need updating, or None.
 
-    A paused one waits for the next submission. One that a newer submission has overtaken ends here."""
+    `todo` is the number of slots to update, and `moving` the number already in transition. A paused rollout stays paused until
+    the service changes again. A superseded rollout is completed here.
+    """
     rollout = draft.rollouts.get(service.id)
     current = rollout is not None and rollout.spec_version == service.spec_version
     if rollout is not None and current and (rollout.state in ACTIVE or rollout.state in PAUSED):
@@ -92,14 +93,16 @@ def open_rollout(draft: Draft, service: Service, todo: int, moving: int) -> Roll
             rollout,
             state=RolloutState.COMPLETED,
             completed_at=draft.now,
-            message="overtaken by a change that has nothing left to replace",
+            message="superseded by a change that replaces no tasks",
         )
     return None
 
 
 def account_failures(slots: Slots) -> None:
-    """Count the tasks of the present rollout that failed, and pause or roll back when they are too many (semantics 8.3), or
-    when the rollout has not got on for too long."""
+    """Count the failed tasks of the active rollout (semantics 8.3).
+
+    Apply the failure action if the failure ratio is exceeded or the progress deadline has expired.
+    """
     draft, service = slots.draft, slots.service
     rollout = active_rollout(draft, service)
     if rollout is None:
@@ -118,7 +121,7 @@ def account_failures(slots: Slots) -> None:
             failed=(*rollout.failed, *(task.id for task in failed)),
             failed_slots=(*rollout.failed_slots, *map(key_of, failed)),
         )
-    # Divided, as the ratio was by whoever wrote it: 0.58 * 50 is less than 29.
+    # Divide rather than multiply to avoid a rounding error: 0.58 * 50 is less than 29 in floating point.
     if failed and len(rollout.failed) / max(1, rollout.total) > config.max_failure_ratio:
         _act_on_failure(draft, service, rollout, config.failure_action, _describe(draft, service, failed[0]))
     elif 0 < progress_due(rollout, config) <= draft.now:
@@ -126,8 +129,9 @@ def account_failures(slots: Slots) -> None:
 
 
 def progress_due(rollout: Rollout, config: UpdateConfig) -> Instant:
-    """When the next slot has to be done; 0 if it may take any time. Pauses between slots don't count, nor does watching
-    when all are done."""
+    """Return the deadline for updating the next slot, or 0 if there is none. Update delays and final monitoring do not
+    count.
+    """
     if not config.progress_deadline_ns or rollout.monitor_until:
         return Instant(0)
     began = max(rollout.progress_at or rollout.started_at, *rollout.not_before, 0)
@@ -135,7 +139,7 @@ def progress_due(rollout: Rollout, config: UpdateConfig) -> Instant:
 
 
 def grant_time(draft: Draft) -> None:
-    """Nothing gets on while nobody leads: the deadlines of all rollouts under way begin anew."""
+    """Restart the progress deadlines of all active rollouts, because they could not progress while there was no leader."""
     for rollout in list(draft.rollouts.values()):
         if rollout.state in ACTIVE and not rollout.monitor_until:
             draft.put(msgspec.structs.replace(rollout, progress_at=draft.now))
@@ -150,7 +154,7 @@ def _act_on_standstill(draft: Draft, service: Service, rollout: Rollout, config:
 
 
 def what_it_waits_for(view: View, service: Service) -> str:
-    """Why the rollout does not get on: a task of it that finds no node, or else the first that doesn't run."""
+    """Describe the task that blocks a rollout: one that cannot be scheduled, or else the first that is not running."""
     slots = slots_of(view, service, {key_of(task) for task in view.tasks_in_flux(service.id)}).values()
     tasks = [task for slot in slots for task in slot.tasks if is_live(task) and task.spec == service.spec]
     for task in tasks:
@@ -160,12 +164,14 @@ def what_it_waits_for(view: View, service: Service) -> str:
     for task in tasks:
         if view.status_of(task.id).state is not TaskState.RUNNING:
             return f"{task_name(service, task)}: {explain_task(view, task)}"
-    return "nothing that is known"
+    return "cause unknown"
 
 
 def _counts_as_failure(view: View, rollout: Rollout, config: UpdateConfig, task: Task) -> bool:
-    """Only tasks of this rollout that ended by themselves, before they ran or within the monitor window. Unlike in SwarmKit
-    a task that completed and need not run again has not failed."""
+    """Return True if a task of this rollout ended unexpectedly before running or within the monitor period.
+
+    Unlike in SwarmKit, a task that completed and needs no restart is not a failure.
+    """
     if task.rollout != rollout.generation or task.desired > TaskState.COMPLETE or task.id in rollout.failed:
         return False
     status = view.status_of(task.id)
@@ -191,7 +197,7 @@ def _act_on_failure(draft: Draft, service: Service, rollout: Rollout, action: Fa
         case FailureAction.PAUSE:
             put_rollout(draft, rollout, state=RolloutState.PAUSED, message=f"update paused: {cause}", cause=cause)
         case FailureAction.ROLLBACK if service.previous is None:
-            message = f"update paused, there is no previous spec to go back to: {cause}"
+            message = f"update paused, there is no previous spec to roll back to: {cause}"
             put_rollout(draft, rollout, state=RolloutState.PAUSED, message=message, cause=cause)
         case FailureAction.ROLLBACK:
             roll_back(draft, service, "rollback started", cause)
@@ -200,8 +206,11 @@ def _act_on_failure(draft: Draft, service: Service, rollout: Rollout, action: Fa
 
 
 def roll_back(draft: Draft, service: Service, message: str, cause: str = "", *, keep_present: bool = False) -> None:
-    """Make the previous spec and settings the wanted ones. With `keep_present` (asked for by hand) the present ones become
-    the previous, so that it can be undone; `cause` is the failure otherwise. Raises LookupError without a previous spec."""
+    """Restore a service's previous spec and settings. Raises LookupError if there is no previous spec.
+
+    With `keep_present` (a manual rollback), the current spec becomes the previous one, so that the rollback can be undone. For
+    an automatic rollback, `cause` describes the failure.
+    """
     previous = service.previous
     if previous is None:
         raise LookupError(f"{service.name} has no previous spec")
@@ -223,12 +232,14 @@ def roll_back(draft: Draft, service: Service, message: str, cause: str = "", *, 
 
 
 def next_iteration(service: Service, spec: SpecDigest) -> int:
-    """The iteration of a job that is submitted with `spec`: another spec is another run (semantics 7). 0 for what is none."""
+    """Return a job's iteration number after a change to `spec`, or 0 for other services. A new spec increments it (semantics
+    7).
+    """
     return service.iteration + (spec != service.spec) if service.iteration else 0
 
 
 def present_as_previous(service: Service) -> PreviousSpec:
-    """What a change of the service keeps for a rollback: one level deep."""
+    """Return the service's current spec and settings as the rollback target for its next change."""
     return PreviousSpec(
         spec=service.spec, settings=service.settings, spec_version=service.spec_version, allowed=service.allowed
     )

@@ -1,8 +1,8 @@
-"""A node that has shrunk: which of its tasks no longer have room there (semantics 14).
+"""Selection of the tasks to evict from a node whose resources have shrunk (semantics 14).
 
-The youngest go first: what has been there longest stays, as far as it fits. Tasks that wait to take another one's place
-count for nothing, since they use what that one holds. Who waits is told by what has been observed, not by what is wanted:
-what the rest of a decision does to a task doesn't change whether it has room.
+The oldest tasks stay as long as they fit, and the newest are evicted. Replacements that wait for their predecessor do not
+count, because they reuse its reservation. Waiting is determined from the observed state, not the desired state, so later stages
+of a decision do not change the result.
 """
 
 from __future__ import annotations
@@ -15,8 +15,10 @@ from stackd.spec.stack import Resources
 
 
 def has_room(view: View, task: Task) -> bool:
-    """Whether what the task has reserved is still there, next to what the older tasks have that are to stay. Of one that has
-    been told to stop: whether it could have stayed."""
+    """Return True if the task's reservation still fits on its node next to the older tasks that stay.
+
+    For a task that is already stopping, return whether it could have stayed.
+    """
     status = view.node_statuses.get(task.node_id)
     if status is None or _fits(status.description.resources, view.ledger.usage(task.node_id).reserved):
         return True
@@ -33,7 +35,7 @@ def has_room(view: View, task: Task) -> bool:
 
 
 def _waits(view: View, task: Task) -> bool:
-    """Whether the task has not been started, and the one that it follows still holds something on the same node."""
+    """Return True if the task has not started and its predecessor still holds resources on the same node."""
     if view.status_of(task.id).state >= TaskState.STARTING:
         return False
     followed = view.tasks.get(task.gate.after if task.gate is not None and task.gate.after else task.replaces)
@@ -41,6 +43,6 @@ def _waits(view: View, task: Task) -> bool:
 
 
 def _fits(available: Resources, reserved: Resources) -> bool:
-    """Whether the amounts are there, and the names: a resource by name is that one and no other."""
+    """Return True if `available` covers the reserved amounts and includes each reserved named resource."""
     names = {one.kind: set(one.names) for one in available.generic}
     return covers(available, reserved) and all(names.get(one.kind, set()).issuperset(one.names) for one in reserved.generic)

@@ -1,4 +1,4 @@
-"""How far a job has come: the slots of its present iteration by what has become of their runs (semantics 7). Reads only."""
+"""Read-only progress of a job: the slots of its current iteration, grouped by the outcome of their runs (semantics 7)."""
 
 from __future__ import annotations
 
@@ -19,8 +19,11 @@ from stackd.spec.stack import ServiceMode
 
 @dataclass(frozen=True, slots=True)
 class Elsewhere:
-    """The slots that were not looked at, by name: in `done` a run has completed, in `open` one is on its way. Both sets also
-    have slots that were looked at, whose own tasks are what counts."""
+    """Summary of a job's slots that are out of scope, by slot name. `done` slots have a completed run, `open` ones an active
+    run.
+
+    Both sets may also contain slots in scope (`looked_at`), for which the tasks themselves are authoritative.
+    """
 
     done: Set[str] = frozenset()
     open: Set[str] = frozenset()
@@ -35,14 +38,14 @@ class Elsewhere:
 
     @property
     def number_open(self) -> int:
-        """Without those that are done as well: a run that was given up for lost has completed after all."""
+        """Return the number of active slots, excluding those in which a run presumed lost has completed after all."""
         counted_as_done = (self.done & self.open) - self.looked_at
         return len(self.open) - len(self.looked_at & self.open) - len(counted_as_done)
 
 
 @dataclass(slots=True)
 class Runs:
-    """The slots of the present iteration by what has become of them."""
+    """The slots of a job's current iteration, grouped into completed, active and abandoned."""
 
     completed: dict[SlotKey, Slot] = field(default_factory=dict)
     active: dict[SlotKey, Slot] = field(default_factory=dict)
@@ -50,7 +53,7 @@ class Runs:
     elsewhere: Elsewhere = field(default_factory=Elsewhere)
 
     def have(self, key: SlotKey) -> bool:
-        """Whether a run of the slot has been begun and isn't to be begun again."""
+        """Return True if the slot already has a run and needs no new one."""
         return key in self.completed or key in self.active or key in self.given_up or _name(key) in self.elsewhere
 
     def __len__(self) -> int:
@@ -66,8 +69,10 @@ class Runs:
 
 
 def runs_of(view: View, service: Service, scope: Scope = None) -> Runs:
-    """How far the present iteration of a job has come. With a `scope` only those slots are looked at, and those of which the
-    tasks alone can tell."""
+    """Return the progress of a job's current iteration.
+
+    With `scope`, tasks are read only for those slots and for slots whose outcome the ledger cannot determine.
+    """
     runs = Runs()
     if scope is not None:
         scope = scope | _doubtful(view, service)
@@ -87,7 +92,7 @@ def runs_of(view: View, service: Service, scope: Scope = None) -> Runs:
 
 
 def _doubtful(view: View, service: Service) -> set[SlotKey]:
-    """The slots whose runs are all over: given up, to be repeated, or to be begun again."""
+    """Return the slots whose runs all ended without completing. Only their tasks show whether they will be retried."""
     over, opened, done = (view.ledger.fates.slots(service, fate) for fate in (Fate.OVER, Fate.OPEN, Fate.DONE))
     names = [name for name in over if name not in opened and name not in done]
     everywhere = service.settings.mode in EVERYWHERE
@@ -95,19 +100,19 @@ def _doubtful(view: View, service: Service) -> set[SlotKey]:
 
 
 def _name(key: SlotKey) -> str:
-    """The slot as `fates` knows it."""
+    """Return the slot's name in the `RunOutcomes` index."""
     return str(key[0] or key[1])
 
 
 def _is_given_up(view: View, slot: Slot) -> bool:
-    """Whether the last run has ended, or was stopped, and nothing follows. One that was removed was not wanted any more."""
+    """Return True if the slot's last run ended or was stopped and will not be retried. Removed runs do not count."""
     latest = slot.latest
     over = is_terminal(view.status_of(latest.id).state) or not is_live(latest)
     return over and latest.desired is not TaskState.REMOVE and not (may_restart(view, latest) or never_began(view, latest))
 
 
 def wanted_slots(view: View, service: Service, scope: Scope = None) -> list[SlotKey]:
-    """The slots of a global job in `scope`: the nodes that may run it now."""
+    """Return the slots in `scope` for the nodes that can run a global job now."""
     spec = spec_of(view, service.spec)
     keys: list[SlotKey] = [(0, node.id) for node in nodes_in(view, scope)]
     return [key for key in keys if takes_tasks(view, service, spec, key) and _is_ready(view, key[1])]
@@ -119,7 +124,7 @@ def _is_ready(view: View, node_id: NodeId) -> bool:
 
 
 def wanted_completions(view: View, service: Service) -> int:
-    """How many runs of the present iteration have to complete: a global job's on the nodes that can, and that have."""
+    """Return the number of completions that a job needs. A global job counts the eligible nodes and those already completed."""
     if service.settings.mode is ServiceMode.REPLICATED_JOB:
         return service.settings.replicas
     return len({*wanted_slots(view, service), *runs_of(view, service).completed})

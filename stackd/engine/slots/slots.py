@@ -1,7 +1,7 @@
-"""Slots: the places of a service that tasks come and go in (semantics 4).
+"""Slots and read-only queries about their tasks (semantics 4). A slot holds the successive tasks of one replica.
 
-A replicated service has slots 1..N, a global one has a slot per node. Everything here reads; the orchestrators, the restart
-stage and the updater write.
+A replicated service has slots 1..N, and a global service has one slot per node. Only the orchestrators, the restart logic and
+the updater change them.
 """
 
 from __future__ import annotations
@@ -25,7 +25,7 @@ from stackd.spec.stack import TaskSpec, UpdateOrder
 
 
 class Slot:
-    """All tasks on record of one slot, oldest first; `live` are those that should run, now or later (SwarmKit: runnable)."""
+    """All stored tasks of one slot, oldest first. `live` holds those that should run now or later ("runnable" in SwarmKit)."""
 
     __slots__ = ("key", "live", "tasks")
 
@@ -34,7 +34,7 @@ class Slot:
         self._have(tasks)
 
     def take(self, task: Task) -> None:
-        """Have the task as it is by now."""
+        """Add a task to the slot, or replace it with its latest version."""
         self._have([task, *(other for other in self.tasks if other.id != task.id)])
 
     def _have(self, tasks: Iterable[Task]) -> None:
@@ -43,12 +43,14 @@ class Slot:
 
     @property
     def latest(self) -> Task:
-        """The newest task whose record is kept: one that was only prepared and dropped says nothing about the slot. The newest
-        of all where all of them go."""
+        """Return the newest task that is not marked for removal, or the newest task if all are.
+
+        A task that was only prepared and then dropped says nothing about the slot's state.
+        """
         return next((task for task in reversed(self.tasks) if task.desired is not TaskState.REMOVE), self.tasks[-1])
 
     def is_held(self, task: Task) -> bool:
-        """Whether the task is only prepared and starts when the updater says so. One that is moved to is not the updater's."""
+        """Return True if the task is prepared and waits for the updater to start it. The new task of a move is never held."""
         if task.desired is not TaskState.READY or task.order is UpdateOrder.START_FIRST:
             return False
         return task.gate is None or any(task.replaces == other.id for other in self.live)
@@ -62,14 +64,14 @@ def is_live(task: Task) -> bool:
 
 
 def slots_of(view: View, service: Service, scope: Scope = None) -> dict[SlotKey, Slot]:
-    """The service's slots in `scope` with at least one task on record, in the order of their keys."""
+    """Return the service's slots in `scope` that have at least one stored task, in key order."""
     if scope is None:
         return grouped(view.tasks_of_service(service.id))
     return grouped(view.tasks_in_slots(service.id, scope))
 
 
 def grouped(tasks: list[Task]) -> dict[SlotKey, Slot]:
-    """Tasks of one service by slot, in the order of the slots' keys."""
+    """Group the tasks of one service by slot, in key order."""
     there: dict[SlotKey, list[Task]] = {}
     for task in tasks:
         there.setdefault(key_of(task), []).append(task)
@@ -77,43 +79,48 @@ def grouped(tasks: list[Task]) -> dict[SlotKey, Slot]:
 
 
 def nodes_in(view: View, scope: Scope) -> list[Node]:
-    """The nodes whose slots are in `scope`, in the order of their ids."""
+    """Return the nodes whose global slots are in `scope`, sorted by ID."""
     if scope is None:
         return sorted(view.nodes.values(), key=lambda node: node.id)
     return [node for _, node_id in sorted(scope) if (node := view.nodes.get(node_id)) is not None]
 
 
 def in_flux(view: View, service: Service, scope: Scope) -> Scope:
-    """`scope` with the slots in which something takes the place of something else, or waits to start."""
+    """Return `scope` plus the slots in which a task is replacing another or waiting to start."""
     if scope is None:
         return None
     return scope | {key_of(task) for task in view.tasks_in_flux(service.id)}
 
 
 def is_finished(view: View, slot: Slot) -> bool:
-    """Whether the slot counts as filled though nothing of it will run again: its last task is over (or being stopped) and
-    its restart policy says no. Only a new spec replaces such a task, in its turn."""
+    """Return True if the slot's last task has ended or is stopping, and the restart policy allows no restart.
+
+    Such a slot counts as filled, and only an update replaces its task.
+    """
     latest = slot.latest
     return not (slot.live or latest.desired is TaskState.REMOVE or may_restart(view, latest) or never_began(view, latest))
 
 
 def never_began(view: View, task: Task) -> bool:
-    """Whether the task belongs to a node, and was told to stop before it had been started there: when the node takes tasks
-    again, what runs there is the first try, whatever the restart policy says."""
+    """Return True if a task of a global service was stopped before it ever started on its node.
+
+    When the node accepts tasks again, the next task is a first attempt, regardless of the restart policy.
+    """
     status = view.status_of(task.id)
     return not task.slot and status.state is TaskState.SHUTDOWN and status.exit_code is None and not status.running_at
 
 
 def still_stopping(view: View, slot: Slot) -> Task | None:
-    """The task of the slot that has been told to stop and is longest in the way: one that was started before one that was not,
-    and then the latest."""
+    """Return the stopping task that a new task in the slot must wait for, or None. Prefer started tasks, then the newest."""
     stopping = [task for task in slot.tasks if not is_live(task) and not is_down(view, task)]
     return max(reversed(stopping), key=lambda task: view.status_of(task.id).state >= TaskState.STARTING, default=None)
 
 
 def is_down(view: View, task: Task) -> bool:
-    """Whether the task will not run on, as far as anybody can tell: it has ended, was never handed to a node, or its node
-    is lost. A fenced task that was lost is down only when its node has certainly stopped it."""
+    """Return True if the task has ended, was stopped before assignment, or is on a lost node.
+
+    A lost fenced task counts as down only after its fence has expired.
+    """
     state = view.status_of(task.id).state
     if state < TaskState.ASSIGNED and not is_live(task):
         return True
@@ -123,14 +130,16 @@ def is_down(view: View, task: Task) -> bool:
 
 
 def has_completed(view: View, task: Task) -> bool:
-    """Whether the task is a run of a job that has succeeded: it is over, and nothing follows. One whose record goes doesn't
-    count, though it may have come to its end before it was stopped."""
+    """Return True if the task is a successfully completed run of a job.
+
+    A task marked for removal does not count, even if it finished before it could be stopped.
+    """
     counts = task.iteration and task.desired is not TaskState.REMOVE
     return bool(counts) and view.status_of(task.id).state is TaskState.COMPLETE
 
 
 def is_lost(view: View, task: Task) -> bool:
-    """Whether the task was handed to a node that is down or gone, and nobody is waited for to end it there."""
+    """Return True if the task's node is down or removed, and the engine no longer waits for the task to stop."""
     if not task.node_id:
         return False
     status = view.node_statuses.get(task.node_id)
@@ -138,38 +147,42 @@ def is_lost(view: View, task: Task) -> bool:
 
 
 def _may_run_on(view: View, status: NodeStatus, task: Task) -> bool:
-    """Whether a task that must never run twice may still run on a node that is given up: the agent there has a lease, and can
-    stop nothing. Only the node itself can tell when the task has ended."""
+    """Return True if a fenced task may still be running on an unhealthy node that is marked down.
+
+    The agent there still has a lease but cannot stop tasks, so only the node can confirm that the task has ended.
+    """
     return status.state is NodeState.DOWN and bool(status.trouble) and spec_of(view, task.spec).fence
 
 
 def trouble_of(view: View, node_id: NodeId) -> str:
-    """Why nobody waits for the node any longer although its agent is there, "" if that isn't so."""
+    """Return the condition for which tasks are moved off a node whose agent is still connected, or ""."""
     status = view.node_statuses.get(node_id)
     return status.trouble if status is not None else ""
 
 
 def why_evicting(view: View, node_id: NodeId) -> str:
-    """Why tasks have to leave the node, "" if they don't. Paused, unknown and disconnected nodes keep their tasks."""
+    """Return the reason why all tasks must leave a node, or "". Paused, unknown and disconnected nodes keep their tasks."""
     node = view.nodes.get(node_id)
     status = view.node_statuses.get(node_id)
     if node is None or status is None:
-        return "the node is gone"
+        return "the node was removed"
     if status.state is NodeState.DOWN:
-        return f"the node can't work: {status.trouble}" if status.trouble else "the node is down"
+        return f"the node is unhealthy: {status.trouble}" if status.trouble else "the node is down"
     return "the node is being drained" if node.availability is Availability.DRAIN else ""
 
 
 def is_paused(view: View, node_id: NodeId) -> bool:
-    """Whether the node is to be left as it is: whatever becomes of its labels, nothing comes and nothing goes."""
+    """Return True if the node's availability is "pause": it gains and loses no tasks, even if its labels change."""
     node = view.nodes.get(node_id)
     return node is not None and node.availability is Availability.PAUSE
 
 
 def why_leaving(view: View, task: Task) -> str:
-    """Why the task has to leave its node, "" if it may stay: the node loses all tasks, or can't make this one run, or no longer
-    satisfies the task's own constraints, or has become too small for it. The last three count only on active nodes (semantics
-    14)."""
+    """Return the reason why a task must leave its node, or "" if it may stay (semantics 14).
+
+    All tasks leave a down, drained or removed node. On an active node, a task also leaves if the node cannot start it, no
+    longer satisfies its constraints, or no longer has enough resources.
+    """
     if not task.node_id:
         return ""
     if reason := why_evicting(view, task.node_id):
@@ -178,14 +191,14 @@ def why_leaving(view: View, task: Task) -> str:
     if is_paused(view, task.node_id):
         return ""
     if (trouble := trouble_of(view, task.node_id)) and task.slot and view.status_of(task.id).state < TaskState.RUNNING:
-        return f"the node can't make it run: {trouble}"
+        return f"the node cannot start the task: {trouble}"
     if not node_suits(view, spec_of(view, task.spec), task.node_id):
         return "the node no longer satisfies the task's constraints"
-    return "" if has_room(view, task) else "the node no longer has room for the task"
+    return "" if has_room(view, task) else "the node no longer has enough resources for the task"
 
 
 class Wanted:
-    """What a service wants its tasks to be; remembers the comparison with each other spec it meets."""
+    """The desired task spec of a service, with cached comparisons against other specs."""
 
     def __init__(self, view: View, service: Service) -> None:
         self._view = view
@@ -194,8 +207,10 @@ class Wanted:
         self._only_placement_differs: dict[SpecDigest, bool] = {}
 
     def is_clean(self, task: Task) -> bool:
-        """Whether the task may stay: it has the wanted spec, or one that differs in placement only while its node satisfies
-        the new constraints (semantics 8.2)."""
+        """Return True if the task needs no update (semantics 8.2).
+
+        It has the desired spec, or its spec differs only in placement and its node satisfies the new constraints.
+        """
         if task.spec == self._digest:
             return True
         return self._differs_in_placement_only(task.spec) and self._suits(task.node_id)
@@ -213,15 +228,17 @@ class Wanted:
 
 
 def node_suits(view: View, spec: TaskSpec, node_id: NodeId) -> bool:
-    """Whether the node exists and satisfies the constraints of `spec`."""
+    """Return True if the node exists and satisfies the placement constraints of `spec`."""
     node = view.nodes.get(node_id)
     status = view.node_statuses.get(node_id)
     return node is not None and status is not None and matches(spec.placement.constraints, node, status)
 
 
 def takes_tasks(view: View, service: Service, spec: TaskSpec, slot: SlotKey) -> bool:
-    """Whether the slot may get a new task. Slots of a replicated service always may: a node is looked for. A slot of a
-    global service is its node, which has to suit and to be active."""
+    """Return True if the slot may get a new task.
+
+    Replicated slots always may. The slot of a global service may if its node is active and satisfies the constraints.
+    """
     if service.settings.mode not in EVERYWHERE:
         return True
     node_id = slot[1]
@@ -231,7 +248,7 @@ def takes_tasks(view: View, service: Service, spec: TaskSpec, slot: SlotKey) -> 
 
 
 def spec_of(view: View, digest: SpecDigest) -> TaskSpec:
-    """The spec with this digest. A missing one is a broken state (LookupError), which freezes the service."""
+    """Return the spec with the given digest. Raises LookupError if it is missing, which freezes the service."""
     row: SpecRow | None = view.specs.get(digest)
     if row is None:
         raise LookupError(f"spec {digest} is not in the state")

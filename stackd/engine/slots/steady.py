@@ -1,8 +1,8 @@
-"""When a running task counts: after it has run for as long as an update of its service would be watched.
+"""Task stability: a running task counts as stable once it has run for the monitor period of its service.
 
-What ends at once is running at some moment, too. After failures it takes longer, twice as long for each that is on record, so
-that a service which crashes again and again doesn't look healthy in between. Time has to pass for that, and readers know no
-other time than that of the last entry: a decision at such a moment is written even if nothing but the time has changed.
+A task that crashes at startup is also briefly running. The required time doubles with each stored failure, so that a
+crash-looping service never looks healthy between crashes. Readers only know the time of the last log entry, so an entry is
+written when a task becomes stable, even if only the time has changed.
 """
 
 from __future__ import annotations
@@ -16,11 +16,11 @@ from stackd.engine.state.taskstate import TaskState
 from stackd.engine.state.view import View
 
 AFTER_A_FAILURE = Duration(SECOND)
-"""The least that a task has to run after another one has failed, where updates aren't watched at all."""
+"""Minimum base time that a task must run after a failure to count as stable, even if the monitor period is zero."""
 
 
 def steady_at(view: View, service: Service, slot: Slot, task: Task) -> Instant:
-    """When the running task of the slot has run for long enough."""
+    """Return the time at which a running task counts as stable."""
     failures = len(failures_of(view, slot, task))
     watched = service.settings.update.monitor_ns
     if watched < MILLISECOND:
@@ -31,7 +31,7 @@ def steady_at(view: View, service: Service, slot: Slot, task: Task) -> Instant:
 
 
 def failures_of(view: View, slot: Slot, task: Task) -> list[Task]:
-    """The tasks of the same spec that failed in the slot, one after the other, before this one; the latest last."""
+    """Return the consecutive failed tasks of the same spec that precede `task` in its slot, oldest first."""
     failed: list[Task] = []
     for other in reversed(slot.tasks):
         if other.id == task.id or other.version > task.version:
@@ -43,7 +43,7 @@ def failures_of(view: View, slot: Slot, task: Task) -> list[Task]:
 
 
 def watch(slots: Slots) -> None:
-    """Look at the service again when all that runs there has run for long enough."""
+    """Schedule a wake-up for the time at which all running tasks of the service count as stable."""
     draft, service = slots.draft, slots.service
     if service.iteration:
         return

@@ -1,9 +1,9 @@
-"""The slots of one service while a decision works on them: making a task, letting it start, stopping and removing it.
+"""The mutable slots of one service during a decision, with the operations to create, start, stop and remove tasks.
 
-Whatever happens to a task happens here, and its slot shows it at once: who decides next sees what is there by now. The desired
-state only ever rises. A task that must not start yet is made with desired state READY: the node prepares it and holds it there.
-What releases it is its gate (a stored time and the task it waits for), or the updater, if it has none. Tasks of jobs are to
-come to COMPLETE, all others to RUNNING.
+All task changes by the orchestrators go through this module and are immediately visible to later stages. A task's desired state
+only increases. A task that must not start yet gets the desired state READY, so its node prepares it and waits. It is released
+by its start gate (a stored time and a task to wait for) or, without one, by the updater. The final desired state is COMPLETE
+for jobs and RUNNING for other tasks.
 """
 
 from __future__ import annotations
@@ -27,11 +27,11 @@ from stackd.engine.state.values import StartGate
 from stackd.spec.stack import UpdateOrder
 
 REASON_LENGTH = 120
-"""Characters of a reason that are kept with a task. Errors are in the status of the task that has them."""
+"""Maximum length of the reason stored with a task. The full error is in the status of the task that failed."""
 
 
 class Slots:
-    """Those of `service` that are in `scope` or in flux, and whichever else is asked for."""
+    """The slots of `service` that are in `scope` or have a pending replacement or start. Other slots are loaded on demand."""
 
     def __init__(self, draft: Draft, service: Service, scope: Scope) -> None:
         self.draft = draft
@@ -42,15 +42,15 @@ class Slots:
 
     @cached_property
     def wanted(self) -> Wanted:
-        """What the service wants its tasks to be. Raises LookupError if its spec is missing."""
+        """Return the service's desired spec. Raises LookupError if the spec is missing."""
         return Wanted(self.draft, self.service)
 
     def __iter__(self) -> Iterator[Slot]:
-        """In the order of their keys."""
+        """Iterate over the slots in key order."""
         return iter([self._slots[key] for key in sorted(self._slots)])
 
     def in_scope(self) -> list[Slot]:
-        """Without those that are only in flux."""
+        """Return the slots in scope, without those included only for a pending replacement or start."""
         scope = self.scope
         return [slot for slot in self if scope is None or slot.key in scope]
 
@@ -58,24 +58,24 @@ class Slots:
         return self._slots.get(key) or self._others.get(key)
 
     def widen(self) -> None:
-        """Look at all slots of the service from now on."""
+        """Extend the scope to all slots of the service."""
         if self.scope is not None:
             self._slots = self.grouped(self.draft.tasks_of_service(self.service.id))
             self.scope = None
 
     def grouped(self, tasks: list[Task]) -> dict[SlotKey, Slot]:
-        """The slots of these tasks, which are all that there are in them."""
+        """Group tasks by slot, reusing loaded slots. `tasks` must include all tasks of those slots."""
         return {key: self.get(key) or self._others.setdefault(key, slot) for key, slot in grouped(tasks).items()}
 
     def load(self, keys: Iterable[SlotKey]) -> None:
-        """Have these slots at hand, with what is on record there."""
+        """Load the given slots with their stored tasks."""
         self.grouped(self.draft.tasks_in_slots(self.service.id, {key for key in keys if self.get(key) is None}))
 
     def open(self, key: SlotKey) -> Slot:
-        """A slot that has never had a task."""
+        """Create an empty slot for a key that has never had a task."""
         return self._others.setdefault(key, Slot(key))
 
-    # Writing.
+    # Task operations.
 
     def make(
         self,
@@ -91,7 +91,7 @@ class Slots:
         failures: int = 0,
         gate: StartGate | None = None,
     ) -> Task:
-        """A new task of the service's present spec, not yet placed. One that is `held` is only prepared for now."""
+        """Create an unscheduled task with the service's current spec. A `held` task is prepared but not started."""
         draft, service = self.draft, self.service
         number, node_id = key
         task = Task(
@@ -120,13 +120,15 @@ class Slots:
         return self._put(task, reason)
 
     def _first_failure(self, key: SlotKey) -> Instant:
-        """When the first of the tasks has failed that a new one follows; most of them are on record no more."""
+        """Return the time of the first failure in the slot's current series of failures, whose records may already be
+        deleted.
+        """
         slot = self.get(key)
         before = next((task for task in reversed(slot.tasks) if task.spec == self.service.spec), None) if slot else None
         return Instant(0) if before is None else before.failing_since or self.draft.status_of(before.id).at
 
     def change(self, task: Task, reason: str = "", **fields: object) -> Task:
-        """Store the task with other `fields` than it has by now."""
+        """Store the latest version of the task with the given `fields` changed."""
         return self._put(msgspec.structs.replace(self.draft.tasks.get(task.id) or task, **fields), reason)
 
     def stop(self, task: Task, reason: str) -> None:
@@ -134,17 +136,19 @@ class Slots:
         self._end(task, TaskState.SHUTDOWN, reason)
 
     def remove(self, task: Task, reason: str) -> None:
-        """Stop the task; its record goes once it has stopped."""
+        """Stop the task and delete its record once it has stopped."""
         self._end(task, TaskState.REMOVE, reason)
 
     def release(self, task: Task, reason: str) -> Task:
-        """Let a held task run."""
+        """Allow a prepared task to start."""
         return self.change(task, reason, desired=_goal(task.iteration), gate=None)
 
     def start(self, task: Task, reason: str, not_before: Instant | None = None) -> Task:
-        """Let a task held at READY run at `not_before` and once the one has stopped that is still stopping in its slot, which
-        gets all the time it needs: two databases on one volume are worse than none for a while. If neither is in the way, it
-        runs at once."""
+        """Start a prepared task at `not_before`, once any task that is still stopping in its slot has stopped.
+
+        That wait has no timeout, because two databases on one volume are worse than a short outage. If nothing blocks the task,
+        it starts immediately.
+        """
         due = self.draft.now if not_before is None else not_before
         slot = self.get(key_of(task))
         predecessor = still_stopping(self.draft, slot) if slot is not None else None
@@ -164,7 +168,7 @@ class Slots:
 
     def _put(self, task: Task, reason: str) -> Task:
         self.draft.put(task, reason)
-        task = self.draft.tasks.get(task.id) or task  # without what some manager can't read yet
+        task = self.draft.tasks.get(task.id) or task  # read it back without the fields above the cluster's feature level
         key = key_of(task)
         slot = self.get(key)
         if slot is None:
@@ -181,5 +185,5 @@ def _goal(iteration: int) -> TaskState:
 
 
 def task_name(service: Service, task: Task) -> str:
-    """A task as people know it: `shop_web.3`, for a global service `shop_web.<node>`."""
+    """Return a task's display name: `shop_web.3`, or `shop_web.<node>` for a global service."""
     return f"{service.name}.{task.slot or task.node_id}"

@@ -1,7 +1,7 @@
-"""Whose turn it is when a stack changes: what a service's next version waits for before it takes the place of the present one.
+"""Update order within a stack: the dependencies that block a service's pending version.
 
-`dependencies` is about services of which nothing runs. Here one runs, and goes on as it is until what it needs healthy or
-completed has got there with the version that the stack says now. What has got there and fails later holds up no change.
+`dependencies` covers services without tasks. Here a running service keeps its current version until its dependencies are
+healthy or completed with their new versions. A dependency that got there and fails later does not block the update.
 """
 
 from __future__ import annotations
@@ -24,8 +24,10 @@ from stackd.spec.stack import Dependency, DependencyCondition, ServiceSettings
 
 
 class Hurdle(NamedTuple):
-    """What a change waits for: a service, and in words what it has to come to. Time alone may have removed it `at` (0: no).
-    `is_lost`: it never will by itself."""
+    """A service that blocks an update, with a message that describes the unmet condition.
+
+    `at` is the time at which the block may expire, or 0. `is_lost` is True if it will never clear without user action.
+    """
 
     service: Service
     why: str
@@ -34,12 +36,12 @@ class Hurdle(NamedTuple):
 
 
 def orders_changes(settings: ServiceSettings) -> bool:
-    """Whether changes of a service with these settings may have to wait."""
+    """Return True if the settings have a `depends_on` condition that can delay updates."""
     return any(_has_a_say(one) for one in settings.depends_on)
 
 
 def in_the_way(view: View, service: Service) -> list[Hurdle]:
-    """What a next version, a new service or another iteration of a job waits for; nothing for what goes on as it is."""
+    """Return the blockers of a pending version, a new service or a new job iteration. Empty for an unchanged service."""
     if service.next is not None:
         return list(_hurdles(view, service))
     if has_begun(view, service):
@@ -50,7 +52,7 @@ def in_the_way(view: View, service: Service) -> list[Hurdle]:
 
 
 def has_to_wait(draft: Draft, service: Service) -> bool:
-    """Whether anything is in the way; comes back when time alone will have changed that."""
+    """Return True if a dependency blocks the service, and schedule a wake-up for each blocker that expires with time."""
     found = in_the_way(draft, service)
     for hurdle in found:
         draft.wake(hurdle.at, service.id)
@@ -58,12 +60,12 @@ def has_to_wait(draft: Draft, service: Service) -> bool:
 
 
 def still_waits(view: View, service: Service) -> bool:
-    """Whether there is anything that a service which was found to wait has to wait for."""
+    """Return True if a service that was waiting for its dependencies is still blocked."""
     return bool(in_the_way(view, service)) or (service.next is None and any(obstacles(view, service)))
 
 
 def _hurdles(view: View, service: Service) -> Iterator[Hurdle]:
-    """What its dependencies depend on counts as well: they may not change themselves."""
+    """Yield the blockers among the service's transitive dependencies, since a direct dependency may itself be unchanged."""
     submitted = service.next.at if service.next is not None else service.updated_at
     left, seen = [service], {service.id}
     while left:
@@ -76,14 +78,14 @@ def _hurdles(view: View, service: Service) -> Iterator[Hurdle]:
 
 
 def _left_behind(view: View, service: Service) -> Iterator[Hurdle]:
-    """Services of the stack that were removed, and still run on the same data: this one may be the same under another name."""
+    """Yield removed services of the stack that still run on this service's volumes, as happens when a service is renamed."""
     volumes = set(kept_volumes(spec_of(view, service.spec)))
     if not volumes:
         return
     for other in [one for one in view.services_of_stack(service.stack) if one.removing and one.spec in view.specs]:
         is_shared = not volumes.isdisjoint(kept_volumes(spec_of(view, other.spec)))
         if is_shared and not all(is_down(view, task) for task in view.each_task_of_service(other.id)):
-            yield Hurdle(other, f"waits until {other.name}, which was removed, has left its volume")
+            yield Hurdle(other, f"waits until the removed service {other.name} has stopped using its volume")
 
 
 def _has_a_say(dependency: Dependency) -> bool:
@@ -97,9 +99,9 @@ def _ordered_before(view: View, service: Service) -> Iterable[tuple[Service, Dep
 
 
 def _hurdles_of(view: View, other: Service, condition: DependencyCondition, submitted: Instant) -> Iterator[Hurdle]:
-    """What is left to do for one service, at most one thing."""
+    """Yield at most one blocker for the dependency `other`."""
     if other.next is not None:
-        yield Hurdle(other, f"waits until {other.name} is updated, which waits itself")
+        yield Hurdle(other, f"waits until {other.name} is updated, which is also waiting")
         return
     wanted = wanted_of(view, other)
     if condition is DependencyCondition.COMPLETED:
@@ -111,9 +113,9 @@ def _hurdles_of(view: View, other: Service, condition: DependencyCondition, subm
     if rollout is not None and (rollout.state in ACTIVE or rollout.state in PAUSED):
         yield Hurdle(other, f"waits until {other.name} is updated ({rollout.done} of {rollout.total})")
     elif rollout is not None and rollout.state is RolloutState.ROLLBACK_COMPLETED and rollout.started_at >= submitted:
-        yield Hurdle(other, f"waits for a version of {other.name} that works", is_lost=True)
+        yield Hurdle(other, f"waits for a working version of {other.name}", is_lost=True)
     elif other.created_at >= submitted and (running := view.ledger.running.count(other.id)) < wanted:
-        # It is new, so nobody has to look at all that has ever run of it.
+        # The dependency is new, so its running count is enough and its task history need not be scanned.
         yield Hurdle(other, f"waits until {other.name} runs ({running} of {wanted})")
     else:
         arrivals = _arrivals(view, other)
@@ -124,7 +126,7 @@ def _hurdles_of(view: View, other: Service, condition: DependencyCondition, subm
 
 
 def _completed(view: View, service: Service) -> int:
-    """How many runs of the present version have completed, also of what is no job and isn't restarted."""
+    """Return the number of completed tasks of the service's current version, for jobs and for services that do not restart."""
     if service.iteration:
         return runs_of(view, service, set()).number_completed
     wanted = Wanted(view, service)
@@ -133,7 +135,7 @@ def _completed(view: View, service: Service) -> int:
 
 
 def _arrivals(view: View, service: Service) -> list[Instant]:
-    """When each slot that has run the present version could first be relied on (see `_relied_on_from`)."""
+    """Return, for each slot that has run the current version, the time at which it first counted as healthy."""
     wanted = Wanted(view, service)
     first: dict[SlotKey, Instant] = {}
     for task in view.each_task_of_service(service.id):
@@ -145,8 +147,10 @@ def _arrivals(view: View, service: Service) -> list[Instant]:
 
 
 def _relied_on_from(view: View, service: Service, task: Task) -> Instant | None:
-    """A task with a health check runs when it is healthy; one without has to stand the monitor window. None if it never ran, or
-    not for so long."""
+    """Return the time from which a task counted as healthy, or None if it never did.
+
+    A task with a health check is healthy once it is running. Without one, it must survive the monitor period.
+    """
     status = view.status_of(task.id)
     if not status.running_at:
         return None

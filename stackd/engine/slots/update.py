@@ -1,17 +1,18 @@
-"""The rolling updater (semantics 8), level-triggered: it looks at the slots as they are and takes the next steps.
+"""The rolling updater (semantics 8). It is level-triggered: each step is derived from the current state of the slots.
 
-What differs from SwarmKit on purpose:
-- New tasks of the next slots are made ahead and held at READY, so pulling and creating overlap with the rolling.
-- An old task that runs is told to stop only when its successor is READY. One that can't be prepared or placed costs nothing.
-- Whatever becomes possible through a report happens in the same decision: nothing is polled, nothing waits for a pause.
+Deliberate differences from SwarmKit:
 
-- A start-first task is let go when its node has taken it on. If it fits nowhere beside the task that it replaces, and never
-  will, its slot is updated stop-first (`assign` finds that out).
+- The new tasks of the next slots are created ahead and held at READY, so image pulls overlap with the rollout.
+- A running old task is stopped only when its replacement is READY. A task that cannot be prepared or placed causes no downtime.
+- Everything that a status report enables happens in the same decision, without polling or pauses.
+- A start-first task is released once its node has accepted it. If it can never fit beside the old task, the scheduler switches
+  its slot to stop-first.
 
-A slot is *in transition* while its new task has been let go and doesn't run yet; at most `parallelism` slots are, counting
-those that rest for the update delay. What can't run mostly shows it at once, so a slot rests for the first moment of its
-monitor window in any case: a broken image breaks `parallelism` tasks, not some more that were let go meanwhile.
-A new spec in the middle needs no special case: what matches it counts as done.
+A slot is *in transition* while its new task is released but not yet running. At most `parallelism` slots are in transition or
+in their update delay. Broken tasks usually fail immediately, so each slot also waits out the start of its monitor period. A
+broken image thus affects only `parallelism` tasks.
+
+A new spec during an update needs no special handling: tasks that match it count as done.
 """
 
 from __future__ import annotations
@@ -38,18 +39,20 @@ from stackd.engine.state.view import View
 from stackd.spec.stack import REPLICAS_MAX, UpdateConfig, UpdateOrder
 
 ROOM_NS = Duration(10 * SECOND)
-"""How long a slot in which nothing runs waits for a node before what is prepared for others gives way: longer than it takes
-to stop a task, so that room which is about to be free is waited for."""
+"""Time that a slot without a running task waits for a node before it preempts the tasks prepared for other slots.
+
+It is longer than a task takes to stop, so that capacity which is about to be freed is used first.
+"""
 
 FIRST_MOMENT = Duration(500 * MILLISECOND)
-"""In which a program that can't run has mostly ended: a missing file, a wrong setting, a refused connection."""
+"""Time within which a broken program usually exits, for example on a missing file, a bad setting or a refused connection."""
 
 LOOKAHEAD_MAX = 4
-"""Slots prepared ahead of their turn: enough to hide a pull, few enough that a bad image costs little."""
+"""Maximum number of slots prepared ahead: enough to hide an image pull, yet few enough that a bad image costs little."""
 
 
 def update(slots: Slots) -> None:
-    """Take the next steps of the service's update, if it has one to make. A job has none: it is started anew."""
+    """Advance the service's rolling update, if it needs one. Jobs are not updated; they start a new iteration instead."""
     if slots.service.iteration:
         return
     rollout = active_rollout(slots.draft, slots.service)
@@ -61,8 +64,7 @@ def update(slots: Slots) -> None:
 
 
 def _update(slots: Slots) -> bool:
-    """The same, looking at the slots at hand. Returns False if they don't tell what is to be done: where a rollout is to begin
-    or to end, all of them have to be looked at."""
+    """Advance the update using only the loaded slots. Return False if all slots are needed, to start or finish a rollout."""
     draft, service = slots.draft, slots.service
     places = [place for slot in slots if (place := _settled(slots, slot)) is not None]
     todo = [place for place in places if is_due(slots, place)]
@@ -82,7 +84,7 @@ def _update(slots: Slots) -> bool:
 
 
 def _is_open(view: View, service: Service) -> bool:
-    """Whether there is a rollout of what the service is now, going on or paused."""
+    """Return True if the service's current spec version has an active or paused rollout."""
     rollout = view.rollouts.get(service.id)
     if rollout is None or rollout.spec_version != service.spec_version:
         return False
@@ -90,8 +92,11 @@ def _is_open(view: View, service: Service) -> bool:
 
 
 def _settled(slots: Slots, slot: Slot) -> Place | None:
-    """The slot without what it doesn't need: old tasks once the new one runs; of several old ones all but the latest that runs,
-    and what is to take over from that one; prepared ones of a spec no longer wanted."""
+    """Stop the slot's redundant tasks and return its update state.
+
+    All old tasks are redundant once the new one is running. Before that, only the newest running old task and its move
+    replacement are kept. Prepared tasks with an outdated spec are removed.
+    """
     place = place_of(slots, slot)
     if place is None or not place.old:
         return place
@@ -100,11 +105,11 @@ def _settled(slots: Slots, slot: Slot) -> Place | None:
     standing = next((task for task in reversed(place.old) if _runs(slots.draft, task)), None)
     for task in place.old:
         if task in held:
-            slots.remove(task, "prepared for an update that is no longer wanted")
+            slots.remove(task, "prepared for an update that was superseded")
         elif new_runs:
-            slots.stop(task, "the new task runs")
+            slots.stop(task, "the new task is running")
         elif standing is not None and task.id != standing.id and not (is_mover(task) and task.replaces == standing.id):
-            slots.stop(task, "started by an update that is no longer wanted")
+            slots.stop(task, "started by an update that was superseded")
     return place_of(slots, slot)
 
 
@@ -113,7 +118,7 @@ def _runs(view: View, task: Task) -> bool:
 
 
 def _count_done(slots: Slots, rollout: Rollout, places: Iterable[Place]) -> Rollout:
-    """Count the slots whose new task runs (or has failed), once each, and let their workers rest before the next ones."""
+    """Count each slot once when its new task is running or has failed, and start its update delay."""
     draft, config = slots.draft, config_of(slots.service, rollout)
     done = 0
     for place in places:
@@ -132,17 +137,18 @@ def _count_done(slots: Slots, rollout: Rollout, places: Iterable[Place]) -> Roll
 
 
 def _withdraw(slots: Slots, places: Iterable[Place]) -> None:
-    """The update is paused: nothing more is taken down, and what was made for slots that still have their old task goes."""
+    """Remove the new tasks of slots that still have their old task, because the update is paused."""
     for place in places:
         if place.old and place.new is not None:
             slots.remove(place.new, "the update is paused")
 
 
 class _Turn:
-    """One look at a rollout under way: which slots go on, which are begun, and which are prepared.
+    """One pass of the updater over an active rollout, which decides the slots to continue, start and prepare.
 
-    If it isn't about the whole service, the slots that are neither marked nor in flux are found one by one, from the
-    rollout's cursor on. Both ways lead to the same decision."""
+    In a partial pass, slots outside the scope are loaded lazily from the rollout's cursor. Full and partial passes reach the
+    same decision.
+    """
 
     def __init__(self, slots: Slots, rollout: Rollout) -> None:
         self._slots = slots
@@ -154,7 +160,7 @@ class _Turn:
         self._keeps_data = bool(kept_volumes(slots.wanted.spec))
 
     def take(self, places: list[Place], todo: list[Place], unseen: Iterator[Place]) -> bool:
-        """Let go, stop and prepare what the settings allow. Returns False if the whole service has to be looked at first."""
+        """Start, stop and prepare tasks as the update config allows. Return False if a full pass is needed first."""
         draft, config = self._draft, self._config
         self._take_over(places)
         moving = sum(place.moving for place in places)
@@ -176,7 +182,7 @@ class _Turn:
         free -= len(waiting) - len(later)
         limit = max(free, 0) + min(width, LOOKAHEAD_MAX)
         if waits := [place.new for place in places if place.new and _waits_for_its_node(draft, place, place.new)]:
-            limit = 0  # what is prepared could take the very port or memory that these need
+            limit = 0  # prepared tasks could take the ports or memory that the waiting tasks need
             self._make_room([task for task in waits if not task.node_id], later)
         self._prepare_ahead(later, unseen, limit)
         if self._whole:
@@ -184,21 +190,24 @@ class _Turn:
         return True
 
     def _take_over(self, places: Iterable[Place]) -> None:
-        """What an earlier update prepared is part of this one, and counts in it if it fails. Under other settings it may count
-        on what the old task holds on its node, though; to start beside it, it has to be placed anew."""
+        """Adopt tasks prepared by an earlier update into this rollout, so that their failures count here.
+
+        A task prepared for stop-first may rely on the old task's reservation. For start-first it is removed and scheduled
+        again.
+        """
         for place in places:
             new = place.new
             if new is None or not (place.held and new.replaces) or new.rollout == self._rollout.generation:
                 continue
             beside = place.up and _order_of(self._config, new) is UpdateOrder.START_FIRST
             if beside and new.node_id == place.old[-1].node_id:
-                self._slots.remove(new, "prepared to start when the old task has stopped")
+                self._slots.remove(new, "prepared for stop-first, but the update is now start-first")
                 place.new = None
             else:
-                place.new = self._slots.change(new, "part of another update now", rollout=self._rollout.generation)
+                place.new = self._slots.change(new, "adopted by a newer update", rollout=self._rollout.generation)
 
     def _let_go(self, waiting: list[Place], free: int) -> list[Place]:
-        """Begin with as many slots as may be in transition; returns the others."""
+        """Start updating up to `free` slots, and return the remaining ones."""
         later: list[Place] = []
         for place in self._draft.budgeted(self._service.id, waiting):
             if free > 0 and _may_take_turn(self._draft, self._config, place):
@@ -213,21 +222,21 @@ class _Turn:
         new = place.new = self._part_of_it(place.new, place.old) if place.new is not None else self._make_new(place)
         place.moving = True
         if place.up and _order_of(self._config, new) is UpdateOrder.START_FIRST:
-            slots.release(new, "its turn in the update has come")
+            slots.release(new, "started by the update")
             return
         for task in place.old:
             slots.stop(task, "replaced by the update")
-        slots.start(new, "its turn in the update has come")
+        slots.start(new, "started by the update")
 
     def _part_of_it(self, new: Task, old: Sequence[Task]) -> Task:
-        """The task with which the slot goes on. One that was there before the old ones, and never ran, takes over from them."""
+        """Return the slot's new task. If it predates the old tasks and never ran, first mark it as their replacement."""
         if new.replaces or not old:
             return new
         generation = self._rollout.generation
-        return self._slots.change(new, "part of the update now", replaces=old[-1].id, rollout=generation)
+        return self._slots.change(new, "adopted by the update", replaces=old[-1].id, rollout=generation)
 
     def _make_room(self, nowhere: Sequence[Task], later: Iterable[Place]) -> None:
-        """What is prepared gives way if a task has waited `ROOM_NS` for a node: each would wait for the other."""
+        """Preempt prepared tasks once another task has waited PREEMPTION_DELAY_NS for a node, to avoid a deadlock."""
         if not nowhere:
             return
         due = after(min(task.created_at for task in nowhere), ROOM_NS)
@@ -236,12 +245,14 @@ class _Turn:
             return
         for place in later:
             if place.held and place.up and place.new is not None and not _has_ended(self._draft, place.new):
-                self._slots.remove(place.new, "makes room for a slot that waits for a node")
+                self._slots.remove(place.new, "preempted by a task that is waiting for a node")
                 place.new = None
 
     def _prepare_ahead(self, later: list[Place], unseen: Iterator[Place], limit: int) -> None:
-        """Make the new tasks of the next slots, and note where those begin that have none. While nothing runs in one of those
-        it is looked for everywhere, since it goes before the others."""
+        """Prepare the new tasks of the next slots, and move the rollout's cursor to the first slot that has none.
+
+        A slot without a running task has priority, so while one remains, the next pass scans all slots.
+        """
         generation = self._rollout.generation
         prepared = sum(place.held and place.new is not None and place.new.rollout == generation for place in later)
         without = sorted((place for place in later if place.new is None), key=lambda place: place.slot.key)
@@ -284,13 +295,16 @@ def _order_of(config: UpdateConfig, new: Task) -> UpdateOrder:
 
 
 def _waits_for_its_node(view: View, place: Place, new: Task) -> bool:
-    """Whether nothing runs in the slot, and its new task was let go and no node has taken it up yet."""
+    """Return True if the slot has no running task, and its released new task has not been accepted by a node yet."""
     return place.moving and not place.up and view.status_of(new.id).state <= TaskState.ASSIGNED
 
 
 def _may_take_turn(view: View, config: UpdateConfig, place: Place) -> bool:
-    """Only with a new task that has got somewhere: stop-first READY, start-first taken on by its node. Where no old task runs
-    nothing is lost by going ahead."""
+    """Return True if the slot's update may start.
+
+    The new task must be READY for stop-first, or accepted by its node for start-first. A slot without a running old task has
+    nothing to lose and need not wait.
+    """
     new = place.new
     if new is not None and new.gate is not None and new.gate.not_before > view.now:
         return False
@@ -305,7 +319,7 @@ def _may_take_turn(view: View, config: UpdateConfig, place: Place) -> bool:
 
 
 def _complete(draft: Draft, rollout: Rollout, config: UpdateConfig) -> None:
-    """All slots are done: wait out the monitor window, then close. A window below a millisecond is none."""
+    """Complete a rollout whose slots are all done, after the monitor period. A period below one millisecond is skipped."""
     until = rollout.monitor_until
     if config.monitor_ns >= MILLISECOND and not until:
         until = after(draft.now, config.monitor_ns)
@@ -325,14 +339,14 @@ def _complete(draft: Draft, rollout: Rollout, config: UpdateConfig) -> None:
 
 def _closing_words(rollout: Rollout, what: str) -> str:
     if rollout.cause:
-        return f"{what} completed; its cause was: {rollout.cause}"
+        return f"{what} completed; caused by: {rollout.cause}"
     if rollout.failed:
-        return f"{what} completed, {len(rollout.failed)} tasks failed on the way"
+        return f"{what} completed with {len(rollout.failed)} failed tasks"
     return f"{what} completed"
 
 
 def describe(draft: Draft, service: Service) -> None:
-    """Say in the rollout why it does not get on, after placement has been tried."""
+    """Update the rollout's message with its progress or the reason why it is blocked. This runs after scheduling."""
     rollout = draft.rollouts.get(service.id)
     if rollout is None or rollout.state not in ACTIVE:
         return

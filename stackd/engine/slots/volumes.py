@@ -1,9 +1,9 @@
-"""Where the data of a service is: named volumes lie on the disk of one node, and a task runs where its own are.
+"""Tracking of the nodes that hold named volumes, so that each task runs where its data is.
 
-A *copy* is such a volume on one node (`status.Volume`). Its holders are the slots whose data it has: a slot holds a copy from
-the moment in which a task of it is given to the node, and lets go of it if that task never got as far as being started. After
-that only people let go of it, or the service itself where it asks for that (`when_lost`). A slot never keeps two copies of one
-volume: that of its newest task that was started counts.
+A *copy* is a named volume on one node (`status.Volume`), and its *holders* are the slots whose data it contains. A slot holds a
+copy from the moment its task is assigned to the node, and releases it if that task never starts. After that only a user or the
+service's `when_lost` setting can release it. A slot holds at most one copy of a volume: the one used by its newest started
+task.
 """
 
 from __future__ import annotations
@@ -26,11 +26,11 @@ from stackd.spec.mounts import stays_on_its_node
 from stackd.spec.stack import Mount, MountType, TaskSpec
 
 _OF_ONE_TASK = (".Task.ID", ".Task.Name")
-"""A name made of these is another volume for each task, so nothing is kept there."""
+"""Template fields that make a volume name unique to one task, so that the volume holds no persistent data."""
 
 
 def kept_volumes(spec: TaskSpec) -> tuple[str, ...]:
-    """The volumes of a task whose data stays on its node, named as in the spec (templates aren't filled in)."""
+    """Return the names of the spec's persistent node-local volumes, with templates unexpanded."""
     return tuple(dict.fromkeys(mount.source for mount in spec.container.mounts if _stays(mount)))
 
 
@@ -40,18 +40,20 @@ def _stays(mount: Mount) -> bool:
     return stays_on_its_node(mount.driver, dict(mount.driver_options))
 
 
-# Reading.
+# Queries.
 
 
 class Home(NamedTuple):
-    """The copies that tie a task to a node. Two of them are at different nodes: it can run on none."""
+    """The volume copy that pins a task to a node. If `other` is set, it is on a different node and the task cannot be
+    placed.
+    """
 
     copy: Volume
     other: Volume | None = None
 
 
 def home_of(view: View, service: Service, task: Task, volumes: tuple[str, ...]) -> Home | None:
-    """Where the data of the task's slot is; None if it may go anywhere."""
+    """Return the volume affinity of the task's slot, or None if the task may run on any node."""
     copies = [copy for name in volumes if (copy := _copy_for(view, _holder(service, task), name)) is not None]
     if not copies:
         return None
@@ -59,8 +61,11 @@ def home_of(view: View, service: Service, task: Task, volumes: tuple[str, ...]) 
 
 
 def _copy_for(view: View, holder: Holder, name: str) -> Volume | None:
-    """The copy that has the slot's own data, else one that another service uses: who shares a volume runs beside it (if there
-    are several, beside the slot of the same number). Global services have a copy everywhere and bind nobody."""
+    """Return the copy of a volume that pins a slot: its own, or else one used by another service.
+
+    Services that share a volume run on the same node, pairing equal slot numbers if there are several copies. Global services
+    have a copy on every node and pin no other service.
+    """
     copies = sorted(view.copies_of(name), key=lambda copy: copy.key)
     own = next((copy for copy in copies if holder in copy.holders), None)
     if own is not None or "{{" in name:
@@ -75,12 +80,12 @@ def _copy_for(view: View, holder: Holder, name: str) -> Volume | None:
 
 
 def stale_on(view: View, volumes: tuple[str, ...]) -> frozenset[NodeId]:
-    """The nodes on which a task with these volumes would find data that nobody vouches for."""
+    """Return the nodes that have a stale copy, one without holders, of any of the volumes."""
     return frozenset(copy.node_id for name in volumes for copy in view.copies_of(name) if not copy.holders)
 
 
 def why_away(view: View, home: Home) -> str:
-    """What is wrong with the node where the data is, "" if it takes tasks."""
+    """Describe why the node with a task's volume is unavailable, or return "" if it accepts tasks."""
     node, status = view.nodes.get(home.copy.node_id), view.node_statuses.get(home.copy.node_id)
     if node is None or status is None:
         return "was removed from the cluster"
@@ -89,15 +94,15 @@ def why_away(view: View, home: Home) -> str:
     if status.state is NodeState.READY:
         return ""
     if status.trouble:
-        return f"can't work: {status.trouble}"
-    return "is down" if status.state is NodeState.DOWN else "is out of reach"
+        return f"is unhealthy: {status.trouble}"
+    return "is down" if status.state is NodeState.DOWN else "is unreachable"
 
 
-# Writing.
+# Updates.
 
 
 def hold(draft: Draft, service: Service, task: Task, volumes: tuple[str, ...]) -> None:
-    """The slot's data is on the task's node from now on."""
+    """Pin the task's slot to the copies of its volumes on the task's node."""
     status = draft.node_statuses.get(task.node_id)
     hostname = status.description.hostname if status is not None else ""
     for name in volumes:
@@ -108,8 +113,11 @@ def hold(draft: Draft, service: Service, task: Task, volumes: tuple[str, ...]) -
 
 
 def settle_volumes(slots: Slots) -> None:
-    """Note which copies have data by now, also of tasks that were placed before anybody kept account of it; and forget those
-    to which nothing was ever written. What a node that is out of reach has written, nobody knows."""
+    """Record which volume copies now contain data, and drop those that were never written to.
+
+    This includes tasks scheduled before volumes were tracked. Copies on unreachable nodes are left alone, as their state is
+    unknown.
+    """
     draft, service = slots.draft, slots.service
     for slot in slots:
         specs = {task.id: draft.specs.get(task.spec) for task in slot.tasks if task.node_id}
@@ -118,12 +126,12 @@ def settle_volumes(slots: Slots) -> None:
             continue
         open_at = {task.node_id for task in slot.tasks if not is_terminal(draft.status_of(task.id).state)}
         written = {task.node_id for task in slot.tasks if _may_have_written(draft, task)}
-        used_on: dict[str, NodeId] = {}  # by the newest task that was started
+        used_on: dict[str, NodeId] = {}  # the node of the newest started task, by volume
         for task in [task for task in reversed(slot.tasks) if task.id in kept]:
             volumes = tuple(name for name in kept[task.id] if used_on.get(name, task.node_id) == task.node_id)
             state = draft.status_of(task.id).state
             if is_live(task) and TaskState.ASSIGNED <= state <= TaskState.FAILED:
-                if not _is_away(draft, task.node_id):  # else its data may have been given up
+                if not _is_away(draft, task.node_id):  # on a lost node, the copy may have been released
                     hold(draft, service, task, volumes)
                     used_on |= dict.fromkeys(volumes if state >= TaskState.STARTING else (), task.node_id)
             elif task.node_id in written or task.node_id not in open_at:
@@ -137,7 +145,7 @@ def _is_away(view: View, node_id: NodeId) -> bool:
 
 
 def _leave(draft: Draft, service: Service, task: Task, volumes: list[str]) -> None:
-    """A later task of the slot was started with these volumes on another node. A slot holds one copy of each."""
+    """Release the task's volume copies, because a newer task of its slot started with these volumes on another node."""
     holder = _holder(service, task)
     for name in volumes:
         if (copy := draft.volumes.get(f"{name}@{task.node_id}")) is not None and holder in copy.holders:
@@ -145,8 +153,10 @@ def _leave(draft: Draft, service: Service, task: Task, volumes: list[str]) -> No
 
 
 def _may_have_written(view: View, task: Task) -> bool:
-    """Whether the task has ended and may have run before. One that was told to stop has an exit code only if it had been
-    started: what came in between may never have reached a manager."""
+    """Return True if the task has ended and may have written to its volumes.
+
+    A stopped task has an exit code only if it was started. Its intermediate states may never have reached a manager.
+    """
     status = view.status_of(task.id)
     if status.state in (TaskState.SHUTDOWN, TaskState.REJECTED):
         return status.exit_code is not None
@@ -154,8 +164,10 @@ def _may_have_written(view: View, task: Task) -> bool:
 
 
 def _settle_ended(draft: Draft, service: Service, task: Task, volumes: tuple[str, ...], *, has_data: bool) -> None:
-    """The copy has data once a task that may have run has ended: its record may go before the others have ended. If all tasks
-    of the slot on this node have ended and none ran, the slot lets go of the copy."""
+    """Mark the volume copies of an ended task as containing data, or release them if no task of the slot ran on that node.
+
+    Data is recorded immediately, because the task's record may be deleted before the slot's other tasks end.
+    """
     holder = _holder(service, task)
     for name in volumes:
         copy = draft.volumes.get(f"{name}@{task.node_id}")
@@ -168,17 +180,19 @@ def _settle_ended(draft: Draft, service: Service, task: Task, volumes: tuple[str
 
 
 def give_up_lost(draft: Draft, service: Service, task: Task, volumes: tuple[str, ...]) -> None:
-    """Let the slot start without its data where the node that has it is down or gone."""
+    """Release the slot's volume copies on down or removed nodes, so that it can start without its data."""
     holder = _holder(service, task)
     for copy in [copy for name in volumes for copy in draft.copies_of(name) if holder in copy.holders]:
         if _is_away(draft, copy.node_id):
             release(draft, copy, holder)
             name, where = task_name(service, task), copy.hostname or copy.node_id
-            draft.event("volume.given_up", name, f"starts without its data in {copy.name} on {where}", stack=service.stack)
+            draft.event(
+                "volume.given_up", name, f"starting without the data of volume {copy.name} on {where}", stack=service.stack
+            )
 
 
 def release(draft: Draft, copy: Volume, *holders: Holder) -> None:
-    """These slots have nothing to do with the copy any more. One that nothing was written to is forgotten."""
+    """Remove holders from a volume copy. A copy with no holders and no data is deleted."""
     left = _sorted(set(copy.holders) - set(holders))
     if left or copy.since:
         draft.put(msgspec.structs.replace(copy, holders=left))
@@ -187,7 +201,7 @@ def release(draft: Draft, copy: Volume, *holders: Holder) -> None:
 
 
 def _holder(service: Service, task: Task) -> Holder:
-    """The slot of a task, by the service's name: a stack that is deployed again has its data."""
+    """Return the holder record for a task's slot. It uses the service's name, so that a redeployed stack finds its data."""
     return Holder(service=service.name, slot=task.slot)
 
 

@@ -1,1 +1,1 @@
-"""What is known: the stored records, the tables and indexes over them, and a decision while it is made."""
+"""The cluster state: stored records, their tables and indexes, and the draft that a decision writes to."""

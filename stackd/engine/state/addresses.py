@@ -1,7 +1,7 @@
-"""Which addresses are in use: counts kept up to date with every record of a task or an endpoint.
+"""Index of the IP addresses in use, updated with every task and endpoint record.
 
-Derived, never stored. There is no list of free addresses to get out of step: an address is free if no record names it, and
-so none can leak. A task holds its addresses until it has stopped for good, or was never handed to a node and never will be.
+The index is derived and never stored. An address is free if no record references it, so there is no free list and addresses
+cannot leak. A task holds its addresses until it has ended, or until it is stopped before being assigned to a node.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ Attachments = tuple[Attachment, ...]
 
 
 def attachments_held(task: Task | None, status: TaskStatus | None) -> Attachments:
-    """The attachments whose addresses nobody else may have because of this task."""
+    """Return the network attachments whose addresses the task still holds."""
     if task is None or not task.attachments:
         return ()
     state = status.state if status is not None else TaskState.NEW
@@ -27,12 +27,12 @@ def attachments_held(task: Task | None, status: TaskStatus | None) -> Attachment
 
 
 def doorways_held(status: NetworkStatus) -> Attachments:
-    """Those of the entry nodes on a network."""
+    """Return the attachments of the ingress nodes' proxy endpoints on a network."""
     return tuple(doorway.attachment for doorway in status.doorways)
 
 
 def texts(attachment: Attachment) -> Iterator[str]:
-    """The addresses of an attachment."""
+    """Yield the IPv4 and IPv6 addresses of an attachment."""
     if attachment.v4:
         yield attachment.v4
     if attachment.v6:
@@ -40,7 +40,7 @@ def texts(attachment: Attachment) -> Iterator[str]:
 
 
 class Addresses:
-    """The addresses in use, by network."""
+    """Reference counts of the IP addresses in use, by network."""
 
     def __init__(self) -> None:
         self._uses: dict[str, int] = {}
@@ -51,14 +51,14 @@ class Addresses:
         return other
 
     def uses(self, network: NetworkId, text: str) -> int:
-        """How many hold this address; more than one is a fault."""
+        """Return the number of holders of an address. More than one indicates a bug."""
         return self._uses.get(f"{network} {text}") or 0
 
     def is_free(self, network: NetworkId, text: str) -> bool:
         return not self.uses(network, text)
 
     def population(self, network: NetworkId) -> int:
-        """How many addresses of the network are in use."""
+        """Return the number of addresses in use on a network."""
         return self._uses.get(network) or 0
 
     def add(self, attachments: Attachments, by: int) -> None:

@@ -1,7 +1,7 @@
-"""Whether a node satisfies placement constraints (semantics 12.4). The grammar is `spec/constraints.py`.
+"""Matching of placement constraints against nodes (semantics 12.4). The grammar is in `spec/constraints.py`.
 
-Values are compared as a whole and without regard to case; an attribute a node doesn't have is the empty string, so `==`
-fails on it and `!=` succeeds. All constraints must hold.
+Values are compared in full and case-insensitively. A missing attribute is the empty string, so `==` fails and `!=` succeeds.
+All constraints must hold.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ from stackd.spec.constraints import Attribute, Constraint, parse
 
 
 def matches(constraints: Iterable[str], node: Node, status: NodeStatus) -> bool:
-    """Whether the node satisfies every one of `constraints`. A text that doesn't parse is satisfied by no node."""
+    """Return True if the node satisfies all `constraints`. An invalid constraint matches no node."""
     for text in constraints:
         constraint = parsed(text)
         if constraint is None or not satisfies(constraint, node, status):
@@ -28,15 +28,15 @@ def matches(constraints: Iterable[str], node: Node, status: NodeStatus) -> bool:
 
 
 def satisfies(constraint: Constraint, node: Node, status: NodeStatus) -> bool:
-    """Whether the node satisfies one constraint."""
+    """Return True if the node satisfies the constraint."""
     if constraint.attribute is Attribute.IP:
         return _address_within(status.address, constraint.value) is constraint.equal
     return (value_of(constraint, node, status).lower() == constraint.value.lower()) is constraint.equal
 
 
-@functools.lru_cache(maxsize=4096)  # a few per service, asked for once per node
+@functools.lru_cache(maxsize=4096)  # a service has few constraints, but they are evaluated for every node
 def parsed(text: str) -> Constraint | None:
-    """None for a text that is no constraint."""
+    """Parse a placement constraint, or return None if it is invalid."""
     try:
         return parse(text)
     except StackdError:
@@ -44,7 +44,7 @@ def parsed(text: str) -> Constraint | None:
 
 
 def value_of(constraint: Constraint, node: Node, status: NodeStatus) -> str:
-    """What the node has where the constraint looks; "" for nothing."""
+    """Return the node's value for the constraint's attribute, or "" if it has none."""
     match constraint.attribute:
         case Attribute.NODE_ID:
             return node.id
@@ -71,7 +71,7 @@ def _label(labels: Pairs, name: str) -> str:
 
 
 def _address_within(address: str, network: str) -> bool:
-    """Whether `address` is, or lies in, `network`; a node without an address lies nowhere."""
+    """Return True if `address` equals or lies in `network`. A missing address never matches."""
     try:
         return ipaddress.ip_address(address) in ipaddress.ip_network(network, strict=False)
     except ValueError:

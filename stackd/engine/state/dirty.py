@@ -1,7 +1,7 @@
-"""Where a decision has to look. Inputs only mark; what is true is read from the view.
+"""The dirty set: the services and slots that a decision must reconcile. Inputs only mark them; the facts come from the view.
 
-Marking too much costs time, never correctness: every stage is level-triggered. A service is marked as a whole, or only some
-of its slots are, so that a report on one of many thousand tasks costs what one task costs.
+Every stage is level-triggered, so marking too much costs time but never correctness. Single slots can be marked instead of a
+whole service, so that a report on one of thousands of tasks stays cheap.
 """
 
 from __future__ import annotations
@@ -15,53 +15,60 @@ from stackd.engine.state.view import View
 from stackd.spec.stack import ServiceMode
 
 SlotKey = tuple[int, NodeId]
-"""What identifies a slot within its service: number and "", or 0 and the node."""
+"""Key of a slot within its service: (number, "") for a replicated service, or (0, node ID) for a global one."""
 
 Scope = set[SlotKey] | None
-"""The slots of a service that are looked at, besides those that wait for something anyway; None is all of them."""
+"""The slots of a service to reconcile, in addition to those with a pending replacement or start. None means all slots."""
 
 _NO_NODE = NodeId("")
 
 UNFILLED: SlotKey = (0, _NO_NODE)
-"""Stands for the slots that no task has been made for yet."""
+"""Pseudo slot key that stands for the slots that have no task yet."""
 
 EVERYWHERE = frozenset({ServiceMode.GLOBAL, ServiceMode.GLOBAL_JOB})
-"""The modes in which a service has one slot per node."""
+"""The service modes that have one slot per node."""
 
 
 DEADLINE: SlotKey = (-1, _NO_NODE)
-"""No slot: in a scope it says that a deadline of the service has come. Most of them are found with what is in flux."""
+"""Pseudo slot key that marks an expired deadline of the service. Most deadlines belong to slots that are in scope anyway."""
 
 JOBS = frozenset({ServiceMode.REPLICATED_JOB, ServiceMode.GLOBAL_JOB})
-"""The modes of services whose tasks are to complete."""
+"""The service modes whose tasks run to completion."""
 
 
 CONTENT = ServiceId("")
-"""Stands for no service: what wakes up for it looks for content that nothing names any more."""
+"""Pseudo service ID whose wake-up triggers garbage collection of unreferenced specs and blobs."""
 
 
 def key_of(task: Task) -> SlotKey:
-    """The slot of a task: its number, or its node if it has none."""
+    """Return the key of a task's slot: its slot number, or its node for a global service."""
     return (task.slot, _NO_NODE) if task.slot else (0, task.node_id)
 
 
 REVERTING = ServiceId("<")
-"""Stands for no service either: what wakes up for it looks for revisions that are to give way to what was before."""
+"""Pseudo service ID whose wake-up triggers the automatic revert of failed revisions."""
 
 _STEADYING = "~"
 
 
 def steadying(service: ServiceId) -> ServiceId:
-    """What wakes up when all that runs of the service may have run for long enough. It isn't the service itself, which wakes up
-    for the earliest of its deadlines: then only those slots are looked at that wait for something."""
+    """Return the wake-up key for checking whether a service's running tasks have become stable.
+
+    It differs from the service's own key, which fires at the earliest deadline and reconciles only the waiting slots.
+    """
     return ServiceId(service + _STEADYING)
 
 
 @dataclass(slots=True)
 class Dirty:
-    """`services` in the order they were marked, with the slots to look at; `room`: tasks that wait for a node may fit now;
-    `garbage`: content may have lost its last reference; `steadied`: what runs of these may have run for long enough; `waiting`:
-    these were found to wait for others, which may have got on since."""
+    """The work that a decision must do.
+
+    - `services`: the dirty services with their scopes, in the order they were marked.
+    - `capacity_changed`: pending tasks may fit on a node now.
+    - `garbage`: content may have lost its last reference.
+    - `stability_due`: services whose running tasks may have become stable.
+    - `waiting`: services found waiting for dependencies, which may have progressed since.
+    """
 
     services: dict[ServiceId, Scope] = field(default_factory=dict)
     room: bool = False
@@ -72,23 +79,23 @@ class Dirty:
     waiting: set[ServiceId] = field(default_factory=set)
 
     def mark(self, services: Iterable[ServiceId]) -> None:
-        """Look at everything of these services."""
+        """Mark all slots of the given services as dirty."""
         for service in services:
             self.services[service] = None
 
     def mark_slot(self, service: ServiceId, key: SlotKey) -> None:
-        """Look at one slot of the service, and at what its other slots wait for."""
+        """Mark one slot of a service as dirty. The service's waiting slots are reconciled too."""
         scope = self.services.setdefault(service, set())
         if scope is not None:
             scope.add(key)
 
     def mark_waiting(self, services: Iterable[ServiceId]) -> None:
-        """Look at what the slots of these services wait for."""
+        """Mark only the waiting slots of the given services as dirty."""
         for service in services:
             self.services.setdefault(service, set())
 
     def mark_due(self, services: Iterable[ServiceId]) -> None:
-        """A deadline of these services has come."""
+        """Mark services whose deadline has expired."""
         for service in services:
             if service.endswith(_STEADYING):
                 service = ServiceId(service.removesuffix(_STEADYING))
@@ -96,8 +103,10 @@ class Dirty:
             self.mark_slot(service, DEADLINE)
 
     def mark_dependents(self, view: View, service: ServiceId) -> list[ServiceId]:
-        """What depends on the service has to be looked at as well, and if it goes what may take its place; returns those that
-        were not marked before."""
+        """Mark the services that depend on a service and, if it is being removed, those that may replace it.
+
+        Return the services that were not marked before.
+        """
         row = view.services.get(service)
         others = view.dependents_of(row) if row is not None else []
         if row is not None and row.removing and row.stack in view.stacks:
@@ -107,7 +116,7 @@ class Dirty:
         return new
 
     def mark_node(self, view: View, node: NodeId) -> None:
-        """A node has changed: its tasks, its slot of every global service, and whatever waits for a node."""
+        """Mark everything affected by a node change: its tasks, its slot in each global service, and all pending tasks."""
         for task in view.tasks_of_node(node):
             self.mark_slot(task.service_id, key_of(task))
         for service in view.services.values():

@@ -1,8 +1,8 @@
-"""A decision under way. It writes into the state itself, so that every table, index and account shows its writes to whoever
-reads next, and takes them back at its end.
+"""The working state of a decision in progress.
 
-What differs from the state before is the transaction. Putting a record that equals the stored one writes nothing, so a stage
-may state what should be without asking whether it already is. A savepoint undoes the writes of a stage that failed.
+A draft writes directly into the state, so that all tables and indexes show its writes to later stages, and undoes them at the
+end. The difference from the original state is the transaction. Putting an unchanged record writes nothing, so stages need not
+check first. A savepoint undoes the writes of a failed stage.
 """
 
 from __future__ import annotations
@@ -26,26 +26,26 @@ R = TypeVar("R")
 T = TypeVar("T")
 
 CHANGES_MAX = 2_000
-"""Records one entry may change: about 10 ms of work, so that the loop stays responsive."""
+"""Maximum number of records changed by one log entry: about 10 ms of work, which keeps the event loop responsive."""
 
 BYTES_MAX = 700 * 1024
-"""Estimated size of one entry: well under what consensus refuses (1 MiB), since sizes are estimated."""
+"""Maximum estimated size of one log entry. It is well below Raft's limit of 1 MiB, because sizes are only estimated."""
 
 FILLED_SHARE = 0.9
-"""The part of an entry that new tasks may take: the rest is for what else comes of the same decision."""
+"""Fraction of a log entry that new tasks may use. The rest is reserved for the decision's other changes."""
 
 ROW_BYTES = 250
-"""Estimate for a record without content of its own: a task with its status, an event."""
+"""Estimated size in bytes of a record without a payload, such as a task with its status or an event."""
 
 _NONE = RevisionId("")
 
 EVENTS_MAX = 1_000
-"""Length of the ring of events."""
+"""Number of events kept in the ring buffer."""
 
 
 @dataclass(frozen=True, slots=True)
 class Savepoint:
-    """How far a draft had come."""
+    """A position in a draft's undo log that the draft can be rolled back to."""
 
     writes: int
     event_seq: int
@@ -55,7 +55,10 @@ class Savepoint:
 
 @contextmanager
 def drafting(state: Tables, now: Instant, entropy: Entropy) -> Iterator[Draft]:
-    """Decide on top of `state`, which is the same again afterwards. Nobody else may read it meanwhile: nothing here awaits."""
+    """Yield a draft on top of `state`, and restore `state` on exit.
+
+    Nothing else may read the state in the meantime, so the body must not await.
+    """
     draft = Draft(state, now, entropy)
     try:
         yield draft
@@ -64,13 +67,19 @@ def drafting(state: Tables, now: Instant, entropy: Entropy) -> Iterator[Draft]:
 
 
 class Draft(Tables):
-    """See the module. `now` is the cluster time of the decision, `next_version` what a client-visible record written now
-    carries. Besides changes a draft gathers `wakeups`, reasons by key, and the services the entry had no room for: `more` have
-    to be looked at again, `unfilled` only lack tasks or addresses. `opened` are the slots that have got their first task.
-    `level` is what every manager can read (`base.levels`)."""
+    """The state plus the uncommitted writes of one decision.
+
+    - `now`: the cluster time of the decision.
+    - `next_version`: the version for client-visible records written in this decision.
+    - `wakeups`, `reasons`: the requested timers by service, and the reasons for changes by record key.
+    - `more`, `unfilled`: services that did not fit into the log entry. The former need another pass; the latter only lack tasks
+      or addresses.
+    - `opened`: the slots that got their first task.
+    - `level`: the feature level that all managers support (`base.levels`).
+    """
 
     def __init__(self, state: Tables, now: Instant, entropy: Entropy) -> None:
-        vars(self).update(vars(state))  # its tables, its index and its accounts themselves
+        vars(self).update(vars(state))  # share the state's tables, index and ledger instead of copying them
         self.next_version = state.version + 1
         self.now = now
         self.has_aged = now > state.now
@@ -89,11 +98,13 @@ class Draft(Tables):
     def new_id(self) -> str:
         return new_id(self._entropy)
 
-    # Writing.
+    # Writes.
 
     def put(self, row: Row, reason: str = "") -> None:
-        """Store `row`; nothing happens if it is stored already. `reason` says why, for plans and explanations. What some
-        manager can't read yet is left out."""
+        """Store `row` unless it is unchanged, leaving out anything above the cluster's feature level.
+
+        `reason` explains the change in plans.
+        """
         if self.level < FEATURE_LEVEL:
             if row.needs_level > self.level:
                 return
@@ -108,7 +119,7 @@ class Draft(Tables):
             self.reasons[key] = reason
 
     def delete(self, kind: type[Row], key: str) -> None:
-        """Remove a row, if it is there."""
+        """Delete a row if it exists."""
         name = TABLE_OF[kind]
         if (before := self.tables[name].get(key)) is not None:
             self._note(name, key, before, len(key))
@@ -124,7 +135,7 @@ class Draft(Tables):
         principal: Principal = SYSTEM,
         revision: RevisionId = _NONE,
     ) -> None:
-        """Append to the ring of events, which keeps the latest. `revision` is the one that has caused it."""
+        """Append an event to the ring buffer. `revision` is the revision that caused it."""
         self.event_seq += 1
         self.put(
             Event(
@@ -141,19 +152,19 @@ class Draft(Tables):
         self.delete(Event, event_key(self.event_seq - EVENTS_MAX))
 
     def wake(self, at: Instant, service: ServiceId) -> None:
-        """Look at the service again at `at`; the earliest wish counts."""
+        """Schedule the service to be reconciled again at `at`. The earliest requested time wins."""
         if at > self.now:
             self.wakeups[service] = min(at, self.wakeups.get(service, at))
 
-    # Limits.
+    # Size limits of the log entry.
 
     @property
     def full(self) -> bool:
-        """Whether the entry has no room for more."""
+        """Return True if the log entry has reached its record or size limit."""
         return self._changed >= CHANGES_MAX or self._size >= BYTES_MAX
 
     def budgeted(self, service: ServiceId, items: Iterable[T]) -> Iterator[T]:
-        """`items`, as long as the entry has room; then the service is left for the next entry."""
+        """Yield `items` until the log entry is full, then defer the service to the next entry."""
         for item in items:
             if self.full:
                 self.more[service] = None
@@ -161,8 +172,7 @@ class Draft(Tables):
             yield item
 
     def filling(self, service: ServiceId, slots: Iterable[T]) -> Iterator[T]:
-        """The empty `slots` of a service, as long as the entry has room for new tasks and for what else follows; then filling
-        the others is left for the next entry."""
+        """Yield a service's empty `slots` until the log entry's share for new tasks is used up, then defer the rest."""
         for slot in slots:
             if self._changed >= FILLED_SHARE * CHANGES_MAX or self._size >= FILLED_SHARE * BYTES_MAX:
                 self.unfilled[service] = None
@@ -170,36 +180,36 @@ class Draft(Tables):
             yield slot
 
     def grow(self, size: int) -> bool:
-        """Count `size` more bytes of a record that is written anyway; False, and nothing counted, if there is no room."""
+        """Add `size` bytes to the log entry's estimated size. Return False and add nothing if they do not fit."""
         if self._size + size > BYTES_MAX:
             return False
         self._size += size
         return True
 
-    # What has changed so far.
+    # Changes made so far.
 
     def changed(self, kind: type[Row]) -> Set[str]:
-        """The keys of the rows of a kind that this decision has written."""
+        """Return the keys of the rows of one type that this decision has written."""
         return self._former[TABLE_OF[kind]].keys()
 
     def former(self, kind: type[R], key: str) -> R | None:
-        """The row as it was before this decision."""
-        name = TABLE_OF[kind]  # type: ignore[index]  # the kinds of rows are a union
+        """Return a row as it was before this decision, or None."""
+        name = TABLE_OF[kind]  # type: ignore[index]  # Row is a union type
         former: dict[str, Any] = self._former[name]
         row: R | None = former[key] if key in former else self.tables[name].get(key)
         return row
 
     def changed_tasks(self) -> Set[str]:
-        """The keys of the tasks of which this decision has written the row or the status."""
+        """Return the IDs of the tasks whose record or status this decision has written."""
         return self.changed(Task) | self.changed(TaskStatus)
 
-    # Undoing and finishing.
+    # Rollback and completion.
 
     def savepoint(self) -> Savepoint:
         return Savepoint(len(self._undo), self.event_seq, self._changed, self._size)
 
     def rollback(self, to: Savepoint) -> None:
-        """Undo every write since `to`. Wake-ups stay: looking once too often does no harm."""
+        """Undo all writes since the savepoint `to`. Wake-ups are kept, because an extra pass is harmless."""
         while len(self._undo) > to.writes:
             name, key, before, is_first = self._undo.pop()
             if is_first:
@@ -209,13 +219,13 @@ class Draft(Tables):
         self._changed, self._size = to.changed, to.size
 
     def take_back(self) -> None:
-        """Leave the state as it was before the decision."""
+        """Restore the state to what it was before the decision."""
         for name, former in self._former.items():
             for key, before in former.items():
                 self.write(name, key, before)
 
     def transaction(self) -> Transaction | None:
-        """What has to be written, in the order of tables and keys; None if nothing has changed."""
+        """Return the draft's changes as a transaction, ordered by table and key, or None if nothing changed."""
         puts: list[Row] = []
         deletes: list[tuple[str, str]] = []
         for name, former in self._former.items():
@@ -231,7 +241,7 @@ class Draft(Tables):
         return Transaction(now=self.now, puts=tuple(puts), deletes=tuple(deletes))
 
     def _note(self, name: str, key: str, before: Row | None, weight: int) -> None:
-        """Keep the present row of a key that is about to be written."""
+        """Save a row's current value in the undo log before it is overwritten."""
         former = self._former[name]
         is_first = key not in former
         if is_first:
@@ -242,7 +252,7 @@ class Draft(Tables):
 
 
 def _weight(row: Row) -> int:
-    """About how many bytes a row with content adds to the entry."""
+    """Estimate how many bytes a blob or spec adds to the log entry."""
     return len(row.data) + ROW_BYTES if isinstance(row, Blob) else len(encode(row))
 
 

@@ -1,8 +1,7 @@
-"""What a transaction looks like as the content of a log entry.
+"""Encoding of a transaction as the payload of a Raft log entry.
 
-Large ones are compressed: rows repeat each other's settings, so an entry that changes thousands of services shrinks to a
-tenth, on every member's disk and on the way there. A first byte tells the forms apart: MessagePack begins an array of
-three with 0x93, zlib its stream with 0x78.
+Large transactions are compressed. Rows are repetitive, so an entry that changes thousands of services shrinks to a tenth on
+disk and on the wire. The first byte identifies the format: 0x93 for a MessagePack array of three, 0x78 for a zlib stream.
 """
 
 from __future__ import annotations
@@ -10,29 +9,29 @@ from __future__ import annotations
 import zlib
 
 COMPRESSED_FROM_BYTES = 16 * 1024
-"""Below this, compressing costs more time than it saves: most entries are a few hundred bytes."""
+"""Minimum size at which a log entry is compressed. For smaller ones, the usual case, compression costs more than it saves."""
 
 CONTENT_BYTES_MAX = 64 * 1024 * 1024
-"""What an entry may unpack to: no entry of ours comes near, and a broken one must not fill the memory."""
+"""Maximum decompressed size of a log entry, so that a corrupt entry cannot exhaust memory. Valid entries are far smaller."""
 
 _ZLIB = b"\x78"
 _LEVEL = 1
 
 
 def pack(content: bytes) -> bytes:
-    """An encoded transaction in the form in which it is proposed. Equal content gives an equal entry."""
+    """Return the log entry for an encoded transaction, compressed if it is large. The output is deterministic."""
     return zlib.compress(content, _LEVEL) if len(content) >= COMPRESSED_FROM_BYTES else content
 
 
 def unpack(entry: bytes) -> bytes:
-    """The encoded transaction in an entry. Raises ValueError for what `pack` didn't make."""
+    """Return the encoded transaction in a log entry. Raises ValueError if the compressed data is invalid."""
     if not entry.startswith(_ZLIB):
         return entry
     stream = zlib.decompressobj()
     try:
         content = stream.decompress(entry, CONTENT_BYTES_MAX)
     except zlib.error as exc:
-        raise ValueError(f"the entry can't be unpacked: {exc}") from exc
+        raise ValueError(f"cannot decompress the log entry: {exc}") from exc
     if not stream.eof or stream.unused_data:
-        raise ValueError("the entry is cut off, goes on behind its end, or is too large")
+        raise ValueError("the log entry is truncated, has trailing data, or is too large")
     return content

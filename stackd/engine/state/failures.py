@@ -1,7 +1,7 @@
-"""Which tasks have failed where, and when: kept up to date with every task, so that no count of them scans a service.
+"""Index of task failures by spec and node, updated with every task so that counting them needs no scan.
 
-Derived, never stored, and only of tasks that are still on record. A node on which a spec fails again and again is chosen
-last (semantics 12.6), also by a new leader.
+The index is derived from the stored tasks and is never stored itself. The scheduler, even under a new leader, uses it to rank a
+node last if a spec keeps failing there (semantics 12.6).
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ from stackd.engine.state.taskstate import TaskState
 
 
 class Failure(NamedTuple):
-    """One task that has failed or was rejected."""
+    """The spec, node and time of a failed or rejected task."""
 
     spec: SpecDigest
     node_id: NodeId
@@ -27,7 +27,7 @@ class Failure(NamedTuple):
 
 
 def failure_of(task: Task | None, status: TaskStatus | None) -> Failure | None:
-    """The failure that the task is, if it is one."""
+    """Return the task's Failure record if it failed or was rejected, otherwise None."""
     if task is None or status is None or not task.node_id:
         return None
     failed = status.state in (TaskState.FAILED, TaskState.REJECTED)
@@ -35,7 +35,7 @@ def failure_of(task: Task | None, status: TaskStatus | None) -> Failure | None:
 
 
 class Failures:
-    """Failures by spec and node."""
+    """Times of task failures, by spec and node."""
 
     def __init__(self) -> None:
         self._times: dict[str, tuple[Instant, ...]] = {}
@@ -48,11 +48,11 @@ class Failures:
         return other
 
     def nodes_of(self, spec: SpecDigest) -> Iterable[str]:
-        """The nodes on which tasks of this spec have failed."""
+        """Return the IDs of the nodes on which tasks with this spec have failed."""
         return self._nodes.keys(spec)
 
     def since(self, spec: SpecDigest, node_id: NodeId, begin: Instant) -> int:
-        """How many tasks of the spec have failed on the node after `begin`."""
+        """Return the number of tasks with this spec that failed on the node after `begin`."""
         times = self._times.get(f"{spec} {node_id}") or ()
         return len(times) - bisect_right(times, begin)
 

@@ -1,8 +1,7 @@
-"""What has become of the runs of jobs, slot by slot: kept up to date with every task, so that a report on one run of thousands
-need not look at the others to know how far the job has come.
+"""Index of the outcomes of job runs by slot, so that a job's progress is known without scanning thousands of tasks.
 
-Derived, never stored. It knows no restart policy: of a slot in which nothing is open and nothing is done somebody has to look
-at the tasks to tell whether it was given up or is to be filled again.
+The index is derived and never stored. It ignores restart policies: if a slot has no active or completed run, only its tasks
+show whether it will be retried.
 """
 
 from __future__ import annotations
@@ -19,8 +18,10 @@ from stackd.engine.state.taskstate import TaskState, is_terminal
 
 
 class Fate(enum.StrEnum):
-    """Of one run: it has completed, it is on its way to that, or it has ended otherwise or was told to. One that was taken back
-    has not completed, even if it came to its end."""
+    """Outcome of a job run: completed (DONE), still active (OPEN), or failed or stopped (OVER).
+
+    A run that is marked for removal never counts as completed, even if it finished.
+    """
 
     DONE = "done"
     OPEN = "open"
@@ -29,7 +30,7 @@ class Fate(enum.StrEnum):
 
 @dataclass(frozen=True, slots=True)
 class Run:
-    """One run of a job's iteration. `slot` is the slot's number, or its node."""
+    """One run in an iteration of a job. `slot` is the slot number or the node ID."""
 
     service_id: ServiceId
     iteration: int
@@ -38,7 +39,7 @@ class Run:
 
 
 def run_of(task: Task | None, status: TaskStatus | None) -> Run | None:
-    """The run that the task is, if it is one of a job."""
+    """Return the job run that a task represents, or None if the task is not part of a job."""
     if task is None or not task.iteration:
         return None
     state = status.state if status is not None else TaskState.NEW
@@ -50,7 +51,7 @@ def run_of(task: Task | None, status: TaskStatus | None) -> Run | None:
 
 
 class Fates:
-    """The slots of each fate by iteration."""
+    """The slots of each job iteration, indexed by run outcome."""
 
     def __init__(self) -> None:
         self._slots = Counts()
@@ -61,7 +62,7 @@ class Fates:
         return other
 
     def slots(self, service: Service, fate: Fate) -> Set[str]:
-        """The slots of the present iteration in which a run has that fate."""
+        """Return the slots of the job's current iteration that have a run with the given outcome."""
         return self._slots.of(_bucket(service.id, service.iteration, fate)).keys()
 
     def add(self, run: Run, by: int) -> None:

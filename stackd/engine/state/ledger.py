@@ -1,14 +1,14 @@
-"""What the tasks of each node take up, kept up to date with every applied row, so that placing one task scans nothing.
+"""Per-node resource accounting, updated with every applied row so that scheduling a task needs no scan.
 
-A ledger is derived: it is never stored, and a restored state has the same one. It remembers what it charged for each task,
-so a task is always credited with exactly what it was charged. Tasks count from being assigned until they have really
-stopped, whatever is desired of them (semantics 13).
+The ledger is derived and never stored; a restored state rebuilds the same one. It remembers each task's charge, so exactly that
+amount is released later. A task is charged from assignment until it has actually stopped, regardless of its desired state
+(semantics 13).
 
-It keeps the nodes in the order in which they come up for a task: `by_load` has exactly the open nodes (`is_open`),
-each under the number of its tasks that should run. `by_id` has all nodes, in the order in which a global service is updated.
+`by_load` orders the schedulable nodes (`is_schedulable`) by their number of live tasks, which is the order in which the
+scheduler considers them. `by_id` has all nodes, in the order in which a global service is updated.
 
-It also knows which addresses are in use. There is no list of free ones to get out of step: an address is free if no record
-of a task or an endpoint names it, and so none can leak.
+The ledger also tracks the IP addresses in use. An address is free if no task or endpoint references it, so addresses cannot
+leak.
 """
 
 from __future__ import annotations
@@ -34,17 +34,20 @@ from stackd.engine.state.values import Availability, NodeState
 from stackd.spec.stack import Resources, TaskSpec
 
 Listener = tuple[str, int]
-"""Protocol and port; a node has each of them once."""
+"""A protocol and port number, which can be bound once per node."""
 
 
 def listeners(spec: TaskSpec) -> frozenset[Listener]:
-    """The ports of a node that a task listens on. An ingress port is one listener per port and node too, as long as there is
-    no routing mesh to share it. A port that is still to be chosen (published 0) collides with nothing."""
+    """Return the host ports that a task binds on its node.
+
+    Ingress-mode ports count too, unless a routing mesh shares them. A port without a number yet (published 0) conflicts with
+    nothing.
+    """
     return frozenset((port.protocol, port.published) for port in spec.ports if port.published)
 
 
 def is_open(node: Node | None, status: NodeStatus | None) -> bool:
-    """Whether the node passes the filters that concern every demand: it is ready, and has something to run tasks with."""
+    """Return True if the node passes the filters common to all tasks: it is ready, active and has an executor."""
     if node is None or status is None:
         return False
     ready = status.state is NodeState.READY and node.availability is Availability.ACTIVE
@@ -52,7 +55,7 @@ def is_open(node: Node | None, status: NodeStatus | None) -> bool:
 
 
 class Charge(NamedTuple):
-    """What one task takes up on its node. `live`: it should run, so it counts when tasks are spread."""
+    """The resources and ports that one task holds on its node. `live` tasks should run, and count when tasks are spread."""
 
     service_id: ServiceId
     node_id: NodeId
@@ -62,8 +65,11 @@ class Charge(NamedTuple):
 
 
 class Usage(NamedTuple):
-    """What all tasks of one node take up. `ports` counts the tasks on each listener, `live` those that should run, `stopping`
-    the others, whose room will be free soon."""
+    """The resources held by all tasks of one node.
+
+    `ports` counts the tasks on each port, `live` the tasks that should run, and `stopping` those whose resources will soon be
+    free.
+    """
 
     reserved: Resources = NOTHING
     ports: Mapping[Listener, int] = MappingProxyType({})
@@ -93,12 +99,12 @@ UNUSED = Usage()
 
 
 def holds(task: Task, status: TaskStatus | None) -> bool:
-    """Whether the task takes up room on its node."""
+    """Return True if the task currently holds resources on its node."""
     return bool(task.node_id) and status is not None and TaskState.ASSIGNED <= status.state <= TaskState.RUNNING
 
 
 def charge_of(task: Task | None, status: TaskStatus | None, specs: Rows[SpecRow]) -> Charge | None:
-    """What the task takes up now, None for nothing."""
+    """Return the resources and ports that a task currently holds, or None."""
     if task is None or not holds(task, status):
         return None
     row = specs.get(task.spec)
@@ -112,7 +118,7 @@ def charge_of(task: Task | None, status: TaskStatus | None, specs: Rows[SpecRow]
 
 
 class Account(NamedTuple):
-    """All that one task counts for."""
+    """One task's contribution to each index of the ledger."""
 
     charge: Charge | None = None
     attachments: Attachments = ()
@@ -126,7 +132,7 @@ NOTHING_KNOWN = Account()
 
 
 def account_of(task: Task | None, status: TaskStatus | None, specs: Rows[SpecRow]) -> Account:
-    """What the task counts for now."""
+    """Compute a task's current contribution to the ledger."""
     if task is None:
         return NOTHING_KNOWN
     return Account(
@@ -140,8 +146,11 @@ def account_of(task: Task | None, status: TaskStatus | None, specs: Rows[SpecRow
 
 
 class Ledger:
-    """The usage of every node, the open nodes `by_load`, the `addresses` in use, the `failures` on record, the tasks that are
-    `underway` and `running` by service, and the `fates` of the runs of jobs: the sum of the accounts of all tasks."""
+    """Totals over all tasks.
+
+    The ledger holds each node's usage, the schedulable nodes `by_load`, the `addresses` in use, the task `failures`, the
+    `underway` and `running` counts by service, and the `run_outcomes` of jobs.
+    """
 
     def __init__(self) -> None:
         self.addresses = Addresses()
@@ -154,7 +163,7 @@ class Ledger:
         self._members = Counts()
         self._by_load = Ordered()
         self._moved: dict[str, int] = {}
-        """The nodes whose place in that order is still the one of this load."""
+        """Nodes whose position in `by_load` is outdated, with the load under which they are still listed."""
         self.by_id = Ordered()
 
     def fork(self) -> Ledger:
@@ -173,7 +182,9 @@ class Ledger:
 
     @property
     def by_load(self) -> Ordered:
-        """The order is brought up to date when somebody wants it: most nodes that got a task got several by then."""
+        """Return the schedulable nodes ordered by load. Sorting is lazy, because a node often gets several tasks between
+        reads.
+        """
         if self._moved:
             moves = ((before, self._usage[node_id].live, node_id) for node_id, before in self._moved.items())
             self._by_load.renumber([move for move in moves if move[0] != move[1]])
@@ -184,19 +195,19 @@ class Ledger:
         return self._usage.get(node_id) or UNUSED
 
     def members(self, service_id: ServiceId, node_id: NodeId) -> int:
-        """How many tasks of the service should run on the node."""
+        """Return the number of live tasks of a service on a node."""
         return self._members.of(service_id).get(node_id, 0)
 
     def members_of(self, service_id: ServiceId) -> Mapping[str, int]:
-        """How many tasks of the service should run on each node that has any."""
+        """Return the number of live tasks of a service on each node that has any."""
         return self._members.of(service_id)
 
     def charge(self, task_id: TaskId) -> Charge | None:
-        """What is charged for the task."""
+        """Return the resources and ports currently charged for a task, or None."""
         return (self._accounts.get(task_id) or NOTHING_KNOWN).charge
 
     def settle(self, task_id: str, account: Account) -> None:
-        """Let the task count for `account` in place of what it counted for before."""
+        """Replace a task's previous contribution to the ledger with `account`."""
         before = self._accounts.get(task_id) or NOTHING_KNOWN
         if before == account:
             return
@@ -209,12 +220,12 @@ class Ledger:
             if old == new:
                 continue
             if old:
-                count(old, -1)  # type: ignore[operator]  # each counts what stands at its place in an account
+                count(old, -1)  # type: ignore[operator]  # each counter handles the field at the same position
             if new:
                 count(new, 1)  # type: ignore[operator]
 
     def list_node(self, node_id: NodeId, *, is_there: bool, is_open: bool) -> None:
-        """Let the node come up for tasks, or not; and have it among all nodes, or not."""
+        """Add a node to, or remove it from, the list of all nodes and the list of schedulable nodes."""
         if is_there:
             self.by_id.add(0, node_id)
         else:

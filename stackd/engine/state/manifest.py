@@ -1,6 +1,6 @@
-"""What a deployment asks for, stack by stack: small, because specs and contents are named by digest.
+"""Manifests: the desired contents of each stack in a deployment. They are small, as they reference content by digest.
 
-The state keeps the manifests of the latest revisions, so that they can be compared and gone back to.
+The state keeps the manifests of recent revisions for diffs and reverts.
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ from stackd.spec.stack import External, NetworkSpec, ServiceSettings
 
 
 class ServiceManifest(Record):
-    """One service of a stack to deploy; `spec` was staged before. `name` is the short name."""
+    """One service in a stack manifest. `name` is the short name, and `spec` the digest of a staged spec."""
 
     name: str
     spec: SpecDigest
@@ -23,7 +23,7 @@ class ServiceManifest(Record):
 
 
 class FileManifest(Record):
-    """A config or secret by name; its content was staged before. `digest` is "" for a secret that a driver provides."""
+    """A config or secret in a stack manifest. `digest` identifies its staged content, and is "" if a driver provides it."""
 
     name: str
     digest: BlobDigest
@@ -34,8 +34,11 @@ class FileManifest(Record):
 
 
 class StackManifest(Record):
-    """One stack to deploy. `externals` are what it uses
-    and has not itself; references to external configs and secrets in its specs have no digest yet."""
+    """One stack to deploy.
+
+    `externals` lists the objects that it uses but does not define. Its specs reference external configs and secrets without a
+    digest.
+    """
 
     name: str
     owner: Owner
@@ -47,7 +50,7 @@ class StackManifest(Record):
 
 
 class Manifest(Record, tag="manifest"):
-    """A stack as a revision deployed it. Revisions name it by digest, so what stays the same is kept once."""
+    """A stored stack manifest. Revisions reference it by digest, so an unchanged stack is stored only once."""
 
     needs_level: ClassVar[int] = 2
 

@@ -1,10 +1,11 @@
-"""The stored records: what the replicated state consists of.
+"""The records of the replicated state.
 
-Rules that every record keeps: frozen, array-like, new fields only at the end and with a default. What a person or a
-source writes (`Node`, `Service`, `Source`) is here; what nodes or the engine report (`NodeStatus`, `TaskStatus`, `Rollout`,
-`SourceStatus`) is in `status`, so the version a client sees never moves because of a report. Kinds, states and records
-that lie inside others are in `parts`. Every record has a `key`, unique in its table. Decisions and deadlines are stored as
-instants of cluster time; nothing here is a cache.
+Every record is frozen and encoded as an array, so new fields must come last and have a default. Every record has a `key` that
+is unique in its table. Decisions and deadlines are stored in cluster time, and no record is a cache.
+
+This module has the desired state that users and sources write (`Node`, `Service`, `Source`). Observed state (`NodeStatus`,
+`TaskStatus`, `Rollout`, `SourceStatus`) is in `status`, so that a report never changes a version that a client has read. Enums
+and nested records are in `values`.
 """
 
 from __future__ import annotations
@@ -60,21 +61,25 @@ from stackd.engine.state.values import (
 from stackd.spec.stack import ROUTES_LEVEL, BackupSettings, GenericResource, NetworkSpec, ServiceSettings, TaskSpec, UpdateOrder
 
 TURNS_LEVEL = 4
-"""From this feature level on the next version of a service can wait. Before that every change is made at once."""
+"""Feature level from which a service update can wait for its dependencies. Below it, every change is applied at once."""
 
 
 class Cluster(Record, tag="cluster"):
-    """The cluster's own settings; the table holds one, under the key "default".
+    """Cluster-wide settings. The table has a single record with the key "default".
 
-    Networks that don't say which addresses they want get subnets of /`subnet_bits` out of `address_pools`.
-    `rebalance_tasks` tasks at a time are moved to a node that has joined or come back; 0 leaves everything where it is.
-    `lease_ns` after it last heard from a manager a node has begun to stop the tasks that are to be fenced.
-    `sealed_unlock_key` is what managers need to start, sealed with the cluster's key; b"" if they start without.
-    `allowed` is what the stack files of deployers and of git sources may ask of hosts (`engine.policy`).
-    `file_keys` open encrypted files of sources; new ones are encrypted for the last. `logins` open registries of images,
-    one each; `images` need none. `backup_targets` are where volumes are backed up, `acme` is who signs for public names.
-    `key_round` counts how often nodes were asked for new keys for encrypted networks. `backup` says when this state itself is
-    backed up, and `last_backup` what came of it. `docker_settings` is JSON that only Docker's clients know."""
+    - `address_pools`, `subnet_bits`: the ranges and prefix length for networks without an explicit subnet.
+    - `rebalance_tasks`: the number of tasks moved at once to a new or recovered node; 0 disables rebalancing.
+    - `lease_ns`: the time without manager contact after which a node stops its fenced tasks.
+    - `sealed_unlock_key`: the autolock key, sealed with the cluster key; b"" if autolock is off.
+    - `allowed`: the host access allowlist for deployers and git sources (`state.host_policy`).
+    - `file_keys`: the age keys that decrypt files in sources; new files are encrypted for the last one.
+    - `logins`, `images`: credentials by registry, and the images pushed to the cluster.
+    - `backup_targets`: the destinations for volume backups.
+    - `acme`: the ACME server that issues certificates for public host names.
+    - `key_round`: the number of key rotations requested for encrypted networks.
+    - `backup`, `last_backup`: the backup schedule for the cluster state, and the latest result.
+    - `docker_settings`: opaque JSON that is stored for Docker clients.
+    """
 
     id: str
     created_at: Instant
@@ -99,11 +104,11 @@ class Cluster(Record, tag="cluster"):
 
 
 ENTRY_LABEL = "stackd.entry"
-"""The label that makes a node an entry node. Its value is `on`, or the ports for http and https: `8080:8443`."""
+"""Node label that makes a node an ingress node. Its value is `on`, or the HTTP and HTTPS ports, such as `8080:8443`."""
 
 
 class Node(Record, tag="node"):
-    """What people say of a node. `leaving`: it has asked to go, and is forgotten once it is no manager any more."""
+    """The desired state of a node. If `leaving` is set, the node is deleted as soon as it is no longer a manager."""
 
     id: NodeId
     created_at: Instant
@@ -119,7 +124,7 @@ class Node(Record, tag="node"):
 
 
 class Stack(Record, tag="stack"):
-    """A deployed stack; its name is its identity."""
+    """A deployed stack, identified by its name."""
 
     name: str
     owner: Owner
@@ -134,11 +139,12 @@ class Stack(Record, tag="stack"):
 
 
 class Service(Record, tag="service"):
-    """A service as it is wanted. `name` is scoped (`shop_web`); `spec` names a `SpecRow`.
+    """The desired state of a service. `name` includes the stack prefix (`shop_web`), and `spec` is the digest of a `SpecRow`.
 
-    `version` moves with every write; `spec_version` is the version at which the current spec was submitted. `iteration`
-    counts the runs of a job from 1 on: each submission of another spec is another run. 0 for everything else. `allowed` is
-    what whoever submitted the spec might ask of hosts. `next` has been submitted after that, and waits for its turn."""
+    `version` changes with every write, and `spec_version` is the version at which the current spec was submitted. `iteration`
+    starts at 1 for a job and increases with each new spec; it is 0 for other services. `allowed` is the host access allowlist
+    that applied to the spec's submitter. `next` is a newer version that waits for the service's dependencies.
+    """
 
     id: ServiceId
     stack: str
@@ -164,7 +170,7 @@ class Service(Record, tag="service"):
 
     @property
     def submitted(self) -> Service:
-        """The service as it was last asked for, also if that waits for its turn."""
+        """Return the service with its pending version applied, if it has one."""
         version = self.next
         if version is None:
             return self
@@ -174,8 +180,10 @@ class Service(Record, tag="service"):
 
 
 class SpecRow(Record, tag="spec"):
-    """A content-addressed task spec; services and tasks name it by digest. `staged_at` protects it from collection until
-    the service that needs it has come (so also for blobs)."""
+    """A content-addressed task spec, which services and tasks reference by digest.
+
+    As for blobs, `staged_at` protects it from garbage collection until its service is deployed.
+    """
 
     digest: SpecDigest
     spec: TaskSpec
@@ -187,7 +195,7 @@ class SpecRow(Record, tag="spec"):
 
 
 class Blob(Record, tag="blob"):
-    """Content of a config, or of a secret (then `sealed`: encrypted under the cluster's key)."""
+    """The content of a config or secret. Secrets are `sealed`, that is, encrypted with the cluster key."""
 
     digest: BlobDigest
     data: bytes
@@ -203,20 +211,21 @@ class Blob(Record, tag="blob"):
 
 
 class Task(Record, tag="task"):
-    """One run of a service's spec in a slot (replicated: 1..N; global: slot 0 and the node is the identity).
+    """One execution of a service's spec in a slot. Replicated services use slots 1..N; global services use slot 0 and the node.
 
-    `restarts` are the instants at which this slot was restarted under this spec (kept only as far as the restart policy
-    counts), so attempts survive a change of leader. `rollout` is the generation of the rollout that created the task, 0
-    for none. `replaces` is the task whose place this one takes: its host ports and reservations count as free for it.
-    `version` is that of the state it was made in, which orders the tasks of a slot also when the clock stands still.
-    `attachments` are its addresses, one per network of its spec; they are free again once it has stopped. `generic` are the
-    generic resources it was given on its node, by name where the node names them.
-
-    `iteration` is the run of the job that the task belongs to, 0 if its service is none. `order` says how it takes the place
-    of `replaces` where the update settings don't: stop-first because both at once fit nowhere, start-first because the other
-    is moved. With start-first the other is told to stop at `overlap_until` at the latest (0: when this one runs). `failures`
-    counts the tasks of the same spec that have failed in the slot before this one, the first of them at `failing_since`.
-    `why_made` and `why_stopped` are for people, in a few words each."""
+    - `restarts`: the slot's restart times under this spec, as far as the restart policy counts them. They survive a leader
+      change.
+    - `rollout`: the generation of the rollout that created the task, or 0.
+    - `replaces`: the task being replaced, whose host ports and reservations this task may reuse.
+    - `version`: the state version at creation, which orders a slot's tasks even if their timestamps are equal.
+    - `attachments`: the task's addresses, one per network. They are freed when it has stopped.
+    - `generic`: the generic resources assigned on its node, by name if the node names them.
+    - `iteration`: the job iteration, or 0 if the service is not a job.
+    - `order`: overrides the update order: stop-first if both tasks cannot fit at once, start-first for a move.
+    - `overlap_until`: the deadline for stopping the old task of a move; 0 waits until this task runs.
+    - `failures`, `failing_since`: the number of earlier failed tasks of this spec in the slot, and the time of the first.
+    - `why_made`, `why_stopped`: short reasons that are shown to users.
+    """
 
     id: TaskId
     service_id: ServiceId
@@ -248,12 +257,15 @@ class Task(Record, tag="task"):
 
 
 class Source(Record, tag="source"):
-    """Where stacks come from: a directory, or a git repository with ref and path. A directory belongs to the `node` that named
-    it: another node's may hold something else under its name. `moved`: it leads to another place than before, and what isn't
-    there is removed only once somebody has approved that. `allowed` is what the stack files of a repository may ask of hosts,
-    None: what the cluster says. `credentials` open the repository, None: those of the host that asks. `signers`: one of them
-    has to have signed each commit, "" if nobody has to. `reverts`: a commit that fails gives way to the last one that had
-    converged."""
+    """A GitOps source of stacks: a directory, or a git repository with a ref and a path.
+
+    - `node`: the node that has the directory, since the same path may hold other files on another node.
+    - `moved`: the location has changed, so stacks missing there are pruned only after approval.
+    - `allowed`: the source's host access allowlist, or None to use the cluster's.
+    - `credentials`: the repository credentials, or None to use those of the polling host.
+    - `signers`: the keys of which one must have signed each commit, or "" if no signature is required.
+    - `reverts`: a failed commit is reverted to the last converged one.
+    """
 
     name: str
     kind: SourceKind
@@ -278,13 +290,16 @@ class Source(Record, tag="source"):
 
 
 class Revision(Record, tag="revision"):
-    """One state of a source as a whole: one commit, or one reading of a directory (or one `apply` by hand).
+    """One deployed state of a source: a commit, a snapshot of a directory, or a manual `apply`.
 
-    `label` is what a person knows it by: the commit id, or a digest of the directory's content. `manifests` are its stacks as
-    they were deployed, () if they aren't kept (any more). `changes` are what it changed, and `unlisted` how many more.
-    `back_from`: somebody went back to it, from this commit. `approved_by`: who has let it go ahead, where somebody has to.
-    `left` are the stacks that it left as they were, because they wait. `reverts`: if it ends badly, it gives way to what had
-    converged before."""
+    - `label`: the commit ID, or a digest of the directory's content.
+    - `manifests`: the deployed stacks, or () if they are not retained.
+    - `changes`, `unlisted`: the listed changes, and the number of further changes.
+    - `back_from`: if this revision is a revert, the commit that was reverted.
+    - `approved_by`: the approver, if approval was required.
+    - `left`: the stacks whose changes were deferred.
+    - `reverts`: on failure, revert to the last converged revision.
+    """
 
     id: RevisionId
     source: str
@@ -313,8 +328,10 @@ class Revision(Record, tag="revision"):
 
 
 class Event(Record, tag="event"):
-    """One entry of the bounded ring that `stackd events` shows. `kind` is dotted: `task.failed`, `rollout.paused`. `revision`
-    is the one that has caused it, if one has."""
+    """An entry in the event ring buffer that `stackd events` shows.
+
+    `kind` is a dotted name such as `task.failed` or `rollout.paused`. `revision` is the revision that caused the event, if any.
+    """
 
     seq: int
     at: Instant
@@ -332,12 +349,14 @@ class Event(Record, tag="event"):
 
 OVERLAY = "overlay"
 NODE_LOCAL = frozenset({"bridge", "host", "none", "null", "macvlan", "ipvlan"})
-"""Drivers whose networks end at the node: their addresses are the node's business."""
+"""Network drivers that are local to a node, which manages their addresses itself."""
 
 
 class Network(Record, tag="network"):
-    """A network as it is wanted; its name is its name in the cluster. `stack` owns it, "" if it was made by hand. `removing`:
-    nobody asks for it any more, and it goes with the last service and task that use it (so also for configs and secrets)."""
+    """The desired state of a network, keyed by its cluster-wide name. `stack` is its owner, or "" if it was created manually.
+
+    If `removing` is set, it is deleted once no service or task uses it. The same applies to configs and secrets.
+    """
 
     name: str
     id: NetworkId
@@ -354,8 +373,10 @@ class Network(Record, tag="network"):
 
 
 class Config(Record, tag="config"):
-    """A config by name. Its content is the blob `digest`; tasks name that, not the config. `stack` owns it, "" if it was
-    made by hand (so also for secrets)."""
+    """A named config whose content is the blob `digest`. Tasks reference the blob, not the config.
+
+    As for secrets, `stack` is its owner, or "" if it was created manually.
+    """
 
     name: str
     id: str
@@ -374,7 +395,7 @@ class Config(Record, tag="config"):
 
 
 class Secret(Record, tag="secret"):
-    """A secret by name. Its content is the sealed blob `digest`; with a `driver` there is none, a plugin is asked for it."""
+    """A named secret whose content is the sealed blob `digest`. With a `driver`, a plugin provides the content instead."""
 
     name: str
     id: str
@@ -395,11 +416,12 @@ class Secret(Record, tag="secret"):
 
 
 class Authority(Record, tag="authority"):
-    """The cluster's certificate authority; the table holds one, under the key "default".
+    """The cluster's certificate authority. The table has a single record with the key "default".
 
-    What is secret is sealed with the cluster's key: the root's key (b"" if the cluster doesn't have it and so can't sign), and
-    the secrets of the join tokens. `issuer` names the root's key as certificates do. `cluster` is what they call the cluster.
-    During a `rotation` both roots are trusted and the new one signs."""
+    The root key and the join token secrets are sealed with the cluster key. `sealed_key` is b"" if the cluster lacks the root
+    key and cannot sign. `issuer` and `cluster` identify the root key and the cluster in certificates. During a `rotation`, both
+    roots are trusted and the new one signs.
+    """
 
     cluster: str
     root_pem: bytes
@@ -417,7 +439,7 @@ class Authority(Record, tag="authority"):
 
 
 class User(Record, tag="user"):
-    """A person who has a certificate. Without this record, or beyond its role, the certificate is worth nothing."""
+    """A remote user. A client certificate is valid only while this record exists, and only up to its role."""
 
     name: str
     role: UserRole
@@ -430,8 +452,11 @@ class User(Record, tag="user"):
 
 
 class Guest(Record, tag="guest"):
-    """A container that is no task, and that somebody has attached to networks. `id` is the one that its engine gave it; `runs`
-    is what its node says. Its `attachments` are its own until it is detached or gone, also while it doesn't run."""
+    """A standalone container that is attached to cluster networks.
+
+    `id` is its Docker container ID, and `runs` is reported by its node. It keeps its `attachments` while stopped, until it is
+    detached or removed.
+    """
 
     needs_level: ClassVar[int] = 5
 
@@ -448,8 +473,10 @@ class Guest(Record, tag="guest"):
 
 
 class Certificate(Record, tag="certificate"):
-    """The certificate of a host name: a `chain` in PEM form, and its key as sealed with the cluster's key. That of the host ""
-    is the root of the cluster's own authority, which signs for names that no public one knows."""
+    """The TLS certificate of a host name: a PEM `chain` and a private key sealed with the cluster key.
+
+    The record with the host "" is the root of the cluster's internal CA, which signs for names that are not public.
+    """
 
     needs_level: ClassVar[int] = ROUTES_LEVEL
 
@@ -469,9 +496,12 @@ class Certificate(Record, tag="certificate"):
 
 
 class NameOrder(Record, tag="name-order"):
-    """A certificate that is being asked for. Entry nodes show the `answer` to whoever asks for the `token`. `url` is the order
-    at the authority, "" before there is one, and `sealed_key` the key that the certificate will have. After `trouble` it is
-    tried again at `next_try`; `attempts` are those that the authority has refused."""
+    """A pending ACME order for a host name.
+
+    Ingress nodes serve `answer` for the challenge `token`. `url` is the order's URL, or "" before it is created, and
+    `sealed_key` is the certificate's future key. After an error (`trouble`), the order is retried at `next_try`. `attempts`
+    counts rejections by the ACME server.
+    """
 
     needs_level: ClassVar[int] = ROUTES_LEVEL
 
@@ -520,4 +550,4 @@ Row = (
     | Certificate
     | NameOrder
 )
-"""Any stored record."""
+"""Union of all stored record types."""

@@ -1,8 +1,8 @@
-"""How nodes change their keys for encrypted networks. Pure.
+"""The protocol for rotating the nodes' WireGuard keys on encrypted networks.
 
-A node has one key at a time, and others have to know it. So a new one is told first (`NEXT`), and each node says which of these
-it is ready for (`READY`); once all are, the state says that the new one counts (`NodeStatus.next_key`). The node and all others
-hear that together. What nodes say are words among their features.
+A node has one key at a time, which its peers must know. It first announces the new key (`NEXT`), and each peer reports the
+announced keys that it is ready for (`READY`). Once all are ready, the state activates the key (`NodeStatus.next_key`), and the
+node and its peers switch together. Nodes report these values as prefixed feature flags.
 """
 
 from __future__ import annotations
@@ -12,41 +12,41 @@ from collections.abc import Iterable
 from stackd.engine.state.status import NodeStatus
 
 KEY = "wireguard-key:"
-"""With what follows others encrypt what they send to the node."""
+"""Prefix of the feature flag with the node's current WireGuard public key."""
 
 NEXT = "wireguard-next:"
-"""What follows is about to take its place."""
+"""Prefix of the feature flag with the node's next WireGuard public key."""
 
 READY = "wireguard-ready:"
-"""What follows are the beginnings of the next keys of all nodes that this one is ready for."""
+"""Prefix of the feature flag that lists the abbreviated next keys of the peers that the node is ready for."""
 
 ROUND = "wireguard-round:"
-"""The node's key is as new as the cluster has asked for in this round."""
+"""Prefix of the feature flag with the rotation round of the node's current key."""
 
 _BEGINNING = 8
-"""Characters of a key that tell it from all others."""
+"""Number of leading characters that identify a WireGuard key."""
 
 
 def said_after(status: NodeStatus | None, prefix: str) -> str:
-    """What a node says behind this word, "" for nothing."""
+    """Return the value of the node's feature flag with the given prefix, or ""."""
     words = status.description.features if status is not None else ()
     return next((word.removeprefix(prefix) for word in words if word.startswith(prefix)), "")
 
 
 def key_of(status: NodeStatus | None) -> str:
-    """With which others encrypt what they send to a node; "" if it can't do that."""
+    """Return the node's active WireGuard public key, or "" if it does not support encryption."""
     coming = said_after(status, NEXT)
     return coming if coming and status is not None and coming == status.next_key else said_after(status, KEY)
 
 
 def next_key_of(status: NodeStatus | None) -> str:
-    """The key that a node is about to use, "" for none."""
+    """Return the WireGuard key that a node has announced but not yet activated, or ""."""
     coming = said_after(status, NEXT)
     return "" if status is None or coming == status.next_key else coming
 
 
 def ready_for(keys: Iterable[str]) -> str:
-    """The word for having taken up these next keys; "" for none."""
+    """Return the feature flag that reports readiness for the given next keys, or "" if there are none."""
     beginnings = sorted(key[:_BEGINNING] for key in keys if key)
     return f"{READY}{','.join(beginnings)}" if beginnings else ""
 
@@ -56,6 +56,6 @@ def is_ready_for(status: NodeStatus, key: str) -> bool:
 
 
 def round_of(status: NodeStatus) -> int:
-    """How new its key is."""
+    """Return the rotation round of the node's WireGuard key."""
     text = said_after(status, ROUND)
     return int(text) if text.isdecimal() else 0

@@ -1,9 +1,10 @@
-"""What a task asks of its host beyond what any container has, and whether a list of what is allowed covers it. Pure.
+"""Host access policy: the access that a task requests beyond an ordinary container's, and matching against an allowlist.
 
-An entry of such a list is a path of the host, which stands for everything in it; `env:NAME` for a variable of the daemons'
-environment, which git sources may read; or the word `HOST`, which stands for all there is to ask for: whoever has a host can
-read every secret there. Who is bound by which list is decided at admission (`admit.policy`); a node looks again
-(`agent.policy`), since only there templates are filled in and links lead somewhere.
+An allowlist entry is a host path, which includes everything below it; `env:NAME`, which lets git sources read a variable of the
+daemon's environment; or `HOST`, which allows everything, since control of a host exposes all its secrets.
+
+Admission decides which allowlist applies (`admit.host_policy`). The agent checks again, because templates and symlinks can only
+be resolved on the node.
 """
 
 from __future__ import annotations
@@ -20,33 +21,36 @@ HOST = "host"
 EVERYTHING = (HOST,)
 
 DATA_FOLDERS = ("/data", "/media", "/mnt", "/srv")
-"""Where hosts keep data for services, and nothing of their own: what a new cluster allows."""
+"""Default allowlist of a new cluster: directories that conventionally hold service data and no system files."""
 
 VARIABLE = "env:"
-"""Begins an entry that lets git sources read a variable of the daemons' environment."""
+"""Prefix of an allowlist entry that lets git sources read a variable of the daemon's environment."""
 
 _VARIABLE = re.compile(r"env:[A-Za-z_][A-Za-z0-9_]*")
 
 _TOLD_TO_ALL = frozenset({"/etc/localtime", "/etc/timezone", "/etc/hostname", "/etc/machine-id"})
-"""Files that anybody may read."""
+"""Host files that any task may mount read-only."""
 
 _USUAL = "AUDIT_WRITE CHOWN DAC_OVERRIDE FOWNER FSETID KILL NET_BIND_SERVICE NET_RAW SETFCAP SETGID SETPCAP SETUID SYS_CHROOT"
 _USUAL_CAPABILITIES = frozenset(f"CAP_{name}" for name in _USUAL.split())
-"""What Docker gives to every container, but for MKNOD: no control group keeps process tasks from the devices that they make."""
+"""Docker's default capabilities except MKNOD, because no cgroup stops process tasks from using devices that they create."""
 
 _CONFINED = ("no-new-privileges", "seccomp=builtin", "apparmor=docker-default", "systempaths=confined")
-"""Security options, or their beginnings, that take rights away or leave them as they are."""
+"""Prefixes of the security options that do not increase a container's privileges."""
 
 _REMOTE = frozenset({"nfs", "nfs4", "cifs", "smb3", "tmpfs"})
-"""File systems that show nothing of the host."""
+"""File system types that expose no host data."""
 
 _ON_DEVICES = frozenset({"btrfs", "ext2", "ext3", "ext4", "f2fs", "xfs"})
-"""File systems that show what is on their device."""
+"""File system types that expose the contents of a host device."""
 
 
 class Wish(NamedTuple):
-    """One thing that a task asks of its host: in words that follow the service's name, and the key under the service that says
-    it. `path` is where on the host it leads; "" if no path stands for it. `secret` is one that another source's stack made."""
+    """One kind of host access that a task requests.
+
+    `what` describes it in a phrase that follows the service name, and `key` is the stack file key under the service. `path` is
+    the host path, or "" if there is none. `secret` names a secret that belongs to another source's stack.
+    """
 
     what: str
     key: str
@@ -55,8 +59,10 @@ class Wish(NamedTuple):
 
 
 def wishes_of(spec: TaskSpec) -> Iterator[Wish]:
-    """All that the task asks of its host. Settings of its own namespaces and runtimes are nothing of the kind: who runs the
-    engine installs the latter."""
+    """Yield all host access that a task spec requests.
+
+    Settings of the task's own namespaces do not count. Neither do runtimes, which the host's administrator installs.
+    """
     container = spec.container
     for mount in container.mounts:
         yield from _wish_of(mount)
@@ -64,26 +70,26 @@ def wishes_of(spec: TaskSpec) -> Iterator[Wish]:
         yield Wish(f"uses the device {device.source}", f"devices.{device.target}", device.source)
     yield from _rights_asked(container)
     if any(attachment.network == "host" for attachment in spec.networks):
-        yield Wish("asks for the host's network", "networks")
+        yield Wish("uses the host network", "networks")
 
 
 def refused(wishes: Iterable[Wish], allowed: Iterable[str]) -> list[Wish]:
-    """The wishes that the list doesn't cover."""
+    """Return the host access requests that the allowlist does not cover."""
     entries = tuple(allowed)
     return [] if HOST in entries else [wish for wish in wishes if not any(lies_in(wish.path, entry) for entry in entries)]
 
 
 def entry_of(text: str) -> str:
-    """An entry of such a list in its one spelling. Raises ValueError for what is none."""
+    """Return the normalized form of an allowlist entry. Raises ValueError if it is invalid."""
     if _VARIABLE.fullmatch(text):
         return text
     if text != HOST and not (text.startswith("/") and text.isprintable()):
-        raise ValueError(f'"{text}" is no absolute path, nor "{HOST}"')
+        raise ValueError(f'"{text}" is neither an absolute path nor "{HOST}"')
     return text if text == HOST else "/" + posixpath.normpath(text).lstrip("/")
 
 
 def variables_of(allowed: Iterable[str], environment: Mapping[str, str]) -> Mapping[str, str]:
-    """What of the daemon's environment the list shows to git sources."""
+    """Return the environment variables that the allowlist exposes to git sources."""
     entries = tuple(allowed)
     if HOST in entries:
         return environment
@@ -92,44 +98,44 @@ def variables_of(allowed: Iterable[str], environment: Mapping[str, str]) -> Mapp
 
 
 def in_words(allowed: tuple[str, ...]) -> str:
-    """What the list allows."""
+    """Format an allowlist for display."""
     return "everything" if HOST in allowed else ", ".join(allowed) or "nothing"
 
 
 def lies_in(path: str, folder: str) -> bool:
-    """Whether a path is the folder or something in it. One that is relative, or has `..`, may lead anywhere."""
+    """Return True if `path` is `folder` or lies below it. Relative paths and paths with `..` never match."""
     is_plain = path.startswith("/") and ".." not in path.split("/")
     return is_plain and f"{path}/".startswith(f"{folder.rstrip('/')}/")
 
 
 def _wish_of(mount: Mount) -> Iterator[Wish]:
     if mount.content:
-        return  # the stack's own files
+        return  # files from the stack's own repository
     key = f"volumes.{mount.target}"
     if mount.type in (MountType.BIND, MountType.NPIPE) or mount.source.startswith("/"):
         if not (mount.read_only and mount.source in _TOLD_TO_ALL):
-            yield Wish(f"binds {mount.source}", key, mount.source)
+            yield Wish(f"bind-mounts {mount.source}", key, mount.source)
     elif mount.driver in ("", "local") and mount.driver_options:
         yield from _behind_volume(mount, key)
 
 
 def _behind_volume(mount: Mount, key: str) -> Iterator[Wish]:
-    """What of the host a local volume shows: its options are those of mount(8)."""
+    """Yield the host access of a local volume whose mount(8) options expose a host path or device."""
     options = dict(mount.driver_options)
     kind, device, flags = options.get("type", ""), options.get("device", ""), options.get("o", "").split(",")
     if "bind" in flags or "rbind" in flags or kind in _ON_DEVICES:
-        yield Wish(f"uses the volume {mount.source}, which is {device} of the host", key, device)
+        yield Wish(f"uses the volume {mount.source}, which mounts {device} from the host", key, device)
     elif device and kind not in _REMOTE:
-        yield Wish(f"uses the volume {mount.source}, which mounts {kind or device} of the host", key)
+        yield Wish(f"uses the volume {mount.source}, which mounts {kind or device} from the host", key)
 
 
 def _rights_asked(container: ContainerSpec) -> Iterator[Wish]:
     if container.privileged:
-        yield Wish("asks for privileged", "privileged")
+        yield Wish("requests privileged mode", "privileged")
     for name in container.cap_add:
         if name not in _USUAL_CAPABILITIES:
             short = name.removeprefix("CAP_")
-            yield Wish(f"asks for the capability {short}", f"cap_add.{short}")
+            yield Wish(f"requests the capability {short}", f"cap_add.{short}")
     for option in container.security_options:
         if not option.replace(":", "=", 1).startswith(_CONFINED):
-            yield Wish(f"asks for the security option {option}", f"security_opt.{option}")
+            yield Wish(f"requests the security option {option}", f"security_opt.{option}")

@@ -1,8 +1,7 @@
-"""Arithmetic of reservations: CPU, memory and generic resources (semantics 13). Limits are the runtime's business, and pids
-are only ever limited.
+"""Arithmetic on resource reservations: CPU, memory and generic resources (semantics 13).
 
-A generic resource is counted, or it is a set of names. Tasks ask for an amount and are given an amount or names; what they
-were given is on their record and stays theirs until they have stopped.
+Limits, including the PID limit, are enforced by the runtime and not handled here. A generic resource is either a count or a set
+of names. A task requests an amount and is assigned a count or names, which it holds until it has stopped.
 """
 
 from __future__ import annotations
@@ -13,13 +12,13 @@ from collections.abc import Iterable
 from stackd.spec.stack import GenericResource, Resources
 
 Generic = tuple[GenericResource, ...]
-"""One entry per kind, in the order of kinds."""
+"""Generic resources with one entry per kind, sorted by kind."""
 
 NOTHING = Resources()
 
 
 def covers(available: Resources, wanted: Resources) -> bool:
-    """Whether `available` is enough. What isn't asked for (0) fits also on a node that is overcommitted in it."""
+    """Return True if `available` satisfies `wanted`. A resource that is not requested fits even if it is overcommitted."""
     return not (
         (wanted.nano_cpus and wanted.nano_cpus > available.nano_cpus)
         or (wanted.memory_bytes and wanted.memory_bytes > available.memory_bytes)
@@ -33,7 +32,7 @@ def _enough(available: Generic, wanted: Generic) -> bool:
 
 
 def claim(available: Generic, wanted: Generic) -> Generic:
-    """What a task that asks for `wanted` is given of `available`, which is enough: of named ones the first, in order."""
+    """Return the generic resources to assign for a request, taking named ones in order. `available` must be sufficient."""
     named = {one.kind: one.names for one in available if one.names}
     return _canonical(
         GenericResource(kind=one.kind, names=named[one.kind][: one.amount]) if one.kind in named else one for one in wanted
@@ -41,7 +40,7 @@ def claim(available: Generic, wanted: Generic) -> Generic:
 
 
 def plus(left: Resources, right: Resources) -> Resources:
-    """The sum; a name that both hold counts twice."""
+    """Return the sum of two sets of resources. A name that is in both is counted twice."""
     return Resources(
         nano_cpus=left.nano_cpus + right.nano_cpus,
         memory_bytes=left.memory_bytes + right.memory_bytes,
@@ -50,7 +49,7 @@ def plus(left: Resources, right: Resources) -> Resources:
 
 
 def minus(left: Resources, right: Resources) -> Resources:
-    """What is left; below zero where a node has shrunk since."""
+    """Subtract resources. The result is negative if a node has shrunk below its reservations."""
     return Resources(
         nano_cpus=left.nano_cpus - right.nano_cpus,
         memory_bytes=left.memory_bytes - right.memory_bytes,
@@ -59,8 +58,10 @@ def minus(left: Resources, right: Resources) -> Resources:
 
 
 def unreserved(described: Resources, reserved: Resources) -> Resources:
-    """What a node has for new tasks: what it says it has, less what its tasks were given. A kind that the node has changed
-    from counted to named, or back, is short of as many as are in use."""
+    """Return a node's resources minus the reservations of its tasks.
+
+    If the node changed a generic resource between counted and named, the number in use is still subtracted.
+    """
     rest = minus(described, Resources(nano_cpus=reserved.nano_cpus, memory_bytes=reserved.memory_bytes))
     if not described.generic or not reserved.generic:
         return rest
@@ -80,7 +81,7 @@ def _left_of(described: GenericResource, used: GenericResource) -> GenericResour
 
 
 def returned(available: Resources, held: Resources) -> Resources:
-    """`available` together with what a task will have given back; a name is there once, however often it was held."""
+    """Return `available` plus the resources that a task will release. Each named resource appears only once."""
     if not held.generic:
         return Resources(
             nano_cpus=available.nano_cpus + held.nano_cpus,
@@ -95,7 +96,7 @@ def returned(available: Resources, held: Resources) -> Resources:
 
 
 def still_offered(described: Resources, held: Resources) -> Resources:
-    """What a task holds of what its node still has: a generic resource that has gone since can't be passed on."""
+    """Return a task's resources without the generic ones that its node no longer offers, which a replacement cannot inherit."""
     if not held.generic:
         return held
     offered = {one.kind: one for one in described.generic}
@@ -112,13 +113,13 @@ def still_offered(described: Resources, held: Resources) -> Resources:
 
 
 def beyond(wanted: Resources, held: Resources) -> Resources:
-    """What `wanted` needs on top of `held`; never negative, so that nobody else is given what is still held."""
+    """Return the resources that `wanted` needs in addition to `held`. Never negative, so held resources are not reassigned."""
     shared = overlap(wanted, held)
     return minus(wanted, shared)
 
 
 def overlap(left: Resources, right: Resources) -> Resources:
-    """What is in both."""
+    """Return the intersection of two sets of resources."""
     generic: Generic = ()
     if left.generic and right.generic:
         other = {one.kind: one for one in right.generic}
@@ -136,7 +137,7 @@ def _common(left: GenericResource, right: GenericResource) -> GenericResource:
 
 
 def _canonical(resources: Iterable[GenericResource]) -> Generic:
-    """One entry per kind, sorted, without those that are nothing: equal contents are equal records."""
+    """Normalize generic resources to one sorted, non-empty entry per kind, so that equal contents compare equal."""
     amounts: Counter[str] = Counter()
     names: dict[str, list[str]] = {}
     for one in resources:
@@ -150,7 +151,7 @@ def _canonical(resources: Iterable[GenericResource]) -> Generic:
 
 
 def _without(left: Generic, right: Generic) -> Generic:
-    """`left` less `right`, name by name; a name that is held twice stays once."""
+    """Subtract generic resources name by name. A name that `left` holds twice is removed only once."""
     gone = {one.kind: one for one in right}
     return _canonical(
         GenericResource(

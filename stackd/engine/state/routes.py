@@ -1,4 +1,4 @@
-"""Host names: which nodes take requests for them, and which lead to a service. Read from the state, never stored."""
+"""Lookups of ingress nodes and of the HTTP routes of a service. The results are derived from the state and never stored."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ _OFF = ("", "off", "false", "no")
 
 
 def entry_ports(node: Node | None) -> tuple[int, int] | None:
-    """The ports on which a node takes requests for host names; None if it doesn't."""
+    """Return the HTTP and HTTPS ports of an ingress node, or None if the node is not one."""
     value = next((value for name, value in node.labels if name == ENTRY_LABEL), "") if node is not None else ""
     if value.lower() in _OFF:
         return None
@@ -25,17 +25,17 @@ def entry_ports(node: Node | None) -> tuple[int, int] | None:
 
 
 def has_entry(view: View) -> bool:
-    """Whether the cluster has an entry node at all: without one, labels for other proxies mean nothing."""
+    """Return True if the cluster has an ingress node. Without one, routing labels meant for other proxies are ignored."""
     return any(entry_ports(node) is not None for node in view.entry_nodes())
 
 
 def routes_of(view: View, service: Service) -> tuple[Route, ...]:
-    """The host names that lead to a service: those of its file, else those that its labels name."""
+    """Return the HTTP routes of a service: those in its stack file, or else those derived from its labels."""
     return service.settings.routes or labelled(view, service).routes
 
 
 def labelled(view: View, service: Service) -> Labelled:
-    """What labels for other proxies say: those of the service, else those of its containers."""
+    """Parse the routing labels for other proxies, from the service's labels or else from its container labels."""
     found = _read(service.settings.labels)
     if found != _NOTHING:
         return found

@@ -1,7 +1,7 @@
-"""The stored records that say how things stand: what nodes report, and what the engine makes of what is wanted.
+"""The stored records of observed state: reports from nodes, and results computed by the engine.
 
-They are apart from what a person or a source writes (`model`), so that the version a client sees never moves because of a
-report. The rules of `model` hold for them, and its `Row` names them.
+They are separate from the desired state in `model`, so that a report never changes a version that a client has read. The
+encoding rules of `model` apply, and its `Row` union includes them.
 """
 
 from __future__ import annotations
@@ -29,14 +29,19 @@ from stackd.engine.state.values import (
 from stackd.spec.stack import ROUTES_LEVEL, Pool, Port
 
 TROUBLE_LEVEL = 2
-"""From this feature level on managers know of `NodeStatus.trouble`. Before that a node in trouble keeps its tasks."""
+"""Feature level from which managers support `NodeStatus.trouble`. Below it, an unhealthy node keeps its tasks."""
 
 
 class NodeStatus(Record, tag="node-status"):
-    """What is known of a node now. `certificate` is None for a node that has none, `manager` for one that is no member of
-    consensus: what it is follows what `Node` says that it shall be. `version` is that of its stackd. `trouble` is why tasks
-    leave it although its agent is there: all of them if it is down, else those that don't run yet. `next_key` is one that it
-    announces for encrypted networks, and that counts already (`nodekeys`)."""
+    """The observed state of a node.
+
+    - `certificate`: None if the node has none.
+    - `manager`: None if the node is not a Raft member. Membership follows the desired role in `Node`.
+    - `version`: the node's stackd version.
+    - `trouble`: the reason why tasks leave although the agent is connected: all tasks if the node is down, otherwise those not
+      yet running.
+    - `next_key`: an announced WireGuard key that is already active (`network_keys`).
+    """
 
     id: NodeId
     state: NodeState
@@ -56,9 +61,11 @@ class NodeStatus(Record, tag="node-status"):
 
 
 class TaskStatus(Record, tag="task-status"):
-    """What is observed of a task; `at` is cluster time of the change, `running_at` when it first ran (0: never). `ports`
-    are those that the service publishes without a number, with what the node chose. `last_lines` are the end of the log of a
-    task that has failed."""
+    """The observed state of a task.
+
+    `at` is the cluster time of the last state change, and `running_at` the time it first ran, or 0. `ports` holds the numbers
+    that the node chose for ports published without one. `last_lines` is the log tail of a failed task.
+    """
 
     id: TaskId
     state: TaskState
@@ -81,15 +88,17 @@ class TaskStatus(Record, tag="task-status"):
 class Rollout(Record, tag="rollout"):
     """The progress of a service's rolling update.
 
-    `generation` counts rollouts of the service, `target` is the spec rolled out. `total` is the number of slots that were
-    dirty when it began, `failed` the tasks of this rollout that failed (each counts once). `not_before` holds one instant
-    per slot finished within the update delay: the worker of that slot rests until then. `monitor_until` is set once all
-    slots are done. `spec_version` is the submission that is carried out: another one starts another rollout. `cause` is the
-    failure that paused it or turned it back.
-
-    `failed_slots` are those of the `failed` tasks: a slot counts once, however often it is tried again. `progress_at` is when
-    a slot was last done. `cursor` is the first slot, in their order, that waits for its turn, and `last_slot` the highest
-    number of any; `sweep` says that they don't tell which slot is next, so that all have to be looked at."""
+    - `generation`: the sequence number among the service's rollouts.
+    - `target`, `spec_version`: the spec and the submission being rolled out. A new submission starts a new rollout.
+    - `total`: the number of dirty slots at the start.
+    - `failed`, `failed_slots`: the failed tasks and their slots. A slot counts once, however often it is retried.
+    - `not_before`: the end of the update delay of each recently finished slot.
+    - `monitor_until`: the end of the monitor period, set once all slots are done.
+    - `cause`: the failure that paused the rollout or rolled it back.
+    - `progress_at`: the time at which a slot last finished.
+    - `cursor`, `last_slot`: the first slot that still waits, and the highest slot number.
+    - `sweep`: the cursor does not identify the next slot, so all slots must be scanned.
+    """
 
     service_id: ServiceId
     generation: int
@@ -117,15 +126,17 @@ class Rollout(Record, tag="rollout"):
 
 
 class Holder(Record):
-    """A slot of a service by the service's name in the cluster; a global one has slot 0."""
+    """A slot that holds a volume copy, identified by full service name and slot number. Global services use slot 0."""
 
     service: str
     slot: int
 
 
 class VolumeBackup(Record):
-    """The last good backup of a volume: when it was made, as which `snapshot` in which `target`; 0 if there is none. `held_ns`:
-    so long nobody could write. If one has failed since, `error` says why."""
+    """The last successful backup of a volume, as `snapshot` in `target`. `at` is 0 if there is none.
+
+    `held_ns` is how long writes were blocked. If a later backup failed, `error` gives the reason.
+    """
 
     needs_level: ClassVar[int] = BACKUPS_LEVEL
 
@@ -140,9 +151,14 @@ class VolumeBackup(Record):
 
 
 class Volume(Record, tag="volume"):
-    """The copy of a named volume on one node. `holders` are the slots whose data it has; without any it is stale: kept, listed,
-    and mounted by nobody. `since` is when a task first ran with it (0: none has, so there is nothing to lose). `hostname` names
-    the node also when it is gone. `removing`: its node is to delete it. `backup` is None before the first."""
+    """The copy of a named volume on one node.
+
+    - `holders`: the slots whose data it contains. A copy without holders is stale: it is kept and listed, but never mounted.
+    - `since`: the time at which a task first ran with it, or 0 if it has no data yet.
+    - `hostname`: the node's name, which outlives the node.
+    - `removing`: the node should delete the copy.
+    - `backup`: None before the first backup.
+    """
 
     needs_level: ClassVar[int] = 2
 
@@ -160,9 +176,13 @@ class Volume(Record, tag="volume"):
 
 
 class SourceStatus(Record, tag="source-status"):
-    """The last look at a source: what was read, and the error if it could not be used (then nothing was changed). `warnings`
-    stop nothing. `waits` are what of it isn't deployed yet. `outlets` are where news of it go, `told` what went there lately,
-    and `untold` why something didn't. `passed` are the last commits of which nothing was deployed."""
+    """The result of the last poll of a source. If `error` is set, nothing was deployed.
+
+    - `warnings`: problems that did not block the deployment.
+    - `waits`: the changes that are not deployed yet.
+    - `outlets`, `told`, `untold`: the notification settings, the recently sent notifications, and the delivery error.
+    - `passed`: the most recent commits that were not deployed.
+    """
 
     name: str
     at: Instant
@@ -184,7 +204,7 @@ class SourceStatus(Record, tag="source-status"):
 
 
 class Doorway(Record):
-    """What an entry node has on a network: the address from which its proxy reaches the tasks there."""
+    """The address of an ingress node on a network, from which its proxy reaches the tasks there."""
 
     needs_level: ClassVar[int] = ROUTES_LEVEL
 
@@ -193,12 +213,17 @@ class Doorway(Record):
 
 
 class NetworkStatus(Record, tag="network-status"):
-    """What the allocator gave a network: its subnets with their gateways, and its VXLAN id (0 for none).
+    """The allocation of a network: its subnets with their gateways, and its VXLAN ID (0 for none).
 
-    Outlives the `Network` (then it is `removed`) until the last task with an address there has stopped, so that no subnet is
-    given out twice. `cursors` are the last address given out in each pool, as an offset into it: addresses are given out in
-    turn, so that one that has become free rests before it is used again. `reason` is a code: why there is no subnet yet.
-    `crowded`: people were told that the addresses are running out. `doorways` are those of entry nodes."""
+    The record outlives its `Network`, with `removed` set, until the last task with an address there has stopped. A subnet is
+    thus never allocated twice.
+
+    - `cursors`: the offset of the last allocated address in each pool. Allocation is round-robin, to delay the reuse of
+      addresses.
+    - `reason`: the error code if there is no subnet yet.
+    - `crowded`: the low-address warning has been emitted.
+    - `doorways`: the proxy endpoints of the ingress nodes.
+    """
 
     id: NetworkId
     name: str
@@ -217,8 +242,10 @@ class NetworkStatus(Record, tag="network-status"):
 
 
 class Endpoint(Record, tag="endpoint"):
-    """How a service is reached: its virtual address on each of its networks, and the ports it publishes in the whole cluster
-    with the numbers that the engine chose. A `reason` is a code: why it isn't complete."""
+    """The endpoint of a service: its virtual IP on each network, and its published ports with their allocated numbers.
+
+    `reason` is the error code if the allocation is incomplete.
+    """
 
     service_id: ServiceId
     virtual: tuple[Attachment, ...] = ()

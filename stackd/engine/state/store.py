@@ -1,7 +1,7 @@
-"""The replicated state machine: applies committed transactions to the tables, and writes and reads snapshots of them.
+"""The replicated state machine: applies committed transactions to the tables, and writes and reads snapshots.
 
-Nothing is decided here. `apply` is total: the same entries give the same state on every member, and no entry, however
-broken, raises; it would stop every manager at each replay.
+The store makes no decisions. `apply` is deterministic, so the same entries give the same state on every manager. It never
+raises, even for a corrupt entry, because that would crash every manager on each replay.
 """
 
 from __future__ import annotations
@@ -29,15 +29,15 @@ __all__ = ["Changes", "Frozen", "Store", "Transaction", "View", "encode_transact
 SNAPSHOT_MAGIC = b"stackd-state\n"
 SNAPSHOT_FORMAT = 1
 ROWS_PER_FRAME = 500
-"""Rows encoded at once: keeps the pieces of a snapshot small enough to be written while others use the interpreter."""
+"""Number of rows per snapshot frame. Small frames let other threads run while a snapshot is written."""
 
 
 UNSETTLED_MAX = 1_000
-"""Rows whose accounting may wait for a reader: about 20 ms of work. A manager that only follows is seldom asked."""
+"""Maximum number of rows with deferred index updates, about 20 ms of work. Followers rarely read, so they need this bound."""
 
 
 class Transaction(Record):
-    """What one decision changes: the content of one Raft entry. `deletes` are pairs of table name and key."""
+    """The changes of one decision, which form one Raft log entry. `deletes` holds pairs of table name and key."""
 
     now: Instant
     puts: tuple[Row, ...] = ()
@@ -45,13 +45,13 @@ class Transaction(Record):
 
 
 def encode_transaction(transaction: Transaction) -> bytes:
-    """The entry to propose; `Store.apply` takes it."""
+    """Encode a transaction as a Raft log entry for `Store.apply`."""
     return pack(encode(transaction))
 
 
 @dataclass(frozen=True, slots=True)
 class Changes:
-    """What an applied entry changed."""
+    """The rows written and deleted by an applied log entry."""
 
     index: int
     now: Instant
@@ -60,7 +60,7 @@ class Changes:
 
 
 class _SnapshotHead(Record):
-    """The first frame of a snapshot."""
+    """The header frame of a snapshot."""
 
     format: int
     index: int
@@ -75,10 +75,11 @@ _decode_rows = decoder(tuple[Row, ...]).decode
 
 
 class Tables(View):
-    """The state, and how it is written.
+    """The writable state.
 
-    Index and ledger are brought up to date when somebody reads them, table by table and row by row that has changed since. So
-    what a decision writes, takes back and writes again once it is stored is accounted for once."""
+    The index and the ledger are updated lazily on read, only for the rows that changed. A row that a decision writes, undoes
+    and writes again on commit is therefore indexed once.
+    """
 
     def __init__(self) -> None:
         self.hold({name: {} for name in TABLE_OF.values()})
@@ -94,7 +95,7 @@ class Tables(View):
     def fork(self) -> Tables:
         other = Tables.__new__(Tables)
         other.hold({name: table.copy() for name, table in self.tables.items()})
-        self.settle()  # a fork may be read in another thread
+        self.settle()  # the fork may be read in another thread
         other._index = self._index.fork()
         other._ledger = self._ledger.fork()
         other._unsettled = {name: {} for name in TABLE_OF.values()}
@@ -121,12 +122,12 @@ class Tables(View):
         return self._ledger
 
     def hold(self, tables: dict[str, dict[str, Any]]) -> None:
-        """Have these tables, by name."""
+        """Use the given tables, and expose each as an attribute with its name."""
         self.tables = tables
         vars(self).update(tables)
 
     def write(self, name: str, key: str, row: Row | None) -> None:
-        """Put `row` into the table `name`, or take out what is there under the key, if anything."""
+        """Store `row` under `key` in the table `name`, or delete the key if `row` is None."""
         table = self.tables[name]
         previous = table.get(key)
         if row is not None:
@@ -143,7 +144,7 @@ class Tables(View):
             self.event_seq = max(self.event_seq, row.seq)
 
     def _count_addresses(self, row: Row | None, by: int) -> None:
-        """Those of services, of containers that are no tasks, and of entry nodes."""
+        """Adjust the address counts for a service endpoint, an attached container or a network's proxy endpoints."""
         match row:
             case Endpoint(virtual=held) | Guest(attachments=held):
                 self._ledger.addresses.add(held, by)
@@ -157,18 +158,18 @@ class Tables(View):
         self._ledger.list_node(node_id, is_there=node is not None, is_open=is_open(node, self.node_statuses.get(node_id)))
 
     def settle(self, spared: int = 0) -> None:
-        """Take into index and ledger what has changed since they were read, if that is more than `spared` rows."""
+        """Apply the deferred index and ledger updates if more than `max_pending` rows have changed."""
         if sum(map(len, self._unsettled.values())) + len(self._uncharged) > spared:
             for name in TABLE_OF.values():
                 self._settle(name)
             _ = self.ledger
 
     def _settle(self, name: str) -> None:
-        """Take into the index what has changed in one table."""
+        """Apply the deferred index updates of one table."""
         table, unsettled = self.tables[name], self._unsettled[name]
         for key, before in unsettled.items():
             after = table.get(key)
-            if after is before or after == before:  # a decision is taken back, and applied once it is stored
+            if after is before or after == before:  # common: a decision's writes are undone, then applied again on commit
                 continue
             source = buckets_of(before) if before is not None else ()
             target = buckets_of(after) if after is not None else ()
@@ -186,14 +187,14 @@ _ADDRESSED = frozenset({TABLE_OF[Endpoint], TABLE_OF[Guest], TABLE_OF[NetworkSta
 
 @dataclass(frozen=True, slots=True)
 class Frozen:
-    """The state at `index`, unchanged by what is applied later; may be read in another thread."""
+    """An immutable copy of the state at log position `index`, which may be read in another thread."""
 
     index: int
     view: View
     undecodable: int
 
     def chunks(self) -> Iterator[bytes]:
-        """The snapshot, piece by piece: magic, then frames of a length and MessagePack."""
+        """Yield the snapshot in chunks: the magic bytes, then length-prefixed MessagePack frames."""
         view = self.view
         head = _SnapshotHead(
             format=SNAPSHOT_FORMAT, index=self.index, version=view.version, now=view.now, undecodable=self.undecodable
@@ -211,12 +212,12 @@ class Frozen:
 
 
 class Store:
-    """The state of this member. `view` is live: it shows each entry as soon as it is applied."""
+    """This manager's copy of the replicated state. `view` is live and shows each entry as soon as it is applied."""
 
     def __init__(self) -> None:
         self._tables = Tables()
         self.undecodable = 0
-        """Entries that could not be read and so changed nothing; the same number on every member."""
+        """Number of log entries that could not be decoded and were skipped. It is the same on every manager."""
 
     @property
     def view(self) -> Tables:
@@ -224,12 +225,14 @@ class Store:
 
     @property
     def index(self) -> int:
-        """The index of the last applied entry."""
+        """Return the index of the last applied log entry."""
         return self._tables.index
 
     def apply(self, index: int, data: bytes) -> Changes:
-        """Apply one committed entry. Never raises: b"" (the entry that opens a term) and what isn't a transaction change
-        nothing but the index, and the latter is counted."""
+        """Apply one committed log entry. Never raises.
+
+        An empty entry, which opens a Raft term, only advances the index. So does an undecodable entry, which is also counted.
+        """
         tables = self._tables
         tables.index = index
         transaction = self._read(data)
@@ -238,7 +241,7 @@ class Store:
         for row in transaction.puts:
             tables.write(TABLE_OF[type(row)], row.key, row)
         for name, key in transaction.deletes:
-            if name in tables.tables:  # else a later version has written it
+            if name in tables.tables:  # skip tables that only a newer version knows
                 tables.write(name, key, None)
         tables.settle(UNSETTLED_MAX)
         tables.version += 1
@@ -246,8 +249,10 @@ class Store:
         return Changes(index, tables.now, transaction.puts, transaction.deletes)
 
     def install(self, data: bytes) -> Changes:
-        """Take over the state that another member's `Frozen.chunks` described: this one has missed what led there. `view`
-        is another one from then on. Raises as `restore` does, having changed nothing."""
+        """Replace the state with a snapshot from another manager, after this one fell behind. `view` becomes a new object.
+
+        Raises the same errors as `restore`, and then changes nothing.
+        """
         before, after = self._tables, Store.restore(data)
         puts = tuple(row for name in TABLE_OF.values() for row in after._tables.tables[name].values())
         deletes = tuple(
@@ -270,21 +275,21 @@ class Store:
         return transaction
 
     def fork(self) -> Store:
-        """An independent store with the same state: what a forecast runs on."""
+        """Return an independent copy of the store, for example to run a forecast on."""
         other = Store.__new__(Store)
         other._tables = self._tables.fork()
         other.undecodable = self.undecodable
         return other
 
     def freeze(self) -> Frozen:
-        """The state as it is now, for a snapshot."""
+        """Return an immutable copy of the current state for a snapshot."""
         return Frozen(index=self.index, view=self._tables.fork(), undecodable=self.undecodable)
 
     @classmethod
     def restore(cls, data: bytes) -> Store:
-        """The store that `Frozen.chunks` described. Raises StackdError on anything else."""
+        """Load a store from a snapshot. Raises StackdError if `data` is not a valid snapshot."""
         if not data.startswith(SNAPSHOT_MAGIC):
-            raise StackdError("engine.snapshot.format", "this is not a snapshot of stackd's state")
+            raise StackdError("engine.snapshot.format", "the data is not a stackd state snapshot")
         frames = _frames(memoryview(data)[len(SNAPSHOT_MAGIC) :])
         try:
             head = _decode_head(next(frames))
@@ -294,7 +299,7 @@ class Store:
                 for row in _decode_rows(frame):
                     store._tables.write(TABLE_OF[type(row)], row.key, row)
         except (msgspec.MsgspecError, ValueError, StopIteration) as exc:
-            raise StackdError("engine.snapshot.damaged", f"the snapshot can't be read: {exc}") from exc
+            raise StackdError("engine.snapshot.damaged", f"cannot read the snapshot: {exc}") from exc
         store._tables.index, store._tables.version, store._tables.now = head.index, head.version, head.now
         store.undecodable = head.undecodable
         return store
@@ -305,7 +310,7 @@ def _check_format(number: int) -> None:
         raise StackdError(
             "engine.snapshot.format",
             f"the snapshot has format {number}, this version of stackd reads format {SNAPSHOT_FORMAT}",
-            hint="start the version of stackd that wrote it",
+            hint="run the version of stackd that wrote the snapshot",
         )
 
 
@@ -319,6 +324,6 @@ def _frames(data: memoryview) -> Iterator[memoryview]:
         length = int.from_bytes(data[:4], "big")
         payload = data[4 : 4 + length]
         if len(payload) < length:
-            raise ValueError("it ends in the middle")
+            raise ValueError("the snapshot is truncated")
         yield payload
         data = data[4 + length :]

@@ -1,7 +1,7 @@
-"""Indexes, counts and an order: what the replicated state is kept in beside its tables, which are dicts.
+"""Data structures for the state's secondary indexes: bucketed keys, counters and a sorted set.
 
 A fork is independent of its origin and may be read in another thread. It copies the tables and shares the rows, which takes
-about a millisecond for 10,000 tasks; forks are rare: a snapshot, a plan.
+about a millisecond for 10,000 tasks. Only snapshots and plans need a fork.
 """
 
 from __future__ import annotations
@@ -14,11 +14,11 @@ R_co = TypeVar("R_co", covariant=True)
 V = TypeVar("V")
 
 Position = tuple[int, str]
-"""What `Ordered` orders: a number, then a key."""
+"""An element of `SortedKeys`, ordered by number and then by key."""
 
 
 class Rows(Protocol[R_co]):
-    """A table as readers see it."""
+    """Read-only interface of a table."""
 
     def get(self, key: str) -> R_co | None: ...
 
@@ -30,7 +30,7 @@ class Rows(Protocol[R_co]):
 
 
 class _Bucket(Generic[V]):
-    """The keys of one bucket, in the order they came."""
+    """The keys of one index bucket, in insertion order."""
 
     __slots__ = ("keys", "token")
 
@@ -40,7 +40,7 @@ class _Bucket(Generic[V]):
 
 
 class _Buckets(Generic[V]):
-    """Keys by bucket, each with a value."""
+    """A copy-on-write mapping from bucket names to keys with values."""
 
     __slots__ = ("_buckets", "_token")
 
@@ -49,7 +49,7 @@ class _Buckets(Generic[V]):
         self._buckets: dict[str, _Bucket[V]] = {}
 
     def fork(self) -> Self:
-        """Independent, with the same buckets."""
+        """Return an independent copy-on-write copy."""
         other = self.__new__(type(self))
         other._token = object()
         other._buckets = self._buckets.copy()
@@ -65,7 +65,7 @@ class _Buckets(Generic[V]):
 
 
 class Index(_Buckets[None]):
-    """Keys by bucket, for example the tasks of each service."""
+    """A secondary index of keys by bucket, for example the tasks of each service."""
 
     __slots__ = ()
 
@@ -74,7 +74,7 @@ class Index(_Buckets[None]):
         return found.keys if found else ()
 
     def move(self, key: str, source: Collection[str], target: Collection[str]) -> None:
-        """Take `key` out of the buckets `source` and put it into the buckets `target`."""
+        """Move `key` from the buckets in `source` to the buckets in `target`."""
         for bucket in source:
             if bucket not in target:
                 keys = self._writable(bucket)
@@ -87,7 +87,7 @@ class Index(_Buckets[None]):
 
 
 class Counts(_Buckets[int]):
-    """How often each key was counted in a bucket, for example the tasks of each service on each node; never zero."""
+    """Non-zero counts of keys by bucket, for example the number of tasks of each service on each node."""
 
     __slots__ = ()
 
@@ -105,18 +105,19 @@ class Counts(_Buckets[int]):
 
 
 class Ordered:
-    """Keys in the order of their numbers, and where these are equal in their own.
+    """A set of keys sorted by an associated number, and then by key.
 
-    Kept in blocks that are replaced and never written to, so that a fork may share them: it costs the number of blocks, and a
-    change the length of one."""
+    The keys are stored in immutable blocks that forks share. A fork costs the number of blocks, and a change the length of one
+    block.
+    """
 
     __slots__ = ("_blocks",)
 
     BLOCK = 64
-    """Keys per block: at most twice as many, and two neighbours that become fewer together are joined."""
+    """Target number of keys per block. Blocks split above twice this size, and neighbours merge when they fit into one."""
 
     _SORTS_AT = 32
-    """A key that moves costs as much as sorting so many."""
+    """Cost of moving one key, in sorted keys. It determines when a full sort is cheaper than single moves."""
 
     def __init__(self) -> None:
         self._blocks: list[tuple[Position, ...]] = []
@@ -131,7 +132,7 @@ class Ordered:
             yield from block
 
     def since(self, first: Position) -> Iterator[Position]:
-        """Those that don't come before `first`."""
+        """Yield the elements that are greater than or equal to `first`."""
         at = self._block_of(first)
         for block in self._blocks[at : at + 1]:
             yield from block[bisect_left(block, first) :]
@@ -139,7 +140,7 @@ class Ordered:
             yield from block
 
     def add(self, number: int, key: str) -> None:
-        """Put `key` in its place; nothing happens if it is there."""
+        """Insert `key` with the given number, unless it is already present."""
         one, at = (number, key), self._block_of((number, key))
         block = self._blocks[at] if self._blocks else ()
         place = bisect_left(block, one)
@@ -150,7 +151,7 @@ class Ordered:
         self._blocks[at : at + 1] = (block[:half], block[half:]) if len(block) > 2 * self.BLOCK else (block,)
 
     def discard(self, number: int, key: str) -> bool:
-        """Take `key` out; returns whether it was there, under this number."""
+        """Remove `key`. Return True if it was present with this number."""
         if not self._blocks:
             return False
         one, at = (number, key), self._block_of((number, key))
@@ -168,8 +169,7 @@ class Ordered:
         return True
 
     def renumber(self, moves: Collection[tuple[int, int, str]]) -> None:
-        """Have keys under other numbers than before: the former number, the new one, the key. Those that aren't there are none
-        of its business."""
+        """Change the numbers of keys, given as (old number, new number, key). Absent keys are ignored."""
         if len(moves) * self._SORTS_AT < sum(map(len, self._blocks)):
             for before, after, key in moves:
                 if self.discard(before, key):
@@ -180,6 +180,6 @@ class Ordered:
         self._blocks = [tuple(ordered[at : at + self.BLOCK]) for at in range(0, len(ordered), self.BLOCK)]
 
     def _block_of(self, one: Position) -> int:
-        """The first block that doesn't end before `one`, or the last of all."""
+        """Return the index of the first block that does not end before the position, or of the last block."""
         at = bisect_left(self._blocks, one, key=lambda block: block[-1])
         return min(at, max(len(self._blocks) - 1, 0))

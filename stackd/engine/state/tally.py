@@ -1,9 +1,8 @@
-"""Tasks counted by service: those on their way, which should run and don't yet or complete and haven't, and those that run as
-they should. Kept up to date with every task, so that a report on one of thousands need not look at the others to know how far
-the service has come.
+"""Per-service counts of running tasks and of tasks that have yet to start or, for jobs, to complete.
 
-Derived, never stored. That nothing is on its way doesn't say that the service has converged: tasks may be missing, too many,
-or told to stop.
+The counts are updated with every task, so that a service's progress is known without scanning thousands of tasks. They are
+derived and never stored. A service with no tasks underway may still not have converged: tasks can be missing, surplus or
+stopping.
 """
 
 from __future__ import annotations
@@ -15,7 +14,7 @@ from stackd.engine.state.taskstate import TaskState
 
 
 def underway_of(task: Task | None, status: TaskStatus | None) -> ServiceId | None:
-    """The service that the task is on its way for. A run of a job is so until it has completed."""
+    """Return the task's service ID if the task has yet to start or, for a job, to complete. Otherwise return None."""
     if task is None or task.desired > TaskState.COMPLETE:
         return None
     if status is None or status.state < TaskState.RUNNING:
@@ -24,14 +23,14 @@ def underway_of(task: Task | None, status: TaskStatus | None) -> ServiceId | Non
 
 
 def running_of(task: Task | None, status: TaskStatus | None) -> ServiceId | None:
-    """The service that the task runs for; a task that is to stop runs for none."""
+    """Return the task's service ID if the task is running and has not been asked to stop. Otherwise return None."""
     if task is None or status is None or task.desired > TaskState.COMPLETE:
         return None
     return task.service_id if status.state is TaskState.RUNNING else None
 
 
 class Tally:
-    """Numbers of tasks by service."""
+    """Task counts by service."""
 
     def __init__(self) -> None:
         self._counts: dict[str, int] = {}

@@ -1,7 +1,7 @@
-"""The task state machine: one table for the engine, the agent and the simulator.
+"""The task state machine, shared by the engine, the agent and the simulator.
 
-Names and order are SwarmKit's (semantics 3); the numbers leave gaps as there. A task only ever moves to a higher
-state. The agent walks it with `next_step`, one operation per call.
+The names, order and gaps in the numbering follow SwarmKit (semantics 3). A task only moves to a higher state. The agent
+advances it with `next_step`, one operation per call.
 """
 
 from __future__ import annotations
@@ -10,7 +10,7 @@ import enum
 
 
 class TaskState(enum.IntEnum):
-    """Observed and desired states share this scale."""
+    """The state of a task, used for both the observed and the desired state."""
 
     NEW = 0
     PENDING = 64
@@ -29,22 +29,22 @@ class TaskState(enum.IntEnum):
 
     @property
     def word(self) -> str:
-        """The state as people read it: `running`."""
+        """Return the state's lower-case display name, such as `running`."""
         return self.name.lower()
 
 
 DESIRED = frozenset(
     {TaskState.READY, TaskState.RUNNING, TaskState.COMPLETE, TaskState.SHUTDOWN, TaskState.REMOVE},
 )
-"""The states that may be desired."""
+"""The task states that are valid as a desired state."""
 
 
 BY_ITSELF = frozenset({TaskState.FAILED, TaskState.REJECTED, TaskState.COMPLETE})
-"""The states in which a task ends that nobody has told to stop."""
+"""The terminal states of a task that ended without being asked to stop."""
 
 
 class Step(enum.Enum):
-    """What the agent does next with a task."""
+    """The next operation that the agent performs on a task."""
 
     NOTHING = "nothing"
     ACCEPT = "accept"
@@ -68,17 +68,17 @@ _STEP = {
 
 
 def is_terminal(state: TaskState) -> bool:
-    """Whether a task observed in `state` will never run again."""
+    """Return True if a task in the observed `state` will never run again."""
     return state > TaskState.RUNNING
 
 
 def may_move(old: TaskState, new: TaskState) -> bool:
-    """Whether an observed state may follow another: forward only."""
+    """Return True if a task may go from state `old` to state `new`. States only move forward."""
     return new > old
 
 
 def next_step(observed: TaskState, desired: TaskState) -> Step:
-    """The one operation that brings a task nearer to `desired`."""
+    """Return the next operation that moves a task toward its `desired` state."""
     if is_terminal(observed):
         return Step.NOTHING
     if desired > TaskState.COMPLETE:
@@ -89,5 +89,5 @@ def next_step(observed: TaskState, desired: TaskState) -> Step:
 
 
 def fault_state(observed: TaskState) -> TaskState:
-    """Where a fatal fault leads: before the start the task is rejected, afterwards it has failed (semantics 3.4)."""
+    """Return the task state after a fatal error: REJECTED before the task started, otherwise FAILED (semantics 3.4)."""
     return TaskState.REJECTED if observed < TaskState.STARTING else TaskState.FAILED

@@ -1,7 +1,7 @@
-"""What stored records are made of: kinds, states, and records that lie inside others.
+"""Enums and nested value types used in the stored records.
 
-Nothing here is a record of its own: none has a key or a table. Rows are in `model` and `status`, and the rules that they
-keep hold here as well: frozen, array-like, new fields only at the end and with a default.
+These types have no key or table of their own. The rules for the rows in `model` and `status` apply: they are frozen and encoded
+as arrays, so new fields must come last and have a default.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ from stackd.engine.state.policy import EVERYTHING
 from stackd.spec.stack import ROUTES_LEVEL, Resources, ServiceSettings
 
 BACKUPS_LEVEL = 5
-"""From this feature level on managers know of backups of volumes."""
+"""Feature level from which managers support volume backups."""
 
 
 class PrincipalKind(enum.StrEnum):
@@ -29,7 +29,7 @@ class PrincipalKind(enum.StrEnum):
 
 
 class Principal(Record):
-    """Who did it."""
+    """The identity that performed an action: a user, a node, a source or stackd itself."""
 
     kind: PrincipalKind
     name: str
@@ -42,7 +42,7 @@ SYSTEM = Principal(kind=PrincipalKind.SYSTEM, name="stackd")
 
 
 class VolumeHome(Record):
-    """The data of a service's slot in a volume is on this node, from before the cluster had the service."""
+    """The node that already had a slot's volume data before the service was deployed to the cluster."""
 
     volume: str
     service: str
@@ -69,8 +69,11 @@ class NodeState(enum.StrEnum):
 
 
 class NodeDescription(Record):
-    """What an agent says of its host. `executors` names what it can run tasks with, best first; `features` are words such
-    as "ports-map" (published ports may differ from target ports) that filters ask for."""
+    """An agent's description of its host.
+
+    `executors` lists the available executors, best first. `features` holds flags for the scheduler's filters, such as
+    "ports-map" (published ports may differ from target ports).
+    """
 
     hostname: str
     os: str = ""
@@ -83,10 +86,11 @@ class NodeDescription(Record):
 
 
 class NodeTrouble(Record):
-    """What keeps a node from doing its work although its agent is there, as a clause: "its Docker engine does not answer".
+    """A condition that prevents a node from running tasks although its agent is connected, such as an unresponsive dockerd.
 
-    `unattended`: nobody looks after the tasks that run there either; else they run on, and only new ones can't be made.
-    `lasting`: it has gone on for so long that other nodes had better do the work."""
+    `reason` is a clause that describes it. If `unattended` is set, the running tasks are unsupervised too; otherwise only new
+    tasks are affected. `lasting` means that it has persisted long enough for other nodes to take over.
+    """
 
     reason: str
     unattended: bool = False
@@ -94,7 +98,7 @@ class NodeTrouble(Record):
 
 
 class NodeCertificate(Record):
-    """The certificate that a node uses: the role it gives, the key that signed it (see `Authority`), and when it ends."""
+    """Summary of a node's certificate: its role, its issuer (see `CertificateAuthority`) and its expiry time."""
 
     role: Role
     issuer: str
@@ -102,8 +106,10 @@ class NodeCertificate(Record):
 
 
 class ManagerStatus(Record):
-    """A manager as a member of consensus: where nodes reach it, "" for one that serves no others; whether it has a vote, and
-    whether the leader reaches it."""
+    """The Raft membership status of a manager. `address` is where nodes connect, or "" if it accepts no connections.
+
+    `reachable` is True if the leader can reach it.
+    """
 
     address: str = ""
     voter: bool = True
@@ -112,14 +118,14 @@ class ManagerStatus(Record):
 
 
 class Owner(Record):
-    """Who owns a stack: a source, or ("" as source) whoever applied it by hand."""
+    """The owner of a stack. `source` is "" if the stack was deployed manually."""
 
     source: str = ""
     file: str = ""
 
 
 class PreviousSpec(Record):
-    """What a service was before its last change, one level deep, for rollback."""
+    """The spec and settings of a service before its last change, kept for a rollback."""
 
     spec: SpecDigest
     settings: ServiceSettings
@@ -128,7 +134,7 @@ class PreviousSpec(Record):
 
 
 class NextVersion(Record):
-    """What a service will be once what it depends on has got there (`slots.turns`); `at` is when that was submitted."""
+    """A service version that waits for the service's dependencies (`slots.update_order`). `at` is its submission time."""
 
     spec: SpecDigest
     settings: ServiceSettings
@@ -138,9 +144,11 @@ class NextVersion(Record):
 
 
 class Change(Record):
-    """One thing that a revision changed: a service as a whole, or the field of it that the stack file decides with `key`, from
-    `before` to `after` as the file says them. `file` and `line` are where the new value is written, where that is known. Lists
-    are only named: environment and command are among them, which often hold secrets."""
+    """One change made by a revision: to a whole service, or to the stack file `key`, from `before` to `after`.
+
+    `file` and `line` locate the new value, if known. The values of lists are omitted, because the environment and command often
+    contain secrets.
+    """
 
     service: str
     action: ChangeAction
@@ -152,8 +160,11 @@ class Change(Record):
 
 
 class StartGate(Record):
-    """Why a task is held at READY: not before `not_before`, and not before task `after` has stopped (SwarmKit's delayed start,
-    semantics 9, as stored data). `give_up_at` is of the first release, which waited no longer; nothing reads it."""
+    """The conditions for starting a task held at READY: the time `not_before`, and the task `after` having stopped.
+
+    This is SwarmKit's delayed start as stored data (semantics 9). `give_up_at` is unused and kept for compatibility with the
+    first release.
+    """
 
     not_before: Instant
     after: TaskId = TaskId("")
@@ -161,10 +172,11 @@ class StartGate(Record):
 
 
 class Attachment(Record):
-    """What a task or a service has on a network: addresses with the length of their prefix, "10.0.16.5/20"; "" is none.
+    """The addresses of a task or service on one network, in CIDR notation such as "10.0.16.5/20", or "" for none.
 
-    `network` is the network's id, not its name: one that is removed and made again under the same name is another network,
-    while tasks of the first may still be stopping."""
+    `network` is an ID rather than a name, because a network can be recreated under the same name while old tasks are still
+    stopping.
+    """
 
     network: NetworkId
     v4: str = ""
@@ -192,7 +204,7 @@ class SourceKind(enum.StrEnum):
 
 
 class SealedCredentials(Record):
-    """What opens a repository, sealed with the cluster's key. `parts` says in words what there is."""
+    """Git repository credentials, sealed with the cluster key. `parts` names the kinds of credentials included."""
 
     sealed: bytes
     parts: tuple[str, ...] = ()
@@ -202,7 +214,7 @@ class SealedCredentials(Record):
 
 
 class Suspension(Record):
-    """A source isn't followed for a while. `until` 0: until somebody resumes it."""
+    """The suspension of a source's syncing. If `until` is 0, it lasts until the source is resumed."""
 
     at: Instant
     principal: Principal
@@ -211,7 +223,7 @@ class Suspension(Record):
 
 
 class Approval(Record):
-    """Somebody has let a source's commit go ahead, `at_once`: also outside of its windows."""
+    """The approval of a source's commit. With `at_once`, the commit is deployed even outside the deployment windows."""
 
     commit: str
     at: Instant
@@ -225,7 +237,10 @@ class WaitReason(enum.StrEnum):
 
 
 class Wait(Record):
-    """What a source says of a stack ("": of all) isn't deployed yet. `until` is when its window opens, 0 if nobody knows."""
+    """A deferred change to a stack of a source, or to all its stacks if `stack` is "".
+
+    `until` is when its deployment window opens, or 0 if unknown.
+    """
 
     needs_level: ClassVar[int] = 4
 
@@ -236,7 +251,7 @@ class Wait(Record):
 
 
 class Hold(Record):
-    """Somebody went back to an earlier revision: the source's `commit` isn't deployed (again), but whatever comes after it."""
+    """A hold on a source after a revert: `commit` is not deployed again, but any later commit is."""
 
     commit: str
     at: Instant
@@ -244,7 +259,7 @@ class Hold(Record):
 
 
 class Recipients(Record):
-    """Whom to tell of a stack, "" for all that no other names: secrets by name, each with the address of a target."""
+    """The notification targets for a stack, as names of secrets that hold their URLs. `stack` is "" for the default targets."""
 
     needs_level: ClassVar[int] = 4
 
@@ -253,8 +268,11 @@ class Recipients(Record):
 
 
 class Outlets(Record):
-    """Where news of a source go, as the settings in it say. `forge` None: no statuses of commits; "": what its host is known
-    for. `token` names a secret, "" is the source's own."""
+    """The notification settings of a source.
+
+    `forge` is the type of git host for commit statuses: None disables them, and "" detects it from the host name. `token` names
+    a secret, or is "" to use the source's own credentials.
+    """
 
     needs_level: ClassVar[int] = 4
 
@@ -264,7 +282,7 @@ class Outlets(Record):
 
 
 class Told(Record):
-    """What people or a forge were told, and when. `is_over`: also that it has passed."""
+    """A notification or commit status that was sent. `is_over` is True if its resolution was sent too."""
 
     needs_level: ClassVar[int] = 4
 
@@ -275,8 +293,7 @@ class Told(Record):
 
 
 class PassedCommit(Record):
-    """A commit of a source of which nothing was deployed: it was refused (`error`), a `newer` one has come before that, or it
-    still waits."""
+    """A commit of a source that was not deployed: it was rejected (`error`), superseded (`newer`), or is still waiting."""
 
     needs_level: ClassVar[int] = 5
 
@@ -289,8 +306,7 @@ class PassedCommit(Record):
 
 
 class Evidence(Record):
-    """How a task has failed: what its node said of it, and what it said itself last. A health check's output and a lack of
-    memory are in the `message`."""
+    """The status and last log lines of a failed task. `message` includes health check output and out-of-memory kills."""
 
     needs_level: ClassVar[int] = 4
 
@@ -320,7 +336,7 @@ class RevisionState(enum.StrEnum):
 
 
 class RootRotation(Record):
-    """The root that takes the place of the present one. `crossed_pem` is the new one as signed by the old."""
+    """The new root CA during a rotation. `crossed_pem` is the new root certificate cross-signed by the old root."""
 
     root_pem: bytes
     sealed_key: bytes
@@ -330,8 +346,7 @@ class RootRotation(Record):
 
 
 class FileKey(Record):
-    """A key of age that files in sources are encrypted for: its public half, and its private one as sealed with the cluster's
-    key."""
+    """An age key pair for encrypted files in sources. The private key is sealed with the cluster key."""
 
     needs_level: ClassVar[int] = 3
 
@@ -341,7 +356,7 @@ class FileKey(Record):
 
 
 class SealedLogin(Record):
-    """What opens a registry of images, sealed with the cluster's key. `parts` says in words what there is."""
+    """Image registry credentials, sealed with the cluster key. `parts` names the kinds of credentials included."""
 
     needs_level: ClassVar[int] = 4
 
@@ -356,8 +371,7 @@ class SealedLogin(Record):
 
 
 class BackupTarget(Record):
-    """A place for backups of volumes. `sealed` is what opens it, with the cluster's key; `parts` says in words what there
-    is."""
+    """A destination for volume backups. `sealed` holds its credentials, sealed with the cluster key, and `parts` names them."""
 
     needs_level: ClassVar[int] = BACKUPS_LEVEL
 
@@ -372,9 +386,11 @@ class BackupTarget(Record):
 
 
 class Acme(Record):
-    """An authority that signs for public names: its directory, and the key of the cluster's account there as sealed with the
-    cluster's key. `roots` (PEM) are trusted for it beside those of the system. No `email`: none is asked. Names are proved by
-    the `challenge`, "" for http-01; the program `hook` on the managers changes DNS for dns-01, "" for none."""
+    """The ACME settings: the server's directory URL and the cluster's account key, sealed with the cluster key.
+
+    An empty `email` disables ACME. `roots` holds PEM certificates that are trusted in addition to the system's. `challenge` is
+    the challenge type, or "" for http-01. `hook` is a program on the managers that updates DNS for dns-01, or "".
+    """
 
     needs_level: ClassVar[int] = ROUTES_LEVEL
 
@@ -390,8 +406,11 @@ class Acme(Record):
 
 
 class PushedImage(Record):
-    """An image that the cluster has itself. `content` is the archive that holds it, `ids` are those of its forms for several
-    platforms. `renamed`: the archive has no name for it."""
+    """An image that was pushed to the cluster.
+
+    `content` identifies its archive, and `ids` are its image IDs per platform. `renamed` is True if the archive lacks this
+    name.
+    """
 
     needs_level: ClassVar[int] = 4
 
@@ -404,7 +423,7 @@ class PushedImage(Record):
 
 
 class UserRole(enum.StrEnum):
-    """What a person may do from afar; each may also do what those before it may."""
+    """The role of a remote user. Each role includes the permissions of the roles before it."""
 
     VIEWER = "viewer"
     DEPLOYER = "deployer"
@@ -415,5 +434,5 @@ class UserRole(enum.StrEnum):
         return order.index(self) >= order.index(needed)
 
     def within(self, other: UserRole) -> UserRole:
-        """What both allow."""
+        """Return the less privileged of the two roles."""
         return self if other.allows(self) else other

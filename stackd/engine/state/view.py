@@ -1,7 +1,7 @@
-"""What every decision reads: the tables by name and the lookups on them.
+"""The read-only view of the state that every decision uses: the tables and their indexed lookups.
 
-A `View` is the store's live state, a fork of it, or the state while a decision writes into it (`draft`); readers can't tell
-which. The indexes behind the lookups are maintained by whoever holds the tables: nothing here scans a table.
+A `View` may be the store's live state, a fork of it, or a decision's draft; readers cannot tell which. The owner of the tables
+maintains the indexes, so no lookup scans a table.
 """
 
 from __future__ import annotations
@@ -70,20 +70,20 @@ TABLE_OF: dict[type[Row], str] = {
     Certificate: "certificates",
     NameOrder: "name_orders",
 }
-"""The table of each kind of record: its attribute of `View`, and its name in the deletes of a transaction."""
+"""Table name for each record type. It is both an attribute of `View` and the name stored in a transaction's deletes."""
 
 _NAMED: dict[str, type[Row]] = {"network": Network, "config": Config, "secret": Secret}
 
 SLOTS_PER_BLOCK = 4
-"""Numbered slots whose tasks share a bucket of the index."""
+"""Number of consecutive slots whose tasks share one index bucket."""
 
 
 ADDRESSLESS = "allocate."
-"""How the reasons begin for which a task waits for an address."""
+"""Prefix of the reason codes of tasks that are waiting for an IP address."""
 
 
 def buckets_of(row: Row) -> tuple[str, ...]:
-    """The index buckets in which a row's key stands."""
+    """Return the index buckets that a row belongs to."""
     match row:
         case Task():
             block = slot_block(row.service_id, row.slot, row.node_id)
@@ -124,13 +124,16 @@ def buckets_of(row: Row) -> tuple[str, ...]:
 
 
 def slot_block(service: ServiceId, number: int, node: NodeId) -> str:
-    """The bucket of a slot's tasks, which neighbouring slots share: one for each would cost more than it saves."""
+    """Return the index bucket for a slot's tasks. Neighbouring slots share one, as a bucket per slot would cost too much."""
     return f"slots:{service}:{number // SLOTS_PER_BLOCK}" if number else f"slots:{service}:{node}"
 
 
 class View:
-    """Read-only state. `version` counts applied transactions: a record written next carries `version` + 1. `now` is the
-    cluster time of the last entry, `event_seq` the number of the latest event."""
+    """Read-only cluster state.
+
+    `version` counts the applied transactions, so the next written record gets `version` + 1. `now` is the cluster time of the
+    last log entry, and `event_seq` the sequence number of the latest event.
+    """
 
     clusters: Rows[Cluster]
     nodes: Rows[Node]
@@ -164,105 +167,105 @@ class View:
     event_seq: int
 
     def keys(self, kind: type[Row], bucket: str) -> Iterable[str]:
-        """The keys of the rows of a kind that stand in a bucket of the index."""
+        """Return the keys of the rows of one type in an index bucket."""
         raise NotImplementedError
 
     @property
     def ledger(self) -> Ledger:
-        """What the tasks take up and count for."""
+        """Return the ledger of resource usage and task counts."""
         raise NotImplementedError
 
     @property
     def cluster(self) -> Cluster | None:
-        """The cluster's own settings; None until the first leader has made its first full pass."""
+        """Return the cluster settings, or None before the first leader has created them."""
         return self.clusters.get("default")
 
     @property
     def authority(self) -> Authority | None:
-        """The cluster's certificate authority; None as long as it has no other nodes."""
+        """Return the cluster's certificate authority, or None if this is a standalone node."""
         return self.authorities.get("default")
 
     def nodes_from(self, first: NodeId) -> Iterator[Node]:
-        """The nodes in the order of their ids, from `first` on."""
+        """Yield the nodes in ID order, starting at `first`."""
         rows = (self.nodes.get(key) for _, key in self.ledger.by_id.since((0, first)))
         return (node for node in rows if node is not None)
 
     def tasks_of_service(self, service: ServiceId) -> list[Task]:
-        """All tasks of a service that are still on record, whatever their state; in no particular order."""
+        """Return all stored tasks of a service in any state, in no particular order."""
         return self._tasks(f"service:{service}")
 
     def each_task_of_service(self, service: ServiceId) -> Iterator[Task]:
-        """The same, one by one, for who need not see them all."""
+        """Yield the stored tasks of a service lazily, for callers that may stop early."""
         return (row for key in self.keys(Task, f"service:{service}") if (row := self.tasks.get(key)))
 
     def copies_of(self, volume: str) -> list[Volume]:
-        """The copies of a named volume, in no particular order."""
+        """Return the copies of a named volume on all nodes, in no particular order."""
         return self._rows(Volume, f"copies:{volume}")
 
     def volumes_on(self, node: NodeId) -> list[Volume]:
-        """The copies on one node."""
+        """Return the volume copies on a node."""
         return self._rows(Volume, f"volumes-on:{node}")
 
     def guests_on(self, node: NodeId) -> list[Guest]:
-        """The containers of one node that are no tasks, and on networks of the cluster."""
+        """Return the node's standalone containers that are attached to cluster networks."""
         return self._rows(Guest, f"guests-on:{node}")
 
     def has_tasks(self, service: ServiceId) -> bool:
-        """Whether any task of the service is on record."""
+        """Return True if the service has any stored task."""
         return any(True for _ in self.keys(Task, f"service:{service}"))
 
     def tasks_of_node(self, node: NodeId) -> list[Task]:
-        """All tasks on record that name the node; "" are those that have none."""
+        """Return all stored tasks of a node. An empty node ID returns the unscheduled tasks."""
         return self._tasks(f"node:{node}")
 
     def tasks_in_slots(self, service: ServiceId, slots: Set[tuple[int, NodeId]]) -> list[Task]:
-        """All tasks on record of some slots: a number and "", or 0 and a node."""
+        """Return all stored tasks in the given slots of a service."""
         blocks = {slot_block(service, number, node) for number, node in slots}
         tasks = [task for block in sorted(blocks) for task in self._tasks(block)]
         return [task for task in tasks if (task.slot, "" if task.slot else task.node_id) in slots]
 
     def tasks_in_block(self, service: ServiceId, block: int) -> list[Task]:
-        """All tasks on record in the numbered slots of one block."""
+        """Return all stored tasks in one index block of a service's numbered slots."""
         return self._tasks(slot_block(service, block * SLOTS_PER_BLOCK or 1, NodeId("")))
 
     def tasks_in_flux(self, service: ServiceId) -> list[Task]:
-        """The service's tasks that take the place of another one, or that wait for something before they start."""
+        """Return the service's tasks that are replacing another task or waiting to start."""
         return self._tasks(f"flux:{service}")
 
     def tasks_to_remove(self, service: ServiceId) -> list[Task]:
-        """The service's tasks whose records go as soon as they may."""
+        """Return the service's tasks that are marked for removal."""
         return self._tasks(f"leaving:{service}")
 
     def waiting_tasks(self) -> list[Task]:
-        """The tasks that are not yet placed (or, of global services, not yet confirmed) on a node."""
+        """Return the tasks that are not yet assigned to a node or, for global services, not yet confirmed on it."""
         return self._tasks("waiting", TaskStatus)
 
     def number_unplaced(self, service: ServiceId) -> int:
-        """How many tasks of the service should run and have no node."""
+        """Return the number of the service's live tasks that have no node."""
         return sum(1 for _ in self.keys(Task, f"unplaced:{service}"))
 
     def succeeding_tasks(self) -> list[Task]:
-        """The tasks that take the place of another one, or wait for it."""
+        """Return all tasks that are replacing another task or have a start gate."""
         return self._tasks("succeeding")
 
     def succeeding_on(self, node: NodeId) -> list[Task]:
-        """Those of them that are on the node."""
+        """Return the node's tasks that are replacing another task or have a start gate."""
         return self._tasks(f"succeeding:{node}")
 
     def addressless_tasks(self) -> list[Task]:
-        """The tasks that wait for an address, with a reason."""
+        """Return the tasks for which IP address allocation has failed."""
         return self._tasks("addressless", TaskStatus)
 
     def subnetless_networks(self) -> list[NetworkStatus]:
-        """The networks that have no subnet yet."""
+        """Return the networks that have no subnet yet."""
         return self._rows(NetworkStatus, "subnetless")
 
     def leaving_networks(self) -> list[NetworkStatus]:
-        """The networks that are gone but for the addresses that tasks still have there."""
+        """Return the removed networks whose subnets have not been released yet."""
         return self._rows(NetworkStatus, "leaving")
 
     def networks_of_stack(self, stack: str) -> list[Network]:
-        """The networks that a stack owns, also those that are to go (so also the next two)."""
+        """Return the networks that a stack owns, including those marked for removal."""
         return self._rows(Network, f"networks:{stack}")
 
     def configs_of_stack(self, stack: str) -> list[Config]:
@@ -272,21 +275,23 @@ class View:
         return self._rows(Secret, f"secrets:{stack}")
 
     def spellings(self, kind: str, name: str) -> list[str]:
-        """The names of objects of a `kind` (network, config, secret) that differ from `name` in case at most."""
+        """Return the names of the networks, configs or secrets that equal `name` when case is ignored."""
         return list(self.keys(_NAMED[kind], f"{kind}-name:{name.lower()}"))
 
     def services_of_stack(self, stack: str) -> list[Service]:
-        """The services of a stack, also those being removed."""
+        """Return the services of a stack, including those being removed."""
         return self._rows(Service, f"stack:{stack}")
 
     def dependents_of(self, service: Service) -> list[Service]:
-        """The services of its stack that depend on the service, also those being removed."""
+        """Return the services of the same stack that depend on `service`, including those being removed."""
         names = (service.name, f"{service.stack}_{service.name}") if service.name == service.stack else (service.name,)
         return [row for name in names for row in self._rows(Service, f"dependents:{name}") if row.stack == service.stack]
 
     def service_named(self, name: str) -> Service | None:
-        """The service with this scoped name (`shop_web`); one that is being removed has lost its name. One that was made by
-        itself is called as its stack: `web`. It is found as `web_web` too, which is what its file amounts to."""
+        """Return the service with the given full name (`shop_web`), or None. Services being removed are not found.
+
+        A standalone service has its stack's name (`web`). It is also found as `web_web`, the name that its stack file implies.
+        """
         if found := self._rows(Service, f"name:{name}"):
             return found[0]
         short = name[: len(name) // 2]
@@ -294,40 +299,40 @@ class View:
         return alone[0] if alone and alone[0].stack == short else None
 
     def called(self, stack: str, key: str) -> str:
-        """What the service is called that the file of a stack has under `key`, or will be called."""
+        """Return the current or future full name of the service defined under `key` in a stack file."""
         service = self.service_named(f"{stack}_{key}")
         return service.name if service is not None else f"{stack}_{key}"
 
     def revisions_in(self, state: RevisionState) -> list[Revision]:
-        """The revisions that are in `state`."""
+        """Return the revisions in the given state."""
         return self._rows(Revision, f"revision:{state}")
 
     def entry_nodes(self) -> list[Node]:
-        """The nodes of which somebody has said whether they take requests for host names."""
+        """Return the nodes that have the ingress node label, with any value."""
         return self._rows(Node, "entry-nodes")
 
     def nodes_in(self, state: NodeState) -> list[NodeStatus]:
-        """The nodes that are in `state`."""
+        """Return the statuses of the nodes in the given state."""
         return self._rows(NodeStatus, f"node-state:{state}")
 
     def status_of(self, task: TaskId) -> TaskStatus:
-        """What is observed of a task; a task nobody has reported on is NEW."""
+        """Return a task's status, or a NEW status if none is stored."""
         return self.statuses.get(task) or TaskStatus(id=task, state=TaskState.NEW, at=Instant(0))
 
     def events_after(self, seq: int) -> list[Event]:
-        """The events after number `seq` that the ring still holds, oldest first."""
+        """Return the retained events after sequence number `seq`, oldest first."""
         first = max(seq + 1, self.event_seq - len(self.events) + 1)
         return [row for number in range(first, self.event_seq + 1) if (row := self.events.get(event_key(number)))]
 
     def _rows(self, kind: type[R], bucket: str) -> list[R]:
-        table: Rows[R] = getattr(self, TABLE_OF[kind])  # type: ignore[index]  # the kinds of rows are a union
+        table: Rows[R] = getattr(self, TABLE_OF[kind])  # type: ignore[index]  # Row is a union type
         return [row for key in self.keys(kind, bucket) if (row := table.get(key)) is not None]  # type: ignore[arg-type]
 
     def _tasks(self, bucket: str, kind: type[Row] = Task) -> list[Task]:
-        """The tasks of a bucket in which they stand themselves, or their statuses."""
+        """Return the tasks in an index bucket of tasks or of task statuses."""
         return [row for key in self.keys(kind, bucket) if (row := self.tasks.get(key))]
 
 
 def event_key(seq: int) -> str:
-    """The key of the event with this number."""
+    """Return the table key of the event with the given sequence number."""
     return f"{seq:020d}"

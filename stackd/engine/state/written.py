@@ -1,4 +1,4 @@
-"""What people have written, as one number: whoever saw a plan can ask that it be carried out on that state or not at all."""
+"""A fingerprint of the desired state, which lets a client apply a plan only if nothing has changed since planning."""
 
 from __future__ import annotations
 
@@ -8,12 +8,14 @@ from stackd.base.records import encode
 from stackd.engine.state.view import View
 
 _BYTES = 6
-"""Of the digest that the number is: every reader of JSON can hold that many exactly."""
+"""Number of digest bytes in the fingerprint, few enough for every JSON parser to represent the number exactly."""
 
 
 def base_version(view: View) -> int:
-    """A number for what people wrote: another one after any change of a service or stack, also after one is gone, and the
-    same whatever is reported. Never 0, which in a request means that the caller doesn't care."""
+    """Return a fingerprint that changes whenever a service or stack is changed or removed, but not on status reports.
+
+    It is never 0, which in a request means that any state is acceptable.
+    """
     written = sorted((row.key, row.version) for row in view.services.values() if not row.removing)
     written += sorted((row.key, row.version) for row in view.stacks.values())
     return int.from_bytes(hashlib.sha256(encode(written)).digest()[:_BYTES], "big") | 1
