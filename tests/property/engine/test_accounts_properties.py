@@ -1,4 +1,4 @@
-"""Placing looks at the nodes that come up, and nothing else; what it decides is what a look at all of them would."""
+"""Property tests that the scheduler's lazy node accounting gives the same placements as a full scan of all nodes."""
 
 from __future__ import annotations
 
@@ -61,7 +61,7 @@ DIGESTS = tuple(map(spec_digest, SPECS))
 
 
 class PlainAccounts:
-    """What `Accounts` has to come to: all tasks counted, all nodes looked at."""
+    """Reference implementation of `NodeSet` that counts all tasks and scans all nodes."""
 
     def __init__(self, draft: Draft) -> None:
         self._draft = draft
@@ -106,7 +106,7 @@ class PlainAccounts:
 
 
 class Chance:
-    """Random rows about a few nodes and services."""
+    """Generator of random rows for a few nodes and services."""
 
     def __init__(self, chance: random.Random) -> None:
         self._chance = chance
@@ -177,14 +177,14 @@ class Chance:
         return TaskStatus(id=TaskId(key), state=self._pick(states), at=at)
 
     def rows(self) -> list[Row]:
-        """A whole state."""
+        """Return the rows of a complete random state."""
         rows: list[Row] = [SpecRow(digest=digest, spec=spec) for digest, spec in zip(DIGESTS, SPECS, strict=True)]
         rows += self.services
         rows += [row for node_id in self.nodes for row in self.node(node_id)]
         return rows + [row for number in range(self._chance.randint(0, 40)) for row in self.task(f"t{number}", waiting=False)]
 
     def changes(self) -> list[tuple[Row, bool]]:
-        """What one decision may write, and whether the row is deleted."""
+        """Return random writes of one decision, each with a flag that is True for a delete."""
         changed: list[tuple[Row, bool]] = []
         for task in self._chance.sample(self.tasks, min(len(self.tasks), self._chance.randint(0, 6))):
             row: Row = self._pick(
@@ -206,7 +206,7 @@ def a_store(rows: Iterable[Row]) -> Store:
 
 
 def decide(store: Store, changes: Sequence[tuple[Row, bool]], accounts: Callable[[Draft], object]) -> Transaction | None:
-    """What placing adds to a decision that has made some changes."""
+    """Apply `changes` to a draft, run the scheduler with the given node accounting, and return the transaction."""
     with drafting(store.view, NOW, random.Random(1)) as draft, pytest.MonkeyPatch.context() as patch:
         for row, deleted in changes:
             if deleted:
@@ -222,7 +222,7 @@ def decide(store: Store, changes: Sequence[tuple[Row, bool]], accounts: Callable
 
 @given(st.integers(0, 2**32))
 @options(max_examples=150, deadline=None)
-def test_a_task_is_placed_where_a_look_at_all_nodes_would_place_it(seed: int) -> None:
+def test_scheduler_with_lazy_node_set_matches_a_full_scan(seed: int) -> None:
     drawn = Chance(random.Random(seed))
     store, changes = a_store(drawn.rows()), drawn.changes()
     assert decide(store, changes, Accounts) == decide(store, changes, PlainAccounts)
@@ -230,7 +230,7 @@ def test_a_task_is_placed_where_a_look_at_all_nodes_would_place_it(seed: int) ->
 
 @given(st.integers(0, 2**32))
 @options(max_examples=80, deadline=None)
-def test_what_the_ledger_keeps_up_is_what_a_count_of_everything_says(seed: int) -> None:
+def test_incremental_ledger_matches_a_full_recount(seed: int) -> None:
     drawn = Chance(random.Random(seed))
     store = a_store(drawn.rows())
     fork = store.fork()

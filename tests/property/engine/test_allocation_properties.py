@@ -1,7 +1,7 @@
-"""Addresses, ports and subnets over generated histories: given out once, never lost, whatever happens in between.
+"""Property tests that addresses, ports and subnets are never allocated twice or leaked in generated histories.
 
-`ToyCluster` has the checker look at every state: no address twice, every address in its network, the index of addresses equal
-to a recount of all records.
+`ToyCluster` runs the invariant checker on every state: each address is unique and lies in its network, and the address index
+matches a recount of all records.
 """
 
 from __future__ import annotations
@@ -40,7 +40,7 @@ def specs(draw: st.DrawFn) -> TaskSpec:
 
 
 def change(draw: st.DrawFn, cluster: ToyCluster) -> None:
-    """One thing that happens to the cluster."""
+    """Apply one random action to the cluster."""
     match draw(st.sampled_from(["deploy", "deploy", "scale", "remove", "crash", "recover", "leader", "time", "time", "time"])):
         case "deploy":
             mode = draw(st.sampled_from(EndpointMode))
@@ -67,7 +67,7 @@ def change(draw: st.DrawFn, cluster: ToyCluster) -> None:
 
 @given(st.data())
 @options(max_examples=25, deadline=None, suppress_health_check=list(HealthCheck))
-def test_an_address_is_held_once_and_none_is_lost(data: st.DataObject) -> None:
+def test_allocator_never_duplicates_or_leaks_an_address(data: st.DataObject) -> None:
     cluster = ToyCluster(nodes=NODES)
     for _ in range(data.draw(st.integers(3, 14))):
         change(data.draw, cluster)
@@ -92,7 +92,7 @@ prefixes = st.integers(20, 26)
 
 @st.composite
 def taken_ranges(draw: st.DrawFn) -> list[Range]:
-    """Some subnets of 10.0.0.0/18, which may overlap."""
+    """Generate a list of possibly overlapping subnets of 10.0.0.0/18."""
     network = ipaddress.ip_network("10.0.0.0/18")
     found = []
     for _ in range(draw(st.integers(0, 12))):
@@ -103,7 +103,7 @@ def taken_ranges(draw: st.DrawFn) -> list[Range]:
 
 @given(taken_ranges(), prefixes)
 @options(max_examples=60, deadline=None)
-def test_the_first_free_subnet_is_the_first_that_overlaps_with_nothing(taken: list[Range], prefix: int) -> None:
+def test_first_free_returns_the_lowest_non_overlapping_subnet(taken: list[Range], prefix: int) -> None:
     candidates = [subnet_range(str(one)) for one in ipaddress.ip_network("10.0.0.0/18").subnets(new_prefix=prefix)]
     free = [one for one in candidates if not any(one.overlaps(other) for other in taken)]
     ranges = TakenRanges(taken)

@@ -1,7 +1,7 @@
-"""The engine over generated histories: it is safe after every entry, decides nothing twice, and gets there in the end.
+"""Property tests of the engine's safety, idempotence and convergence in generated histories.
 
-`ToyCluster` checks after each entry that the state and the step to it are safe and that a step right after its own
-decision decides nothing; these tests supply the histories.
+After each log entry, `ToyCluster` checks the invariants and that repeating the step changes nothing. These tests supply the
+histories.
 """
 
 from __future__ import annotations
@@ -75,7 +75,7 @@ def service_settings(draw: st.DrawFn) -> ServiceSettings:
 
 @st.composite
 def deployments(draw: st.DrawFn) -> Deploy:
-    """`web` may depend on `db`, not the other way round."""
+    """Generate a deployment in which `web` may depend on `db`, but never the reverse."""
     service, spec, wanted = draw(services), draw(task_specs()), draw(service_settings())
     if service == "web" and draw(st.booleans()):
         wanted = msgspec.structs.replace(wanted, depends_on=(draw(after_db),))
@@ -125,21 +125,21 @@ class NodeAction:
 
 @dataclass(frozen=True)
 class Pass:
-    """Rounds of toy nodes; `steps` of 100 ms."""
+    """Action that advances the cluster by `steps` rounds of 100 ms."""
 
     steps: int
 
 
 @dataclass(frozen=True)
 class Kill:
-    """The n-th running task fails."""
+    """Action that makes the n-th running task fail."""
 
     number: int
 
 
 @dataclass(frozen=True)
 class NewLeader:
-    """All timers are lost; a full pass has to find everything again."""
+    """Action that changes the leader, which loses all timers and triggers a full pass."""
 
 
 services = st.sampled_from(SERVICES)
@@ -161,7 +161,7 @@ actions = st.one_of(
 
 
 class History:
-    """Carries out actions on a toy cluster; refused commands are fine."""
+    """Applies generated actions to a ToyCluster. Rejected commands are ignored."""
 
     def __init__(self) -> None:
         self.cluster = ToyCluster(nodes=NODES, cpus=4)
@@ -227,7 +227,7 @@ LIMITS = options(max_examples=60, deadline=None, suppress_health_check=[HealthCh
 
 @LIMITS
 @given(st.lists(actions, max_size=25))
-def test_every_entry_of_any_history_is_safe_and_leaves_nothing_to_add(history: list[object]) -> None:
+def test_engine_keeps_invariants_and_is_idempotent_in_any_history(history: list[object]) -> None:
     run = History()
     for action in history:
         run.do(action)
@@ -235,7 +235,7 @@ def test_every_entry_of_any_history_is_safe_and_leaves_nothing_to_add(history: l
 
 @LIMITS
 @given(st.lists(actions, max_size=15), task_specs(st.sampled_from(["v1", "v4"])), st.integers(0, 3), update_configs)
-def test_after_any_history_a_good_spec_converges_once_faults_stop(
+def test_valid_spec_converges_after_any_history_once_faults_stop(
     history: list[object], spec: TaskSpec, replicas: int, update: UpdateConfig
 ) -> None:
     run = History()
@@ -251,7 +251,7 @@ def test_after_any_history_a_good_spec_converges_once_faults_stop(
 
 @LIMITS
 @given(st.lists(actions, max_size=12))
-def test_after_a_stack_is_removed_nothing_of_it_is_left(history: list[object]) -> None:
+def test_removing_a_stack_leaves_no_records_after_any_history(history: list[object]) -> None:
     run = History()
     for action in history:
         run.do(action)
@@ -271,9 +271,7 @@ commands = st.one_of(
 
 @LIMITS
 @given(st.lists(st.tuples(commands, st.integers(0, 4)), max_size=8), st.integers(0, 8))
-def test_commands_decided_together_or_cut_off_anywhere_are_as_safe_as_one_by_one(
-    plan: list[tuple[Input, int]], cut: int
-) -> None:
+def test_batched_commands_and_a_leader_change_keep_invariants_and_converge(plan: list[tuple[Input, int]], cut: int) -> None:
     cluster = ToyCluster(nodes=2)
     cluster.run(a_spec("v1"), settings(3))
     cluster.settle()

@@ -1,4 +1,4 @@
-"""How far a job has come, told from a look at few of its slots, is what a look at all of them says."""
+"""Property test that job progress computed from a few slots equals the progress computed from all slots."""
 
 from __future__ import annotations
 
@@ -31,7 +31,7 @@ NODES = tuple(NodeId(f"n{number}") for number in range(6))
 
 
 class Drawn:
-    """A job, runs of its present iteration and of the one before, and changes of them."""
+    """Generator of a random job, with runs of its current and previous iteration and changes to them."""
 
     def __init__(self, seed: int) -> None:
         self._chance = random.Random(seed)
@@ -53,7 +53,7 @@ class Drawn:
             self.tasks.append(self.task(number))
 
     def task(self, number: int) -> Task:
-        """The next run in a slot; those before it there have been stopped."""
+        """Create the next run in a random slot, and stop the earlier runs there."""
         slot, node_id = key = self._chance.choice(self.slots)
         self.tasks = [self._stopped(task) if key_of(task) == key else task for task in self.tasks]
         return Task(
@@ -78,7 +78,7 @@ class Drawn:
         return TaskStatus(id=task.id, state=self._chance.choice(list(TaskState)), at=at)
 
     def change(self, draft: Draft) -> None:
-        """Something that one decision may write."""
+        """Write random task changes to a draft, as one decision might."""
         for task in self._chance.sample(self.tasks, min(len(self.tasks), self._chance.randint(0, 4))):
             draft.put(self._chance.choice([self.status(task), self._stopped(task)]))
         for number in range(20, 20 + self._chance.randint(0, 2)):
@@ -99,7 +99,7 @@ def facts(runs: Runs, slots: list[SlotKey]) -> tuple[int, int, int, list[bool]]:
 
 @given(st.integers(0, 2**32))
 @options(max_examples=200, deadline=None)
-def test_a_look_at_some_slots_of_a_job_says_what_a_look_at_all_of_them_says(seed: int) -> None:
+def test_job_progress_from_a_partial_scope_matches_a_full_scan(seed: int) -> None:
     drawn = Drawn(seed)
     store = Store()
     specs = [SpecRow(digest=spec_digest(spec), spec=spec) for spec in SPECS]

@@ -1,7 +1,7 @@
-"""Another spec in the middle of an update: whatever mixture of old and new it meets, it keeps what already matches.
+"""Property tests of a new spec submitted during an update, with any mix of old and new tasks.
 
-`ToyCluster` checks every step: the update's floor, that looking at the whole service adds nothing to a look at a few slots,
-and all else of `engine/check`.
+`ToyCluster` checks every step against the invariants of `engine/check`, including the update's parallelism, and checks that a
+full pass adds nothing to a partial one.
 """
 
 from __future__ import annotations
@@ -35,7 +35,7 @@ images = st.sampled_from(["v1", "v2", "v3", BAD, FLAPPING])
 
 @dataclass(frozen=True)
 class Change:
-    """A submission, the rounds that pass after it, and a running task that fails then (its number, or none)."""
+    """A service update, the number of rounds that follow it, and optionally the index of a running task that then fails."""
 
     image: str
     update: UpdateConfig
@@ -61,7 +61,7 @@ def a_mixture(history: list[Change], replicas: int, nodes: int) -> ToyCluster:
 
 
 def as_wanted(cluster: ToyCluster) -> list[Task]:
-    """The tasks that run, are to run on, and have the wanted spec: one per slot."""
+    """Return one running, up-to-date task for each slot that has one."""
     wanted = cluster.service().spec
     found = [task for task in cluster.running() if task.spec == wanted and task.desired is TaskState.RUNNING]
     return list({task.slot: task for task in found}.values())
@@ -75,13 +75,13 @@ def as_wanted(cluster: ToyCluster) -> list[Task]:
     st.integers(1, 5),
     st.integers(1, 3),
 )
-def test_a_new_spec_in_the_middle_of_an_update_keeps_every_task_that_already_matches(
+def test_new_spec_during_an_update_keeps_tasks_that_already_match(
     history: list[Change], image: str, update: UpdateConfig, replicas: int, nodes: int
 ) -> None:
     cluster = a_mixture(history, replicas, nodes)
     before = cluster.service().version
     cluster.run(a_spec(image), settings(replicas, update=update, rollback=update))
-    assume(cluster.service().version != before)  # else nothing was submitted, and a paused update stays paused
+    assume(cluster.service().version != before)  # otherwise nothing was submitted, and a paused update stays paused
     kept = {task.id for task in as_wanted(cluster)}
     cluster.settle()
     assert kept <= {task.id for task in cluster.running()}
@@ -90,7 +90,7 @@ def test_a_new_spec_in_the_middle_of_an_update_keeps_every_task_that_already_mat
 
 @LIMITS
 @given(st.lists(changes, min_size=2, max_size=4), st.integers(1, 5), st.integers(0, 6))
-def test_from_any_mixture_a_rollback_by_hand_or_a_change_of_scale_comes_to_an_end(
+def test_service_converges_after_rollback_and_scaling_from_any_mix_of_specs(
     history: list[Change], replicas: int, scaled: int
 ) -> None:
     cluster = a_mixture(history, replicas, 2)
@@ -105,7 +105,7 @@ def test_from_any_mixture_a_rollback_by_hand_or_a_change_of_scale_comes_to_an_en
 
 @LIMITS
 @given(st.lists(changes, min_size=1, max_size=4), st.integers(1, 4))
-def test_the_last_submission_wins_whatever_came_before(history: list[Change], replicas: int) -> None:
+def test_last_submitted_spec_wins_after_any_update_history(history: list[Change], replicas: int) -> None:
     cluster = a_mixture(history, replicas, 2)
     wanted = cluster.service().spec
     cluster.run(a_spec("v7"), settings(replicas))

@@ -1,4 +1,4 @@
-"""The order and the counts that the ledger is made of, against a plain sorted list and a plain counter."""
+"""Property tests of the ledger's `SortedKeys` and `Counts` against a sorted list and a Counter."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ moves = st.lists(st.tuples(st.sampled_from(["add", "add", "add", "discard", "for
 
 @given(moves)
 @options(max_examples=60, deadline=None)
-def test_an_order_is_a_sorted_list_and_a_fork_stays_what_it_was(steps: list[tuple[str, int, str]]) -> None:
+def test_sorted_keys_match_a_sorted_list_and_forks_are_isolated(steps: list[tuple[str, int, str]]) -> None:
     ordered, model = Ordered(), set()
     forks = []
     for what, number, key in steps:
@@ -36,7 +36,7 @@ def test_an_order_is_a_sorted_list_and_a_fork_stays_what_it_was(steps: list[tupl
             assert list(one.since(first)) == [each for each in expected if each >= first]
 
 
-def test_an_order_that_has_been_long_and_is_short_is_kept_in_few_blocks() -> None:
+def test_sorted_keys_merge_blocks_after_most_keys_are_removed() -> None:
     ordered = Ordered()
     for number in range(5_000):
         ordered.add(number, "n")
@@ -49,7 +49,7 @@ def test_an_order_that_has_been_long_and_is_short_is_kept_in_few_blocks() -> Non
 
 @given(st.lists(st.tuples(st.sampled_from(["s1", "s2"]), keys, st.integers(1, 3)), max_size=80), st.data())
 @options(max_examples=40, deadline=None)
-def test_counts_are_a_counter_and_a_fork_stays_what_it_was(steps: list[tuple[str, str, int]], data: st.DataObject) -> None:
+def test_counts_match_a_counter_and_forks_are_isolated(steps: list[tuple[str, str, int]], data: st.DataObject) -> None:
     counts, model = Counts(), Counter[tuple[str, str]]()
     fork, at_fork = counts.fork(), Counter(model)
     for number, (bucket, key, by) in enumerate(steps):

@@ -49,7 +49,7 @@ def a_copy(nodes: list[NodeInfo]) -> list[NodeInfo]:
 
 @given(clusters(), groups())
 @settings(max_examples=150, deadline=None)
-def test_placement_never_goes_above_capacity_and_never_doubles_a_listener(nodes: list[NodeInfo], work: list[Group]) -> None:
+def test_placement_never_exceeds_capacity_or_binds_a_port_twice(nodes: list[NodeInfo], work: list[Group]) -> None:
     before = {info.id: info for info in a_copy(nodes)}
     placed: Counter[tuple[str, str, int]] = Counter()
     used: Counter[str] = Counter()
@@ -66,9 +66,7 @@ def test_placement_never_goes_above_capacity_and_never_doubles_a_listener(nodes:
 
 @given(clusters(), groups())
 @settings(max_examples=100, deadline=None)
-def test_every_task_is_placed_or_explained_and_none_is_left_while_a_node_has_room(
-    nodes: list[NodeInfo], work: list[Group]
-) -> None:
+def test_placement_leaves_a_task_unplaced_only_if_no_node_has_capacity(nodes: list[NodeInfo], work: list[Group]) -> None:
     for group in work:
         result = place(group, nodes, {})
         assert result.assigned.keys() | result.unplaced.keys() == {task.id for task in group.tasks}
@@ -79,7 +77,7 @@ def test_every_task_is_placed_or_explained_and_none_is_left_while_a_node_has_roo
 
 @given(st.integers(1, 12), st.integers(0, 60))
 @settings(max_examples=60, deadline=None)
-def test_equal_nodes_differ_by_one_task_at_most(nodes: int, tasks: int) -> None:
+def test_task_counts_on_equal_nodes_differ_by_at_most_one(nodes: int, tasks: int) -> None:
     result = place(a_group(tasks), [a_node(f"n{number}") for number in range(nodes)], {})
     counts = Counter(result.assigned.values())
     loads = [counts[NodeId(f"n{number}")] for number in range(nodes)]
@@ -89,7 +87,7 @@ def test_equal_nodes_differ_by_one_task_at_most(nodes: int, tasks: int) -> None:
 
 @given(clusters(), groups(), st.integers(0, 1 << 30))
 @settings(max_examples=100, deadline=None)
-def test_the_order_in_which_things_are_given_does_not_matter(nodes: list[NodeInfo], work: list[Group], seed: int) -> None:
+def test_placement_is_independent_of_input_order(nodes: list[NodeInfo], work: list[Group], seed: int) -> None:
     shuffler = random.Random(seed)
     shuffled = a_copy(nodes)
     shuffler.shuffle(shuffled)
@@ -102,7 +100,7 @@ def test_the_order_in_which_things_are_given_does_not_matter(nodes: list[NodeInf
 
 @given(st.integers(1, 6), st.integers(1, 3))
 @settings(max_examples=40, deadline=None)
-def test_successors_fit_on_a_full_cluster_and_hold_no_more_than_their_predecessors(nodes: int, each: int) -> None:
+def test_replacement_tasks_reuse_reservations_on_a_full_cluster(nodes: int, each: int) -> None:
     cluster = [a_node(f"n{number}", tasks_total=each, tasks_of_service=each) for number in range(nodes)]
     tasks = [a_task(slot) for slot in range(1, nodes * each + 1)]
     homes = {task.id: NodeId(f"n{slot % nodes}") for slot, task in enumerate(tasks)}

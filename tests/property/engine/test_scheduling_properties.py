@@ -1,4 +1,4 @@
-"""The scheduler on generated clusters, with everything a spec may ask for: limits hold, totals are even, order is no matter."""
+"""Property tests of the scheduler on generated clusters: resource limits, even spreading and independence of input order."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ named = st.lists(st.sampled_from("abcd"), unique=True, max_size=4).map(lambda na
 
 @st.composite
 def offers(draw: st.DrawFn) -> tuple[GenericResource, ...]:
-    """What a node has: each kind counted, named, or not at all."""
+    """Generate a node's generic resources, with each kind counted, named or absent."""
     found = []
     for kind in KINDS:
         match draw(st.sampled_from(["counted", "named", "none"])):
@@ -78,7 +78,7 @@ def copies(nodes: list[NodeInfo]) -> list[NodeInfo]:
 
 @given(clusters(), groups())
 @settings(max_examples=120, deadline=None)
-def test_a_generic_resource_is_given_once_and_never_beyond_what_there_is(nodes: list[NodeInfo], group: Group) -> None:
+def test_generic_resources_are_never_assigned_twice_or_overcommitted(nodes: list[NodeInfo], group: Group) -> None:
     offered = {info.id: {one.kind: one for one in info.available.generic} for info in nodes}
     result = place(group, nodes, {})
     given: dict[tuple[str, str], list[GenericResource]] = {}
@@ -95,7 +95,7 @@ def test_a_generic_resource_is_given_once_and_never_beyond_what_there_is(nodes: 
 
 @given(clusters(), groups())
 @settings(max_examples=120, deadline=None)
-def test_the_limit_per_node_holds_for_every_node_that_gets_a_task(nodes: list[NodeInfo], group: Group) -> None:
+def test_scheduler_respects_max_replicas_per_node(nodes: list[NodeInfo], group: Group) -> None:
     present = {info.id: info.tasks_of_service for info in nodes}
     most = group.spec.placement.max_per_node
     for node_id, count in Counter(place(group, nodes, {}).assigned.values()).items():
@@ -104,7 +104,7 @@ def test_the_limit_per_node_holds_for_every_node_that_gets_a_task(nodes: list[No
 
 @given(clusters(), groups(), st.randoms(use_true_random=False))
 @settings(max_examples=80, deadline=None)
-def test_the_outcome_does_not_depend_on_the_order_of_nodes_and_tasks(
+def test_scheduling_result_is_independent_of_node_and_task_order(
     nodes: list[NodeInfo], group: Group, chance: random.Random
 ) -> None:
     shuffled, tasks = copies(nodes), list(group.tasks)
@@ -117,7 +117,7 @@ def test_the_outcome_does_not_depend_on_the_order_of_nodes_and_tasks(
 
 @given(st.integers(0, 20), st.lists(st.integers(0, 5), min_size=1, max_size=6))
 @settings(max_examples=80, deadline=None)
-def test_branches_are_as_even_as_what_was_there_allows(number: int, present: list[int]) -> None:
+def test_spread_preference_balances_racks_given_their_existing_tasks(number: int, present: list[int]) -> None:
     nodes = [a_node(f"n{at}", labels={"rack": str(at)}, tasks_of_service=count) for at, count in enumerate(present)]
     spec = msgspec.structs.replace(a_spec(), placement=Placement(spread=("node.labels.rack",)))
     place(a_group(number, spec), nodes, {})
@@ -134,14 +134,14 @@ def resources(draw: st.DrawFn) -> Resources:
 
 @given(resources(), resources())
 @settings(max_examples=150, deadline=None)
-def test_what_is_added_can_be_taken_away_again(left: Resources, right: Resources) -> None:
+def test_subtracting_resources_undoes_adding_them(left: Resources, right: Resources) -> None:
     assert minus(plus(left, right), right) == plus(left, Resources())
     assert minus(left, overlap(left, left)) == Resources()
 
 
 @given(offers(), asks())
 @settings(max_examples=150, deadline=None)
-def test_what_a_task_gives_back_is_there_again(
+def test_released_generic_resources_become_available_again(
     described: tuple[GenericResource, ...], wanted: tuple[GenericResource, ...]
 ) -> None:
     whole = Resources(generic=described)

@@ -1,4 +1,4 @@
-"""The store against plain dictionaries."""
+"""Stateful property test of the store against a plain dictionary."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ nodes = st.sampled_from(["", "n1", "n2"])
 
 
 class Tasks(RuleBasedStateMachine):
-    """Tasks come, move and go in the store and in a dictionary; forks and snapshots stay what they were."""
+    """State machine that writes and deletes tasks in both a store and a dictionary, and checks that forks stay unchanged."""
 
     forks = Bundle("forks")
 

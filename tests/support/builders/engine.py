@@ -1,5 +1,6 @@
-"""Builders of engine state for tests, and `ToyCluster`: the real engine and store, with nodes that walk tasks through the
-state machine one operation per round. No threads, no clock: time is what the test says.
+"""Builders of engine state for tests, and `ToyCluster`, which runs the real engine and store with simulated nodes.
+
+Each node performs one operation per task and round. There are no threads, and the test controls the time.
 """
 
 from __future__ import annotations
@@ -58,13 +59,13 @@ NO_WAIT = RestartPolicy(delay_ns=0)
 QUICK = UpdateConfig(monitor_ns=1)
 
 BAD = "bad"
-"""An image that can't be prepared."""
+"""Image name whose tasks are rejected while preparing."""
 CRASHING = "crashing"
-"""An image whose container fails to start."""
+"""Image name whose container fails to start."""
 ENDING = "ending"
-"""An image whose container ends at once, with exit code 0."""
+"""Image name whose container exits immediately with code 0."""
 FLAPPING = "flapping"
-"""An image whose container runs and then fails."""
+"""Image name whose container starts and then fails."""
 
 
 def a_spec(image: str = "v1", **fields: Any) -> TaskSpec:
@@ -100,7 +101,7 @@ def a_description(number: int, *, cpus: int = 8) -> NodeDescription:
 
 
 class ToyCluster:
-    """A whole cluster in one object. After every entry the state is checked, and that the engine has nothing to add."""
+    """An in-memory cluster for engine tests. After each log entry it checks the invariants and that the step is idempotent."""
 
     def __init__(
         self, nodes: int = 1, *, seed: int = 1, checked: bool = True, cpus: int = 8, level: int = FEATURE_LEVEL
@@ -109,7 +110,7 @@ class ToyCluster:
         self.now = START
         self.entropy = random.Random(seed)
         self.checked = checked
-        self.broken: set[str] = set()  # images that can't be prepared any more
+        self.broken: set[str] = set()  # images that currently fail to prepare
         self.wakeups: dict[ServiceId, Instant] = {}
         self.alive: set[NodeId] = set()
         self.entries = 0
@@ -123,10 +124,10 @@ class ToyCluster:
     def view(self) -> View:
         return self.store.view
 
-    # Driving.
+    # Driving the engine.
 
     def submit(self, *inputs: Input) -> Reply:
-        """Decide, apply, and go on with what had no room; returns the last input's reply."""
+        """Run and apply engine steps until no deferred work is left. Return the reply to the last input."""
         decision = self._decide(inputs)
         replies = decision.replies
         for _ in range(1000):
@@ -152,8 +153,10 @@ class ToyCluster:
         return decision
 
     def _assert_nothing_to_add(self) -> None:
-        """Looking at every service again decides nothing. Only the words why a task still waits for a node may be older than
-        what has been placed since: they are looked up again when something could have got better, not worse."""
+        """Assert that reconciling all services again changes nothing.
+
+        The messages of pending tasks may be outdated, because they are refreshed only when scheduling could have improved.
+        """
         again = step(self.view, [Wake(services=tuple(row.id for row in self.view.services.values()))], self.now, self.entropy)
         if again.transaction is not None:
             added = [row for row in again.transaction.puts if not self._only_words(row)]
@@ -166,8 +169,9 @@ class ToyCluster:
         return isinstance(row, TaskStatus) and row.state is TaskState.PENDING is self.view.status_of(row.id).state
 
     def round(self, after_ns: int = 100 * MILLISECOND) -> bool:
-        """Time passes, timers fire, and every live node does one operation of each of its tasks. Returns whether anything
-        happened."""
+        """Advance the time, fire due timers, and let each live node do one operation per task. Return True if anything
+        happened.
+        """
         self.now = Instant(self.now + after_ns)
         before = self.store.index
         due = tuple(service for service, at in self.wakeups.items() if at <= self.now)
@@ -186,7 +190,7 @@ class ToyCluster:
             self.round(after_ns)
 
     def until(self, predicate: Callable[[], bool], *, limit: int = 300) -> None:
-        """Rounds until the predicate holds."""
+        """Run rounds until the predicate is true. Raises AssertionError after `limit` rounds."""
         for _ in range(limit):
             if predicate():
                 return
@@ -194,7 +198,7 @@ class ToyCluster:
         raise AssertionError(f"not reached in {limit} rounds: {self.describe()}")
 
     def settle(self, *, limit: int = 600) -> None:
-        """Rounds until every service has converged."""
+        """Run rounds until every service has converged."""
         self.until(lambda: all(self.health(row.name).converged for row in self.services()), limit=limit)
 
     def _operate(self, task: Task) -> TaskStatus | None:
@@ -237,7 +241,7 @@ class ToyCluster:
         return msgspec.structs.replace(status, state=fault_state(status.state), error=error)
 
     def report(self, task: Task, state: TaskState, **fields: Any) -> None:
-        """One report from the task's node."""
+        """Submit a status report for the task from its node."""
         status = msgspec.structs.replace(self.view.status_of(task.id), state=state, **fields)
         self.submit(ReportTasks(node_id=task.node_id, statuses=(status,)))
 
@@ -255,7 +259,7 @@ class ToyCluster:
         self.submit(ReportNode(id=node_id, state=NodeState.DOWN, message="heartbeat expired"))
 
     def new_leader(self) -> None:
-        """Another manager takes over: timers are lost, everything is looked at, and the agents open new sessions."""
+        """Simulate a leader change: timers are lost, a full pass runs, and the agents register again."""
         self.wakeups.clear()
         self.submit(FullPass())
         for node_id in sorted(self.alive):
@@ -264,7 +268,7 @@ class ToyCluster:
             self.submit(RegisterNode(id=node_id, description=status.description))
 
     def trouble(self, number: int, trouble: NodeTrouble | None) -> None:
-        """The node's agent says what keeps it from its work; None: it is well again."""
+        """Report a failing condition from a node's agent, or its recovery if the condition is None."""
         node_id = NodeId(f"node{number}")
         (self.alive.add if trouble is None or not trouble.unattended else self.alive.discard)(node_id)
         self.submit(RegisterNode(id=node_id, description=a_description(number), trouble=trouble))
@@ -273,28 +277,28 @@ class ToyCluster:
         self.join(number)
 
     def restore(self) -> None:
-        """Another leader takes over, with the state as a snapshot tells it."""
+        """Simulate a new leader that restores the state from a snapshot."""
         self.store = Store.restore(b"".join(self.store.freeze().chunks()))
         self.submit(FullPass())
 
     def put(self, *rows: Row) -> None:
-        """Store rows without asking the engine: a setting that no command changes."""
+        """Write rows directly to the store, for settings that no command can change."""
         self.store.apply(self.store.index + 1, encode(Transaction(now=self.now, puts=rows)))
 
     def describe_node(self, number: int, **fields: Any) -> None:
-        """The node says something else of itself."""
+        """Register a node again with the given description fields changed."""
         node_id = NodeId(f"node{number}")
         described = msgspec.structs.replace(a_description(number), **fields)
         self.submit(RegisterNode(id=node_id, description=described, node=a_node(number)))
 
     def shrink(self, number: int, *, cpus: int = 1) -> None:
-        """The node says that it has become smaller."""
+        """Register a live node again with fewer CPUs."""
         node_id = NodeId(f"node{number}")
         if node_id in self.alive:
             self.submit(RegisterNode(id=node_id, description=a_description(number, cpus=cpus), node=a_node(number)))
 
     def remove_node(self, number: int) -> None:
-        """The node is taken out of the cluster, whatever it does; it may join again."""
+        """Force-remove a node from the cluster. It may join again."""
         node_id = NodeId(f"node{number}")
         self.alive.discard(node_id)
         self.submit(RemoveNode(id=node_id, principal=SOMEBODY, force=True))
@@ -313,8 +317,10 @@ class ToyCluster:
         objects: dict[str, Any] | None = None,
         **fields: Any,
     ) -> Reply:
-        """Stage and deploy one stack of (name, spec, settings). `objects` are further fields of its manifest: networks,
-        configs, secrets, externals."""
+        """Stage and deploy one stack of (name, spec, settings) tuples.
+
+        `objects` holds further manifest fields: networks, configs, secrets and externals.
+        """
         self.submit(StageContent(specs=tuple(SpecRow(digest=spec_digest(spec), spec=spec) for _, spec, _ in services)))
         manifest = StackManifest(
             name=stack,
@@ -331,7 +337,7 @@ class ToyCluster:
         """Deploy the service `shop_web`."""
         self.deploy(("web", spec or a_spec(), wanted or settings()), **fields)
 
-    # Looking.
+    # Queries.
 
     def services(self) -> list[Service]:
         return sorted(self.view.services.values(), key=lambda row: row.name)
@@ -346,7 +352,7 @@ class ToyCluster:
         return service_health(self.view, service) if service else ServiceHealth("progressing", False, "gone")
 
     def tasks(self, name: str = "shop_web") -> list[Task]:
-        """All tasks of the service by slot and age."""
+        """Return all tasks of the service, sorted by slot and age."""
         tasks = self.view.tasks_of_service(self.service(name).id)
         return sorted(tasks, key=lambda task: (task.slot, task.node_id if not task.slot else "", task.version))
 
@@ -360,15 +366,15 @@ class ToyCluster:
         return self.view.status_of(task.id).state
 
     def images(self, name: str = "shop_web") -> list[str]:
-        """The images of the tasks that run, by slot."""
+        """Return the images of the service's running tasks, in slot order."""
         return [self._image(task) for task in self.running(name)]
 
     def written_since(self, entry: int) -> set[type]:
-        """The kinds of records that have changed since there were that many entries."""
+        """Return the record types written since the given log entry number."""
         return {type(row) for changes in self.history[entry:] for row in changes.puts}
 
     def kinds(self) -> list[str]:
-        """The kinds of all events, oldest first."""
+        """Return the kinds of all events, oldest first."""
         return [event.kind for event in self.view.events_after(0)]
 
     def describe(self) -> str:

@@ -1,4 +1,4 @@
-"""Builders for networks in engine tests: specs, services that join them, and what a cluster has given out."""
+"""Helpers for engine tests with networks: network specs, attached services, and lookups of allocated addresses."""
 
 from __future__ import annotations
 
@@ -16,13 +16,13 @@ FRONT = NetworkSpec(name="shop_front")
 
 
 def a_network(name: str = "shop_front", subnet: str = "", **fields: Any) -> NetworkSpec:
-    """A network, with one pool if a `subnet` is given."""
+    """Return a network spec, with one address pool if `subnet` is given."""
     pools = (Pool(subnet=subnet),) if subnet else ()
     return NetworkSpec(name=name, pools=fields.pop("pools", pools), **fields)
 
 
 def joining(*networks: str, image: str = "v1", **fields: Any) -> TaskSpec:
-    """A spec whose tasks join these networks."""
+    """Return a task spec that is attached to the given networks."""
     return a_spec(image, networks=tuple(NetworkAttachment(network=name) for name in networks), **fields)
 
 
@@ -47,14 +47,14 @@ def endpoint_of(cluster: ToyCluster, service: str = "shop_web") -> Endpoint:
 
 
 def address_of(holder: Task | Endpoint) -> str:
-    """The IPv4 address on the only network, without the length of its prefix."""
+    """Return the IPv4 address of a task or endpoint on its only network, without the prefix length."""
     held: tuple[Attachment, ...] = holder.attachments if isinstance(holder, Task) else holder.virtual
     assert len(held) == 1
     return held[0].v4.partition("/")[0]
 
 
 def addresses_in_use(view: View) -> list[str]:
-    """Every address that a task which hasn't ended, or an endpoint, has."""
+    """Return the addresses of all unfinished tasks and all service endpoints."""
     tasks = [task for task in view.tasks.values() if view.status_of(task.id).state <= TaskState.RUNNING]
     held = [one for task in tasks for one in task.attachments]
     held += [one for endpoint in view.endpoints.values() for one in endpoint.virtual]

@@ -1,4 +1,4 @@
-"""Releases whose parts wait for one another, for tests of the engine."""
+"""Helpers for engine tests that deploy services with `depends_on` conditions."""
 
 from __future__ import annotations
 
@@ -18,13 +18,13 @@ def after(name: str, condition: DependencyCondition = HEALTHY, replicas: int = 1
 
 
 def run_of(version: str, image: str = ENDING) -> TaskSpec:
-    """What a job runs: another version is another spec, and ends as well."""
+    """Return the spec of a job that exits immediately. Each version gives a different spec."""
     spec = a_spec(image, restart=RestartPolicy(delay_ns=0, max_attempts=1))
     return msgspec.structs.replace(spec, container=msgspec.structs.replace(spec.container, env=(f"VERSION={version}",)))
 
 
 def migrated(cluster: ToyCluster, version: str, image: str = ENDING, replicas: int = 2) -> Any:
-    """Deploy a version of `web` that needs its migration."""
+    """Deploy a version of the `web` service that depends on a migration job."""
     return cluster.deploy(
         ("migrate", run_of(version, image), JOB),
         ("web", a_spec(version), after("migrate", COMPLETED, replicas)),

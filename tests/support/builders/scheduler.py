@@ -1,4 +1,4 @@
-"""Builders for scheduler tests: a node, a service, tasks of it. Everything has a default that just works."""
+"""Builders of nodes, services and tasks for scheduler tests, with working defaults."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ NOW = Instant(0)
 
 
 class Listed:
-    """A list of nodes, all with accounts and all ranked at once: the plain form of what the engine does step by step."""
+    """A simple NodeProvider that ranks a fixed list of nodes eagerly."""
 
     def __init__(self, nodes: Sequence[NodeInfo]) -> None:
         self._by_id = {info.id: info for info in nodes}
@@ -37,7 +37,7 @@ class Listed:
 
 
 def place(group: Group, nodes: Sequence[NodeInfo], discounts: Mapping[TaskId, Discount]) -> Placements:
-    """Place a group on the nodes of a list."""
+    """Place a task group on a list of nodes."""
     return placement.place(group, Listed(nodes), discounts)
 
 
@@ -56,7 +56,7 @@ def a_node(
     features: tuple[str, ...] = ("ports-map",),
     **account: Any,
 ) -> NodeInfo:
-    """A ready node called `name`, with `cpus` cores and `memory` bytes unreserved; `account` sets further NodeInfo fields."""
+    """Return a ready node with `cpus` cores and `memory` bytes unreserved. `account` sets further NodeInfo fields."""
     resources = Resources(nano_cpus=round(cpus * 1_000_000_000), memory_bytes=memory)
     description = NodeDescription(
         hostname=f"{name}.example",
@@ -97,7 +97,7 @@ def a_spec(
 
 
 def a_group(tasks: int | Sequence[Task] = 1, spec: TaskSpec | None = None, service: str = "web") -> Group:
-    """`tasks` identical tasks of one service, in slots from 1."""
+    """Return a group of identical tasks of one service, in slots numbered from 1."""
     spec = spec or a_spec()
     members = [a_task(slot, service=service) for slot in range(1, tasks + 1)] if isinstance(tasks, int) else tasks
     record = Service(

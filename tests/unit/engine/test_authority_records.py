@@ -1,4 +1,4 @@
-"""The certificate authority as the state holds it: what is changed, for whom, and when a rotation of the root is over."""
+"""Tests of the stored certificate authority: creation, version conflicts, and token and root rotation."""
 
 from __future__ import annotations
 
@@ -61,7 +61,7 @@ def finish(cluster: ToyCluster) -> str:
     return reply.code if isinstance(reply, Rejected) else ""
 
 
-def test_the_authority_is_founded_once() -> None:
+def test_creating_a_second_ca_keeps_the_first() -> None:
     cluster = a_cluster()
     other = msgspec.structs.replace(AUTHORITY, root_pem=b"another")
     reply = cluster.submit(FoundAuthority(authority=other, principal=SOMEBODY))
@@ -79,14 +79,14 @@ def test_the_authority_is_founded_once() -> None:
     ],
     ids=lambda command: type(command).__name__,
 )
-def test_a_change_of_an_authority_that_somebody_else_has_changed_is_refused(command: Input) -> None:
+def test_ca_change_is_rejected_if_the_ca_is_stale_or_missing(command: Input) -> None:
     for cluster, code in ((a_cluster(), "cluster.authority.stale"), (ToyCluster(), "cluster.authority.missing")):
         reply = cluster.submit(command)
         assert isinstance(reply, Rejected)
         assert reply.code == code
 
 
-def test_a_new_token_leaves_the_root_alone() -> None:
+def test_join_token_rotation_keeps_the_root_certificate() -> None:
     cluster = a_cluster()
     version = authority(cluster).version
     cluster.submit(RotateToken(role=Role.WORKER, sealed_secrets=b"t2", version=version, principal=SOMEBODY))
@@ -94,7 +94,7 @@ def test_a_new_token_leaves_the_root_alone() -> None:
     assert authority(cluster).root_pem == b"old"
 
 
-def test_a_rotation_ends_when_every_node_uses_the_new_root() -> None:
+def test_root_rotation_finishes_when_every_node_uses_the_new_root() -> None:
     cluster = a_cluster()
     begin(cluster)
     cluster.submit(shows(1, "k2"))
@@ -107,7 +107,7 @@ def test_a_rotation_ends_when_every_node_uses_the_new_root() -> None:
     assert done.rotation is None
 
 
-def test_a_node_that_is_down_holds_a_rotation_up_until_it_is_removed() -> None:
+def test_down_node_blocks_root_rotation_until_it_is_removed() -> None:
     cluster = a_cluster()
     begin(cluster)
     cluster.submit(shows(1, "k2"))
@@ -118,7 +118,7 @@ def test_a_node_that_is_down_holds_a_rotation_up_until_it_is_removed() -> None:
     assert finish(cluster) == ""
 
 
-def test_a_rotation_that_is_given_another_aim_starts_over() -> None:
+def test_root_rotation_restarts_when_given_a_new_target() -> None:
     cluster = a_cluster(nodes=1)
     begin(cluster)
     cluster.submit(shows(1, "k2"))
@@ -129,20 +129,20 @@ def test_a_rotation_that_is_given_another_aim_starts_over() -> None:
     assert authority(cluster).root_pem == b"newest"
 
 
-def test_ending_what_has_ended_changes_nothing() -> None:
+def test_finishing_root_rotation_without_one_in_progress_is_a_no_op() -> None:
     cluster = a_cluster()
     version = authority(cluster).version
     assert finish(cluster) == ""
     assert authority(cluster).version == version
 
 
-def test_a_node_that_says_nothing_of_a_certificate_keeps_the_one_it_told_of() -> None:
+def test_registration_without_a_certificate_keeps_the_stored_certificate() -> None:
     cluster = a_cluster(nodes=1)
     cluster.submit(RegisterNode(id=NodeId("node1"), description=a_description(1)))
     assert nodes_behind(cluster.view) == []
 
 
-def test_certificates_live_as_long_as_is_set() -> None:
+def test_cluster_update_validates_and_stores_the_certificate_lifetime() -> None:
     cluster = a_cluster()
     cluster.submit(UpdateCluster(principal=SOMEBODY, history_limit=7, certificate_life_ns=Duration(2 * HOUR)))
     assert authority(cluster).certificate_life_ns == 2 * HOUR
@@ -156,6 +156,6 @@ def test_certificates_live_as_long_as_is_set() -> None:
     assert short.code == "cluster.setting"
 
 
-def test_the_authoritys_repr_shows_no_secret() -> None:
+def test_ca_repr_hides_secrets() -> None:
     assert "t1" not in repr(AUTHORITY)
     assert "s1" not in repr(AUTHORITY)

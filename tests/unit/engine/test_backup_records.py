@@ -1,4 +1,4 @@
-"""What the cluster knows of backups, and tasks that make way for one."""
+"""Tests of backup records, volume moves, and the task restarts that they need."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ def make_way(cluster: ToyCluster, node_id: str) -> object:
     return cluster.submit(RestartUsers(name="shop_data", node=node_id, reason="its volume is restored", principal=SYSTEM))
 
 
-def test_tasks_make_way_and_come_back_once_whatever_their_restart_policy() -> None:
+def test_restarting_volume_users_replaces_tasks_regardless_of_restart_policy() -> None:
     for condition in RestartCondition:
         cluster = ToyCluster(nodes=2)
         cluster.run(a_database(condition=condition), settings(1))
@@ -44,7 +44,7 @@ def test_tasks_make_way_and_come_back_once_whatever_their_restart_policy() -> No
         assert now.failures == 0
 
 
-def test_a_failed_backup_leaves_the_last_good_one_on_record() -> None:
+def test_failed_backup_keeps_the_record_of_the_last_successful_one() -> None:
     cluster = ToyCluster(nodes=1)
     cluster.submit(RaiseLevel(level=FEATURE_LEVEL))
     cluster.run(a_database(), settings(1))
@@ -67,7 +67,7 @@ def test_a_failed_backup_leaves_the_last_good_one_on_record() -> None:
     assert report(snapshot="6a4b").error == ""
 
 
-def test_the_state_of_the_cluster_has_its_own_record() -> None:
+def test_cluster_state_backup_is_recorded_in_the_cluster_record() -> None:
     cluster = ToyCluster(nodes=1)
     cluster.submit(RaiseLevel(level=FEATURE_LEVEL))
     cluster.submit(UpdateCluster(principal=SYSTEM, backup=BackupSettings(schedule="@daily", to="nas")))
@@ -80,7 +80,7 @@ def test_the_state_of_the_cluster_has_its_own_record() -> None:
     assert cluster.view.cluster.backup is None
 
 
-def test_a_restore_puts_its_volumes_on_record() -> None:
+def test_restore_records_the_restored_volume_and_the_previous_data() -> None:
     cluster = ToyCluster(nodes=1)
     cluster.submit(RaiseLevel(level=FEATURE_LEVEL))
     backup = VolumeBackup(target="nas", at=Instant(5), snapshot="5f3a")
@@ -89,7 +89,7 @@ def test_a_restore_puts_its_volumes_on_record() -> None:
     assert found == {"data": backup, "data.before-5f3a": None}
 
 
-def test_nobody_makes_way_in_the_middle_of_an_update() -> None:
+def test_restarting_volume_users_is_rejected_during_an_update() -> None:
     cluster = ToyCluster(nodes=1)
     cluster.run(a_database(), settings(1, update=QUICK))
     cluster.settle()
@@ -100,7 +100,7 @@ def test_nobody_makes_way_in_the_middle_of_an_update() -> None:
     assert reply.code == "volume.rollout"
 
 
-def test_a_service_follows_its_data_and_leaves_the_old_copy_alone() -> None:
+def test_volume_move_reschedules_the_task_and_keeps_the_old_copy() -> None:
     cluster = ToyCluster(nodes=3)
     cluster.run(a_database(), settings(1))
     cluster.settle()
@@ -115,7 +115,7 @@ def test_a_service_follows_its_data_and_leaves_the_old_copy_alone() -> None:
     assert isinstance(again, Rejected)
 
 
-def test_who_waits_for_a_drained_node_is_told_to_move_the_data_and_follows_it() -> None:
+def test_task_pinned_to_a_drained_node_suggests_a_volume_move_and_starts_after_it() -> None:
     cluster = ToyCluster(nodes=2)
     cluster.run(a_database(), settings(1))
     cluster.settle()
@@ -132,7 +132,7 @@ def test_who_waits_for_a_drained_node_is_told_to_move_the_data_and_follows_it() 
     assert [task.id for task in cluster.running()] == [waiting.id]
 
 
-def test_who_waits_for_a_lost_node_is_told_of_the_backup() -> None:
+def test_task_pinned_to_a_down_node_suggests_restoring_the_backup() -> None:
     cluster = ToyCluster(nodes=2)
     cluster.submit(RaiseLevel(level=FEATURE_LEVEL))
     cluster.run(a_database(), settings(1))

@@ -1,4 +1,4 @@
-"""The checker finds what it is there to find: each test plants one fault."""
+"""Tests of the invariant checker. Each test injects one violation."""
 
 from __future__ import annotations
 
@@ -34,39 +34,39 @@ def changed(record: Any, **fields: Any) -> Any:
     return msgspec.structs.replace(record, **fields)
 
 
-def test_a_healthy_state_has_no_findings() -> None:
+def test_checker_accepts_a_healthy_state() -> None:
     assert check_state(a_cluster().view) == []
 
 
-def test_a_missing_spec_is_found() -> None:
+def test_checker_detects_a_missing_spec() -> None:
     cluster = a_cluster()
     found = check_state(with_rows(cluster, deletes=(("specs", cluster.service().spec),)).view)
-    assert any("names the spec" in finding for finding in found)
+    assert any("references the missing spec" in finding for finding in found)
 
 
-def test_a_task_of_no_service_and_a_status_of_no_task_are_found() -> None:
+def test_checker_detects_a_task_without_a_service_and_a_status_without_a_task() -> None:
     cluster = a_cluster()
     task = cluster.tasks()[0]
     store = with_rows(cluster, deletes=(("services", cluster.service().id), ("tasks", task.id)))
     found = check_state(store.view)
     assert any("belongs to the service" in finding for finding in found)
-    assert any(f"status of task {task.id}" in finding for finding in found)
+    assert any(f"status exists for the missing task {task.id}" in finding for finding in found)
 
 
-def test_two_tasks_in_one_slot_are_found() -> None:
+def test_checker_detects_two_live_tasks_in_one_slot() -> None:
     cluster = a_cluster()
     twin = changed(cluster.tasks()[0], id=TaskId("twin"))
     assert any("2 tasks that should run" in finding for finding in check_state(with_rows(cluster, twin).view))
 
 
-def test_a_port_held_twice_on_one_node_is_found() -> None:
+def test_checker_detects_a_port_bound_twice_on_one_node() -> None:
     cluster = a_cluster(ports=(Port(target=80, published=8080, mode=PublishMode.HOST),))
     first, second = cluster.tasks()
     store = with_rows(cluster, changed(second, node_id=first.node_id))
     assert any("on port 8080/tcp" in finding for finding in check_state(store.view))
 
 
-def test_a_state_that_goes_back_is_found() -> None:
+def test_checker_detects_a_task_state_moving_backwards() -> None:
     cluster = a_cluster()
     task = cluster.tasks()[0]
     later = with_rows(
@@ -77,7 +77,7 @@ def test_a_state_that_goes_back_is_found() -> None:
     assert any("fell from running to ready" in finding for finding in found)
 
 
-def test_a_task_that_moves_is_found() -> None:
+def test_checker_detects_a_task_changing_nodes() -> None:
     cluster = a_cluster()
     task = cluster.tasks()[0]
     other = next(node.id for node in cluster.view.nodes.values() if node.id != task.node_id)
@@ -85,7 +85,7 @@ def test_a_task_that_moves_is_found() -> None:
     assert any("moved from node" in finding for finding in check_transition(cluster.view, later.view))
 
 
-def test_a_new_task_on_a_drained_node_is_found() -> None:
+def test_checker_detects_a_task_assigned_to_a_drained_node() -> None:
     cluster = a_cluster()
     node: Node | None = cluster.view.nodes.get("node1")
     assert node is not None
@@ -95,7 +95,7 @@ def test_a_new_task_on_a_drained_node_is_found() -> None:
     assert any("set to drain" in finding for finding in check_transition(cluster.view, later.view))
 
 
-def test_an_update_that_takes_down_too_much_is_found() -> None:
+def test_checker_detects_an_update_exceeding_its_parallelism() -> None:
     cluster = a_cluster(3)
     cluster.run(a_spec("v2"), settings(3))
     cluster.rounds(2)
@@ -107,10 +107,10 @@ def test_an_update_that_takes_down_too_much_is_found() -> None:
             rows.append(changed(task, desired=TaskState.SHUTDOWN))
     later = with_rows(cluster, *rows)
     found = check_transition(cluster.view, later.view)
-    assert found == ["2 slots of shop_web are in transition, its update allows 1"]
+    assert found == ["2 slots of shop_web are being updated at once, but the parallelism is 1"]
 
 
-def test_what_has_to_leave_a_node_that_has_shrunk_is_not_taken_down_by_the_update_under_way() -> None:
+def test_checker_does_not_count_evictions_from_a_shrunken_node_against_parallelism() -> None:
     wanted = settings(3, update=UpdateConfig(order=UpdateOrder.START_FIRST))
     cluster = ToyCluster(nodes=1)
     cluster.run(a_spec(reservations=Resources(nano_cpus=10**9)), wanted)

@@ -1,4 +1,4 @@
-"""The checks of jobs, moves, fences and order find what they are for."""
+"""Tests of the invariant checks for jobs, task moves, fencing and dependency order."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ from tests.support.builders.engine import BAD, ToyCluster, a_spec, settings
 
 
 def findings(cluster: ToyCluster, *rows: Any) -> list[str]:
-    """What the check says of a step that writes these rows."""
+    """Return the violations that the checker finds in a step that writes the given rows."""
     before, after = cluster.store.freeze().view, cluster.store.fork()
     after.apply(after.index + 1, encode(Transaction(now=cluster.now, puts=rows)))
     return check_transition(before, after.view)
@@ -29,38 +29,38 @@ def changed(task: Task, **fields: Any) -> Task:
 
 
 def another(task: Task, **fields: Any) -> tuple[Task, TaskStatus]:
-    """A task like this one under another id, with its status."""
+    """Return a copy of the task with a new ID, and its status."""
     twin = changed(task, id=TaskId("twin"), **fields)
     return twin, TaskStatus(id=twin.id, state=TaskState.NEW, at=task.created_at)
 
 
-def test_a_job_that_begins_more_runs_than_it_is_to_complete_is_found() -> None:
+def test_checker_detects_a_job_starting_more_runs_than_its_completions() -> None:
     cluster = ToyCluster()
     cluster.run(a_spec("v1"), settings(2, mode=ServiceMode.REPLICATED_JOB))
     cluster.rounds(4)
     found = findings(cluster, *another(cluster.tasks()[0], slot=3))
-    assert any("has begun 3 runs, 2 are to complete" in finding for finding in found)
+    assert any("has started 3 runs, but needs only 2 completions" in finding for finding in found)
 
 
-def test_a_job_with_more_runs_at_once_than_may_be_is_found() -> None:
+def test_checker_detects_a_job_exceeding_max_concurrent() -> None:
     cluster = ToyCluster()
     cluster.run(a_spec("v1"), settings(5, mode=ServiceMode.REPLICATED_JOB, max_concurrent=1))
     cluster.rounds(4)
     found = findings(cluster, *another(cluster.tasks()[0], slot=2))
-    assert any("2 runs of shop_web are under way at once, 1 may be" in finding for finding in found)
+    assert any("job shop_web has 2 concurrent runs, but the limit is 1" in finding for finding in found)
 
 
-def test_a_task_that_is_stopped_before_it_was_taken_over_from_is_found() -> None:
+def test_checker_detects_a_moved_task_stopped_before_its_replacement_runs() -> None:
     cluster = ToyCluster(nodes=2)
     cluster.run(a_spec(), settings(1, drain_start_first=True))
     cluster.settle()
     (old,) = cluster.running()
     cluster.drain(int(old.node_id[-1]))
     found = findings(cluster, changed(old, desired=TaskState.SHUTDOWN))
-    assert any(f"task {old.id} was told to stop before" in finding for finding in found)
+    assert any(f"task {old.id} was stopped before its replacement" in finding for finding in found)
 
 
-def test_a_task_that_is_let_go_beside_a_fenced_one_is_found() -> None:
+def test_checker_detects_a_task_started_while_a_fenced_task_may_run() -> None:
     cluster = ToyCluster(nodes=2)
     cluster.run(a_spec(fence=True), settings(1))
     cluster.settle()
@@ -71,10 +71,10 @@ def test_a_task_that_is_let_go_beside_a_fenced_one_is_found() -> None:
     assert any(f"where {old.id} may still run" in finding for finding in found)
 
 
-def test_a_service_that_begins_before_what_it_depends_on_is_found() -> None:
+def test_checker_detects_a_service_starting_before_its_dependency() -> None:
     cluster = ToyCluster()
     cluster.deploy(("db", a_spec(BAD), settings(1)), ("web", a_spec(), settings(1, depends_on=(Dependency(service="db"),))))
     (db,) = cluster.tasks("shop_db")
     early, status = another(db, service_id=cluster.service("shop_web").id)
     found = findings(cluster, early, status)
-    assert any("has its first tasks although it waits until shop_db runs" in finding for finding in found)
+    assert any("got its first tasks although it waits until shop_db runs" in finding for finding in found)

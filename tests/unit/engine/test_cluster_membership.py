@@ -1,4 +1,4 @@
-"""Nodes that join, change their role and leave, and who the managers are, as the state holds it."""
+"""Tests of stored cluster membership: nodes that join, change role and leave, managers, and users."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ NODE1, NODE2 = NodeId("node1"), NodeId("node2")
 
 
 def a_cluster(*managers: NodeId, nodes: int = 2) -> ToyCluster:
-    """A cluster in which these nodes are managers."""
+    """Return a cluster in which the given nodes are managers."""
     cluster = ToyCluster(nodes=nodes)
     for node in managers:
         cluster.submit(UpdateNode(id=node, role=Role.MANAGER, principal=SOMEBODY))
@@ -52,7 +52,7 @@ def refused(cluster: ToyCluster, command: Input) -> str:
     return reply.code
 
 
-def test_a_node_that_asks_again_is_the_same_node_and_keeps_its_role() -> None:
+def test_repeated_join_is_a_no_op_and_keeps_the_role() -> None:
     cluster = ToyCluster()
     first = cluster.submit(AdmitNode(node=NEW, hostname="box"))
     again = cluster.submit(AdmitNode(node=Node(id=NEW.id, created_at=Instant(0), role=Role.MANAGER)))
@@ -61,10 +61,10 @@ def test_a_node_that_asks_again_is_the_same_node_and_keeps_its_role() -> None:
     assert isinstance(again, Applied)
     assert not again.changed
     assert cluster.view.nodes.get("new").role is Role.WORKER  # type: ignore[union-attr]
-    assert kinds(cluster).count("node.joined") == 2  # node1 and this one
+    assert kinds(cluster).count("node.joined") == 2  # node1 and the new node
 
 
-def test_labels_are_added_replaced_and_removed_and_tasks_that_must_go_do() -> None:
+def test_node_label_changes_are_stored_and_evict_tasks_that_no_longer_match() -> None:
     cluster = ToyCluster()
     cluster.submit(UpdateNode(id=NODE1, labels=(("disk", "ssd"), ("zone", "a")), principal=SOMEBODY))
     cluster.run(a_spec(placement=on("node.labels.disk == ssd")), settings(1))
@@ -75,17 +75,17 @@ def test_labels_are_added_replaced_and_removed_and_tasks_that_must_go_do() -> No
     assert cluster.running() == []
 
 
-def test_a_label_without_a_name_is_refused() -> None:
+def test_node_label_with_an_empty_name_is_rejected() -> None:
     assert refused(ToyCluster(), UpdateNode(id=NODE1, labels=(("", "x"),), principal=SOMEBODY)) == "node.label.bad"
 
 
-def test_the_last_manager_is_not_demoted() -> None:
+def test_last_manager_cannot_be_demoted_or_leave() -> None:
     cluster = a_cluster(NODE1)
     assert refused(cluster, UpdateNode(id=NODE1, role=Role.WORKER, principal=SOMEBODY)) == "node.demote.last"
     assert refused(cluster, LeaveCluster(id=NODE1, principal=SOMEBODY)) == "node.demote.last"
 
 
-def test_a_manager_that_leaves_is_forgotten_only_when_consensus_has_let_go_of_it() -> None:
+def test_leaving_manager_is_deleted_only_after_it_has_left_raft() -> None:
     cluster = a_cluster(NODE1, NODE2)
     cluster.submit(LeaveCluster(id=NODE2, principal=SOMEBODY))
     leaving = cluster.view.nodes.get(NODE2)
@@ -100,7 +100,7 @@ def test_a_manager_that_leaves_is_forgotten_only_when_consensus_has_let_go_of_it
     assert NODE2 not in cluster.view.node_statuses
 
 
-def test_what_a_node_ran_when_it_left_runs_elsewhere() -> None:
+def test_tasks_of_a_node_that_left_are_orphaned_and_rescheduled() -> None:
     cluster = ToyCluster(nodes=2)
     cluster.run(a_spec(), settings(2))
     cluster.settle()
@@ -112,7 +112,7 @@ def test_what_a_node_ran_when_it_left_runs_elsewhere() -> None:
     assert {task.node_id for task in cluster.running()} == {NODE1}
 
 
-def test_a_demoted_node_that_is_still_a_member_of_consensus_is_not_removed() -> None:
+def test_demoted_node_cannot_be_removed_while_it_is_a_raft_member() -> None:
     cluster = a_cluster(NODE1, NODE2)
     cluster.submit(UpdateNode(id=NODE2, role=Role.WORKER, principal=SOMEBODY))
     assert refused(cluster, RemoveNode(id=NODE2, principal=SOMEBODY, force=True)) == "node.remove.manager"
@@ -120,7 +120,7 @@ def test_a_demoted_node_that_is_still_a_member_of_consensus_is_not_removed() -> 
     assert isinstance(cluster.submit(RemoveNode(id=NODE2, principal=SOMEBODY, force=True)), Applied)
 
 
-def test_a_manager_of_a_cluster_that_was_restored_is_removed_when_it_is_down() -> None:
+def test_former_manager_of_a_restored_cluster_can_be_removed_once_down() -> None:
     cluster = a_cluster(NODE1, NODE2)
     cluster.submit(members(NODE1))
     assert refused(cluster, RemoveNode(id=NODE2, principal=SOMEBODY, force=True)) == "node.remove.manager"
@@ -128,26 +128,26 @@ def test_a_manager_of_a_cluster_that_was_restored_is_removed_when_it_is_down() -
     assert isinstance(cluster.submit(RemoveNode(id=NODE2, principal=SOMEBODY)), Applied)
 
 
-def test_managers_that_come_go_and_vanish_are_news_and_who_leads_is_not() -> None:
+def test_manager_membership_and_reachability_emit_events_but_leader_changes_do_not() -> None:
     cluster = a_cluster(NODE1, NODE2)
     before = len(kinds(cluster))
     cluster.submit(members(NODE1, NODE2, leader=True))
     assert len(kinds(cluster)) == before
     cluster.submit(members(NODE1, NODE2, reachable=False))
     cluster.submit(members(NODE1))
-    assert kinds(cluster)[before:] == ["node.manager"] * 4  # two vanish, one is back, one is let go
+    assert kinds(cluster)[before:] == ["node.manager"] * 4  # two become unreachable, one recovers, one is removed
 
 
-def test_a_new_manager_is_news_once_when_it_has_its_vote() -> None:
+def test_new_manager_emits_one_event_when_it_becomes_a_voter() -> None:
     cluster = a_cluster()
     before = len(kinds(cluster))
     cluster.submit(members(NODE1, voter=False, reachable=False))
     cluster.submit(members(NODE1, voter=False))
     cluster.submit(members(NODE1))
-    assert [event.message for event in cluster.view.events_after(0)][before:] == ["is a manager now"]
+    assert [event.message for event in cluster.view.events_after(0)][before:] == ["node is now a manager"]
 
 
-def test_what_is_known_of_a_manager_outlives_a_new_session_and_a_new_leader() -> None:
+def test_manager_status_survives_a_new_agent_session() -> None:
     cluster = a_cluster(NODE1)
     cluster.join(1)
     status = cluster.view.node_statuses.get(NODE1)
@@ -156,7 +156,7 @@ def test_what_is_known_of_a_manager_outlives_a_new_session_and_a_new_leader() ->
     assert status.manager == ManagerStatus(address="node1:2377")
 
 
-def test_users_come_change_and_go() -> None:
+def test_users_can_be_added_updated_and_removed() -> None:
     cluster = ToyCluster()
     cluster.submit(PutUser(name="ann", role=UserRole.VIEWER, principal=SOMEBODY))
     cluster.submit(PutUser(name="ann", role=UserRole.ADMIN, principal=SOMEBODY))
@@ -167,11 +167,11 @@ def test_users_come_change_and_go() -> None:
 
 
 @pytest.mark.parametrize("name", ["", "a b", "-x", "x" * 65, "a\n"])
-def test_a_users_name_is_plain(name: str) -> None:
+def test_invalid_user_name_is_rejected(name: str) -> None:
     assert refused(ToyCluster(), PutUser(name=name, role=UserRole.VIEWER, principal=SOMEBODY)) == "cluster.user.name"
 
 
-def test_each_role_of_a_user_includes_those_before_it() -> None:
+def test_each_user_role_includes_the_lower_roles() -> None:
     allowed = [(has.value, needs.value) for has in UserRole for needs in UserRole if has.allows(needs)]
     assert allowed == [
         ("viewer", "viewer"),
@@ -183,13 +183,13 @@ def test_each_role_of_a_user_includes_those_before_it() -> None:
     ]
 
 
-def test_commands_are_in_the_audit_with_who_gave_them() -> None:
+def test_command_events_record_the_principal() -> None:
     cluster = a_cluster(NODE1)
     cluster.submit(UpdateNode(id=NODE2, availability=Availability.PAUSE, principal=SOMEBODY))
     event = cluster.view.events_after(0)[-1]
     assert (event.kind, event.principal) == ("node.availability", SOMEBODY)
 
 
-def test_certificates_lives_can_only_be_set_where_there_are_certificates() -> None:
+def test_setting_the_certificate_lifetime_requires_a_ca() -> None:
     command = UpdateCluster(principal=SOMEBODY, certificate_life_ns=Duration(2 * HOUR))
     assert refused(ToyCluster(), command) == "cluster.authority.missing"

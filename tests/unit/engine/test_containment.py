@@ -1,4 +1,4 @@
-"""A fault of one service, or of one stage, stops nothing else: planted in each stage, and through a change of leader."""
+"""Tests that an error in one service or engine stage does not affect the others, including after a leader change."""
 
 from __future__ import annotations
 
@@ -50,7 +50,7 @@ STAGES = [
 
 
 def planted(monkeypatch: pytest.MonkeyPatch, module: Any, name: str) -> None:
-    """Whatever `name` is called for, it fails for `shop_bad`: a service, or one by its id, among its arguments."""
+    """Patch a function to raise when its arguments include the service `shop_bad` or its ID."""
     original = getattr(module, name)
 
     def failing(*arguments: Any, **others: Any) -> Any:
@@ -72,7 +72,7 @@ def deploy(cluster: ToyCluster, bad: ServiceSettings) -> None:
 
 
 @pytest.mark.parametrize(("mode", "module", "name"), STAGES, ids=[f"{row[1].__name__}.{row[2]}" for row in STAGES])
-def test_a_service_that_makes_any_stage_fail_is_frozen_and_all_others_go_on(
+def test_error_in_any_stage_freezes_only_the_affected_service(
     mode: str, module: Any, name: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     cluster = ToyCluster(nodes=2, checked=False)
@@ -100,7 +100,7 @@ def test_a_service_that_makes_any_stage_fail_is_frozen_and_all_others_go_on(
         (revisions, "_outcome", "revisions"),
     ],
 )
-def test_a_stage_that_fails_as_a_whole_is_done_without_and_told_once(
+def test_stage_that_fails_entirely_is_skipped_and_emits_one_event(
     module: Any, name: str, stage: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     cluster = ToyCluster(checked=False)
@@ -118,7 +118,7 @@ def test_a_stage_that_fails_as_a_whole_is_done_without_and_told_once(
     cluster.settle()
 
 
-def test_no_report_however_broken_stops_the_others() -> None:
+def test_malformed_status_report_does_not_block_other_reports() -> None:
     cluster = ToyCluster(nodes=2, checked=False)
     cluster.run(a_spec(), settings(2))
     cluster.settle()
@@ -131,7 +131,7 @@ def test_no_report_however_broken_stops_the_others() -> None:
     cluster.settle()
 
 
-def test_records_that_contradict_each_other_freeze_one_service_at_most() -> None:
+def test_inconsistent_rollout_record_does_not_block_other_services() -> None:
     cluster = ToyCluster(checked=False)
     deploy(cluster, settings(1))
     cluster.settle()

@@ -1,5 +1,7 @@
-"""A step costs what it changes, not what the cluster has. Counted are the rows that are looked up, which no other load on the
-machine changes."""
+"""Tests that the cost of an engine step depends on its changes, not on the size of the cluster.
+
+Cost is measured in row lookups, which are independent of the machine's load.
+"""
 
 from __future__ import annotations
 
@@ -23,7 +25,7 @@ from tests.support.builders.network import a_network, run_on
 
 
 class Lookups:
-    """How many rows have been looked up, by their keys or by going through a table."""
+    """Counts the rows that are read by key or by table scan."""
 
     def __init__(self, patch: pytest.MonkeyPatch) -> None:
         self.count = 0
@@ -60,7 +62,7 @@ def a_running_cluster(nodes: int, *services: tuple[str, int]) -> ToyCluster:
     cluster = ToyCluster(nodes=nodes, checked=False)
     cluster.deploy(*((name, a_spec(name), settings(replicas)) for name, replicas in services))
     report_all(cluster, TaskState.RUNNING)
-    cluster.view.settle()  # else the next to ask pays for it
+    cluster.store.view.settle()  # flush the indexes now, so that the measured step does not pay for it
     return cluster
 
 
@@ -72,32 +74,32 @@ def report_all(cluster: ToyCluster, state: TaskState) -> None:
 
 
 def report_one(cluster: ToyCluster, lookups: Lookups, state: TaskState) -> int:
-    """What a report on one task costs, with all that follows from it."""
+    """Return the number of row lookups caused by one task status report."""
     task = cluster.live()[0]
     report = TaskStatus(id=task.id, state=state, at=cluster.now, running_at=cluster.now)
     return lookups.of(lambda: cluster.submit(ReportTasks(node_id=task.node_id, statuses=(report,))))
 
 
-def test_replacing_one_task_costs_the_same_on_a_few_nodes_and_on_many(lookups: Lookups) -> None:
+def test_cost_of_replacing_a_task_is_independent_of_node_count(lookups: Lookups) -> None:
     few, many = (a_running_cluster(nodes, ("web", 8), ("db", 8)) for nodes in (10, 300))
     assert report_one(many, lookups, TaskState.FAILED) <= 1.1 * report_one(few, lookups, TaskState.FAILED)
 
 
-def test_replacing_one_task_costs_the_same_for_a_small_and_for_a_large_service(lookups: Lookups) -> None:
+def test_cost_of_replacing_a_task_is_independent_of_replica_count(lookups: Lookups) -> None:
     small, large = (a_running_cluster(10, ("web", replicas)) for replicas in (12, 400))
     assert report_one(large, lookups, TaskState.FAILED) <= 1.1 * report_one(small, lookups, TaskState.FAILED)
 
 
-def test_a_full_network_is_searched_once_for_all_that_wait(lookups: Lookups) -> None:
+def test_exhausted_network_is_searched_once_for_all_waiting_tasks(lookups: Lookups) -> None:
     def cost_of_waiting(replicas: int) -> int:
         cluster = ToyCluster(checked=False)
         return lookups.of(lambda: run_on(cluster, a_network(subnet="10.9.0.0/24"), replicas=replicas))
 
     few, many = cost_of_waiting(300), cost_of_waiting(500)
-    assert many - few < 200 * 200  # a search looks at each of 254 addresses, more than once
+    assert many - few < 200 * 200  # each search checks all 254 addresses, more than once
 
 
-def test_a_report_costs_the_same_however_many_other_tasks_are_still_starting(lookups: Lookups) -> None:
+def test_cost_of_a_status_report_is_independent_of_other_starting_tasks(lookups: Lookups) -> None:
     few, many = (ToyCluster(nodes=10, checked=False) for _ in range(2))
     few.deploy(("web", a_spec(), settings(12)))
     many.deploy(("web", a_spec(), settings(400)))
@@ -105,7 +107,7 @@ def test_a_report_costs_the_same_however_many_other_tasks_are_still_starting(loo
 
 
 @pytest.mark.parametrize("condition", [DependencyCondition.STARTED, DependencyCondition.HEALTHY])
-def test_a_report_costs_the_same_however_large_the_service_is_that_others_wait_for(
+def test_cost_of_a_status_report_is_independent_of_the_size_of_a_dependency(
     lookups: Lookups, condition: DependencyCondition
 ) -> None:
     waits = settings(1, depends_on=(Dependency(service="db", condition=condition),))
@@ -113,14 +115,14 @@ def test_a_report_costs_the_same_however_large_the_service_is_that_others_wait_f
     for replicas in (12, 400):
         cluster = ToyCluster(nodes=10, checked=False)
         cluster.deploy(("db", a_spec(), settings(replicas)), ("web", a_spec(), waits))
-        cluster.view.settle()  # else the next to ask pays for it
+        cluster.store.view.settle()  # flush the indexes now, so that the measured step does not pay for it
         task = cluster.live("shop_db")[0]
         report = TaskStatus(id=task.id, state=TaskState.PREPARING, at=cluster.now)
         costs.append(lookups.of(partial(cluster.submit, ReportTasks(node_id=task.node_id, statuses=(report,)))))
     assert costs[1] <= 1.1 * costs[0]
 
 
-def test_a_new_stack_costs_the_same_beside_a_few_and_beside_many(lookups: Lookups) -> None:
+def test_cost_of_deploying_a_stack_is_independent_of_other_stacks(lookups: Lookups) -> None:
     costs = []
     for stacks in (5, 150):
         cluster = ToyCluster(nodes=3, checked=False)
@@ -134,17 +136,17 @@ def a_running_job(runs: int, concurrent: int = 0) -> ToyCluster:
     cluster = ToyCluster(nodes=10, checked=False)
     cluster.deploy(("web", a_spec(), settings(runs, mode=ServiceMode.REPLICATED_JOB, max_concurrent=concurrent)))
     report_all(cluster, TaskState.RUNNING)
-    cluster.view.settle()  # else the next to ask pays for it
+    cluster.store.view.settle()  # flush the indexes now, so that the measured step does not pay for it
     return cluster
 
 
 @pytest.mark.parametrize("state", [TaskState.COMPLETE, TaskState.FAILED], ids=lambda state: state.word)
-def test_the_end_of_one_run_costs_the_same_in_a_small_and_in_a_large_job(lookups: Lookups, state: TaskState) -> None:
+def test_cost_of_finishing_a_job_run_is_independent_of_job_size(lookups: Lookups, state: TaskState) -> None:
     few, many = (a_running_job(runs) for runs in (12, 400))
     assert report_one(many, lookups, state) <= 1.1 * report_one(few, lookups, state)
 
 
-def test_the_next_run_of_a_job_costs_the_same_however_many_have_completed(lookups: Lookups) -> None:
+def test_cost_of_starting_a_job_run_is_independent_of_completed_runs(lookups: Lookups) -> None:
     cluster = a_running_job(100, concurrent=3)
     costs = []
     for _ in range(90):
@@ -158,7 +160,7 @@ def test_the_next_run_of_a_job_costs_the_same_however_many_have_completed(lookup
 
 @pytest.mark.parametrize("mode", [ServiceMode.GLOBAL, ServiceMode.GLOBAL_JOB])
 @pytest.mark.parametrize("state", [TaskState.RUNNING, TaskState.FAILED], ids=lambda state: state.word)
-def test_a_report_on_one_node_costs_the_same_for_services_of_few_and_of_many_nodes(
+def test_cost_of_a_global_task_report_is_independent_of_node_count(
     lookups: Lookups, mode: ServiceMode, state: TaskState
 ) -> None:
     costs = []
@@ -169,7 +171,7 @@ def test_a_report_on_one_node_costs_the_same_for_services_of_few_and_of_many_nod
     assert costs[1] <= 1.1 * costs[0]
 
 
-def test_a_report_costs_the_same_in_the_update_of_a_service_on_few_and_on_many_nodes(lookups: Lookups) -> None:
+def test_cost_of_a_report_during_a_global_update_is_independent_of_node_count(lookups: Lookups) -> None:
     costs = []
     for nodes in (20, 300):
         cluster = ToyCluster(nodes=nodes, checked=False)
@@ -187,13 +189,14 @@ def deploying(services: int, lookups: Lookups) -> int:
     return lookups.of(lambda: a_running_cluster(3, *((f"s{number}", 1) for number in range(services))))
 
 
-def test_each_service_of_a_large_stack_costs_what_it_does_in_a_small_one(lookups: Lookups) -> None:
+def test_cost_of_a_deployment_is_linear_in_the_number_of_services(lookups: Lookups) -> None:
     assert deploying(100, lookups) <= 1.1 * 10 * deploying(10, lookups)
 
 
 def continuing(cluster: ToyCluster, decision: Decision, lookups: Lookups) -> Iterator[int]:
-    """The costs of all further entries of a decision that one has no room for, less one for each task there is: that much is
-    needed to know which slots are filled."""
+    """Yield the cost of each follow-up log entry of a large decision, minus one lookup per task for finding the filled
+    slots.
+    """
     while decision.rest is not None:
         assert decision.transaction is not None
         cluster.store.apply(cluster.store.index + 1, encode(decision.transaction))
@@ -202,7 +205,7 @@ def continuing(cluster: ToyCluster, decision: Decision, lookups: Lookups) -> Ite
         yield lookups.count - before - len(cluster.view.tasks)
 
 
-def test_each_entry_of_a_large_deployment_costs_what_it_adds(lookups: Lookups, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_each_log_entry_of_a_large_scale_up_has_the_same_cost(lookups: Lookups, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(draft_module, "CHANGES_MAX", 200)
     cluster = ToyCluster(nodes=10, checked=False)
     cluster.deploy(("web", a_spec(), settings(0)))
@@ -212,7 +215,7 @@ def test_each_entry_of_a_large_deployment_costs_what_it_adds(lookups: Lookups, m
     assert max(costs[:-1]) <= 1.2 * min(costs[:-1])
 
 
-def test_a_service_that_no_entry_has_room_for_is_filled_bit_by_bit(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_service_too_large_for_one_log_entry_is_filled_in_several(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(draft_module, "CHANGES_MAX", 20)
     cluster = ToyCluster(nodes=3)
     cluster.deploy(("web", a_spec(), settings(40)), ("db", a_spec(), settings(30)))
@@ -221,9 +224,9 @@ def test_a_service_that_no_entry_has_room_for_is_filled_bit_by_bit(monkeypatch: 
     assert all(task.node_id for task in (*cluster.live("shop_web"), *cluster.live("shop_db")))
 
 
-def test_what_happens_while_a_service_is_filled_is_not_overlooked(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_changes_during_a_multi_entry_scale_up_are_not_missed(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(draft_module, "CHANGES_MAX", 20)
-    cluster = ToyCluster(nodes=3, checked=False)  # there is something to add until the end
+    cluster = ToyCluster(nodes=3, checked=False)  # the steps are not idempotent until the scale-up is complete
     cluster.deploy(("web", a_spec(restart=RestartPolicy(delay_ns=0)), settings(1)))
     grow = ScaleService(name="shop_web", replicas=30, principal=SOMEBODY)
     decision = step(cluster.view, [grow], cluster.now, cluster.entropy)

@@ -1,4 +1,4 @@
-"""Deploying stacks: all or nothing, only what differs, ownership, ports, revisions, content."""
+"""Tests of stack deployment: atomicity, minimal changes, ownership, ports, revisions and content collection."""
 
 from __future__ import annotations
 
@@ -58,7 +58,7 @@ def revision(cluster: ToyCluster, label: str) -> Revision:
     return next(row for row in cluster.view.revisions.values() if row.label == label)
 
 
-def test_a_deployed_stack_has_its_services_under_scoped_names() -> None:
+def test_deployed_services_are_prefixed_with_the_stack_name() -> None:
     cluster = ToyCluster()
     reply = cluster.deploy(WEB, DB, label="c1")
     assert isinstance(reply, Applied)
@@ -69,7 +69,7 @@ def test_a_deployed_stack_has_its_services_under_scoped_names() -> None:
     assert stack.revision == reply.revision
 
 
-def test_deploying_the_same_again_writes_nothing() -> None:
+def test_redeploying_an_unchanged_stack_writes_nothing() -> None:
     cluster = ToyCluster()
     first = cluster.deploy(WEB, DB)
     cluster.settle()
@@ -80,7 +80,7 @@ def test_deploying_the_same_again_writes_nothing() -> None:
     assert again == Applied(changed=False, revision=first.revision)
 
 
-def test_only_what_changed_is_touched() -> None:
+def test_deploy_leaves_unchanged_services_alone() -> None:
     cluster = ToyCluster()
     cluster.deploy(WEB, DB)
     cluster.settle()
@@ -92,7 +92,7 @@ def test_only_what_changed_is_touched() -> None:
     assert [task.id for task in cluster.running("shop_db")] == kept
 
 
-def test_a_service_that_left_the_stack_is_removed() -> None:
+def test_deploy_removes_a_service_that_is_no_longer_in_the_stack() -> None:
     cluster = ToyCluster()
     cluster.deploy(WEB, DB)
     cluster.settle()
@@ -101,7 +101,7 @@ def test_a_service_that_left_the_stack_is_removed() -> None:
     cluster.until(lambda: len(cluster.view.services) == 1)
 
 
-def test_a_service_whose_mode_changes_becomes_another_service() -> None:
+def test_deploy_recreates_a_service_whose_mode_changes() -> None:
     cluster = ToyCluster()
     cluster.deploy(WEB)
     cluster.settle()
@@ -113,7 +113,7 @@ def test_a_service_whose_mode_changes_becomes_another_service() -> None:
     assert len(cluster.running()) == 1
 
 
-def test_a_revision_of_several_stacks_is_deployed_as_a_whole_or_not_at_all() -> None:
+def test_revision_with_several_stacks_is_deployed_atomically() -> None:
     cluster = ToyCluster()
     good = a_spec("v1")
     cluster.submit(StageContent(specs=(SpecRow(digest=spec_digest(good), spec=good),)))
@@ -130,7 +130,7 @@ def test_a_revision_of_several_stacks_is_deployed_as_a_whole_or_not_at_all() -> 
     assert len(cluster.view.stacks) == 0
 
 
-def test_a_config_whose_content_was_not_staged_is_refused() -> None:
+def test_deploy_with_unstaged_config_content_is_rejected() -> None:
     ref = FileRef(source="conf", target="/conf", digest=blob_digest(b"hello"))
     spec = TaskSpec(container=ContainerSpec(image="v1", configs=(ref,)))
     cluster = ToyCluster()
@@ -139,13 +139,13 @@ def test_a_config_whose_content_was_not_staged_is_refused() -> None:
     assert isinstance(cluster.deploy(("web", spec, settings(1))), Applied)
 
 
-def test_content_under_a_false_digest_is_refused() -> None:
+def test_staging_content_with_a_wrong_digest_is_rejected() -> None:
     cluster = ToyCluster()
     rejected(cluster.submit(StageContent(specs=(SpecRow(digest=SpecDigest("x"), spec=a_spec()),))), "deploy.content.digest")
     rejected(cluster.submit(StageContent(blobs=(Blob(digest=BlobDigest("x"), data=b"y"),))), "deploy.content.digest")
 
 
-def test_staging_what_is_known_writes_nothing() -> None:
+def test_staging_known_content_writes_nothing() -> None:
     cluster = ToyCluster()
     cluster.deploy(WEB)
     before = cluster.entries
@@ -154,7 +154,7 @@ def test_staging_what_is_known_writes_nothing() -> None:
     assert cluster.entries == before
 
 
-def test_a_stack_of_another_owner_is_refused_unless_it_is_adopted() -> None:
+def test_deploy_to_a_stack_of_another_owner_requires_adopt() -> None:
     cluster = ToyCluster()
     cluster.deploy(WEB, source="infra", principal=SOURCE)
     reply = rejected(cluster.deploy(("web", a_spec("v2"), settings(2))), "deploy.owner")
@@ -166,7 +166,7 @@ def test_a_stack_of_another_owner_is_refused_unless_it_is_adopted() -> None:
     assert stack.owner.source == ""
 
 
-def test_one_name_for_two_stacks_of_a_revision_is_refused() -> None:
+def test_revision_with_duplicate_stack_names_is_rejected() -> None:
     cluster = ToyCluster()
     stack = StackManifest(name="shop", owner=Owner(), services=())
     reply = cluster.submit(DeployRevision(label="x", source="", stacks=(stack, stack), principal=SOMEBODY))
@@ -186,7 +186,9 @@ def published(port: int, mode: PublishMode = PublishMode.INGRESS, image: str = "
         (PublishMode.HOST, PublishMode.HOST, False),
     ],
 )
-def test_an_ingress_port_belongs_to_one_service(first: PublishMode, second: PublishMode, refused: bool) -> None:
+def test_deploy_rejects_a_duplicate_published_port_unless_both_are_host_mode(
+    first: PublishMode, second: PublishMode, refused: bool
+) -> None:
     cluster = ToyCluster()
     cluster.deploy(("web", published(8080, first), settings(1)))
     reply = cluster.deploy(("web", published(8080, second), settings(1)), stack="other")
@@ -197,7 +199,7 @@ def test_an_ingress_port_belongs_to_one_service(first: PublishMode, second: Publ
         assert isinstance(reply, Applied)
 
 
-def test_a_port_may_move_from_one_service_to_another_in_one_revision() -> None:
+def test_published_port_can_move_between_services_in_one_revision() -> None:
     cluster = ToyCluster()
     cluster.deploy(("a", published(8080), settings(1)), ("b", a_spec("v1"), settings(1)))
     cluster.settle()
@@ -206,13 +208,13 @@ def test_a_port_may_move_from_one_service_to_another_in_one_revision() -> None:
     cluster.settle()
 
 
-def test_changing_a_port_in_place_is_no_conflict_with_itself() -> None:
+def test_updated_service_does_not_conflict_with_its_own_port() -> None:
     cluster = ToyCluster()
     cluster.deploy(("web", published(8080), settings(1)))
     assert isinstance(cluster.deploy(("web", published(8080, image="v2"), settings(1))), Applied)
 
 
-def test_prune_removes_stacks_of_the_source_and_no_others() -> None:
+def test_prune_removes_only_stacks_owned_by_the_source() -> None:
     cluster = ToyCluster()
     cluster.deploy(WEB, stack="mine", source="infra", principal=SOURCE)
     cluster.deploy(WEB, stack="hand")
@@ -223,15 +225,16 @@ def test_prune_removes_stacks_of_the_source_and_no_others() -> None:
     cluster.until(lambda: len(cluster.view.services) == 1)
 
 
-# Changes by hand.
+# Manual changes.
 
 
 @pytest.mark.parametrize("override", [False, True])
-def test_changes_by_hand_of_what_a_source_owns_need_an_override(override: bool) -> None:
+def test_manual_changes_to_a_source_owned_stack_require_override(override: bool) -> None:
     cluster = ToyCluster()
     cluster.deploy(WEB, source="infra", principal=SOURCE)
     cluster.settle()
-    cluster.submit(ForceUpdate(name="shop_web", principal=SOMEBODY))  # changes nothing of what the source says
+    # needs no override, because the service still matches the source
+    cluster.submit(ForceUpdate(name="shop_web", principal=SOMEBODY))
     cluster.settle()
     commands = [
         ScaleService(name="shop_web", replicas=5, principal=SOMEBODY, override=override),
@@ -267,7 +270,7 @@ def test_the_next_sync_undoes_an_override() -> None:
     assert (cluster.service().settings.replicas, cluster.service().override) == (2, False)
 
 
-def test_an_override_that_the_source_comes_to_say_as_well_is_none_any_more() -> None:
+def test_override_flag_is_cleared_when_the_source_matches_the_manual_change() -> None:
     cluster = ToyCluster()
     cluster.deploy(WEB, source="infra", principal=SOURCE, label="c1")
     cluster.submit(ScaleService(name="shop_web", replicas=5, principal=SOMEBODY, override=True))
@@ -276,7 +279,7 @@ def test_an_override_that_the_source_comes_to_say_as_well_is_none_any_more() -> 
     assert (cluster.service().settings.replicas, cluster.service().override) == (5, False)
 
 
-def test_a_source_that_moves_on_without_changing_anything_is_at_its_new_revision_at_once() -> None:
+def test_new_commit_without_changes_records_a_converged_revision() -> None:
     cluster = ToyCluster()
     cluster.deploy(WEB, source="infra", principal=SOURCE, label="c1")
     cluster.settle()
@@ -301,7 +304,7 @@ def test_a_forced_update_is_not_undone_by_the_next_sync() -> None:
     assert cluster.entries == before
 
 
-def test_a_stale_version_is_refused() -> None:
+def test_command_with_a_stale_service_version_is_rejected() -> None:
     cluster = ToyCluster()
     cluster.deploy(WEB)
     version = cluster.service().version
@@ -311,7 +314,7 @@ def test_a_stale_version_is_refused() -> None:
     assert cluster.service().settings.replicas == 3
 
 
-def test_a_version_does_not_move_with_reports() -> None:
+def test_status_reports_do_not_change_the_service_version() -> None:
     cluster = ToyCluster()
     cluster.deploy(WEB)
     version = cluster.service().version
@@ -319,7 +322,7 @@ def test_a_version_does_not_move_with_reports() -> None:
     assert cluster.service().version == version
 
 
-def test_commands_on_what_is_not_there_are_refused() -> None:
+def test_invalid_service_and_stack_commands_are_rejected() -> None:
     cluster = ToyCluster()
     rejected(cluster.submit(ScaleService(name="x", replicas=1, principal=SOMEBODY)), "service.unknown")
     rejected(cluster.submit(RemoveStack(name="x", principal=SOMEBODY)), "stack.unknown")
@@ -336,7 +339,7 @@ def test_commands_on_what_is_not_there_are_refused() -> None:
 # Revisions.
 
 
-def test_a_revision_rolls_until_its_services_have_converged() -> None:
+def test_revision_is_rolling_until_its_services_converge() -> None:
     cluster = ToyCluster()
     cluster.deploy(WEB, DB, label="c1")
     assert revision(cluster, "c1").state is RevisionState.ROLLING
@@ -345,7 +348,7 @@ def test_a_revision_rolls_until_its_services_have_converged() -> None:
     assert revision(cluster, "c1").finished_at == cluster.now
 
 
-def test_a_newer_revision_of_the_source_supersedes_one_that_still_rolls() -> None:
+def test_newer_revision_supersedes_a_rolling_one() -> None:
     cluster = ToyCluster()
     cluster.deploy(WEB, label="c1", source="infra", principal=SOURCE)
     cluster.deploy(("web", a_spec("v2"), settings(2)), label="c2", source="infra", principal=SOURCE)
@@ -354,16 +357,16 @@ def test_a_newer_revision_of_the_source_supersedes_one_that_still_rolls() -> Non
     assert revision(cluster, "c2").state is RevisionState.CONVERGED
 
 
-def test_a_revision_whose_services_were_removed_before_they_ran_has_not_converged() -> None:
+def test_revision_is_superseded_if_its_services_are_removed_before_running() -> None:
     cluster = ToyCluster(nodes=0)
     cluster.deploy(WEB, DB, label="a")
     cluster.submit(RemoveStack(name="shop", principal=SOMEBODY))
     cluster.settle()
     ended = revision(cluster, "a")
-    assert (ended.state, ended.message) == (RevisionState.SUPERSEDED, "all its services were removed")
+    assert (ended.state, ended.message) == (RevisionState.SUPERSEDED, "all services of the revision were removed")
 
 
-def test_a_change_is_told_in_the_words_of_the_file_without_what_may_be_secret() -> None:
+def test_change_event_uses_stack_file_keys_and_omits_environment_values() -> None:
     cluster = ToyCluster()
     cluster.deploy(WEB)
     container = ContainerSpec(image="v2", env=("PASSWORD=x",), user="www")
@@ -372,7 +375,7 @@ def test_a_change_is_told_in_the_words_of_the_file_without_what_may_be_secret() 
     assert event.message.startswith("deploy.replicas: 2 -> 3, image: v1 -> v2, environment, user: (unset) -> www")
 
 
-def test_a_stack_whose_last_service_was_removed_is_shown_no_more_and_can_still_be_removed() -> None:
+def test_stack_without_services_is_hidden_but_can_still_be_removed() -> None:
     cluster = ToyCluster()
     cluster.deploy(WEB, DB)
     cluster.deploy(WEB, stack="theirs", source="infra", principal=SOURCE)
@@ -384,14 +387,14 @@ def test_a_stack_whose_last_service_was_removed_is_shown_no_more_and_can_still_b
     assert isinstance(cluster.submit(RemoveStack(name="shop", principal=SOMEBODY)), Applied)
 
 
-def test_stacks_applied_by_hand_do_not_supersede_each_other() -> None:
+def test_manual_deployments_of_different_stacks_do_not_supersede_each_other() -> None:
     cluster = ToyCluster()
     cluster.deploy(WEB, label="a", stack="one")
     cluster.deploy(WEB, label="b", stack="two")
     assert revision(cluster, "a").state is RevisionState.ROLLING
 
 
-def test_a_revision_whose_update_pauses_has_failed_and_says_why() -> None:
+def test_revision_fails_with_the_cause_when_its_update_pauses() -> None:
     cluster = ToyCluster()
     cluster.deploy(WEB, label="c1")
     cluster.settle()
@@ -400,8 +403,8 @@ def test_a_revision_whose_update_pauses_has_failed_and_says_why() -> None:
     assert "no such image" in revision(cluster, "c2").message
 
 
-def test_a_rollback_of_the_revision_before_is_none_of_this_one() -> None:
-    """It changes nothing that is rolled out, so the last rollout on record is still the one that was rolled back."""
+def test_rollback_of_an_earlier_revision_does_not_affect_the_next_one() -> None:
+    """The next revision starts no rollout, so the latest stored rollout is still the one that was rolled back."""
     cluster = ToyCluster()
     rolling = settings(2, update=UpdateConfig(failure_action=FailureAction.ROLLBACK, monitor_ns=1))
     for label, image, wanted in (
@@ -415,7 +418,7 @@ def test_a_rollback_of_the_revision_before_is_none_of_this_one() -> None:
     assert revision(cluster, "c3").state is RevisionState.CONVERGED
 
 
-def test_a_revision_has_not_failed_while_it_is_still_rolled_back_although_a_slot_is_given_up() -> None:
+def test_revision_stays_rolling_during_a_rollback_with_a_failed_slot() -> None:
     cluster = ToyCluster()
     rollback = UpdateConfig(max_failure_ratio=1.0, monitor_ns=Duration(5 * SECOND))
     rolling = settings(2, update=UpdateConfig(failure_action=FailureAction.ROLLBACK, monitor_ns=1), rollback=rollback)
@@ -430,7 +433,7 @@ def test_a_revision_has_not_failed_while_it_is_still_rolled_back_although_a_slot
     assert revision(cluster, "c2").state is RevisionState.ROLLED_BACK
 
 
-def test_a_revision_whose_update_rolls_back_is_rolled_back_and_not_tried_again_by_its_source() -> None:
+def test_rolled_back_revision_is_not_retried_by_its_source() -> None:
     cluster = ToyCluster()
     rolling = settings(2, update=UpdateConfig(failure_action=FailureAction.ROLLBACK, monitor_ns=1))
     cluster.deploy(("web", a_spec("v1"), rolling), label="c1", source="infra", principal=SOURCE)
@@ -454,14 +457,14 @@ def test_a_revision_whose_update_rolls_back_is_rolled_back_and_not_tried_again_b
     assert by_hand.changed
 
 
-def test_a_first_deploy_that_can_never_run_fails_its_revision() -> None:
+def test_first_deploy_with_a_task_that_cannot_run_fails_the_revision() -> None:
     cluster = ToyCluster()
     cluster.deploy(("web", a_spec(BAD, restart=once()), settings(1)), label="c1")
     cluster.until(lambda: revision(cluster, "c1").state is RevisionState.FAILED)
     assert cluster.health().health == "failed"
 
 
-def test_content_that_nothing_names_any_more_is_collected(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_unreferenced_specs_and_blobs_are_garbage_collected(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(manifests, "REVISIONS_KEPT_WHOLE", 0)
     cluster = ToyCluster()
     ref = FileRef(source="conf", target="/conf", digest=blob_digest(b"hello"))
@@ -473,7 +476,7 @@ def test_content_that_nothing_names_any_more_is_collected(monkeypatch: pytest.Mo
         cluster.now = type(cluster.now)(cluster.now + 11 * MINUTE)
         cluster.deploy(("web", a_spec(image), settings(1)))
         cluster.settle()
-    assert ref.digest in cluster.view.blobs  # a task of the history still names it
+    assert ref.digest in cluster.view.blobs  # a task in the history still references it
     cluster.submit(RemoveStack(name="shop", principal=SOMEBODY))
     cluster.until(lambda: len(cluster.view.services) == 0)
     cluster.now = type(cluster.now)(cluster.now + 11 * MINUTE)
@@ -482,7 +485,7 @@ def test_content_that_nothing_names_any_more_is_collected(monkeypatch: pytest.Mo
     assert len(cluster.view.blobs) == 0
 
 
-def test_content_of_what_was_removed_soon_after_it_was_staged_goes_when_it_has_aged(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_recently_staged_content_of_a_removed_stack_is_collected_after_its_ttl(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(manifests, "REVISIONS_KEPT_WHOLE", 0)
     cluster = ToyCluster()
     cluster.run()
@@ -494,14 +497,14 @@ def test_content_of_what_was_removed_soon_after_it_was_staged_goes_when_it_has_a
     assert len(cluster.view.specs) == 0
 
 
-def test_the_spec_that_a_service_may_go_back_to_is_kept_however_old_it_is(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_previous_spec_is_kept_for_rollback_regardless_of_age(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(manifests, "REVISIONS_KEPT_WHOLE", 0)
     cluster = ToyCluster()
     for image in ("v1", "v2", "v3"):
         cluster.run(a_spec(image))
         cluster.settle()
         cluster.round(after_ns=20 * MINUTE)
-    for _ in range(DEFAULT_HISTORY):  # no task of an earlier spec is on record any more
+    for _ in range(DEFAULT_HISTORY):  # push the tasks of earlier specs out of the history
         cluster.report(cluster.running()[0], TaskState.FAILED, error="killed")
         cluster.settle()
     cluster.deploy(("web", a_spec("gone"), settings()), stack="other")
@@ -511,7 +514,7 @@ def test_the_spec_that_a_service_may_go_back_to_is_kept_however_old_it_is(monkey
     assert kept == {"v2", "v3"}
 
 
-def test_content_whose_deployment_never_came_goes_as_well() -> None:
+def test_staged_content_that_is_never_deployed_is_collected() -> None:
     cluster = ToyCluster()
     spec = a_spec("never")
     cluster.submit(StageContent(specs=(SpecRow(digest=spec_digest(spec), spec=spec),)))
@@ -519,18 +522,18 @@ def test_content_whose_deployment_never_came_goes_as_well() -> None:
     assert len(cluster.view.specs) == 0
 
 
-def test_content_just_staged_is_not_collected_before_its_deployment_comes() -> None:
+def test_recently_staged_content_is_not_collected() -> None:
     cluster = ToyCluster()
     cluster.deploy(WEB)
     cluster.settle()
     cluster.deploy(WEB, DB)
     spec = a_spec("next")
     cluster.submit(StageContent(specs=(SpecRow(digest=spec_digest(spec), spec=spec),)))
-    cluster.settle()  # the end of a revision that changes a stack collects
+    cluster.settle()  # finishing a revision that changed a stack triggers garbage collection
     assert spec_digest(spec) in cluster.view.specs
 
 
-def test_the_oldest_revisions_that_are_over_go_and_those_that_stacks_name_stay() -> None:
+def test_revision_history_drops_the_oldest_but_keeps_those_in_use() -> None:
     cluster = ToyCluster()
     cluster.deploy(DB, stack="old", label="kept")
     for number in range(REVISIONS_KEPT + 20):
@@ -542,7 +545,7 @@ def test_the_oldest_revisions_that_are_over_go_and_those_that_stacks_name_stay()
     assert not {f"c{number}" for number in range(20)} & labels
 
 
-def test_events_tell_what_a_person_wants_to_know() -> None:
+def test_deploy_and_task_restart_emit_one_event_each() -> None:
     cluster = ToyCluster()
     cluster.deploy(WEB)
     cluster.settle()
@@ -555,7 +558,7 @@ def test_events_tell_what_a_person_wants_to_know() -> None:
     assert (event.subject, event.message, event.stack) == ("shop_web.1", "killed", "shop")
 
 
-def test_a_revision_is_not_blamed_for_what_an_earlier_one_has_broken() -> None:
+def test_revision_converges_despite_a_service_broken_by_an_earlier_one() -> None:
     cluster = ToyCluster()
     cluster.deploy(WEB, DB, label="c1")
     cluster.settle()
@@ -568,7 +571,7 @@ def test_a_revision_is_not_blamed_for_what_an_earlier_one_has_broken() -> None:
     assert revision(cluster, "c3").state is RevisionState.CONVERGED
 
 
-def test_a_later_revision_of_other_services_leaves_the_result_of_one_that_waits_to_itself() -> None:
+def test_revision_is_not_superseded_by_one_that_changes_other_services() -> None:
     cluster = ToyCluster(nodes=0)
     cluster.deploy(WEB, label="c1", source="infra", principal=SOURCE)
     cluster.deploy(WEB, DB, label="c2", source="infra", principal=SOURCE)
@@ -578,7 +581,7 @@ def test_a_later_revision_of_other_services_leaves_the_result_of_one_that_waits_
     assert [revision(cluster, label).state for label in ("c1", "c2")] == [RevisionState.CONVERGED] * 2
 
 
-def test_of_two_people_who_change_one_service_at_once_each_learns_what_became_of_it() -> None:
+def test_concurrent_deploys_of_one_service_supersede_the_first_and_converge_the_second() -> None:
     cluster = ToyCluster()
     cluster.deploy(WEB, label="before")
     cluster.settle()
@@ -590,7 +593,7 @@ def test_of_two_people_who_change_one_service_at_once_each_learns_what_became_of
     assert revision(cluster, "ben").state is RevisionState.CONVERGED
 
 
-def test_a_revision_whose_service_is_changed_by_hand_before_it_runs_has_not_converged() -> None:
+def test_revision_is_superseded_if_its_service_is_changed_manually_before_running() -> None:
     cluster = ToyCluster()
     cluster.deploy(WEB, label="c1", source="infra", principal=SOURCE)
     cluster.settle()
@@ -601,4 +604,4 @@ def test_a_revision_whose_service_is_changed_by_hand_before_it_runs_has_not_conv
     assert isinstance(cluster.submit(stage, by_hand), Applied)
     cluster.settle()
     ended = revision(cluster, "c2")
-    assert (ended.state, ended.message) == (RevisionState.SUPERSEDED, "its services were changed by hand")
+    assert (ended.state, ended.message) == (RevisionState.SUPERSEDED, "the services of the revision were changed manually")

@@ -1,4 +1,4 @@
-"""The draft: what it has changed is the transaction, and the state is as before once it ends."""
+"""Tests of the draft, whose changes form the transaction and are undone when it ends."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ def a_draft(cluster: ToyCluster) -> Draft:
     return Draft(cluster.view, cluster.now, random.Random(1))
 
 
-def test_putting_what_is_there_already_writes_nothing() -> None:
+def test_draft_put_of_an_unchanged_row_writes_nothing() -> None:
     cluster = a_cluster()
     draft = a_draft(cluster)
     for task in cluster.tasks():
@@ -35,7 +35,7 @@ def test_putting_what_is_there_already_writes_nothing() -> None:
     assert draft.transaction() is None
 
 
-def test_putting_back_what_was_changed_writes_nothing() -> None:
+def test_draft_change_that_is_reverted_writes_nothing() -> None:
     cluster = a_cluster()
     draft = a_draft(cluster)
     task = cluster.tasks()[0]
@@ -44,7 +44,7 @@ def test_putting_back_what_was_changed_writes_nothing() -> None:
     assert draft.transaction() is None
 
 
-def test_a_row_made_and_deleted_in_one_decision_leaves_no_trace() -> None:
+def test_row_created_and_deleted_in_one_draft_writes_nothing() -> None:
     cluster = a_cluster()
     draft = a_draft(cluster)
     draft.put(msgspec.structs.replace(cluster.tasks()[0], id="fresh"))
@@ -52,7 +52,7 @@ def test_a_row_made_and_deleted_in_one_decision_leaves_no_trace() -> None:
     assert draft.transaction() is None
 
 
-def test_lookups_and_accounts_see_the_changes_of_a_draft_until_it_ends() -> None:
+def test_indexes_and_ledger_show_draft_changes_until_the_draft_ends() -> None:
     cluster = a_cluster()
     service = cluster.service()
     first, second = cluster.tasks()
@@ -73,7 +73,7 @@ def test_lookups_and_accounts_see_the_changes_of_a_draft_until_it_ends() -> None
     assert sorted(b"".join(cluster.store.freeze().chunks())) == sorted(before)
 
 
-def test_a_decision_that_breaks_off_leaves_the_state_as_it_was() -> None:
+def test_exception_in_a_draft_restores_the_state() -> None:
     cluster = a_cluster()
     events = cluster.view.event_seq
 
@@ -89,7 +89,7 @@ def test_a_decision_that_breaks_off_leaves_the_state_as_it_was() -> None:
     assert cluster.view.event_seq == events == max(event.seq for event in cluster.view.events.values())
 
 
-def test_a_rollback_restores_rows_lookups_and_the_number_of_events() -> None:
+def test_draft_rollback_restores_rows_indexes_and_event_sequence() -> None:
     cluster = a_cluster()
     draft = a_draft(cluster)
     first, second = cluster.tasks()
@@ -109,7 +109,7 @@ def test_a_rollback_restores_rows_lookups_and_the_number_of_events() -> None:
     assert len(draft.tasks) == 2
 
 
-def test_the_ring_of_events_keeps_the_latest() -> None:
+def test_event_ring_buffer_keeps_the_latest_events() -> None:
     cluster = ToyCluster()
     first = cluster.view.event_seq
     draft = a_draft(cluster)
@@ -121,7 +121,7 @@ def test_the_ring_of_events_keeps_the_latest() -> None:
     assert draft.events_after(draft.event_seq - 1)[0].seq == first + draft_module.EVENTS_MAX + 5
 
 
-def test_the_earliest_wake_up_counts_and_the_past_is_none() -> None:
+def test_draft_keeps_the_earliest_future_wakeup() -> None:
     draft = a_draft(ToyCluster())
     service = ServiceId("s")
     draft.wake(Instant(START + 50), service)
@@ -131,7 +131,7 @@ def test_the_earliest_wake_up_counts_and_the_past_is_none() -> None:
     assert draft.wakeups == {service: START + 20}
 
 
-def test_what_has_no_room_in_the_entry_is_left_for_the_next() -> None:
+def test_work_exceeding_the_log_entry_limit_is_deferred() -> None:
     draft = a_draft(ToyCluster())
     service = ServiceId("s")
     done = [number for number in draft.budgeted(service, range(draft_module.CHANGES_MAX + 7)) if _write(draft, number)]

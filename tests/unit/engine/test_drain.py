@@ -1,4 +1,4 @@
-"""Drained nodes: replacements that run before what they replace is stopped, and nodes that are lost, removed or too small."""
+"""Tests of start-first drains, fencing, and nodes that go down, are removed or shrink."""
 
 from __future__ import annotations
 
@@ -35,7 +35,7 @@ def lowest_while(cluster: ToyCluster, rounds: int) -> int:
     return lowest
 
 
-def test_with_drain_start_first_the_replacement_runs_before_the_old_task_is_told_to_stop() -> None:
+def test_drain_start_first_runs_the_replacement_before_stopping_the_old_task() -> None:
     cluster = a_cluster()
     (old,) = on_node(cluster, 1)
     cluster.drain(1)
@@ -46,7 +46,7 @@ def test_with_drain_start_first_the_replacement_runs_before_the_old_task_is_told
     assert all(not task.replaces and task.order is None for task in cluster.live())
 
 
-def test_without_it_a_drained_node_loses_its_tasks_at_once() -> None:
+def test_drain_without_start_first_stops_tasks_immediately() -> None:
     cluster = a_cluster(drain_start_first=False)
     (old,) = on_node(cluster, 1)
     cluster.drain(1)
@@ -54,7 +54,7 @@ def test_without_it_a_drained_node_loses_its_tasks_at_once() -> None:
     assert lowest_while(cluster, 12) == 1
 
 
-def test_a_drained_node_loses_its_tasks_at_once_also_when_their_turn_in_an_update_is_far_away() -> None:
+def test_drain_evicts_tasks_immediately_during_a_slow_update() -> None:
     cluster = ToyCluster(nodes=2)
     slow = settings(4, update=UpdateConfig(parallelism=2, monitor_ns=1, delay_ns=Duration(HOUR)))
     cluster.run(a_spec("v1"), slow)
@@ -70,7 +70,7 @@ def test_a_drained_node_loses_its_tasks_at_once_also_when_their_turn_in_an_updat
     assert len(on_node(cluster, 2)) == 4
 
 
-def test_a_replacement_that_never_runs_holds_the_old_task_no_longer_than_the_progress_deadline() -> None:
+def test_drain_stops_the_old_task_at_the_progress_deadline_if_no_replacement_runs() -> None:
     update = UpdateConfig(monitor_ns=1, progress_deadline_ns=Duration(20 * SECOND))
     cluster = a_cluster(1, 2, a_spec(placement=on("node.labels.x != y")), update=update)
     (old,) = cluster.running()
@@ -85,7 +85,7 @@ def test_a_replacement_that_never_runs_holds_the_old_task_no_longer_than_the_pro
     cluster.settle()
 
 
-def test_a_replacement_that_fails_is_tried_again_while_the_old_task_goes_on() -> None:
+def test_drain_retries_a_failed_replacement_while_the_old_task_runs() -> None:
     cluster = a_cluster(1, 2, a_spec(restart=RestartPolicy(delay_ns=Duration(SECOND))))
     (old,) = cluster.running()
     cluster.broken.add("v1")
@@ -97,7 +97,7 @@ def test_a_replacement_that_fails_is_tried_again_while_the_old_task_goes_on() ->
     cluster.settle()
 
 
-def test_without_attempts_left_the_old_task_stays_for_the_time_that_is_left() -> None:
+def test_drain_keeps_the_old_task_until_the_deadline_when_restarts_are_exhausted() -> None:
     update = UpdateConfig(monitor_ns=1, progress_deadline_ns=Duration(MINUTE))
     cluster = a_cluster(1, 2, a_spec(restart=RestartPolicy(delay_ns=0, max_attempts=2)), update=update)
     (old,) = cluster.running()
@@ -110,7 +110,7 @@ def test_without_attempts_left_the_old_task_stays_for_the_time_that_is_left() ->
     assert cluster.running() == []
 
 
-def test_a_node_that_is_active_again_in_the_middle_does_not_leave_two_tasks() -> None:
+def test_reactivating_a_node_during_a_drain_leaves_no_duplicate_task() -> None:
     cluster = a_cluster()
     cluster.drain(1)
     cluster.drain(1, Availability.ACTIVE)
@@ -118,7 +118,7 @@ def test_a_node_that_is_active_again_in_the_middle_does_not_leave_two_tasks() ->
     assert len(cluster.running()) == 2
 
 
-def test_the_node_of_the_replacement_may_be_drained_as_well() -> None:
+def test_draining_the_node_of_the_replacement_too_causes_no_downtime() -> None:
     cluster = a_cluster(1, 3)
     (old,) = cluster.running()
     cluster.drain(int(old.node_id[-1]))
@@ -129,7 +129,7 @@ def test_the_node_of_the_replacement_may_be_drained_as_well() -> None:
     assert {task.node_id for task in cluster.running()}.isdisjoint({old.node_id, mover.node_id})
 
 
-def test_a_new_spec_in_the_middle_of_a_move_is_what_takes_over() -> None:
+def test_update_during_a_drain_moves_tasks_with_the_new_spec() -> None:
     cluster = a_cluster(2)
     cluster.drain(1)
     cluster.run(a_spec("v2"), settings(2, drain_start_first=True))
@@ -138,7 +138,7 @@ def test_a_new_spec_in_the_middle_of_a_move_is_what_takes_over() -> None:
     assert {task.node_id for task in cluster.running()} == {"node2"}
 
 
-def test_a_fenced_task_is_stopped_before_another_one_runs() -> None:
+def test_drain_stops_a_fenced_task_before_its_replacement_runs() -> None:
     cluster = a_cluster(1, 2, a_spec(fence=True))
     cluster.drain(int(cluster.running()[0].node_id[-1]))
     most = 0
@@ -149,7 +149,7 @@ def test_a_fenced_task_is_stopped_before_another_one_runs() -> None:
     cluster.settle()
 
 
-def test_a_move_survives_a_change_of_leader() -> None:
+def test_start_first_drain_survives_a_leader_change() -> None:
     cluster = a_cluster()
     cluster.drain(1)
     cluster.round()
@@ -167,7 +167,7 @@ def lost_at(cluster: ToyCluster, task: Task) -> int:
 
 
 @pytest.mark.parametrize("fence", [True, False])
-def test_the_successor_of_a_fenced_task_starts_only_when_the_lease_has_certainly_run_out(fence: bool) -> None:
+def test_replacement_of_a_fenced_task_waits_for_lease_and_grace_period(fence: bool) -> None:
     cluster = a_cluster(1, 2, a_spec(fence=fence))
     (old,) = cluster.running()
     at = lost_at(cluster, old)
@@ -177,19 +177,19 @@ def test_the_successor_of_a_fenced_task_starts_only_when_the_lease_has_certainly
     assert waited >= lease + grace if fence else waited < SECOND
 
 
-def test_a_fenced_task_that_was_told_to_stop_when_its_node_got_lost_is_waited_for_as_long() -> None:
+def test_stopping_fenced_task_on_a_lost_node_delays_its_replacement() -> None:
     cluster = a_cluster(1, 2, a_spec(fence=True))
     (old,) = cluster.running()
     cluster.alive.discard(old.node_id)
     cluster.drain(int(old.node_id[-1]))
-    cluster.rounds(10, after_ns=10 * SECOND)  # no timeout helps: the node may still be running it
+    cluster.rounds(10, after_ns=10 * SECOND)  # there is no timeout, because the node may still be running the task
     assert [task.id for task in cluster.running()] == [old.id]
     at = lost_at(cluster, old)
     cluster.until(lambda: len(cluster.running()) == 2, limit=600)
     assert cluster.now - at >= 25 * SECOND
 
 
-def test_a_fence_holds_through_a_change_of_leader_and_the_removal_of_the_node() -> None:
+def test_fence_survives_a_leader_change_and_node_removal() -> None:
     cluster = a_cluster(1, 2, a_spec(fence=True))
     (old,) = cluster.running()
     cluster.alive.discard(old.node_id)
@@ -200,8 +200,8 @@ def test_a_fence_holds_through_a_change_of_leader_and_the_removal_of_the_node() 
     assert cluster.now - at >= 25 * SECOND
 
 
-def test_a_fenced_slot_that_is_taken_back_and_wanted_again_waits_for_the_lost_task_that_was_there() -> None:
-    """Nobody wants the task any more, but it may still run."""
+def test_scaling_down_and_up_still_waits_for_a_lost_fenced_task() -> None:
+    """The lost task is marked for removal, but it may still be running."""
     cluster = a_cluster(1, 2, a_spec(fence=True))
     (lost,) = cluster.running()
     cluster.alive.discard(lost.node_id)
@@ -214,7 +214,7 @@ def test_a_fenced_slot_that_is_taken_back_and_wanted_again_waits_for_the_lost_ta
     assert cluster.now - at >= 25 * SECOND
 
 
-# Nodes that go.
+# Down and removed nodes.
 
 
 def test_the_tasks_of_a_node_that_is_down_for_a_day_are_orphaned() -> None:
@@ -229,7 +229,7 @@ def test_the_tasks_of_a_node_that_is_down_for_a_day_are_orphaned() -> None:
     assert status.at == cluster.view.now
 
 
-def test_a_change_of_leader_does_not_restart_the_day() -> None:
+def test_leader_change_does_not_reset_the_orphan_timeout() -> None:
     cluster = a_cluster()
     (old,) = on_node(cluster, 1)
     cluster.crash(1)
@@ -250,7 +250,7 @@ def test_the_late_report_of_an_orphaned_task_is_ignored() -> None:
     cluster.settle()
 
 
-def test_a_removed_node_leaves_nothing_waiting() -> None:
+def test_force_removing_a_node_orphans_and_reschedules_its_tasks() -> None:
     cluster = a_cluster()
     (old,) = on_node(cluster, 1)
     reply = cluster.submit(RemoveNode(id=old.node_id, principal=SOMEBODY))
@@ -265,7 +265,7 @@ def test_a_removed_node_leaves_nothing_waiting() -> None:
     assert old.node_id not in cluster.view.nodes
 
 
-def test_a_new_leader_knows_nothing_of_its_nodes_until_they_have_registered() -> None:
+def test_nodes_are_unknown_to_a_new_leader_until_they_register() -> None:
     cluster = a_cluster()
     cluster.alive.discard(cluster.running()[0].node_id)
     cluster.new_leader()
@@ -275,11 +275,11 @@ def test_a_new_leader_knows_nothing_of_its_nodes_until_they_have_registered() ->
     assert "node.unknown" not in cluster.kinds()
 
 
-def test_tasks_leave_a_node_that_has_shrunk_until_the_rest_fits_the_youngest_first() -> None:
+def test_shrunken_node_evicts_its_newest_tasks_until_the_rest_fit() -> None:
     cluster = ToyCluster(nodes=1, cpus=4)
     cluster.run(a_spec(reservations=Resources(nano_cpus=10**9)), settings(4))
     cluster.settle()
-    for slot in (1, 2):  # the numbers say nothing about who is the youngest
+    for slot in (1, 2):  # make the lowest slots hold the newest tasks
         cluster.report(next(task for task in cluster.running() if task.slot == slot), TaskState.FAILED, error="gone")
         cluster.settle()
     oldest = [task.id for task in cluster.running() if task.slot in (3, 4)]
@@ -291,7 +291,7 @@ def test_tasks_leave_a_node_that_has_shrunk_until_the_rest_fits_the_youngest_fir
     assert len(cluster.running()) == 4
 
 
-def test_a_paused_node_that_has_shrunk_keeps_its_tasks() -> None:
+def test_paused_node_keeps_its_tasks_after_shrinking() -> None:
     cluster = ToyCluster(nodes=1, cpus=4)
     cluster.run(a_spec(reservations=Resources(nano_cpus=10**9)), settings(4))
     cluster.settle()
@@ -301,7 +301,7 @@ def test_a_paused_node_that_has_shrunk_keeps_its_tasks() -> None:
     assert len(cluster.running()) == 4
 
 
-def test_an_update_on_a_full_node_is_not_taken_for_a_node_that_has_shrunk() -> None:
+def test_update_on_a_full_node_evicts_no_tasks() -> None:
     cluster = ToyCluster(nodes=1, cpus=2)
     cluster.run(a_spec(reservations=Resources(nano_cpus=10**9)), settings(2))
     cluster.settle()
@@ -311,7 +311,7 @@ def test_an_update_on_a_full_node_is_not_taken_for_a_node_that_has_shrunk() -> N
     assert "task.restarted" not in cluster.kinds()
 
 
-def test_a_service_that_must_not_restart_is_not_moved() -> None:
+def test_drain_does_not_replace_a_task_with_restart_condition_none() -> None:
     cluster = a_cluster(1, 2, a_spec(restart=once()))
     cluster.drain(int(cluster.running()[0].node_id[-1]))
     cluster.rounds(6)
@@ -319,7 +319,7 @@ def test_a_service_that_must_not_restart_is_not_moved() -> None:
     assert len(cluster.tasks()) == 1
 
 
-def test_a_port_that_is_taken_everywhere_keeps_a_task_on_its_drained_node_for_its_time() -> None:
+def test_drained_task_without_a_free_port_elsewhere_runs_until_the_deadline() -> None:
     port = Port(target=80, published=80, mode=PublishMode.HOST)
     update = UpdateConfig(monitor_ns=1, progress_deadline_ns=Duration(30 * SECOND))
     cluster = a_cluster(2, 2, a_spec(ports=(port,)), update=update)
@@ -331,7 +331,7 @@ def test_a_port_that_is_taken_everywhere_keeps_a_task_on_its_drained_node_for_it
     assert cluster.health().health == "degraded"
 
 
-def test_a_bad_image_is_never_what_takes_over() -> None:
+def test_update_to_a_bad_image_keeps_the_old_task_with_drain_start_first() -> None:
     cluster = a_cluster(1, 2)
     (old,) = cluster.running()
     cluster.run(a_spec(BAD), settings(1, drain_start_first=True))
@@ -339,7 +339,7 @@ def test_a_bad_image_is_never_what_takes_over() -> None:
     assert [task.id for task in cluster.running()] == [old.id]
 
 
-def test_the_record_of_a_removed_task_goes_when_its_fence_has_ended_whatever_else_happens_then() -> None:
+def test_removed_task_is_reaped_when_its_fence_expires_together_with_a_report() -> None:
     cluster = a_cluster(2, 2, a_spec(fence=True))
     (lost,), (other,) = on_node(cluster, 1), on_node(cluster, 2)
     cluster.alive.discard(lost.node_id)
@@ -354,7 +354,7 @@ def test_the_record_of_a_removed_task_goes_when_its_fence_has_ended_whatever_els
     assert not cluster.view.services
 
 
-def test_it_goes_also_where_the_service_is_fenced_no_more() -> None:
+def test_removed_fenced_task_is_reaped_after_the_service_disables_fencing() -> None:
     cluster = a_cluster(2, 2, a_spec(fence=True))
     (lost,) = on_node(cluster, 1)
     cluster.alive.discard(lost.node_id)

@@ -1,4 +1,4 @@
-"""Tasks that are prepared to take the place of others, when they are dropped or their node shrinks."""
+"""Tests of prepared replacement tasks that are dropped or whose node shrinks."""
 
 from __future__ import annotations
 
@@ -14,8 +14,7 @@ NEARLY_ALL = Resources(nano_cpus=7_000_000_000)
 
 
 def a_cluster_in_an_update() -> tuple[ToyCluster, Task, Task]:
-    """Two slots in the middle of an update, the second with its old task and the one that is prepared for it; an old task that
-    has to leave its node is not replaced."""
+    """Return a two-slot cluster during an update, with the old and the prepared task of slot 2. Restarts are disabled."""
     cluster = ToyCluster(nodes=2)
     cluster.run(a_spec(restart=NEVER), settings(2))
     cluster.settle()
@@ -31,8 +30,8 @@ def prepared(cluster: ToyCluster) -> list[Task]:
     return [task for task in cluster.live() if task.desired is TaskState.READY]
 
 
-def test_a_slot_that_is_over_stays_so_when_what_was_prepared_for_it_is_dropped() -> None:
-    """The update fills it in its turn; it is not filled as if it had never been (`ToyCluster` asks after every entry)."""
+def test_finished_slot_is_not_refilled_when_its_prepared_task_is_dropped() -> None:
+    """The updater fills the slot later; the orchestrator must not treat it as empty. `ToyCluster` checks each log entry."""
     cluster, old, new = a_cluster_in_an_update()
     cluster.drain(int(old.node_id.removeprefix("node")))
     dropped = cluster.view.tasks.get(new.id)
@@ -42,8 +41,8 @@ def test_a_slot_that_is_over_stays_so_when_what_was_prepared_for_it_is_dropped()
     assert cluster.images() == ["v2", "v2"]
 
 
-def test_a_successor_counts_on_a_node_that_shrinks_as_soon_as_it_waits_for_nobody() -> None:
-    """Not only when it runs: what a decision makes of it changes nothing about its room (`ToyCluster` asks again)."""
+def test_prepared_task_is_evicted_from_a_shrunken_node_once_its_predecessor_stops() -> None:
+    """The task counts against the node's capacity before it runs, whatever the same decision does with it."""
     cluster = ToyCluster()
     cluster.run(a_spec(reservations=NEARLY_ALL), settings(1))
     cluster.settle()
@@ -56,8 +55,8 @@ def test_a_successor_counts_on_a_node_that_shrinks_as_soon_as_it_waits_for_nobod
     assert new.id not in [task.id for task in cluster.live()]
 
 
-def test_what_is_made_anew_for_one_that_was_dropped_counts_the_tries_before_it() -> None:
-    """Three tries are three, also if the second one has to leave its node before it is over."""
+def test_recreated_prepared_task_inherits_the_restart_count() -> None:
+    """The limit of three attempts holds even if the second attempt is evicted before it ends."""
     cluster = ToyCluster()
     wanted = settings(1, update=UpdateConfig(failure_action=FailureAction.CONTINUE, monitor_ns=1))
     cluster.run(a_spec(), wanted)
@@ -78,8 +77,8 @@ def test_what_is_made_anew_for_one_that_was_dropped_counts_the_tries_before_it()
     assert cluster.images() == ["v1"]
 
 
-def test_the_successor_of_a_task_that_has_to_leave_in_an_update_counts_the_tries_before_it() -> None:
-    """Its slot has had its three tries of the new spec, and gets no others since the old task can't stay."""
+def test_eviction_during_an_update_does_not_reset_restart_attempts() -> None:
+    """The slot has used its three attempts of the new spec, and evicting the old task grants no more."""
     cluster = ToyCluster(nodes=2)
     wanted = settings(2, update=UpdateConfig(failure_action=FailureAction.CONTINUE, monitor_ns=1))
     cluster.run(a_spec(), wanted)
@@ -92,8 +91,8 @@ def test_the_successor_of_a_task_that_has_to_leave_in_an_update_counts_the_tries
     assert cluster.images() == ["v1"]
 
 
-def test_what_waits_to_be_tried_again_does_not_start_beside_a_fenced_task_that_is_lost() -> None:
-    """Its own time has come in the decision in which the node is given up."""
+def test_retried_task_does_not_start_while_a_lost_fenced_task_may_run() -> None:
+    """The restart delay expires in the same decision in which the old task's node is marked down."""
     cluster = ToyCluster()
     wanted = settings(1, update=UpdateConfig(failure_action=FailureAction.CONTINUE, monitor_ns=1))
     cluster.run(a_spec(fence=True), wanted)

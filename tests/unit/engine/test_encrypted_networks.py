@@ -1,4 +1,4 @@
-"""Tasks of an encrypted network go where nodes can encrypt, if any can."""
+"""Tests that tasks on an encrypted network are scheduled on nodes that support encryption, if there are any."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ PRIVATE = a_network(driver_options=(("encrypted", ""),))
 
 
 def nodes_used(encrypting: int) -> int:
-    """How many nodes get some of six tasks in a cluster of three, of which the first ones can encrypt."""
+    """Return how many of three nodes get some of six tasks when the first `encrypting` nodes support encryption."""
     cluster = ToyCluster(nodes=3)
     for number, status in enumerate(list(cluster.view.node_statuses.values())):
         words = ("network:overlay", *(["network:encrypted"] if number < encrypting else []))
@@ -22,9 +22,9 @@ def nodes_used(encrypting: int) -> int:
     return len({task.node_id for task in cluster.view.tasks.values()})
 
 
-def test_nodes_that_cannot_encrypt_get_no_task_if_others_can() -> None:
+def test_encrypted_network_tasks_avoid_nodes_without_encryption() -> None:
     assert nodes_used(encrypting=2) == 2
 
 
-def test_where_no_node_can_encrypt_all_go_on_as_before() -> None:
+def test_encrypted_network_tasks_use_all_nodes_if_none_supports_encryption() -> None:
     assert nodes_used(encrypting=0) == 3

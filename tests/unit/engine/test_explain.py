@@ -1,4 +1,4 @@
-"""The sentences that say why."""
+"""Tests of service health and of the messages that explain task and service states."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from stackd.spec.stack import RestartPolicy, UpdateConfig
 from tests.support.builders.engine import BAD, CRASHING, FLAPPING, ToyCluster, a_spec, once, settings
 
 
-def test_a_service_on_its_way_is_progressing_then_healthy() -> None:
+def test_new_service_is_progressing_then_healthy() -> None:
     cluster = ToyCluster()
     cluster.run(wanted=settings(2))
     health, converged, message = cluster.health()
@@ -23,33 +23,33 @@ def test_a_service_on_its_way_is_progressing_then_healthy() -> None:
     assert cluster.health() == ("healthy", True, "")
 
 
-def test_a_service_that_crashes_again_and_again_is_degraded_in_the_words_of_its_task() -> None:
+def test_crash_looping_service_is_degraded_with_the_task_error() -> None:
     cluster = ToyCluster()
     cluster.run(a_spec(FLAPPING, restart=RestartPolicy(delay_ns=Duration(60 * SECOND))))
     cluster.rounds(8)
     assert cluster.health() == ("degraded", False, "shop_web.1 failed: task: non-zero exit (1)")
     waiting = cluster.live()[0]
-    assert explain_task(cluster.view, waiting) == "prepared, waits for the restart delay"
+    assert explain_task(cluster.view, waiting) == "prepared, waiting for the restart delay"
 
 
-def test_a_task_that_will_not_be_restarted_fails_its_service() -> None:
+def test_service_health_is_failed_when_a_task_will_not_be_restarted() -> None:
     cluster = ToyCluster()
     cluster.run(a_spec(BAD, restart=once()))
     cluster.rounds(5)
     assert cluster.health() == ("failed", False, "shop_web.1 rejected and is not restarted: no such image")
 
 
-def test_a_service_without_a_node_says_so() -> None:
+def test_service_health_reports_that_no_node_is_available() -> None:
     cluster = ToyCluster(nodes=0)
     cluster.run()
     assert cluster.health() == (
         "degraded",
         False,
-        "shop_web.1: no suitable node (there is none to choose from)",
+        "shop_web.1: no suitable node (no nodes are available)",
     )
 
 
-def test_an_old_task_that_still_stops_keeps_a_service_from_being_converged() -> None:
+def test_service_has_not_converged_while_an_old_task_is_stopping() -> None:
     cluster = ToyCluster()
     cluster.run(wanted=settings(2))
     cluster.settle()
@@ -59,7 +59,7 @@ def test_an_old_task_that_still_stops_keeps_a_service_from_being_converged() -> 
 
 
 @pytest.mark.parametrize(("replicas", "left"), [(1, "1 task is"), (2, "2 tasks are")])
-def test_a_removed_service_counts_what_is_left(replicas: int, left: str) -> None:
+def test_health_of_a_removed_service_counts_the_remaining_tasks(replicas: int, left: str) -> None:
     cluster = ToyCluster()
     cluster.deploy(("web", a_spec(), settings(replicas)), ("db", a_spec(), settings(1)))
     cluster.settle()
@@ -70,7 +70,7 @@ def test_a_removed_service_counts_what_is_left(replicas: int, left: str) -> None
     assert service_health(cluster.view, removing) == ("progressing", False, f"being removed, {left} left")
 
 
-def test_every_state_of_a_task_has_a_sentence() -> None:
+def test_explain_task_has_a_message_for_every_state() -> None:
     cluster = ToyCluster()
     cluster.run(a_spec("v1"), settings(2))
     seen = set()
@@ -82,13 +82,13 @@ def test_every_state_of_a_task_has_a_sentence() -> None:
         seen |= {explain_task(cluster.view, task) for task in cluster.tasks()}
         cluster.round()
     assert "running" in seen
-    assert "prepared, waits for its turn in the update" in seen
-    assert any(text.startswith("prepared, waits for task ") for text in seen)
+    assert "prepared, waiting for its turn in the update" in seen
+    assert any(text.startswith("prepared, waiting for task ") for text in seen)
     assert "shutdown: shutdown" in seen
     assert "" not in seen
 
 
-def test_a_task_on_a_node_that_does_not_answer_says_so() -> None:
+def test_explain_task_reports_an_unreachable_node() -> None:
     cluster = ToyCluster()
     cluster.run()
     cluster.settle()
@@ -96,10 +96,10 @@ def test_a_task_on_a_node_that_does_not_answer_says_so() -> None:
     cluster.crash(1)
     (old,) = [one for one in cluster.tasks() if one.id == task.id]
     assert old.desired is TaskState.SHUTDOWN
-    assert explain_task(cluster.view, old) == "told to stop, but its node does not answer"
+    assert explain_task(cluster.view, old) == "asked to stop, but its node is unreachable"
 
 
-def test_what_has_failed_for_good_is_told_before_what_is_still_tried() -> None:
+def test_health_reports_permanent_failures_before_retried_ones() -> None:
     cluster = ToyCluster()
     cluster.run(a_spec(restart=RestartPolicy(delay_ns=0, max_attempts=1)), settings(2))
     for _ in range(2):
@@ -112,7 +112,7 @@ def test_what_has_failed_for_good_is_told_before_what_is_still_tried() -> None:
     assert cluster.health() == ("failed", False, "shop_web.2 failed and is not restarted: gone")
 
 
-def test_a_failure_before_an_update_is_not_told_of_the_update() -> None:
+def test_health_during_an_update_omits_earlier_failures() -> None:
     cluster = ToyCluster()
     cluster.run(a_spec(CRASHING, restart=RestartPolicy(delay_ns=Duration(60 * SECOND))))
     cluster.until(lambda: cluster.health().health == "degraded")
@@ -124,7 +124,7 @@ def test_a_failure_before_an_update_is_not_told_of_the_update() -> None:
     assert seen == {("progressing", False)}
 
 
-def test_an_update_that_waits_by_its_settings_says_until_when() -> None:
+def test_health_shows_when_the_update_delay_and_monitor_period_end() -> None:
     cluster = ToyCluster()
     wanted = settings(2, update=UpdateConfig(delay_ns=Duration(20 * SECOND), monitor_ns=Duration(10 * SECOND)))
     cluster.run(a_spec("v1"), wanted)
@@ -136,5 +136,5 @@ def test_an_update_that_waits_by_its_settings_says_until_when() -> None:
         cluster.round(SECOND)
     told = [re.sub(r"\d\d:\d\d:\d\d", "TIME", one) for one in dict.fromkeys(seen)]
     assert "update in progress; 1 old task is still stopping (stop_grace_period: 10 s)" in told
-    assert "update in progress; goes on at TIME UTC (delay)" in told
-    assert told[-1] == "update in progress; watches the new tasks until TIME UTC (monitor)"
+    assert "update in progress; continuing at TIME UTC (delay)" in told
+    assert told[-1] == "update in progress; monitoring the new tasks until TIME UTC (monitor)"

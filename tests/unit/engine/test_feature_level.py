@@ -1,4 +1,4 @@
-"""While some manager can't read it yet, nothing new is written; once all can, it is, without anybody asking again."""
+"""Tests that new record fields are written only once all managers support them."""
 
 from __future__ import annotations
 
@@ -13,20 +13,20 @@ def registered(version: str) -> RegisterNode:
     return RegisterNode(id=NodeId("node1"), description=a_description(1), version=version)
 
 
-def test_what_an_older_manager_would_drop_is_left_out() -> None:
+def test_fields_above_the_feature_level_are_not_stored() -> None:
     cluster = ToyCluster(level=1)
     cluster.submit(registered("9.1"))
     assert cluster.view.node_statuses.get("node1").version == ""
 
 
-def test_once_every_manager_can_read_it_it_is_written() -> None:
+def test_fields_are_stored_after_the_feature_level_is_raised() -> None:
     cluster = ToyCluster(level=1)
     cluster.submit(RaiseLevel(level=FEATURE_LEVEL))
     cluster.submit(registered("9.1"))
     assert cluster.view.node_statuses.get("node1").version == "9.1"
 
 
-def test_the_level_never_falls() -> None:
+def test_feature_level_never_decreases() -> None:
     cluster = ToyCluster(level=1)
     cluster.run(wanted=settings(2))
     cluster.settle()

@@ -1,4 +1,4 @@
-"""Sources as objects of the cluster: who owns what, and what a suspended or removed one can still do."""
+"""Tests of stored sources: stack ownership, credentials, suspension and removal."""
 
 from __future__ import annotations
 
@@ -39,14 +39,14 @@ def test_a_suspended_source_deploys_nothing_until_it_is_resumed() -> None:
     assert not cluster.view.stacks
 
     cluster.submit(following(ref="main"))
-    assert cluster.view.sources.get("infra").suspension == suspension, "whoever names it again resumes nothing"
+    assert cluster.view.sources.get("infra").suspension == suspension, "updating the source must not resume it"
     resumed = SuspendSource(name="infra", principal=SOMEBODY, resume=True)
     assert cluster.submit(resumed).changed
     assert not cluster.submit(resumed).changed
     assert isinstance(cluster.deploy(WEB, source="infra", principal=INFRA), Applied)
 
 
-def test_the_stacks_of_a_removed_source_run_on_and_whoever_applies_them_has_them() -> None:
+def test_stacks_of_a_removed_source_keep_running_and_can_be_deployed_manually() -> None:
     cluster = ToyCluster()
     cluster.submit(following())
     cluster.deploy(WEB, source="infra", principal=INFRA)
@@ -58,7 +58,7 @@ def test_the_stacks_of_a_removed_source_run_on_and_whoever_applies_them_has_them
     assert cluster.submit(RemoveSource(name="infra", principal=SOMEBODY)).code == "source.not_found"
 
 
-def test_a_new_source_takes_the_place_of_no_other() -> None:
+def test_adding_a_source_with_an_existing_name_is_rejected() -> None:
     cluster = ToyCluster()
     cluster.submit(following())
     refused = cluster.submit(PutSource(source=following(location="x").source, principal=SOMEBODY, new=True))
@@ -66,7 +66,7 @@ def test_a_new_source_takes_the_place_of_no_other() -> None:
     assert cluster.view.sources.get("infra").location == "https://git.test/one"
 
 
-def test_credentials_stay_with_the_repository_that_they_are_for() -> None:
+def test_source_credentials_are_dropped_when_the_repository_changes() -> None:
     cluster = ToyCluster()
     given = following(credentials=KEY).source
     cluster.submit(PutSource(source=given, principal=SOMEBODY, with_credentials=True))
@@ -76,7 +76,7 @@ def test_credentials_stay_with_the_repository_that_they_are_for() -> None:
     assert cluster.view.sources.get("infra").credentials is None
 
 
-def test_a_stack_has_one_source_and_goes_to_another_only_when_that_is_said() -> None:
+def test_stack_moves_to_another_source_only_with_adopt() -> None:
     cluster = ToyCluster()
     cluster.submit(following())
     cluster.submit(following("other"))
@@ -89,7 +89,7 @@ def test_a_stack_has_one_source_and_goes_to_another_only_when_that_is_said() -> 
     assert cluster.deploy(WEB, source="infra", principal=INFRA).code == "deploy.owner"
 
 
-def test_a_revision_has_only_those_services_looked_at_that_it_changes() -> None:
+def test_deploy_marks_only_changed_services_as_dirty() -> None:
     cluster = ToyCluster()
     stays, changes = ("db", a_spec("v1"), settings(1)), ("web", a_spec("v2"), settings(1))
     cluster.deploy(stays, WEB)

@@ -1,4 +1,4 @@
-"""The engine run forward on a copy: order, numbers, and that it always ends."""
+"""Tests of the forecast: the order and number of predicted task events, and its limits."""
 
 from __future__ import annotations
 
@@ -31,7 +31,7 @@ from tests.support.builders.engine import SOMEBODY, ToyCluster, a_spec, on, sett
 
 
 def a_cluster(replicas: int = 3, *, nodes: int = 2, **fields: object) -> ToyCluster:
-    """One where `shop_web` runs."""
+    """Return a cluster in which `shop_web` is running."""
     cluster = ToyCluster(nodes=nodes)
     cluster.run(a_spec(), settings(replicas, **fields))
     cluster.settle()
@@ -51,7 +51,7 @@ def scale(replicas: int) -> ScaleService:
 
 
 def deployment(spec: TaskSpec, wanted: ServiceSettings) -> tuple[Input, Input]:
-    """What makes `shop_web` run this."""
+    """Return the inputs that deploy `shop_web` with the given spec and settings."""
     manifest = ServiceManifest(name="web", spec=spec_digest(spec), settings=wanted)
     stack = StackManifest(name="shop", owner=Owner(file="shop.yaml"), services=(manifest,))
     stage = StageContent(specs=(SpecRow(digest=spec_digest(spec), spec=spec),))
@@ -59,11 +59,11 @@ def deployment(spec: TaskSpec, wanted: ServiceSettings) -> tuple[Input, Input]:
 
 
 def update(cluster: ToyCluster, spec: TaskSpec | None = None) -> Forecast:
-    """What deploying another image would do."""
+    """Return the forecast for deploying `shop_web` with a new spec."""
     return ahead(cluster, *deployment(spec or a_spec("v2"), cluster.service().settings))
 
 
-def test_scaling_up_creates_and_starts_the_missing_tasks() -> None:
+def test_forecast_of_scaling_up_creates_and_starts_the_missing_tasks() -> None:
     cluster = a_cluster(3)
     result = ahead(cluster, scale(5))
     assert result.replies == (Applied(changed=True, version=result.replies[0].version),)  # type: ignore[union-attr]
@@ -73,14 +73,14 @@ def test_scaling_up_creates_and_starts_the_missing_tasks() -> None:
     assert result.complete
 
 
-def test_scaling_down_stops_the_surplus() -> None:
+def test_forecast_of_scaling_down_stops_the_surplus_tasks() -> None:
     cluster = a_cluster(3)
     result = ahead(cluster, scale(1))
     assert actions(result) == {"stopped": 2}
     assert result.lowest[cluster.service().id] == 1
 
 
-def test_a_removed_service_is_gone_at_the_end() -> None:
+def test_forecast_of_a_service_removal_ends_without_the_service() -> None:
     cluster = a_cluster(3)
     result = ahead(cluster, RemoveService(name="shop_web", principal=SOMEBODY))
     assert actions(result) == {"stopped": 3}
@@ -88,7 +88,7 @@ def test_a_removed_service_is_gone_at_the_end() -> None:
 
 
 @pytest.mark.parametrize(("order", "lowest"), [(UpdateOrder.STOP_FIRST, 2), (UpdateOrder.START_FIRST, 3)])
-def test_a_rolling_update_replaces_every_task_in_its_order(order: UpdateOrder, lowest: int) -> None:
+def test_forecast_of_a_rolling_update_follows_the_update_order(order: UpdateOrder, lowest: int) -> None:
     cluster = a_cluster(3, update=UpdateConfig(monitor_ns=1, order=order))
     result = update(cluster)
     service = result.view.service_named("shop_web")
@@ -98,19 +98,19 @@ def test_a_rolling_update_replaces_every_task_in_its_order(order: UpdateOrder, l
     assert service_health(result.view, service).converged
 
 
-def test_every_moment_says_why() -> None:
+def test_forecast_gives_a_reason_for_created_tasks() -> None:
     assert {moment.reason for moment in ahead(a_cluster(3), scale(5)).moments if moment.action == "created"} != {""}
 
 
-def test_the_update_delay_is_waited_for() -> None:
+def test_forecast_duration_includes_the_update_delay() -> None:
     quick = update(a_cluster(3, update=UpdateConfig(monitor_ns=0)))
     slow = update(a_cluster(3, update=UpdateConfig(monitor_ns=0, delay_ns=Duration(10 * SECOND))))
     ends = [next(iter(result.settled_after.values())) for result in (quick, slow)]
     assert ends[1] - ends[0] == 20 * SECOND
 
 
-def test_an_update_that_rests_at_present_goes_on() -> None:
-    """The deadline it waits for is in no queue of the copy: the record says so."""
+def test_forecast_continues_an_update_that_is_in_its_delay() -> None:
+    """The forecast starts without timers, so it must derive the deadline from the rollout record."""
     cluster = a_cluster(3, update=UpdateConfig(monitor_ns=1, delay_ns=Duration(10 * SECOND)))
     cluster.run(a_spec("v2"), cluster.service().settings)
     cluster.until(lambda: cluster.images().count("v2") == 1)
@@ -122,7 +122,7 @@ def test_an_update_that_rests_at_present_goes_on() -> None:
     assert actions(result)["running"] == 2
 
 
-def test_a_task_told_to_stop_while_it_starts_never_runs() -> None:
+def test_forecast_never_runs_a_task_that_is_stopped_while_preparing() -> None:
     cluster = ToyCluster(nodes=1)
     cluster.run(a_spec(), settings(2))
     cluster.until(lambda: all(cluster.state(task) is TaskState.PREPARING for task in cluster.tasks()))
@@ -131,7 +131,7 @@ def test_a_task_told_to_stop_while_it_starts_never_runs() -> None:
     assert len(result.view.tasks) == 0
 
 
-def test_a_node_that_is_down_reports_nothing() -> None:
+def test_forecast_simulates_no_reports_from_a_down_node() -> None:
     cluster = a_cluster(4, nodes=2)
     cluster.crash(2)
     cluster.settle()
@@ -140,7 +140,7 @@ def test_a_node_that_is_down_reports_nothing() -> None:
     assert left <= {"node2"}
 
 
-def test_what_does_not_fit_stays_and_says_so() -> None:
+def test_forecast_reports_a_task_with_insufficient_resources() -> None:
     cluster = a_cluster(1)
     cluster.deploy(("web", a_spec(), settings(1)), ("big", a_spec(reservations=Resources(nano_cpus=99 * 10**9)), settings(1)))
     result = ahead(cluster)
@@ -151,14 +151,14 @@ def test_what_does_not_fit_stays_and_says_so() -> None:
     assert "insufficient resources" in health.message
 
 
-def test_a_constraint_that_no_node_meets_ends_the_forecast_too() -> None:
+def test_forecast_terminates_when_no_node_meets_a_constraint() -> None:
     cluster = a_cluster(2)
     result = update(cluster, a_spec("v2", placement=on("node.labels.disk == ssd")))
     assert result.complete
     assert "running" not in actions(result)
 
 
-def test_the_state_it_was_forked_from_is_not_changed() -> None:
+def test_forecast_does_not_modify_the_original_store() -> None:
     cluster = a_cluster(3)
     before = b"".join(cluster.store.freeze().chunks())
     ahead(cluster, scale(9))
@@ -166,20 +166,20 @@ def test_the_state_it_was_forked_from_is_not_changed() -> None:
     assert b"".join(cluster.store.freeze().chunks()) == before
 
 
-def test_the_same_question_has_the_same_answer() -> None:
+def test_forecast_is_deterministic() -> None:
     cluster = a_cluster(3)
     answers = [ahead(cluster, scale(9)) for _ in range(2)]
     assert encode([moment.task for moment in answers[0].moments]) == encode([moment.task for moment in answers[1].moments])
 
 
-def test_an_update_longer_than_the_horizon_is_cut_off() -> None:
+def test_forecast_is_cut_off_at_its_time_horizon() -> None:
     cluster = a_cluster(4, update=UpdateConfig(monitor_ns=1, delay_ns=Duration(10 * HOUR)))
     result = update(cluster)
     assert not result.complete
     assert actions(result)["running"] == 3
 
 
-def test_the_runs_of_a_job_are_taken_to_complete_one_after_the_other_and_what_waits_for_it_comes_up() -> None:
+def test_forecast_completes_job_runs_and_then_starts_the_dependent_service() -> None:
     cluster = a_cluster(1)
     after_job = Dependency(service="job", condition=DependencyCondition.COMPLETED)
     jobs = settings(4, mode=ServiceMode.REPLICATED_JOB, max_concurrent=2)
@@ -196,12 +196,12 @@ def test_the_runs_of_a_job_are_taken_to_complete_one_after_the_other_and_what_wa
 
 
 @pytest.mark.parametrize("limit", ["EVENTS_MAX", "LOOKS_MAX"])
-def test_a_forecast_gives_up_at_its_limits(limit: str, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_forecast_is_incomplete_when_it_reaches_a_work_limit(limit: str, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(module, limit, 5)
     assert not update(a_cluster(4)).complete
 
 
-def test_a_forecast_that_nobody_waits_for_any_more_ends() -> None:
+def test_abandoned_forecast_stops_early() -> None:
     cluster = a_cluster(3)
     asked: list[None] = []
 

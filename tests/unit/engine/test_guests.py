@@ -1,4 +1,4 @@
-"""Containers that are no tasks, on networks of the cluster: who gets an address, and when it is free again."""
+"""Tests of address allocation and release for standalone containers attached to cluster networks."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ from tests.support.builders.engine import SOMEBODY, ToyCluster, a_description
 from tests.support.builders.network import a_network, addresses_in_use, run_on, status_of
 
 FRONT = a_network(subnet="10.9.0.0/29", attachable=True)
-"""Five addresses beside the gateway."""
+"""An attachable network with five usable addresses."""
 
 
 def attach(cluster: ToyCluster, container: str, *, network: str = FRONT.name, node: str = "node1") -> Reply:
@@ -48,7 +48,7 @@ def make(cluster: ToyCluster, spec: NetworkSpec) -> None:
     assert isinstance(cluster.submit(CreateNetwork(spec=spec, principal=SOMEBODY)), Applied)
 
 
-def test_a_container_has_its_address_to_itself_until_it_is_detached() -> None:
+def test_attached_container_holds_its_address_until_detached() -> None:
     cluster = ToyCluster()
     run_on(cluster, FRONT)
     assert isinstance(attach(cluster, "shell-1"), Applied)
@@ -65,7 +65,7 @@ def test_a_container_has_its_address_to_itself_until_it_is_detached() -> None:
     assert attach(cluster, "other-1") == Applied(changed=False)
 
 
-def test_a_task_that_waits_for_an_address_gets_that_of_a_detached_container() -> None:
+def test_waiting_task_gets_the_address_of_a_detached_container() -> None:
     cluster = ToyCluster()
     run_on(cluster, FRONT)
     attach(cluster, "shell-1")
@@ -76,7 +76,7 @@ def test_a_task_that_waits_for_an_address_gets_that_of_a_detached_container() ->
     cluster.settle()
 
 
-def test_a_container_that_is_gone_or_whose_node_is_gives_its_address_back() -> None:
+def test_container_address_is_freed_when_the_container_or_its_node_is_removed() -> None:
     cluster = ToyCluster(nodes=2)
     make(cluster, FRONT)
     attach(cluster, "shell-1")
@@ -92,7 +92,7 @@ def test_a_container_that_is_gone_or_whose_node_is_gives_its_address_back() -> N
     assert not cluster.view.ledger.addresses.population(status_of(cluster.view, FRONT.name).id)
 
 
-def test_a_network_stays_as_long_as_a_container_is_on_it() -> None:
+def test_network_is_kept_while_a_container_is_attached() -> None:
     cluster = ToyCluster()
     run_on(cluster, FRONT)
     cluster.settle()
@@ -110,12 +110,12 @@ def test_a_network_stays_as_long_as_a_container_is_on_it() -> None:
 @pytest.mark.parametrize(
     ("spec", "reason"),
     [
-        (a_network(), "only tasks"),
-        (a_network(attachable=True, driver="bridge"), "another one on each node"),
-        (a_network(attachable=True, driver_options=(("encrypted", ""),)), "can't encrypt"),
+        (a_network(), "is not attachable"),
+        (a_network(attachable=True, driver="bridge"), "is local to each node"),
+        (a_network(attachable=True, driver_options=(("encrypted", ""),)), "does not support encryption"),
     ],
 )
-def test_who_can_not_join_hears_why(spec: NetworkSpec, reason: str) -> None:
+def test_attaching_to_an_unsuitable_network_is_rejected_with_the_reason(spec: NetworkSpec, reason: str) -> None:
     cluster = ToyCluster(nodes=2)
     other = a_description(2)
     cluster.describe_node(2, features=(*other.features, "network:encrypted"))
@@ -126,7 +126,7 @@ def test_who_can_not_join_hears_why(spec: NetworkSpec, reason: str) -> None:
     assert not list(cluster.view.guests.values())
 
 
-def test_of_several_containers_with_a_name_that_of_the_node_is_meant() -> None:
+def test_detach_by_ambiguous_name_prefers_the_container_on_the_local_node() -> None:
     cluster = ToyCluster(nodes=3)
     make(cluster, FRONT)
     for node in ("node1", "node2"):
@@ -141,7 +141,7 @@ def test_of_several_containers_with_a_name_that_of_the_node_is_meant() -> None:
     assert missing.code == "network.container.unknown"
 
 
-def test_managers_of_an_earlier_version_are_waited_for() -> None:
+def test_attach_is_rejected_until_all_managers_are_upgraded() -> None:
     cluster = ToyCluster(level=4)
     make(cluster, FRONT)
     refused = attach(cluster, "shell-1")
@@ -149,7 +149,7 @@ def test_managers_of_an_earlier_version_are_waited_for() -> None:
     assert refused.code == "cluster.upgrading"
 
 
-def test_a_node_that_registers_again_keeps_its_containers() -> None:
+def test_attached_containers_survive_node_registration_and_snapshot_restore() -> None:
     cluster = ToyCluster()
     make(cluster, FRONT)
     attach(cluster, "shell-1")

@@ -1,4 +1,4 @@
-"""Jobs: completions, concurrency, iterations, nodes."""
+"""Tests of replicated and global jobs: completions, concurrency, iterations and node changes."""
 
 from __future__ import annotations
 
@@ -39,9 +39,7 @@ def unfinished(cluster: ToyCluster) -> list[Task]:
 
 
 @pytest.mark.parametrize(("completions", "concurrent"), [(5, 2), (5, 0), (3, 7), (1, 1)])
-def test_a_job_completes_as_often_as_asked_and_never_runs_more_than_max_concurrent_at_once(
-    completions: int, concurrent: int
-) -> None:
+def test_job_reaches_its_completions_within_max_concurrent(completions: int, concurrent: int) -> None:
     cluster = ToyCluster(nodes=2)
     cluster.run(a_spec(ENDING), a_job(completions, concurrent))
     most = 0
@@ -52,7 +50,7 @@ def test_a_job_completes_as_often_as_asked_and_never_runs_more_than_max_concurre
     assert most == min(concurrent or completions, completions)
 
 
-def test_the_tasks_of_a_job_are_to_complete_and_are_never_restarted_when_they_have() -> None:
+def test_completed_job_tasks_are_never_restarted() -> None:
     cluster = ToyCluster()
     cluster.run(a_spec(ENDING, restart=RestartPolicy(condition=RestartCondition.ANY, delay_ns=0)), a_job(2))
     assert {task.desired for task in cluster.tasks()} == {TaskState.COMPLETE}
@@ -62,7 +60,7 @@ def test_the_tasks_of_a_job_are_to_complete_and_are_never_restarted_when_they_ha
     assert [task.id for task in cluster.tasks()] == kept
 
 
-def test_a_run_that_fails_is_repeated_until_it_completes() -> None:
+def test_failed_job_run_is_retried_until_it_completes() -> None:
     cluster = ToyCluster()
     cluster.run(a_spec("v1"), a_job(2))
     cluster.until(lambda: len(cluster.running()) == 2)
@@ -76,7 +74,7 @@ def test_a_run_that_fails_is_repeated_until_it_completes() -> None:
     assert cluster.health() == ("healthy", True, "")
 
 
-def test_a_job_without_attempts_left_has_failed_and_starts_nothing_in_place_of_the_run() -> None:
+def test_job_fails_and_starts_no_new_run_when_attempts_are_exhausted() -> None:
     cluster = ToyCluster()
     cluster.run(a_spec(FLAPPING, restart=RestartPolicy(delay_ns=0, max_attempts=2)), a_job(1))
     cluster.rounds(30)
@@ -88,7 +86,7 @@ def test_a_job_without_attempts_left_has_failed_and_starts_nothing_in_place_of_t
     assert "is not restarted" in cluster.health().message
 
 
-def test_a_new_spec_ends_the_runs_of_the_one_before_and_starts_from_the_first_slot() -> None:
+def test_new_job_spec_stops_old_runs_and_restarts_from_slot_one() -> None:
     cluster = ToyCluster()
     cluster.run(a_spec("v1"), a_job(3, 2))
     cluster.until(lambda: len(cluster.running()) == 2)
@@ -102,7 +100,7 @@ def test_a_new_spec_ends_the_runs_of_the_one_before_and_starts_from_the_first_sl
     assert cluster.view.rollouts.get(cluster.service().id) is None
 
 
-def test_going_back_to_an_earlier_spec_runs_it_again() -> None:
+def test_redeploying_an_earlier_job_spec_runs_it_again() -> None:
     cluster = ToyCluster()
     for image in (ENDING, "v1", ENDING):
         cluster.run(a_spec(image), a_job(1))
@@ -112,7 +110,7 @@ def test_going_back_to_an_earlier_spec_runs_it_again() -> None:
     assert [task.iteration for task in completed(cluster)] == [1, 3]
 
 
-def test_a_forced_update_or_a_rollback_runs_a_job_again_and_the_same_manifest_does_not() -> None:
+def test_force_update_and_rollback_rerun_a_job_but_an_unchanged_deploy_does_not() -> None:
     cluster = ToyCluster()
     cluster.run(a_spec(ENDING), a_job(1))
     cluster.settle()
@@ -126,7 +124,7 @@ def test_a_forced_update_or_a_rollback_runs_a_job_again_and_the_same_manifest_do
     assert len(completed(cluster)) == 3
 
 
-def test_more_completions_are_added_to_the_iteration_under_way_and_fewer_take_back_what_runs() -> None:
+def test_scaling_a_job_adds_or_removes_runs_in_the_current_iteration() -> None:
     cluster = ToyCluster()
     cluster.run(a_spec("v1"), a_job(2))
     cluster.until(lambda: len(cluster.running()) == 2)
@@ -140,7 +138,7 @@ def test_more_completions_are_added_to_the_iteration_under_way_and_fewer_take_ba
     assert cluster.health().converged
 
 
-def test_the_history_of_a_job_is_kept_as_short_as_that_of_any_slot() -> None:
+def test_job_task_history_respects_the_history_limit() -> None:
     cluster = ToyCluster()
     cluster.run(a_spec(ENDING), a_job(1))
     for _ in range(8):
@@ -150,7 +148,7 @@ def test_the_history_of_a_job_is_kept_as_short_as_that_of_any_slot() -> None:
     assert len(cluster.tasks()) == 5
 
 
-def test_a_job_with_fewer_completions_in_its_next_iteration_forgets_the_slots_it_no_longer_has() -> None:
+def test_new_job_iteration_with_fewer_completions_drops_surplus_slots() -> None:
     cluster = ToyCluster()
     cluster.run(a_spec(ENDING), a_job(4))
     cluster.settle()
@@ -159,7 +157,7 @@ def test_a_job_with_fewer_completions_in_its_next_iteration_forgets_the_slots_it
     assert {task.slot for task in cluster.tasks()} == {1}
 
 
-def test_a_run_whose_node_is_lost_is_repeated_elsewhere_and_a_completed_one_is_not() -> None:
+def test_node_failure_reschedules_unfinished_job_runs_but_not_completed_ones() -> None:
     cluster = ToyCluster(nodes=2)
     cluster.run(a_spec("v1"), a_job(2))
     cluster.until(lambda: len(cluster.running()) == 2)
@@ -176,7 +174,7 @@ def test_a_run_whose_node_is_lost_is_repeated_elsewhere_and_a_completed_one_is_n
     assert cluster.health().converged
 
 
-def test_a_global_job_begins_on_a_node_out_of_sight_when_that_is_back() -> None:
+def test_global_job_runs_on_a_disconnected_node_once_it_reconnects() -> None:
     cluster = ToyCluster(nodes=2)
     cluster.submit(ReportNode(id=NodeId("node2"), state=NodeState.DISCONNECTED))
     cluster.run(a_spec(ENDING), EVERYWHERE)
@@ -187,7 +185,7 @@ def test_a_global_job_begins_on_a_node_out_of_sight_when_that_is_back() -> None:
     assert [task.node_id for task in cluster.tasks()] == ["node1", "node2"]
 
 
-def test_a_global_job_runs_once_on_every_node_and_on_those_that_join_later() -> None:
+def test_global_job_runs_once_per_node_including_nodes_that_join_later() -> None:
     cluster = ToyCluster(nodes=2)
     cluster.run(a_spec(ENDING, placement=on("node.hostname != host3")), EVERYWHERE)
     cluster.settle()
@@ -198,7 +196,7 @@ def test_a_global_job_runs_once_on_every_node_and_on_those_that_join_later() -> 
     assert [task.node_id for task in completed(cluster)] == ["node1", "node2", "node4"]
 
 
-def test_a_global_job_is_stopped_on_a_drained_node_and_starts_again_when_the_node_is_back() -> None:
+def test_global_job_stops_on_a_drained_node_and_reruns_when_it_is_active() -> None:
     cluster = ToyCluster(nodes=2)
     cluster.run(a_spec("v1"), EVERYWHERE)
     cluster.until(lambda: len(cluster.running()) == 2)
@@ -212,7 +210,7 @@ def test_a_global_job_is_stopped_on_a_drained_node_and_starts_again_when_the_nod
     assert {task.node_id for task in completed(cluster)} == {"node1", "node2"}
 
 
-def test_attempts_are_counted_for_global_jobs_as_well() -> None:
+def test_global_job_respects_max_attempts() -> None:
     cluster = ToyCluster(nodes=2)
     cluster.run(a_spec(FLAPPING, restart=RestartPolicy(delay_ns=0, max_attempts=1)), EVERYWHERE)
     cluster.rounds(30)
@@ -220,8 +218,8 @@ def test_attempts_are_counted_for_global_jobs_as_well() -> None:
     assert cluster.health().health == "failed"
 
 
-def test_a_run_that_has_to_leave_its_node_when_the_job_is_started_anew_has_no_successor() -> None:
-    """The new iteration begins its runs from the first slot, one at a time (`ToyCluster` checks that)."""
+def test_evicted_run_of_an_earlier_job_iteration_is_not_replaced() -> None:
+    """The new iteration starts from the first slot, one run at a time, which `ToyCluster` checks."""
     cluster = ToyCluster(nodes=2)
     cluster.run(a_spec("v1"), a_job(2, 2))
     cluster.until(lambda: len(cluster.running()) == 2)
@@ -235,7 +233,7 @@ def test_a_run_that_has_to_leave_its_node_when_the_job_is_started_anew_has_no_su
     assert [task.slot for task in cluster.live()] == [1]
 
 
-def test_a_revision_with_a_job_has_converged_when_the_job_is_done_and_failed_when_it_can_not_be() -> None:
+def test_revision_converges_when_its_job_completes_and_fails_when_it_cannot() -> None:
     for image, outcome in ((ENDING, RevisionState.CONVERGED), (BAD, RevisionState.FAILED)):
         cluster = ToyCluster()
         cluster.run(a_spec(image, restart=once()), a_job(2))
@@ -246,7 +244,7 @@ def test_a_revision_with_a_job_has_converged_when_the_job_is_done_and_failed_whe
         assert revision.state is outcome
 
 
-def test_a_job_tells_how_far_it_has_come() -> None:
+def test_job_health_reports_the_number_of_completed_runs() -> None:
     cluster = ToyCluster()
     cluster.run(a_spec("v1"), a_job(3, 1))
     cluster.until(lambda: len(cluster.running()) == 1)
@@ -254,7 +252,7 @@ def test_a_job_tells_how_far_it_has_come() -> None:
     assert cluster.health() == ("progressing", False, "1 of 3 runs have completed")
 
 
-def test_a_global_job_has_no_number_of_completions_to_change() -> None:
+def test_scaling_a_global_job_is_rejected() -> None:
     cluster = ToyCluster()
     cluster.run(a_spec(ENDING), EVERYWHERE)
     reply = cluster.submit(ScaleService(name="shop_web", replicas=3, principal=SOMEBODY))
@@ -262,8 +260,8 @@ def test_a_global_job_has_no_number_of_completions_to_change() -> None:
     assert reply.code == "service.scale.global"
 
 
-def test_a_run_that_was_taken_back_does_not_count_even_if_it_completes() -> None:
-    """Its record goes, and the slot has another run: else two would be under way by then."""
+def test_job_run_marked_for_removal_does_not_count_even_if_it_completes() -> None:
+    """The slot already has a new run, so counting the old one would allow two concurrent runs."""
     cluster = ToyCluster()
     cluster.run(a_spec(), a_job(3, concurrent=1))
     cluster.until(lambda: bool(cluster.running()))
@@ -282,8 +280,8 @@ def test_a_run_that_was_taken_back_does_not_count_even_if_it_completes() -> None
     assert len(completed(cluster)) == 3
 
 
-def test_a_slot_that_a_job_no_longer_has_loses_what_is_left_of_earlier_iterations_as_well() -> None:
-    """In the same decision (`ToyCluster` asks after every entry)."""
+def test_scaling_a_job_down_also_removes_history_of_earlier_iterations() -> None:
+    """The history is removed in the same decision, which `ToyCluster` checks after each log entry."""
     cluster = ToyCluster()
     cluster.run(a_spec(), a_job(2))
     cluster.until(lambda: len(cluster.running()) == 2)

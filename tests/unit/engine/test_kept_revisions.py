@@ -1,4 +1,4 @@
-"""A revision keeps what it changed, and the manifests of what it deployed, with everything that these name."""
+"""Tests of revision retention: change lists, manifests, and the content that they reference."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ def revision(cluster: ToyCluster, label: str) -> Revision:
 
 
 def age(cluster: ToyCluster) -> None:
-    """Let what was staged grow old, and have somebody look whether it is needed."""
+    """Advance the time past the TTL of staged content and trigger garbage collection."""
     cluster.rounds(12, after_ns=MINUTE)
     cluster.new_leader()
 
@@ -35,7 +35,7 @@ def images(cluster: ToyCluster) -> set[str]:
     return {row.spec.container.image for row in cluster.view.specs.values()}
 
 
-def test_what_a_revision_deployed_is_there_when_nothing_else_names_it() -> None:
+def test_revision_retains_its_manifest_and_content_after_the_stack_is_removed() -> None:
     cluster = ToyCluster()
     cluster.submit(StageContent(blobs=(Blob(digest=blob_digest(TEXT), data=TEXT),)))
     conf = FileManifest(name="shop_conf", digest=blob_digest(TEXT))
@@ -51,7 +51,7 @@ def test_what_a_revision_deployed_is_there_when_nothing_else_names_it() -> None:
     assert blob_digest(TEXT) in cluster.view.blobs
 
 
-def test_only_the_latest_revisions_are_kept_whole(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_only_the_latest_revisions_retain_their_manifests(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(manifests, "REVISIONS_KEPT_WHOLE", 2)
     cluster = ToyCluster()
     for number in range(1, 5):
@@ -65,8 +65,8 @@ def test_only_the_latest_revisions_are_kept_whole(monkeypatch: pytest.MonkeyPatc
     assert len(cluster.view.manifests) == 2
 
 
-def test_large_files_from_git_leave_room_for_fewer_revisions(monkeypatch: pytest.MonkeyPatch) -> None:
-    """What two revisions share is counted once."""
+def test_large_files_from_git_reduce_the_number_of_retained_revisions(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Files that two revisions share are counted once."""
     monkeypatch.setattr(manifests, "KEPT_FILES_BYTES", 25)
     cluster = ToyCluster()
     for number, content in enumerate("abcc"):
@@ -79,7 +79,7 @@ def test_large_files_from_git_leave_room_for_fewer_revisions(monkeypatch: pytest
     assert images(cluster) == {"v1", "v2", "v3"}
 
 
-def test_large_contents_leave_room_for_fewer_revisions(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_large_configs_reduce_the_number_of_retained_revisions(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(manifests, "KEPT_BYTES", 60_000)
     cluster = ToyCluster()
     for number in range(1, 4):
@@ -95,7 +95,7 @@ def test_large_contents_leave_room_for_fewer_revisions(monkeypatch: pytest.Monke
     assert len(cluster.view.blobs) == 2
 
 
-def test_what_stays_the_same_is_kept_once() -> None:
+def test_identical_manifests_are_stored_once() -> None:
     cluster = ToyCluster()
     cluster.run(a_spec("v1"), source="main", label="c1")
     cluster.run(a_spec("v1"), source="main", label="c2")
@@ -103,7 +103,7 @@ def test_what_stays_the_same_is_kept_once() -> None:
     assert len(cluster.view.manifests) == 1
 
 
-def test_changes_are_told_in_the_words_of_the_file_with_their_places() -> None:
+def test_revision_changes_use_stack_file_keys_and_source_positions() -> None:
     cluster = ToyCluster()
     places = (
         Place(service="shop_web", key="", file="shop.yaml", line=3),
@@ -124,7 +124,7 @@ def test_changes_are_told_in_the_words_of_the_file_with_their_places() -> None:
     )
 
 
-def test_a_huge_change_is_told_in_part() -> None:
+def test_long_revision_change_list_is_truncated() -> None:
     cluster = ToyCluster()
     services = [(f"s{number}", a_spec("v1"), settings(0)) for number in range(CHANGES_KEPT + 5)]
     cluster.deploy(*services, label="c1")
@@ -132,7 +132,7 @@ def test_a_huge_change_is_told_in_part() -> None:
     assert (len(found.changes), found.unlisted) == (CHANGES_KEPT, 5)
 
 
-def test_an_older_manager_is_given_none_of_it() -> None:
+def test_manifests_and_changes_are_not_stored_at_feature_level_1() -> None:
     cluster = ToyCluster(level=1)
     cluster.run(a_spec("v1"), label="c1")
     cluster.settle()

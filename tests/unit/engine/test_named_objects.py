@@ -1,4 +1,4 @@
-"""Networks, configs and secrets: with their stack, from outside of it, by hand, and gone when nothing uses them."""
+"""Tests of networks, configs and secrets that are defined by a stack, external, or created manually."""
 
 from __future__ import annotations
 
@@ -56,7 +56,7 @@ def ref(name: str, blob: Blob | None = None) -> FileRef:
 
 
 def with_config(cluster: ToyCluster, text: str, **fields: Any) -> Reply:
-    """Deploy `shop_web`, which reads the config `shop_site` with this text."""
+    """Deploy `shop_web` with the config `shop_site`, whose content is `text`."""
     blob = content(text)
     cluster.submit(StageContent(blobs=(blob,)))
     spec = reading(ref(SITE, blob))
@@ -78,10 +78,10 @@ def refused(reply: Reply, code: str) -> Rejected:
     return reply
 
 
-# With their stack.
+# Objects defined by a stack.
 
 
-def test_the_objects_of_a_stack_come_with_it_in_one_entry() -> None:
+def test_stack_networks_and_configs_are_created_in_one_log_entry() -> None:
     cluster = ToyCluster()
     blob = content("one")
     cluster.submit(StageContent(blobs=(blob,)))
@@ -95,7 +95,7 @@ def test_the_objects_of_a_stack_come_with_it_in_one_entry() -> None:
     assert network.stack == config.stack == "shop"
 
 
-def test_deploying_the_same_objects_again_writes_nothing() -> None:
+def test_redeploying_an_unchanged_config_writes_nothing() -> None:
     cluster = ToyCluster()
     with_config(cluster, "one")
     cluster.settle()
@@ -104,7 +104,7 @@ def test_deploying_the_same_objects_again_writes_nothing() -> None:
     assert cluster.entries == before
 
 
-def test_changed_content_rolls_the_service_and_moves_the_name_along() -> None:
+def test_changed_config_content_updates_the_config_and_its_service() -> None:
     cluster = ToyCluster()
     with_config(cluster, "one")
     cluster.settle()
@@ -116,7 +116,7 @@ def test_changed_content_rolls_the_service_and_moves_the_name_along() -> None:
     assert len(cluster.tasks()) == 2
 
 
-def test_a_rollback_finds_the_old_content_again() -> None:
+def test_old_config_content_is_available_after_a_rollback() -> None:
     cluster = ToyCluster()
     with_config(cluster, "one")
     cluster.settle()
@@ -129,7 +129,7 @@ def test_a_rollback_finds_the_old_content_again() -> None:
     assert row.spec.container.configs[0].digest in cluster.view.blobs
 
 
-def test_labels_of_a_network_change_in_place() -> None:
+def test_network_labels_are_updated_in_place() -> None:
     cluster = ToyCluster()
     run_on(cluster, a_network())
     cluster.settle()
@@ -142,7 +142,7 @@ def test_labels_of_a_network_change_in_place() -> None:
     assert after.spec.labels == (("tier", "front"),)
 
 
-def test_a_network_in_use_is_not_changed_under_its_services() -> None:
+def test_changing_a_network_in_use_is_rejected() -> None:
     cluster = ToyCluster()
     run_on(cluster, a_network())
     reply = refused(cluster.deploy(("web", joining("shop_front"), settings()), objects={"networks": (a_network(ipv6=True),)}),
@@ -151,7 +151,7 @@ def test_a_network_in_use_is_not_changed_under_its_services() -> None:
     assert cluster.view.networks.get("shop_front").spec.ipv6 is False  # type: ignore[union-attr]
 
 
-def test_a_network_that_nothing_uses_is_replaced() -> None:
+def test_changing_an_unused_network_recreates_it() -> None:
     cluster = ToyCluster()
     cluster.deploy(("web", a_spec(), settings()), objects={"networks": (a_network(),)})
     before = cluster.view.networks.get("shop_front")
@@ -162,21 +162,21 @@ def test_a_network_that_nothing_uses_is_replaced() -> None:
     assert after.id != before.id
 
 
-def test_what_a_stack_no_longer_lists_goes_when_no_task_and_no_rollback_needs_it() -> None:
+def test_network_dropped_from_a_stack_is_deleted_once_no_task_or_rollback_needs_it() -> None:
     cluster = ToyCluster()
     run_on(cluster, a_network())
     cluster.settle()
     cluster.deploy(("web", a_spec("v2"), settings()))
     cluster.settle()
     network = cluster.view.networks.get("shop_front")
-    assert network is not None  # the service could be rolled back to it
+    assert network is not None  # the rollback target still uses it
     assert network.removing
     cluster.deploy(("web", a_spec("v3"), settings()))
     cluster.settle()
     assert "shop_front" not in cluster.view.networks
 
 
-def test_the_objects_of_a_removed_stack_go_with_its_last_task() -> None:
+def test_networks_of_a_removed_stack_are_deleted_after_its_last_task() -> None:
     cluster = ToyCluster()
     run_on(cluster, a_network())
     cluster.settle()
@@ -187,7 +187,7 @@ def test_the_objects_of_a_removed_stack_go_with_its_last_task() -> None:
     assert "shop_front" not in cluster.view.networks
 
 
-def test_an_object_on_its_way_out_comes_back_with_its_stack() -> None:
+def test_network_marked_for_removal_is_kept_if_the_stack_is_redeployed() -> None:
     cluster = ToyCluster()
     run_on(cluster, a_network())
     cluster.settle()
@@ -200,7 +200,7 @@ def test_an_object_on_its_way_out_comes_back_with_its_stack() -> None:
     assert (after.id, after.removing) == (before.id, False)
 
 
-def test_an_object_of_another_stack_is_taken_over_only_with_adopt() -> None:
+def test_taking_over_a_network_of_another_stack_requires_adopt() -> None:
     cluster = ToyCluster()
     run_on(cluster, a_network())
     objects = {"networks": (a_network(),)}
@@ -210,21 +210,21 @@ def test_an_object_of_another_stack_is_taken_over_only_with_adopt() -> None:
     assert cluster.view.networks.get("shop_front").stack == "late"  # type: ignore[union-attr]
 
 
-def test_names_that_differ_only_in_case_are_one_name() -> None:
+def test_config_names_that_differ_only_in_case_conflict() -> None:
     cluster = ToyCluster()
     by_hand(cluster, ExternalKind.CONFIG, "Site", content("one"))
     refused(by_hand(cluster, ExternalKind.CONFIG, "site", content("one")), "object.exists")
 
 
 @pytest.mark.parametrize("name", ["", "-site", "site-", "a b", "x" * 65])
-def test_a_name_that_is_none_is_refused(name: str) -> None:
+def test_invalid_secret_name_is_rejected(name: str) -> None:
     refused(by_hand(ToyCluster(), ExternalKind.SECRET, name, sealed("s")), "object.name")
 
 
-# From outside.
+# External objects.
 
 
-def test_an_external_object_that_does_not_exist_is_refused_by_name() -> None:
+def test_deploy_with_a_missing_external_object_is_rejected_with_its_name() -> None:
     for kind in ExternalKind:
         cluster = ToyCluster()
         objects = {"externals": (External(kind=kind, name="common"),)}
@@ -233,18 +233,18 @@ def test_an_external_object_that_does_not_exist_is_refused_by_name() -> None:
         assert f"stackd {kind} create common" in reply.hint
 
 
-def test_networks_that_every_node_has_need_not_be_made() -> None:
+def test_predefined_networks_need_not_be_created() -> None:
     cluster = ToyCluster()
     objects = {"externals": (External(kind=ExternalKind.NETWORK, name="host"),)}
     assert isinstance(cluster.deploy(("web", joining("host"), settings()), objects=objects), Applied)
 
 
-def test_a_network_that_nobody_made_is_refused_by_name() -> None:
+def test_deploy_with_an_unknown_network_is_rejected_with_its_name() -> None:
     reply = refused(ToyCluster().deploy(("web", joining("nowhere"), settings())), "deploy.network.unknown")
     assert '"nowhere"' in reply.message
 
 
-def test_an_external_config_is_taken_as_it_is_in_the_cluster() -> None:
+def test_external_config_resolves_to_its_current_content() -> None:
     cluster = ToyCluster()
     by_hand(cluster, ExternalKind.CONFIG, "common", content("one"))
     objects = {"externals": (External(kind=ExternalKind.CONFIG, name="common"),)}
@@ -256,7 +256,7 @@ def test_an_external_config_is_taken_as_it_is_in_the_cluster() -> None:
     assert cluster.deploy(("web", reading(ref("common")), settings()), objects=objects).changed is False  # type: ignore[union-attr]
 
 
-def test_an_external_secret_is_taken_as_it_is_in_the_cluster() -> None:
+def test_external_secret_resolves_to_its_current_content() -> None:
     cluster = ToyCluster()
     by_hand(cluster, ExternalKind.SECRET, "common", sealed("s"))
     objects = {"externals": (External(kind=ExternalKind.SECRET, name="common"),)}
@@ -272,9 +272,7 @@ def updated(cluster: ToyCluster, kind: ExternalKind, name: str, blob: Blob) -> R
 
 
 @pytest.mark.parametrize(("kind", "make"), [(ExternalKind.CONFIG, content), (ExternalKind.SECRET, sealed)])
-def test_a_service_follows_an_external_object_that_gets_another_content(
-    kind: ExternalKind, make: Callable[[str], Blob]
-) -> None:
+def test_updating_an_external_config_or_secret_updates_only_its_users(kind: ExternalKind, make: Callable[[str], Blob]) -> None:
     cluster = ToyCluster()
     by_hand(cluster, kind, "common", make("one"))
     used = {str(kind): ref("common")}
@@ -296,20 +294,20 @@ def test_a_service_follows_an_external_object_that_gets_another_content(
     assert replaced == {service.id}
     again = cluster.deploy(("web", reading(**used), settings()), ("other", reading(), settings()), objects=objects)
     assert isinstance(again, Applied)
-    assert not again.changed, "the stack says what is so"
+    assert not again.changed, "the stack already matches the cluster"
     same = updated(cluster, kind, "common", make("two"))
     assert isinstance(same, Applied)
     assert not same.changed
 
 
-def test_only_what_was_made_by_hand_is_changed_by_hand() -> None:
+def test_only_manually_created_configs_can_be_updated_manually() -> None:
     cluster = ToyCluster()
     with_config(cluster, "one")
     refused(updated(cluster, ExternalKind.CONFIG, SITE, content("two")), "deploy.object.owned")
     refused(updated(cluster, ExternalKind.CONFIG, "nothing", content("two")), "object.unknown")
 
 
-def test_another_stacks_service_follows_a_config_that_its_stack_has_changed() -> None:
+def test_config_change_in_one_stack_updates_services_of_other_stacks() -> None:
     cluster = ToyCluster()
     with_config(cluster, "one")
     objects = {"externals": (External(kind=ExternalKind.CONFIG, name=SITE),)}
@@ -323,14 +321,14 @@ def test_another_stacks_service_follows_a_config_that_its_stack_has_changed() ->
         assert row.spec.container.configs[0].digest == content("two").digest, service.name
 
 
-def test_what_one_stack_makes_another_may_name_external() -> None:
+def test_network_of_one_stack_can_be_external_in_another() -> None:
     cluster = ToyCluster()
     run_on(cluster, a_network("common"))
     objects = {"externals": (External(kind=ExternalKind.NETWORK, name="common"),)}
     assert isinstance(cluster.deploy(("web", joining("common"), settings()), stack="late", objects=objects), Applied)
 
 
-def test_a_network_stays_as_long_as_another_stack_uses_it() -> None:
+def test_network_is_kept_while_another_stack_uses_it() -> None:
     cluster = ToyCluster()
     run_on(cluster, a_network("common"))
     objects = {"externals": (External(kind=ExternalKind.NETWORK, name="common"),)}
@@ -344,10 +342,10 @@ def test_a_network_stays_as_long_as_another_stack_uses_it() -> None:
     assert "common" not in cluster.view.networks
 
 
-# By hand.
+# Manually created objects.
 
 
-def test_an_object_made_by_hand_stays_until_it_is_removed_by_hand() -> None:
+def test_manually_created_config_exists_until_it_is_removed() -> None:
     cluster = ToyCluster()
     by_hand(cluster, ExternalKind.CONFIG, "common", content("one"))
     refused(by_hand(cluster, ExternalKind.CONFIG, "common", content("two")), "object.exists")
@@ -356,7 +354,7 @@ def test_an_object_made_by_hand_stays_until_it_is_removed_by_hand() -> None:
     refused(remove(cluster, ExternalKind.CONFIG, "common"), "object.unknown")
 
 
-def test_removing_an_object_in_use_is_refused_naming_the_users() -> None:
+def test_removing_a_network_in_use_is_rejected_and_lists_its_users() -> None:
     cluster = ToyCluster()
     cluster.submit(CreateNetwork(spec=a_network("common"), principal=SOMEBODY))
     cluster.deploy(
@@ -367,7 +365,7 @@ def test_removing_an_object_in_use_is_refused_naming_the_users() -> None:
     assert "shop_one, shop_two are using it" in reply.message
 
 
-def test_a_secret_in_use_by_a_service_is_not_removed_and_afterwards_it_is() -> None:
+def test_secret_can_be_removed_only_after_its_service() -> None:
     cluster = ToyCluster()
     by_hand(cluster, ExternalKind.SECRET, PASSWORD, sealed("s"))
     objects = {"externals": (External(kind=ExternalKind.SECRET, name=PASSWORD),)}
@@ -377,7 +375,7 @@ def test_a_secret_in_use_by_a_service_is_not_removed_and_afterwards_it_is() -> N
     assert isinstance(remove(cluster, ExternalKind.SECRET, PASSWORD), Applied)
 
 
-def test_a_network_used_only_by_tasks_that_stop_can_be_removed() -> None:
+def test_network_used_only_by_stopping_tasks_can_be_removed() -> None:
     cluster = ToyCluster()
     cluster.submit(CreateNetwork(spec=a_network("common"), principal=SOMEBODY))
     cluster.deploy(("web", joining("common"), settings()))
@@ -390,7 +388,7 @@ def test_a_network_used_only_by_tasks_that_stop_can_be_removed() -> None:
     assert len(cluster.view.network_statuses) == 0
 
 
-def test_a_network_that_a_paused_update_was_to_leave_is_not_removed_while_tasks_are_in_it() -> None:
+def test_network_with_old_tasks_of_a_paused_update_cannot_be_removed() -> None:
     cluster = ToyCluster()
     cluster.submit(CreateNetwork(spec=a_network("common"), principal=SOMEBODY))
     cluster.deploy(("web", joining("common"), settings(2)))
@@ -403,7 +401,7 @@ def test_a_network_that_a_paused_update_was_to_leave_is_not_removed_while_tasks_
     cluster.settle()
 
 
-def test_a_task_that_goes_back_to_a_network_that_is_gone_waits_until_somebody_makes_it_again() -> None:
+def test_rollback_to_a_removed_network_waits_until_it_is_recreated() -> None:
     cluster = ToyCluster()
     cluster.submit(CreateNetwork(spec=a_network("common"), principal=SOMEBODY))
     for spec in (joining("common"), a_spec("v2")):
@@ -413,20 +411,20 @@ def test_a_task_that_goes_back_to_a_network_that_is_gone_waits_until_somebody_ma
     cluster.submit(RollbackService(name="shop_web", principal=SOMEBODY))
     (waiting,) = [task for task in cluster.live() if not task.node_id]
     status = cluster.view.status_of(waiting.id)
-    assert (status.reason, status.error) == ("allocate.network.missing", 'there is no network "common"')
+    assert (status.reason, status.error) == ("allocate.network.missing", 'network "common" does not exist')
     cluster.submit(CreateNetwork(spec=a_network("common"), principal=SOMEBODY))
     cluster.settle()
     assert cluster.images() == ["v1"]
 
 
-def test_an_object_that_a_source_owns_is_not_removed_by_hand() -> None:
+def test_removing_a_source_owned_network_requires_override() -> None:
     cluster = ToyCluster()
     cluster.deploy(("web", a_spec(), settings()), source="infra", objects={"networks": (a_network(),)})
     refused(remove(cluster, ExternalKind.NETWORK, "shop_front"), "deploy.owned")
     assert isinstance(remove(cluster, ExternalKind.NETWORK, "shop_front", override=True), Applied)
 
 
-def test_the_content_of_a_named_object_is_kept_though_no_task_uses_it() -> None:
+def test_content_of_an_unused_config_is_not_garbage_collected() -> None:
     cluster = ToyCluster()
     by_hand(cluster, ExternalKind.CONFIG, "common", content("one"))
     cluster.deploy(("web", a_spec(), settings()))
@@ -436,7 +434,7 @@ def test_the_content_of_a_named_object_is_kept_though_no_task_uses_it() -> None:
     assert content("one").digest in cluster.view.blobs
 
 
-def test_a_secret_from_a_driver_is_refused_because_no_node_has_one() -> None:
+def test_secret_with_a_driver_is_rejected() -> None:
     file = FileManifest(name=PASSWORD, digest=blob_digest(b""), driver="vault")
     reply = ToyCluster().deploy(("web", a_spec(), settings()), objects={"secrets": (file,)})
     refused(reply, "deploy.secret.driver")

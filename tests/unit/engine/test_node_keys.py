@@ -1,4 +1,4 @@
-"""A new key for encrypted networks counts once all nodes there are ready for it."""
+"""Tests that a node's new WireGuard key is activated once all its peers are ready for it."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ ENCRYPTS = "network:encrypted"
 
 
 class Keyed:
-    """Three nodes, each with a task on an encrypted network."""
+    """A cluster of three nodes with tasks on an encrypted network."""
 
     def __init__(self, tasks: int = 3) -> None:
         self.cluster = ToyCluster(nodes=3)
@@ -23,7 +23,7 @@ class Keyed:
         self.cluster.settle()
 
     def say(self, number: int, coming: str = "", ready: tuple[str, ...] = (), key: str = "") -> None:
-        """The node describes itself, with its next key and those of others that it is ready for."""
+        """Report a node's current key, its next key, and the peers' next keys that it is ready for."""
         words = [ENCRYPTS, f"{KEY}{key or f'key-{number}'}", *([f"{NEXT}{coming}"] if coming else []), ready_for(ready)]
         self.cluster.describe_node(number, features=tuple(filter(None, words)))
 
@@ -32,19 +32,19 @@ class Keyed:
         return [key_of(self.cluster.view.node_statuses.get(NodeId(f"node{number}"))) for number in (1, 2, 3)]
 
 
-def test_a_key_counts_when_all_others_are_ready_for_it() -> None:
+def test_new_wireguard_key_is_activated_when_all_peers_are_ready() -> None:
     keyed = Keyed()
     keyed.say(1, "new-key-1")
     keyed.say(2, ready=("new-key-1",))
     assert keyed.keys == ["key-1", "key-2", "key-3"]
     keyed.say(3, ready=("new-key-1",))
     assert keyed.keys == ["new-key-1", "key-2", "key-3"]
-    keyed.say(1, key="new-key-1")  # the node has changed over
+    keyed.say(1, key="new-key-1")  # the node has switched to the new key
     assert keyed.keys == ["new-key-1", "key-2", "key-3"]
     assert not next_key_of(keyed.cluster.view.node_statuses.get(NodeId("node1")))
 
 
-def test_all_change_at_once_if_they_were_asked() -> None:
+def test_requested_key_rotation_activates_new_keys_on_all_nodes() -> None:
     keyed = Keyed()
     keyed.cluster.submit(RenewNetworkKeys(principal=SOMEBODY))
     assert keyed.cluster.view.cluster is not None
@@ -55,17 +55,17 @@ def test_all_change_at_once_if_they_were_asked() -> None:
     assert keyed.keys == coming
 
 
-def test_a_node_out_of_touch_is_waited_for_and_a_dead_one_is_not() -> None:
+def test_key_activation_waits_for_an_unready_node_but_not_a_down_node() -> None:
     keyed = Keyed()
     keyed.say(1, "new-key-1")
-    keyed.cluster.new_leader()  # until it has registered, nothing is known of a node
+    keyed.cluster.new_leader()  # node states are unknown until the nodes register again
     keyed.say(2, ready=("new-key-1",))
     assert keyed.keys[0] == "key-1"
     keyed.cluster.crash(3)
     assert keyed.keys[0] == "new-key-1"
 
 
-def test_a_node_without_anybody_on_an_encrypted_network_is_not_asked() -> None:
+def test_key_activation_ignores_nodes_without_tasks_on_encrypted_networks() -> None:
     keyed = Keyed(tasks=2)
     with_tasks = sorted(int(task.node_id.removeprefix("node")) for task in keyed.cluster.tasks())
     keyed.say(with_tasks[0], "new-key")

@@ -1,4 +1,4 @@
-"""Slots, replicas, global services, history, removal."""
+"""Tests of the replicated and global orchestrators, task history and service removal."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ def scale(cluster: ToyCluster, replicas: int) -> None:
     cluster.submit(ScaleService(name="shop_web", replicas=replicas, principal=SOMEBODY))
 
 
-def test_the_tasks_of_a_new_service_enter_the_log_already_placed_in_one_entry() -> None:
+def test_tasks_of_a_new_service_are_created_and_scheduled_in_one_log_entry() -> None:
     cluster = ToyCluster()
     before = cluster.entries
     cluster.run(wanted=settings(5))
@@ -28,7 +28,7 @@ def test_the_tasks_of_a_new_service_enter_the_log_already_placed_in_one_entry() 
     assert {task.node_id for task in cluster.tasks()} == {"node1"}
 
 
-def test_slots_after_scaling_down_and_up_again_are_the_lowest_numbers() -> None:
+def test_scaling_down_and_up_reuses_the_lowest_slot_numbers() -> None:
     cluster = ToyCluster()
     cluster.run(wanted=settings(5))
     cluster.settle()
@@ -51,7 +51,7 @@ def test_scaling_replaces_no_task() -> None:
     assert "shop_web" not in {rollout.service_id for rollout in cluster.view.rollouts.values()}
 
 
-def test_a_slot_that_is_wanted_again_waits_for_the_task_that_is_still_stopping_there() -> None:
+def test_refilled_slot_waits_for_its_stopping_task() -> None:
     cluster = ToyCluster(nodes=2)
     cluster.run(wanted=settings(2))
     cluster.settle()
@@ -75,8 +75,8 @@ def test_scaling_to_zero_removes_every_task_and_its_record() -> None:
     assert cluster.tasks() == []
 
 
-def test_scaling_down_leaves_the_nodes_even() -> None:
-    """Also where neighbouring slots are on one node, so that going by their numbers alone would empty it."""
+def test_scaling_down_keeps_nodes_balanced() -> None:
+    """Neighbouring slots are on the same node here, so removing by slot number alone would empty a node."""
     cluster = ToyCluster()
     cluster.run(wanted=settings(2))
     for number in (2, 3):
@@ -89,7 +89,7 @@ def test_scaling_down_leaves_the_nodes_even() -> None:
     assert [(task.slot, task.node_id) for task in cluster.running()] == [(1, "node1"), (3, "node2"), (5, "node3")]
 
 
-def test_scaling_down_takes_tasks_that_do_not_run_first() -> None:
+def test_scaling_down_removes_non_running_tasks_first() -> None:
     cluster = ToyCluster(nodes=1)
     cluster.run(wanted=settings(3))
     cluster.settle()
@@ -100,7 +100,7 @@ def test_scaling_down_takes_tasks_that_do_not_run_first() -> None:
     assert [task.slot for task in cluster.running()] == [2, 3]
 
 
-def test_a_finished_run_once_task_occupies_its_slot_until_the_spec_changes() -> None:
+def test_completed_task_without_restart_occupies_its_slot_until_the_spec_changes() -> None:
     cluster = ToyCluster()
     cluster.run(a_spec(ENDING, restart=once()), settings(3))
     cluster.settle()
@@ -113,14 +113,14 @@ def test_a_finished_run_once_task_occupies_its_slot_until_the_spec_changes() -> 
     assert len([task for task in cluster.tasks() if task.id not in finished]) == 3
 
 
-def test_completed_one_shots_are_converged_and_healthy() -> None:
+def test_service_whose_one_shot_task_completed_is_healthy() -> None:
     cluster = ToyCluster()
     cluster.run(a_spec(ENDING, restart=once()), settings(1))
     cluster.settle()
     assert cluster.health() == ("healthy", True, "")
 
 
-def test_a_global_service_runs_once_on_every_node_that_suits() -> None:
+def test_global_service_runs_one_task_on_every_matching_node() -> None:
     cluster = ToyCluster(nodes=3)
     cluster.run(a_spec(placement=on("node.hostname != host2")), settings(mode=ServiceMode.GLOBAL))
     cluster.settle()
@@ -136,7 +136,7 @@ def test_a_node_that_joins_gets_its_global_task() -> None:
     assert [task.node_id for task in cluster.running()] == ["node1", "node2"]
 
 
-def test_a_global_task_waits_on_its_node_until_that_can_be_seen_again() -> None:
+def test_global_task_is_pending_until_its_node_is_ready() -> None:
     cluster = ToyCluster(nodes=2)
     cluster.submit(ReportNode(id=NodeId("node2"), state=NodeState.UNKNOWN))
     cluster.run(wanted=settings(mode=ServiceMode.GLOBAL))
@@ -148,7 +148,7 @@ def test_a_global_task_waits_on_its_node_until_that_can_be_seen_again() -> None:
     assert cluster.state(waiting) is TaskState.ASSIGNED
 
 
-def test_a_global_task_that_never_began_is_made_anew_whatever_its_restart_policy_says() -> None:
+def test_global_task_that_never_started_is_recreated_regardless_of_restart_policy() -> None:
     cluster = ToyCluster()
     cluster.submit(ReportNode(id=NodeId("node1"), state=NodeState.DISCONNECTED))
     cluster.run(a_spec(restart=once()), settings(mode=ServiceMode.GLOBAL))
@@ -159,7 +159,7 @@ def test_a_global_task_that_never_began_is_made_anew_whatever_its_restart_policy
     assert len(cluster.running()) == 1
 
 
-def test_no_record_of_a_global_task_is_left_of_a_node_that_was_removed() -> None:
+def test_removing_a_node_deletes_its_global_tasks() -> None:
     cluster = ToyCluster(nodes=2)
     cluster.run(wanted=settings(mode=ServiceMode.GLOBAL))
     cluster.settle()
@@ -178,7 +178,7 @@ def test_a_paused_node_keeps_its_global_task_and_gets_no_new_one() -> None:
     assert [(task.node_id, task.desired) for task in cluster.tasks()] == [("node1", TaskState.RUNNING)]
 
 
-def test_a_global_task_stays_on_a_paused_node_that_changes_and_leaves_when_its_service_changes() -> None:
+def test_global_task_on_a_paused_node_survives_node_changes_but_not_service_changes() -> None:
     cluster = ToyCluster(nodes=2)
     cluster.run(a_spec(placement=on("node.hostname != elsewhere")), settings(mode=ServiceMode.GLOBAL))
     cluster.settle()
@@ -192,7 +192,7 @@ def test_a_global_task_stays_on_a_paused_node_that_changes_and_leaves_when_its_s
     assert [task.node_id for task in cluster.running()] == ["node1"]
 
 
-def test_a_global_task_of_a_drained_node_is_stopped_and_comes_back_with_the_node() -> None:
+def test_global_task_stops_on_drain_and_restarts_when_the_node_is_active() -> None:
     cluster = ToyCluster(nodes=2)
     cluster.run(wanted=settings(mode=ServiceMode.GLOBAL))
     cluster.settle()
@@ -205,8 +205,8 @@ def test_a_global_task_of_a_drained_node_is_stopped_and_comes_back_with_the_node
 
 
 @pytest.mark.parametrize("limit", [1, 3, 5])
-def test_history_keeps_as_many_records_per_slot_as_the_cluster_says(limit: int) -> None:
-    """The newest ones, and what runs is one of them."""
+def test_task_history_per_slot_respects_the_cluster_limit(limit: int) -> None:
+    """The newest tasks are kept, including the running one."""
     cluster = ToyCluster()
     cluster.submit(UpdateCluster(principal=SOMEBODY, history_limit=limit))
     cluster.run(wanted=settings(1))
@@ -220,7 +220,7 @@ def test_history_keeps_as_many_records_per_slot_as_the_cluster_says(limit: int) 
     assert [task.id for task in cluster.tasks()] == made[-limit:]
 
 
-def test_a_removed_service_loses_its_name_at_once_and_its_record_with_its_last_task() -> None:
+def test_removed_service_frees_its_name_at_once_and_is_deleted_after_its_last_task() -> None:
     cluster = ToyCluster()
     cluster.run(wanted=settings(2))
     cluster.settle()
@@ -233,7 +233,7 @@ def test_a_removed_service_loses_its_name_at_once_and_its_record_with_its_last_t
     assert list(cluster.view.statuses.values()) == []
 
 
-def test_a_service_made_again_under_the_same_name_adopts_no_old_task() -> None:
+def test_recreated_service_does_not_adopt_old_tasks() -> None:
     cluster = ToyCluster()
     cluster.run(wanted=settings(2))
     cluster.settle()
@@ -246,14 +246,17 @@ def test_a_service_made_again_under_the_same_name_adopts_no_old_task() -> None:
     assert len(cluster.running()) == 2
 
 
-def test_a_task_that_fits_nowhere_says_why_and_is_placed_when_room_appears() -> None:
+def test_unschedulable_task_reports_the_reason_and_starts_when_a_node_joins() -> None:
     cluster = ToyCluster(nodes=1, cpus=1)
     big = a_spec(reservations=Resources(nano_cpus=2 * 10**9))
     cluster.run(big, settings(1))
     (task,) = cluster.tasks()
     status = cluster.view.status_of(task.id)
     assert (status.state, status.reason) == (TaskState.PENDING, "schedule.resources")
-    assert status.error == "no suitable node (insufficient resources on 1 node): it asks for 2 CPUs (the largest has 1 CPU)"
+    assert (
+        status.error
+        == "no suitable node (insufficient resources on 1 node): the task reserves 2 CPUs (the largest node has 1 CPU)"
+    )
     assert cluster.health().health == "degraded"
     assert cluster.kinds().count("task.unplaceable") == 1
     cluster.join(2, cpus=4)
@@ -261,7 +264,7 @@ def test_a_task_that_fits_nowhere_says_why_and_is_placed_when_room_appears() -> 
     assert [task.node_id for task in cluster.running()] == ["node2"]
 
 
-def test_tasks_that_fit_nowhere_are_told_of_once_with_how_many_they_are() -> None:
+def test_unschedulable_tasks_emit_one_event_with_their_count() -> None:
     for replicas, subject in ((1, "shop_web.1"), (3, "shop_web.1 (and 2 more)")):
         cluster = ToyCluster(nodes=1, cpus=1)
         cluster.run(a_spec(reservations=Resources(nano_cpus=2 * 10**9)), settings(replicas))
@@ -269,7 +272,7 @@ def test_tasks_that_fit_nowhere_are_told_of_once_with_how_many_they_are() -> Non
         assert event.subject == subject
 
 
-def test_a_waiting_task_gets_the_port_that_another_service_gives_up() -> None:
+def test_pending_task_gets_the_host_port_freed_by_another_service() -> None:
     cluster = ToyCluster(nodes=1)
     port = Port(target=80, published=8080, mode=PublishMode.HOST)
     cluster.deploy(
@@ -284,7 +287,7 @@ def test_a_waiting_task_gets_the_port_that_another_service_gives_up() -> None:
     cluster.until(lambda: bool(cluster.running(loser)))
 
 
-def test_a_service_larger_than_one_entry_is_created_in_several() -> None:
+def test_large_service_is_created_over_several_log_entries() -> None:
     cluster = ToyCluster(nodes=1, checked=False)
     cluster.run(wanted=settings(2500))
     assert len(cluster.tasks()) == 2500
@@ -293,7 +296,7 @@ def test_a_service_larger_than_one_entry_is_created_in_several() -> None:
 
 
 @pytest.mark.parametrize("replicas", [1, 3])
-def test_a_full_pass_of_a_new_leader_changes_nothing_that_is_well(replicas: int) -> None:
+def test_leader_change_in_a_converged_cluster_writes_only_node_statuses(replicas: int) -> None:
     cluster = ToyCluster()
     cluster.run(wanted=settings(replicas))
     cluster.settle()
@@ -302,7 +305,7 @@ def test_a_full_pass_of_a_new_leader_changes_nothing_that_is_well(replicas: int)
     assert cluster.written_since(before) == {NodeStatus}
 
 
-def test_a_label_that_comes_or_goes_on_a_node_brings_or_takes_the_global_task() -> None:
+def test_node_label_change_starts_or_stops_a_constrained_global_task() -> None:
     cluster = ToyCluster(nodes=2)
     cluster.run(a_spec(placement=on("engine.labels.disk == ssd")), settings(mode=ServiceMode.GLOBAL))
     cluster.rounds(3)
@@ -315,7 +318,7 @@ def test_a_label_that_comes_or_goes_on_a_node_brings_or_takes_the_global_task() 
     assert cluster.running() == []
 
 
-def test_a_node_that_was_down_gets_another_global_task_and_its_old_one_is_told_to_stop() -> None:
+def test_recovered_node_gets_a_new_global_task_and_stops_the_old_one() -> None:
     cluster = ToyCluster(nodes=2)
     cluster.run(wanted=settings(mode=ServiceMode.GLOBAL))
     cluster.settle()
@@ -329,7 +332,7 @@ def test_a_node_that_was_down_gets_another_global_task_and_its_old_one_is_told_t
     assert cluster.state(old) is TaskState.SHUTDOWN
 
 
-def test_each_global_service_is_judged_by_its_own_record_when_a_node_returns() -> None:
+def test_node_recovery_restarts_global_tasks_according_to_each_restart_policy() -> None:
     cluster = ToyCluster(nodes=2)
     everywhere = settings(mode=ServiceMode.GLOBAL)
     cluster.deploy(("once", a_spec(ENDING, restart=once()), everywhere), ("web", a_spec(), everywhere))
@@ -342,7 +345,7 @@ def test_each_global_service_is_judged_by_its_own_record_when_a_node_returns() -
     assert len(cluster.running("shop_web")) == 2
 
 
-def test_among_equals_scaling_down_takes_the_highest_slots() -> None:
+def test_scaling_down_removes_the_highest_slots_among_equals() -> None:
     cluster = ToyCluster(nodes=1)
     cluster.run(wanted=settings(5))
     cluster.settle()
@@ -351,7 +354,7 @@ def test_among_equals_scaling_down_takes_the_highest_slots() -> None:
     assert [task.slot for task in cluster.running()] == [1, 2]
 
 
-def test_new_constraints_take_the_global_task_of_an_excluded_node_at_once_and_roll_over_the_others() -> None:
+def test_new_constraints_stop_excluded_global_tasks_at_once_and_update_the_rest() -> None:
     cluster = ToyCluster(nodes=3)
     cluster.run(a_spec("v1"), settings(mode=ServiceMode.GLOBAL))
     cluster.settle()
@@ -364,7 +367,7 @@ def test_new_constraints_take_the_global_task_of_an_excluded_node_at_once_and_ro
 
 
 @pytest.mark.parametrize("mode", [ServiceMode.REPLICATED, ServiceMode.REPLICATED_JOB])
-def test_of_the_tasks_that_fit_nowhere_a_thousand_are_made_and_the_others_once_they_find_a_node(mode: ServiceMode) -> None:
+def test_unschedulable_tasks_are_capped_until_a_suitable_node_joins(mode: ServiceMode) -> None:
     cluster = ToyCluster(checked=False)
     cluster.run(a_spec(placement=on("node.labels.disk == ssd")), settings(100_000, mode=mode))
     assert len(cluster.tasks()) == UNPLACED_MAX

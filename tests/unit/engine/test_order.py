@@ -1,4 +1,4 @@
-"""`depends_on`: the order in which the services of a stack come up."""
+"""Tests of the startup order that `depends_on` imposes on the services of a stack."""
 
 from __future__ import annotations
 
@@ -37,7 +37,7 @@ def deploy(cluster: ToyCluster, db: TaskSpec, wanted: ServiceSettings, dependent
     cluster.deploy(("db", db, wanted), ("web", a_spec(), dependent))
 
 
-def test_a_service_has_no_tasks_before_what_it_depends_on_runs_and_says_so() -> None:
+def test_service_has_no_tasks_until_its_dependency_runs() -> None:
     cluster = ToyCluster()
     deploy(cluster, a_spec(), settings(2), needing("db", replicas=3))
     assert cluster.tasks("shop_web") == []
@@ -47,7 +47,7 @@ def test_a_service_has_no_tasks_before_what_it_depends_on_runs_and_says_so() -> 
     cluster.settle()
 
 
-def test_the_dependent_is_created_in_the_entry_that_reports_what_it_waits_for() -> None:
+def test_dependent_tasks_are_created_in_the_log_entry_that_reports_the_dependency() -> None:
     cluster = ToyCluster()
     deploy(cluster, a_spec(), settings(1), needing("db"))
     cluster.rounds(2)
@@ -58,7 +58,7 @@ def test_the_dependent_is_created_in_the_entry_that_reports_what_it_waits_for() 
     assert len(cluster.live("shop_web")) == 1
 
 
-def test_healthy_means_that_all_run_and_have_stood_the_monitor_window() -> None:
+def test_healthy_condition_requires_all_tasks_to_pass_the_monitor_period() -> None:
     cluster = ToyCluster()
     deploy(cluster, a_spec(), settings(2, update=MONITORED), needing("db", condition=HEALTHY))
     cluster.until(lambda: len(cluster.running("shop_db")) == 2)
@@ -69,8 +69,8 @@ def test_healthy_means_that_all_run_and_have_stood_the_monitor_window() -> None:
     assert cluster.now - since >= 5 * SECOND
 
 
-def test_a_revision_has_not_converged_while_a_service_of_it_waits() -> None:
-    """Also when all of the others have, and it has no task yet that would be on its way."""
+def test_revision_does_not_converge_while_a_service_waits_for_a_dependency() -> None:
+    """This holds even if all other services have converged and the waiting service has no tasks yet."""
     cluster = ToyCluster()
     deploy(cluster, a_spec(), settings(2, update=MONITORED), needing("db", condition=HEALTHY))
     cluster.until(lambda: len(cluster.running("shop_db")) == 2)
@@ -81,7 +81,7 @@ def test_a_revision_has_not_converged_while_a_service_of_it_waits() -> None:
     assert len(cluster.running("shop_web")) == 1
 
 
-def test_with_a_health_check_a_task_that_runs_is_healthy() -> None:
+def test_running_task_with_a_health_check_satisfies_the_healthy_condition() -> None:
     cluster = ToyCluster()
     checked = TaskSpec(
         container=ContainerSpec(image="v1", healthcheck=Healthcheck(test=("CMD", "true"))), restart=RestartPolicy(delay_ns=0)
@@ -92,7 +92,7 @@ def test_with_a_health_check_a_task_that_runs_is_healthy() -> None:
 
 
 @pytest.mark.parametrize("mode", [ServiceMode.REPLICATED_JOB, ServiceMode.GLOBAL_JOB])
-def test_a_service_may_wait_for_a_job_to_complete(mode: ServiceMode) -> None:
+def test_completed_condition_waits_for_all_runs_of_a_job(mode: ServiceMode) -> None:
     cluster = ToyCluster(nodes=2)
     deploy(cluster, a_spec("v1"), settings(2, mode=mode), needing("db", condition=COMPLETED))
     cluster.until(lambda: len(cluster.running("shop_db")) == 2)
@@ -103,7 +103,7 @@ def test_a_service_may_wait_for_a_job_to_complete(mode: ServiceMode) -> None:
     assert len(cluster.live("shop_web")) == 1
 
 
-def test_a_job_that_fails_leaves_its_dependent_waiting_and_the_revision_failed() -> None:
+def test_failed_job_blocks_its_dependent_and_fails_the_revision() -> None:
     cluster = ToyCluster()
     gives_up = a_spec(BAD, restart=RestartPolicy(delay_ns=0, max_attempts=1))
     deploy(cluster, gives_up, settings(1, mode=ServiceMode.REPLICATED_JOB), needing("db", condition=COMPLETED))
@@ -113,8 +113,8 @@ def test_a_job_that_fails_leaves_its_dependent_waiting_and_the_revision_failed()
     assert revision.state == "failed"
 
 
-def test_each_iteration_of_a_job_waits_anew() -> None:
-    """What has completed of the one before is no beginning of it."""
+def test_each_job_iteration_waits_for_its_dependencies() -> None:
+    """Completed runs of the previous iteration do not count as the start of the new one."""
     cluster = ToyCluster()
     job = msgspec.structs.replace(needing("db"), mode=ServiceMode.REPLICATED_JOB)
     cluster.deploy(("db", a_spec(), settings(1)), ("job", a_spec(ENDING), job))
@@ -129,7 +129,7 @@ def test_each_iteration_of_a_job_waits_anew() -> None:
     assert {task.iteration for task in cluster.tasks("shop_job")} == {1, 2}
 
 
-def test_a_dependent_that_runs_is_not_touched_by_what_becomes_of_the_other_service() -> None:
+def test_running_service_is_unaffected_when_its_dependency_stops() -> None:
     cluster = ToyCluster()
     deploy(cluster, a_spec(), settings(1), needing("db"))
     cluster.settle()
@@ -143,7 +143,7 @@ def test_a_dependent_that_runs_is_not_touched_by_what_becomes_of_the_other_servi
     assert kept[0] not in {task.id for task in cluster.running("shop_web")}
 
 
-def test_a_service_that_was_scaled_to_nothing_waits_again_when_it_comes_back() -> None:
+def test_service_scaled_up_from_zero_waits_for_its_dependencies_again() -> None:
     cluster = ToyCluster()
     deploy(cluster, a_spec(), settings(1), needing("db"))
     cluster.settle()
@@ -158,7 +158,7 @@ def test_a_service_that_was_scaled_to_nothing_waits_again_when_it_comes_back() -
     cluster.settle()
 
 
-def test_a_chain_comes_up_one_after_the_other() -> None:
+def test_dependency_chain_starts_in_order() -> None:
     cluster = ToyCluster()
     cluster.deploy(
         ("a", a_spec(ENDING), settings(1, mode=ServiceMode.REPLICATED_JOB, depends_on=(Dependency(service="b"),))),
@@ -172,7 +172,7 @@ def test_a_chain_comes_up_one_after_the_other() -> None:
     assert seen == ["shop_b", "shop_a", "shop_c"]
 
 
-def test_waiting_survives_a_change_of_leader() -> None:
+def test_dependency_wait_survives_a_leader_change() -> None:
     cluster = ToyCluster()
     deploy(cluster, a_spec(), settings(1, update=MONITORED), needing("db", condition=HEALTHY))
     cluster.rounds(8)
@@ -181,20 +181,20 @@ def test_waiting_survives_a_change_of_leader() -> None:
     assert cluster.running("shop_web")
 
 
-def test_a_dependency_that_is_not_required_and_not_there_is_no_obstacle() -> None:
+def test_missing_optional_dependency_does_not_block_a_service() -> None:
     cluster = ToyCluster()
     cluster.deploy(("web", a_spec(), needing("cache", required=False)))
     assert len(cluster.live("shop_web")) == 1
 
 
-def test_a_dependency_that_the_stack_does_not_have_is_refused() -> None:
+def test_missing_required_dependency_is_rejected() -> None:
     cluster = ToyCluster()
     reply = cluster.deploy(("web", a_spec(), needing("cache")))
     assert isinstance(reply, Rejected)
     assert reply.code == "deploy.depends.missing"
 
 
-def test_services_that_wait_for_one_another_are_refused_and_the_circle_is_named() -> None:
+def test_dependency_cycle_is_rejected_and_named_in_the_error() -> None:
     cluster = ToyCluster()
     reply = cluster.deploy(
         ("a", a_spec(), needing("b")),
@@ -207,16 +207,16 @@ def test_services_that_wait_for_one_another_are_refused_and_the_circle_is_named(
     assert not cluster.view.services
 
 
-def test_looking_at_a_service_that_waits_decides_nothing() -> None:
+def test_reconciling_a_service_that_waits_for_a_dependency_writes_nothing() -> None:
     cluster = ToyCluster()
     deploy(cluster, a_spec(BAD), settings(1), needing("db"))
     before = cluster.entries
     cluster.submit(FullPass())
     cluster.submit(FullPass())
-    assert cluster.entries == before + 1  # the nodes are out of sight, and no more
+    assert cluster.entries == before + 1  # the only write sets the node states to unknown
 
 
-def test_a_dependency_that_is_not_required_is_waited_for_until_it_is_removed() -> None:
+def test_existing_optional_dependency_blocks_a_service_until_it_is_removed() -> None:
     cluster = ToyCluster()
     deploy(cluster, a_spec(BAD), settings(1), needing("db", required=False))
     cluster.rounds(3)
@@ -225,8 +225,8 @@ def test_a_dependency_that_is_not_required_is_waited_for_until_it_is_removed() -
     assert len(cluster.live("shop_web")) == 1
 
 
-def test_a_dependent_may_begin_in_the_decision_that_also_drains_the_node_of_what_it_waited_for() -> None:
-    """It ran when the dependent was looked at (`ToyCluster` checks each step)."""
+def test_dependent_may_start_in_the_decision_that_drains_its_dependency() -> None:
+    """The dependency was still running when the dependent was reconciled. `ToyCluster` checks each step."""
     cluster = ToyCluster()
     deploy(cluster, a_spec(), settings(1), needing("db"))
     (db,) = cluster.tasks("shop_db")

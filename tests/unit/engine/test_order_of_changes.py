@@ -1,4 +1,4 @@
-"""`depends_on` orders what a deployment changes: migrations, gates, waves."""
+"""Tests of the update order that `depends_on` imposes on a deployment: migrations, health gates and dependency chains."""
 
 from __future__ import annotations
 
@@ -33,7 +33,7 @@ MONITORED = UpdateConfig(monitor_ns=Duration(5 * SECOND))
 JUST_ONE = settings()
 
 
-def test_a_migration_runs_before_each_new_version() -> None:
+def test_migration_job_completes_before_each_service_update() -> None:
     cluster = ToyCluster()
     migrated(cluster, "v1")
     cluster.settle()
@@ -49,7 +49,7 @@ def test_a_migration_runs_before_each_new_version() -> None:
     assert [row.state for row in cluster.view.revisions.values()] == ["converged", "converged"]
 
 
-def test_a_migration_that_fails_leaves_the_present_version_alone() -> None:
+def test_failed_migration_keeps_the_current_service_version() -> None:
     cluster = ToyCluster()
     migrated(cluster, "v1")
     cluster.settle()
@@ -64,7 +64,7 @@ def test_a_migration_that_fails_leaves_the_present_version_alone() -> None:
     assert cluster.images() == ["v3", "v3"]
 
 
-def test_a_changed_secret_waits_for_the_migration_too() -> None:
+def test_secret_change_also_waits_for_the_migration_job() -> None:
     cluster = ToyCluster()
 
     def released(password: str, image: str = ENDING) -> None:
@@ -90,8 +90,8 @@ def test_a_changed_secret_waits_for_the_migration_too() -> None:
     assert not {task.id for task in cluster.running()} & {task.id for task in before}
 
 
-def test_a_change_of_the_service_alone_waits_for_an_earlier_migration() -> None:
-    """A commit needs what the commits before it have brought."""
+def test_service_update_waits_for_a_migration_of_an_earlier_commit() -> None:
+    """A commit relies on the changes of the commits before it."""
     cluster = ToyCluster()
     migrated(cluster, "v1")
     cluster.settle()
@@ -105,7 +105,7 @@ def test_a_change_of_the_service_alone_waits_for_an_earlier_migration() -> None:
     assert cluster.images() == ["v1", "v1"]
 
 
-def test_the_newest_version_wins_against_a_migration_that_hangs() -> None:
+def test_newer_deploy_supersedes_a_hanging_migration() -> None:
     cluster = ToyCluster()
     migrated(cluster, "v1")
     cluster.settle()
@@ -117,8 +117,8 @@ def test_the_newest_version_wins_against_a_migration_that_hangs() -> None:
     assert [row.state for row in cluster.view.revisions.values()] == ["converged", "superseded", "converged"]
 
 
-def test_what_waits_when_its_stack_is_removed_leaves_nothing_to_decide() -> None:
-    """Or the leader would decide the same again and again for as long as the last tasks take to stop."""
+def test_removing_a_stack_with_a_pending_version_leaves_no_deferred_work() -> None:
+    """Otherwise the leader would repeat the same decision until the last tasks have stopped."""
     cluster = ToyCluster()
     migrated(cluster, "v1")
     cluster.settle()
@@ -130,7 +130,7 @@ def test_what_waits_when_its_stack_is_removed_leaves_nothing_to_decide() -> None
     assert step(cluster.view, [Wake(services=(web.id,))], cluster.now, random.Random(1)).rest is None
 
 
-def test_what_fails_while_it_waits_is_followed_by_the_present_version() -> None:
+def test_task_that_fails_while_an_update_is_pending_restarts_with_the_current_version() -> None:
     cluster = ToyCluster()
     migrated(cluster, "v1")
     cluster.settle()
@@ -140,7 +140,7 @@ def test_what_fails_while_it_waits_is_followed_by_the_present_version() -> None:
     assert cluster.images() == ["v1", "v1"]
 
 
-def test_a_gate_on_health_opens_when_the_other_one_runs_its_new_version() -> None:
+def test_update_waits_until_its_dependency_is_healthy_with_the_new_version() -> None:
     cluster = ToyCluster()
 
     def deploy(version: str) -> None:
@@ -158,7 +158,7 @@ def test_a_gate_on_health_opens_when_the_other_one_runs_its_new_version() -> Non
     cluster.settle()
 
 
-def test_waves_hold_also_if_the_one_in_the_middle_does_not_change() -> None:
+def test_update_order_is_transitive_through_an_unchanged_service() -> None:
     cluster = ToyCluster()
 
     def deploy(version: str, image: str = ENDING) -> None:
@@ -179,7 +179,7 @@ def test_waves_hold_also_if_the_one_in_the_middle_does_not_change() -> None:
     assert cluster.images("shop_c") == ["v3"]
 
 
-def test_a_service_that_is_unwell_without_a_change_holds_up_nobody() -> None:
+def test_unchanged_degraded_dependency_does_not_block_an_update() -> None:
     cluster = ToyCluster()
     db = ("db", a_spec(), settings(2))
     cluster.deploy(db, ("web", a_spec("v1"), after("db")))
@@ -192,7 +192,7 @@ def test_a_service_that_is_unwell_without_a_change_holds_up_nobody() -> None:
 
 
 @pytest.mark.parametrize("action", [FailureAction.PAUSE, FailureAction.ROLLBACK])
-def test_a_version_that_fails_stops_those_that_come_after_it(action: FailureAction) -> None:
+def test_failed_dependency_update_blocks_the_updates_of_its_dependents(action: FailureAction) -> None:
     cluster = ToyCluster()
     strict = settings(1, update=UpdateConfig(monitor_ns=1, failure_action=action))
 
@@ -205,12 +205,12 @@ def test_a_version_that_fails_stops_those_that_come_after_it(action: FailureActi
     cluster.rounds(40)
     assert (cluster.images("shop_db"), cluster.images()) == (["v1"], ["v1"])
     assert cluster.health().health == "failed"
-    deploy("v3", "v1")  # as it was: that is what is wanted now
+    deploy("v3", "v1")  # the old version of db becomes the desired one again
     cluster.settle()
     assert cluster.images() == ["v3"]
 
 
-def test_a_job_after_a_deploy_runs_when_the_new_version_does() -> None:
+def test_dependent_job_runs_after_the_service_is_updated() -> None:
     cluster = ToyCluster()
 
     def deploy(version: str) -> None:
@@ -227,7 +227,7 @@ def test_a_job_after_a_deploy_runs_when_the_new_version_does() -> None:
     cluster.settle()
 
 
-def test_without_such_a_condition_everything_changes_at_once() -> None:
+def test_started_condition_does_not_delay_updates() -> None:
     cluster = ToyCluster()
     for version in ("v1", "v2"):
         cluster.deploy(("db", a_spec(version), settings(1)), ("web", a_spec(version), after("db", STARTED)))
@@ -236,7 +236,7 @@ def test_without_such_a_condition_everything_changes_at_once() -> None:
     assert "service.waits" not in cluster.kinds()
 
 
-def test_managers_of_an_earlier_version_are_given_nothing_that_waits() -> None:
+def test_updates_are_not_deferred_below_the_required_feature_level() -> None:
     cluster = ToyCluster(level=3)
     migrated(cluster, "v1")
     cluster.settle()
@@ -245,7 +245,7 @@ def test_managers_of_an_earlier_version_are_given_nothing_that_waits() -> None:
     cluster.settle()
 
 
-def test_the_same_once_more_changes_nothing_while_it_waits() -> None:
+def test_redeploying_a_pending_version_is_a_no_op() -> None:
     cluster = ToyCluster()
     migrated(cluster, "v1")
     cluster.settle()
@@ -256,7 +256,7 @@ def test_the_same_once_more_changes_nothing_while_it_waits() -> None:
     assert cluster.service() == before
 
 
-def test_taking_back_the_change_ends_the_wait() -> None:
+def test_redeploying_the_current_version_cancels_the_pending_one() -> None:
     cluster = ToyCluster()
     migrated(cluster, "v1")
     cluster.settle()
@@ -276,7 +276,7 @@ def waiting() -> ToyCluster:
     return cluster
 
 
-def test_what_people_change_by_hand_happens_at_once() -> None:
+def test_manual_changes_do_not_wait_for_dependencies() -> None:
     cluster = waiting()
     cluster.submit(ScaleService(name="shop_web", replicas=3, principal=SOMEBODY))
     cluster.until(lambda: cluster.images() == ["v1", "v1", "v1"])
@@ -289,7 +289,7 @@ def test_what_people_change_by_hand_happens_at_once() -> None:
     assert cluster.service().next is None
 
 
-def test_scaling_holds_for_the_version_that_waits() -> None:
+def test_scaling_also_applies_to_the_pending_version() -> None:
     cluster = waiting()
     cluster.submit(ScaleService(name="shop_web", replicas=3, principal=SOMEBODY))
     (run,) = cluster.running("shop_migrate")
@@ -298,7 +298,7 @@ def test_scaling_holds_for_the_version_that_waits() -> None:
     assert cluster.images() == ["v2"] * 3
 
 
-def test_going_back_takes_back_what_waits_and_replaces_nothing() -> None:
+def test_rollback_cancels_the_pending_version_and_replaces_no_tasks() -> None:
     cluster = waiting()
     tasks = cluster.running()
     cluster.submit(RollbackService(name="shop_web", principal=SOMEBODY))
@@ -307,7 +307,7 @@ def test_going_back_takes_back_what_waits_and_replaces_nothing() -> None:
     assert cluster.health().converged
 
 
-def test_waiting_survives_a_change_of_leader_and_a_snapshot() -> None:
+def test_pending_version_survives_a_leader_change_and_a_snapshot() -> None:
     cluster = waiting()
     cluster.restore()
     cluster.new_leader()
@@ -317,7 +317,7 @@ def test_waiting_survives_a_change_of_leader_and_a_snapshot() -> None:
     assert cluster.images() == ["v2", "v2"]
 
 
-def test_a_port_that_the_next_version_publishes_is_taken() -> None:
+def test_port_published_by_a_pending_version_is_reserved() -> None:
     cluster = ToyCluster()
     migrated(cluster, "v1")
     cluster.settle()
@@ -330,7 +330,7 @@ def test_a_port_that_the_next_version_publishes_is_taken() -> None:
     assert reply.code == "deploy.port.conflict"
 
 
-def test_a_job_may_run_with_each_deployment_of_its_stack_though_it_says_the_same() -> None:
+def test_each_deploy_job_reruns_whenever_its_stack_changes() -> None:
     cluster = ToyCluster()
     smoke = after("web", mode=ServiceMode.REPLICATED_JOB, each_deploy=True)
 
@@ -343,7 +343,7 @@ def test_a_job_may_run_with_each_deployment_of_its_stack_though_it_says_the_same
     assert [row.state for row in cluster.view.revisions.values()] == ["converged"] * 2
 
 
-def test_the_version_that_waits_follows_a_secret_that_is_changed_meanwhile() -> None:
+def test_pending_version_picks_up_a_config_changed_in_the_meantime() -> None:
     cluster = ToyCluster()
 
     def update(data: bytes, how: type[CreateFile] | type[UpdateFile]) -> None:
@@ -372,7 +372,7 @@ def test_the_version_that_waits_follows_a_secret_that_is_changed_meanwhile() -> 
     assert (row.spec.container.image, row.spec.container.configs[0].digest) == ("v2", blob_digest(b"two"))
 
 
-def test_a_service_with_another_name_has_its_data_once_the_one_before_has_stopped() -> None:
+def test_renamed_service_gets_its_volume_after_the_old_service_stops() -> None:
     volume = Mount(type=MountType.VOLUME, source="shop_data", target="/data")
     spec = msgspec.structs.replace(a_spec(), container=msgspec.structs.replace(a_spec().container, mounts=(volume,)))
     cluster = ToyCluster(nodes=4)
@@ -381,15 +381,15 @@ def test_a_service_with_another_name_has_its_data_once_the_one_before_has_stoppe
     (before,) = cluster.running("shop_db")
     cluster.deploy(("database", spec, settings(1)), ("other", a_spec(), settings(6)))
     assert cluster.tasks("shop_database") == []
-    assert cluster.health("shop_database").message == "waits until shop_db, which was removed, has left its volume"
+    assert cluster.health("shop_database").message == "waits until the removed service shop_db has stopped using its volume"
     cluster.report(before, TaskState.SHUTDOWN)
     assert len(cluster.live("shop_database")) == 1
     cluster.settle()
     assert cluster.running("shop_database")[0].node_id == before.node_id
 
 
-def test_what_waits_is_looked_at_after_what_it_waits_for() -> None:
-    """Also where one decision is about both, in whatever order."""
+def test_dependents_are_reconciled_after_their_dependency() -> None:
+    """This also holds if one decision marks both services, in either order."""
     cluster = ToyCluster()
 
     def deploy(version: str) -> None:

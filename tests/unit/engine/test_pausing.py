@@ -1,4 +1,4 @@
-"""A rollout that people stop, and let go on."""
+"""Tests of manually pausing and resuming a rollout."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ def submit(cluster: ToyCluster, *, resume: bool = False) -> object:
 
 
 def updating(image: str = "v2") -> ToyCluster:
-    """In the middle of an update."""
+    """Return a cluster with an update in progress."""
     cluster = ToyCluster()
     slow = settings(3, update=UpdateConfig(delay_ns=Duration(SECOND), monitor_ns=1))
     cluster.run(a_spec("v1"), slow)
@@ -25,7 +25,7 @@ def updating(image: str = "v2") -> ToyCluster:
     return cluster
 
 
-def test_a_paused_rollout_stays_where_it_is_and_goes_on_when_it_is_resumed() -> None:
+def test_paused_rollout_makes_no_progress_until_resumed() -> None:
     cluster = updating()
     submit(cluster)
     cluster.rounds(50)
@@ -40,7 +40,7 @@ def test_a_paused_rollout_stays_where_it_is_and_goes_on_when_it_is_resumed() -> 
     assert [row.state for row in cluster.view.revisions.values()] == ["converged", "converged"]
 
 
-def test_a_rollout_that_failed_is_tried_again() -> None:
+def test_resume_retries_a_rollout_paused_by_a_failure() -> None:
     cluster = updating("not there")
     cluster.broken.add("not there")
     cluster.until(lambda: cluster.health().health == "failed")
@@ -51,7 +51,7 @@ def test_a_rollout_that_failed_is_tried_again() -> None:
 
 
 @pytest.mark.parametrize("resume", [False, True])
-def test_where_nothing_is_rolled_out_nothing_can_be_paused(resume: bool) -> None:
+def test_pause_and_resume_are_rejected_without_a_rollout(resume: bool) -> None:
     cluster = ToyCluster()
     cluster.run()
     cluster.settle()

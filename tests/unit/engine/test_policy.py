@@ -1,4 +1,4 @@
-"""What tasks ask of hosts, and what a list of allowed things covers."""
+"""Tests of the host access that task specs request, and of allowlist matching."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from stackd.spec.stack import ContainerSpec, Device, Mount, MountType, NetworkAt
 
 
 def asked(**container: Any) -> list[tuple[str, str]]:
-    """Key and path of each wish."""
+    """Return the stack file key and host path of each host access that a container spec requests."""
     return [(wish.key, wish.path) for wish in wishes_of(TaskSpec(container=ContainerSpec(image="app", **container)))]
 
 
@@ -23,7 +23,7 @@ def volume(**options: str) -> Mount:
     return Mount(type=MountType.VOLUME, source="data", target="/there", driver_options=tuple(sorted(options.items())))
 
 
-def test_most_services_ask_for_nothing() -> None:
+def test_ordinary_container_requests_no_host_access() -> None:
     mounts = (volume(), Mount(type=MountType.TMPFS, target="/run"), Mount(type=MountType.IMAGE, source="app", target="/app"))
     options = ("no-new-privileges:true", "seccomp=builtin")
     assert asked(mounts=mounts, cap_add=("CAP_NET_BIND_SERVICE",), security_options=options, runtime="nvidia") == []
@@ -40,7 +40,7 @@ def test_most_services_ask_for_nothing() -> None:
         (volume(type="overlay", device="overlay", o="lowerdir=/etc:/usr"), ""),
     ],
 )
-def test_a_mount_that_shows_something_of_the_host_asks_for_it(mount: Mount, path: str) -> None:
+def test_mount_that_exposes_the_host_requests_host_access(mount: Mount, path: str) -> None:
     assert asked(mounts=(mount,)) == [("volumes./there", path)]
 
 
@@ -52,11 +52,11 @@ def test_a_mount_that_shows_something_of_the_host_asks_for_it(mount: Mount, path
         {"type": "tmpfs", "device": "tmpfs", "o": "size=64m"},
     ],
 )
-def test_a_volume_from_elsewhere_asks_for_nothing(options: dict[str, str]) -> None:
+def test_remote_and_tmpfs_volumes_request_no_host_access(options: dict[str, str]) -> None:
     assert asked(mounts=(volume(**options),)) == []
 
 
-def test_the_hosts_time_zone_and_name_are_free_to_read() -> None:
+def test_read_only_mount_of_etc_localtime_requests_no_host_access() -> None:
     assert asked(mounts=(bound("/etc/localtime", read_only=True),)) == []
     assert asked(mounts=(bound("/etc/localtime"),)) == [("volumes./there", "/etc/localtime")]
 
@@ -71,19 +71,19 @@ def test_the_hosts_time_zone_and_name_are_free_to_read() -> None:
         ({"security_options": ("label=disable",)}, "security_opt.label=disable"),
     ],
 )
-def test_rights_over_the_host_have_no_path_that_could_be_allowed(settings: dict[str, Any], key: str) -> None:
+def test_privileges_are_allowed_only_by_the_host_entry_not_by_a_path(settings: dict[str, Any], key: str) -> None:
     assert asked(**settings) == [(key, "")]
     wishes = list(wishes_of(TaskSpec(container=ContainerSpec(image="app", **settings))))
     assert refused(wishes, ("/",)) == wishes
     assert refused(wishes, ("/srv", "host")) == []
 
 
-def test_the_hosts_network_is_a_right_too() -> None:
+def test_host_network_requests_host_access() -> None:
     spec = TaskSpec(container=ContainerSpec(image="app"), networks=(NetworkAttachment(network="host"),))
     assert [wish.key for wish in wishes_of(spec)] == ["networks"]
 
 
-def test_a_path_allows_all_that_lies_in_it_and_nothing_beside_it() -> None:
+def test_allowlist_path_covers_its_subpaths_but_not_its_siblings() -> None:
     spec = TaskSpec(
         container=ContainerSpec(
             image="app",
@@ -94,21 +94,21 @@ def test_a_path_allows_all_that_lies_in_it_and_nothing_beside_it() -> None:
     assert [wish.path for wish in refused(wishes_of(spec), (*DATA_FOLDERS, "/dev/dri"))] == ["/srv2", "/srv/../etc", "/"]
 
 
-def test_everything_lies_in_the_root_but_what_is_no_path() -> None:
+def test_root_path_covers_only_absolute_paths() -> None:
     assert lies_in("/etc", "/")
     assert not lies_in("", "/")
     assert not lies_in("etc", "/")
 
 
-def test_entries_have_one_spelling() -> None:
+def test_allowlist_entries_are_normalized() -> None:
     assert [entry_of(text) for text in ("host", "//srv//a/", "/srv/../data", "/")] == ["host", "/srv/a", "/data", "/"]
 
 
 @pytest.mark.parametrize("text", ["", "srv", "./srv", "Host", "~/x", "/srv\n/etc", "/srv\x1b[2J"])
-def test_what_is_no_path_is_no_entry(text: str) -> None:
-    with pytest.raises(ValueError, match="is no absolute path"):
+def test_invalid_allowlist_entry_is_rejected(text: str) -> None:
+    with pytest.raises(ValueError, match="is neither an absolute path"):
         entry_of(text)
 
 
-def test_a_list_is_told_in_words() -> None:
+def test_allowlist_is_formatted_for_display() -> None:
     assert [in_words(one) for one in (("/srv", "host"), ("/mnt", "/srv"), ())] == ["everything", "/mnt, /srv", "nothing"]

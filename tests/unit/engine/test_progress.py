@@ -1,4 +1,4 @@
-"""Updates that don't get on: the progress deadline, and start-first where both tasks never fit."""
+"""Tests of stalled updates: the progress deadline, the stop-first fallback and the preemption of prepared tasks."""
 
 from __future__ import annotations
 
@@ -44,7 +44,7 @@ def rollout(cluster: ToyCluster) -> Rollout:
 
 
 def a_stuck_update(update: UpdateConfig, rollback: UpdateConfig | None = None) -> ToyCluster:
-    """`shop_web` is to be updated to something that no node can take."""
+    """Return a cluster in which `shop_web` is being updated to a spec that no node satisfies."""
     cluster = ToyCluster()
     wanted = settings(2, update=update, rollback=rollback or config())
     cluster.run(a_spec("v1"), wanted)
@@ -53,7 +53,7 @@ def a_stuck_update(update: UpdateConfig, rollback: UpdateConfig | None = None) -
     return cluster
 
 
-def test_an_update_that_does_not_get_on_pauses_and_says_what_it_waits_for() -> None:
+def test_stalled_update_pauses_at_the_progress_deadline_with_the_reason() -> None:
     cluster = a_stuck_update(config())
     cluster.rounds(29, after_ns=SECOND)
     assert rollout(cluster).state is RolloutState.UPDATING
@@ -67,7 +67,7 @@ def test_an_update_that_does_not_get_on_pauses_and_says_what_it_waits_for() -> N
     assert "rollout.stalled" in cluster.kinds()
 
 
-def test_an_update_whose_first_task_does_not_come_to_run_says_which_it_is() -> None:
+def test_stalled_update_names_the_task_that_did_not_start() -> None:
     cluster = ToyCluster()
     wanted = settings(2, update=config())
     cluster.run(a_spec("v1"), wanted)
@@ -79,7 +79,7 @@ def test_an_update_whose_first_task_does_not_come_to_run_says_which_it_is() -> N
     assert rollout(cluster).cause.startswith("no task was replaced for 30 s: shop_web.1: ")
 
 
-def test_what_was_prepared_for_slots_that_run_goes_when_the_update_is_paused() -> None:
+def test_pausing_an_update_removes_its_prepared_tasks() -> None:
     cluster = ToyCluster()
     wanted = settings(4, update=config())
     cluster.run(a_spec("v1"), wanted)
@@ -91,7 +91,7 @@ def test_what_was_prepared_for_slots_that_run_goes_when_the_update_is_paused() -
     assert not [task.slot for task in cluster.live() if task.spec == cluster.service().spec and task.slot > 1]
 
 
-def test_a_slot_on_its_way_to_what_is_wanted_once_more_is_one_of_those_to_replace() -> None:
+def test_rollout_total_includes_a_slot_already_starting_the_desired_spec() -> None:
     cluster = ToyCluster()
     wanted = settings(3, update=config())
     cluster.run(a_spec("v1"), wanted)
@@ -106,7 +106,7 @@ def test_a_slot_on_its_way_to_what_is_wanted_once_more_is_one_of_those_to_replac
     cluster.settle()
 
 
-def test_it_rolls_back_where_that_is_what_failures_lead_to() -> None:
+def test_stalled_update_rolls_back_with_failure_action_rollback() -> None:
     cluster = a_stuck_update(config(failure_action=FailureAction.ROLLBACK))
     cluster.rounds(40, after_ns=SECOND)
     assert rollout(cluster).state is RolloutState.ROLLBACK_COMPLETED
@@ -114,14 +114,14 @@ def test_it_rolls_back_where_that_is_what_failures_lead_to() -> None:
     assert cluster.images() == ["v1", "v1"]
 
 
-def test_with_continue_it_is_only_told_again_and_again() -> None:
+def test_stalled_update_only_emits_events_with_failure_action_continue() -> None:
     cluster = a_stuck_update(config(failure_action=FailureAction.CONTINUE))
     cluster.rounds(100, after_ns=SECOND)
     assert rollout(cluster).state is RolloutState.UPDATING
     assert cluster.kinds().count("rollout.stalled") == 3
 
 
-def test_watching_what_runs_is_no_standstill_however_long_it_takes() -> None:
+def test_monitor_period_does_not_count_against_the_progress_deadline() -> None:
     cluster = ToyCluster()
     watched = config(progress_deadline_ns=Duration(10 * SECOND), monitor_ns=Duration(60 * SECOND))
     for image in ("v1", "v2"):
@@ -130,13 +130,13 @@ def test_watching_what_runs_is_no_standstill_however_long_it_takes() -> None:
     assert [kind for kind in cluster.kinds() if kind.startswith("rollout.")] == ["rollout.updating", "rollout.completed"]
 
 
-def test_without_a_deadline_it_may_take_for_ever() -> None:
+def test_update_without_a_progress_deadline_never_stalls() -> None:
     cluster = a_stuck_update(config(progress_deadline_ns=Duration(0)))
     cluster.rounds(20, after_ns=10 * MINUTE)
     assert rollout(cluster).state is RolloutState.UPDATING
 
 
-def test_a_rollback_that_does_not_get_on_pauses() -> None:
+def test_stalled_rollback_pauses() -> None:
     cluster = a_stuck_update(config(failure_action=FailureAction.ROLLBACK))
     cluster.rounds(28, after_ns=SECOND)
     cluster.crash(1)
@@ -144,7 +144,7 @@ def test_a_rollback_that_does_not_get_on_pauses() -> None:
     assert rollout(cluster).state is RolloutState.ROLLBACK_PAUSED
 
 
-def test_every_slot_that_is_done_begins_the_deadline_anew() -> None:
+def test_each_updated_slot_resets_the_progress_deadline() -> None:
     cluster = ToyCluster()
     slow = config(delay_ns=Duration(20 * SECOND))
     cluster.run(a_spec("v1"), settings(4, update=slow))
@@ -154,7 +154,7 @@ def test_every_slot_that_is_done_begins_the_deadline_anew() -> None:
     assert cluster.now - rollout(cluster).started_at > 2 * DEADLINE
 
 
-def test_the_pause_between_two_slots_may_be_longer_than_the_deadline() -> None:
+def test_update_delay_may_exceed_the_progress_deadline() -> None:
     cluster = ToyCluster()
     slow = config(delay_ns=Duration(MINUTE))
     cluster.run(a_spec("v1"), settings(2, update=slow))
@@ -163,16 +163,16 @@ def test_the_pause_between_two_slots_may_be_longer_than_the_deadline() -> None:
     cluster.until(lambda: rollout(cluster).state is RolloutState.COMPLETED, limit=1000)
 
 
-def test_the_deadline_outlives_a_change_of_leader_and_the_time_without_one_does_not_count() -> None:
+def test_leader_change_restarts_the_progress_deadline() -> None:
     cluster = a_stuck_update(config())
-    cluster.now += 10 * MINUTE  # nobody leads
+    cluster.now += 10 * MINUTE  # time without a leader
     cluster.new_leader()
     assert rollout(cluster).state is RolloutState.UPDATING
     cluster.rounds(32, after_ns=SECOND)
     assert rollout(cluster).state is RolloutState.PAUSED
 
 
-# Start-first where both at once fit nowhere.
+# Start-first updates without capacity for both tasks.
 
 
 def a_full_cluster(spec: TaskSpec, nodes: int = 2, replicas: int = 2) -> ToyCluster:
@@ -191,7 +191,7 @@ def a_full_cluster(spec: TaskSpec, nodes: int = 2, replicas: int = 2) -> ToyClus
     ],
     ids=["host port", "resources", "max replicas per node"],
 )
-def test_a_start_first_update_that_fits_nowhere_beside_the_old_tasks_goes_on_stop_first_and_says_so(
+def test_start_first_update_without_capacity_falls_back_to_stop_first(
     fields: dict[str, Any],
 ) -> None:
     cluster = a_full_cluster(a_spec("v1", **fields))
@@ -203,11 +203,11 @@ def test_a_start_first_update_that_fits_nowhere_beside_the_old_tasks_goes_on_sto
     assert (cluster.images(), lowest) == (["v2", "v2"], 1)
     told = [event.message for event in cluster.view.events_after(0) if event.kind == "rollout.gave_way"]
     assert len(told) == 2
-    assert told[0].startswith("the old task has to stop first: no suitable node (")
+    assert told[0].startswith("falling back to stop-first: no suitable node (")
     assert all(task.order is None for task in cluster.live())
 
 
-def test_where_another_node_has_room_nothing_gives_way() -> None:
+def test_start_first_update_does_not_fall_back_if_another_node_has_capacity() -> None:
     cluster = a_full_cluster(a_spec("v1", ports=(PORT,)), nodes=3)
     cluster.run(a_spec("v2", ports=(PORT,)), settings(2, update=START_FIRST))
     lowest = 2
@@ -222,7 +222,7 @@ def listening(image: str, **fields: Any) -> TaskSpec:
     return a_spec(image, ports=(PORT,), **fields)
 
 
-def test_what_is_prepared_takes_no_place_from_a_slot_that_is_let_go_in_the_same_decision() -> None:
+def test_prepared_task_does_not_take_the_port_of_a_slot_started_in_the_same_decision() -> None:
     cluster = ToyCluster(nodes=2)
     cluster.run(listening("v1"), settings(1, update=START_FIRST))
     cluster.settle()
@@ -235,8 +235,11 @@ def test_what_is_prepared_takes_no_place_from_a_slot_that_is_let_go_in_the_same_
 
 
 def an_update_that_stands_in_its_own_way() -> ToyCluster:
-    """The turn of slot 3, in which nothing runs, has come; slot 2's next task, which is only prepared, has taken the port that
-    is left, and no node has anything more to report."""
+    """Return a cluster with a deadlocked update.
+
+    Slot 3 has no running task and is due for its update, but the prepared task of slot 2 holds the last free port. No node has
+    anything left to report.
+    """
     wanted = settings(3, update=config(order=UpdateOrder.START_FIRST, delay_ns=2 * SECOND))
     cluster = ToyCluster(nodes=0)
     cluster.join(1, labels={"disk": "ssd"})
@@ -251,14 +254,14 @@ def an_update_that_stands_in_its_own_way() -> ToyCluster:
     return cluster
 
 
-def test_what_is_prepared_gives_way_to_a_slot_in_which_nothing_runs() -> None:
+def test_slot_without_a_running_task_preempts_prepared_tasks() -> None:
     cluster = an_update_that_stands_in_its_own_way()
     cluster.rounds(40, after_ns=SECOND)
     assert cluster.health().converged
     assert cluster.images() == ["v2", "v2", "v2"]
 
 
-def test_what_is_prepared_gives_way_only_when_a_stop_would_have_made_room_by_now() -> None:
+def test_prepared_task_is_preempted_only_after_the_preemption_delay() -> None:
     cluster = an_update_that_stands_in_its_own_way()
     (prepared,) = [task for task in cluster.live() if task.slot == 2 and task.desired is TaskState.READY]
     cluster.rounds(9, after_ns=SECOND)
@@ -268,7 +271,7 @@ def test_what_is_prepared_gives_way_only_when_a_stop_would_have_made_room_by_now
     assert all(task.node_id for task in cluster.live() if task.slot == 3)
 
 
-def test_nothing_is_prepared_while_a_slot_in_which_nothing_runs_waits_for_a_node() -> None:
+def test_updater_prepares_no_tasks_while_an_empty_slot_waits_for_a_node() -> None:
     cluster = an_update_that_stands_in_its_own_way()
     cluster.rounds(9, after_ns=SECOND)
     while not all(task.node_id for task in cluster.live() if task.slot == 3):
@@ -276,7 +279,7 @@ def test_nothing_is_prepared_while_a_slot_in_which_nothing_runs_waits_for_a_node
     assert [task.slot for task in cluster.live() if task.desired is TaskState.READY] == []
 
 
-def test_a_stop_first_image_that_is_bad_costs_nothing_also_after_giving_way() -> None:
+def test_bad_image_causes_no_downtime_after_the_stop_first_fallback() -> None:
     cluster = a_full_cluster(a_spec("v1", ports=(PORT,)))
     cluster.broken.add("v2")
     cluster.run(a_spec("v2", ports=(PORT,)), settings(2, update=START_FIRST))
@@ -285,7 +288,7 @@ def test_a_stop_first_image_that_is_bad_costs_nothing_also_after_giving_way() ->
     assert cluster.images() == ["v1", "v1"]
 
 
-def test_what_fits_nowhere_at_all_is_left_to_the_deadline() -> None:
+def test_update_that_fits_on_no_node_pauses_at_the_progress_deadline() -> None:
     cluster = a_full_cluster(a_spec("v1"))
     cluster.run(a_spec("v2", reservations=Resources(nano_cpus=9 * 10**9)), settings(2, update=START_FIRST))
     cluster.rounds(40, after_ns=SECOND)
@@ -293,10 +296,10 @@ def test_what_fits_nowhere_at_all_is_left_to_the_deadline() -> None:
     assert cluster.images() == ["v1", "v1"]
 
 
-# What is part of a rollout.
+# Tasks that count as part of a rollout.
 
 
-def test_a_slot_that_is_filled_during_an_update_instead_of_being_updated_is_part_of_it() -> None:
+def test_slot_refilled_during_an_update_is_part_of_the_rollout() -> None:
     cluster = ToyCluster(nodes=2)
     update = config(monitor_ns=10 * SECOND)
     cluster.run(a_spec("v1"), settings(2, update=update))
@@ -311,7 +314,7 @@ def test_a_slot_that_is_filled_during_an_update_instead_of_being_updated_is_part
     assert rollout(cluster).state is RolloutState.PAUSED
 
 
-def test_a_new_task_whose_node_is_drained_before_it_runs_is_followed_by_one_that_is_part_of_the_update() -> None:
+def test_replacement_of_a_drained_new_task_is_part_of_the_rollout() -> None:
     cluster = ToyCluster(nodes=2)
     update = config(parallelism=1, delay_ns=Duration(5 * SECOND))
     cluster.run(a_spec("v1"), settings(2, update=update))
@@ -326,7 +329,7 @@ def test_a_new_task_whose_node_is_drained_before_it_runs_is_followed_by_one_that
     assert (rollout(cluster).done, rollout(cluster).failed) == (2, ())
 
 
-def test_a_slot_counts_as_failed_once_however_often_it_is_tried_again() -> None:
+def test_rollout_counts_a_failing_slot_once_despite_retries() -> None:
     cluster = ToyCluster()
     update = config(order=UpdateOrder.START_FIRST, max_failure_ratio=1.0)
     cluster.run(a_spec("v1"), settings(2, update=update))
@@ -341,8 +344,8 @@ def test_a_slot_counts_as_failed_once_however_often_it_is_tried_again() -> None:
     assert (rollout(cluster).state, rollout(cluster).done, rollout(cluster).total) == (RolloutState.COMPLETED, 2, 2)
 
 
-def test_a_start_first_task_gives_way_also_in_the_decision_in_which_another_one_finds_its_place() -> None:
-    """That one takes nobody's place, so it frees nothing (`ToyCluster` asks after every entry)."""
+def test_stop_first_fallback_applies_in_the_decision_that_places_another_task() -> None:
+    """The other task replaces no running task, so it frees no capacity. `ToyCluster` checks each log entry."""
     cluster = ToyCluster(nodes=2)
     cluster.run(a_spec("v1", reservations=NEARLY_ALL), settings(2, update=START_FIRST))
     cluster.settle()

@@ -1,4 +1,4 @@
-"""Why a task was made, and why it was told to stop, stays on record."""
+"""Tests of the stored reasons for creating and stopping tasks."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ def by_age(cluster: ToyCluster) -> list[Task]:
     return sorted(cluster.tasks(), key=lambda task: task.version)
 
 
-def test_a_first_task_and_its_update() -> None:
+def test_tasks_record_their_reasons_and_revisions_across_an_update() -> None:
     cluster = ToyCluster()
     cluster.run(a_spec("v1"), label="c1")
     cluster.settle()
@@ -27,7 +27,7 @@ def test_a_first_task_and_its_update() -> None:
     assert labels == ["c1", "c2"]
 
 
-def test_a_restart_names_how_the_task_before_has_ended_in_few_words() -> None:
+def test_restarted_task_records_the_truncated_error_of_its_predecessor() -> None:
     cluster = ToyCluster()
     cluster.run()
     cluster.settle()
@@ -39,7 +39,7 @@ def test_a_restart_names_how_the_task_before_has_ended_in_few_words() -> None:
 
 
 @pytest.mark.parametrize("start_first", [True, False])
-def test_a_drained_node_is_named_as_the_reason_of_a_move(start_first: bool) -> None:
+def test_moved_task_records_the_drain_as_its_reason(start_first: bool) -> None:
     cluster = ToyCluster(nodes=2)
     cluster.run(wanted=settings(1, drain_start_first=start_first))
     cluster.settle()
@@ -54,7 +54,7 @@ def test_a_drained_node_is_named_as_the_reason_of_a_move(start_first: bool) -> N
     assert "the node is being drained" in message
 
 
-def test_events_name_the_revision_that_has_caused_them() -> None:
+def test_events_reference_the_revision_that_caused_them() -> None:
     cluster = ToyCluster()
     cluster.run(a_spec("v1"), label="c1")
     cluster.run(a_spec("v2"), label="c2")
@@ -65,7 +65,7 @@ def test_events_name_the_revision_that_has_caused_them() -> None:
     assert found["node.joined"] is None
 
 
-def test_an_older_manager_is_given_no_reasons() -> None:
+def test_task_reasons_are_not_stored_at_feature_level_1() -> None:
     cluster = ToyCluster(level=1)
     cluster.run(a_spec(FLAPPING))
     cluster.rounds(10)

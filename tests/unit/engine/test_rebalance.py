@@ -1,4 +1,4 @@
-"""Rebalancing: off unless asked for, a few tasks at a time, and never below what was running."""
+"""Tests of opt-in rebalancing, which moves a few tasks at a time without downtime."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ A_WHILE = 31 * SECOND
 
 
 def a_cluster(replicas: int = 6, tasks: int = 1, **spec: object) -> ToyCluster:
-    """One node with everything on it; at most `tasks` tasks are moved at a time."""
+    """Return a one-node cluster that runs all replicas and rebalances at most `tasks` tasks at a time."""
     cluster = ToyCluster(nodes=1)
     cluster.submit(UpdateCluster(principal=SOMEBODY, rebalance_tasks=tasks))
     cluster.run(a_spec(**spec), settings(replicas))
@@ -30,7 +30,7 @@ def wait_a_while(cluster: ToyCluster) -> None:
     cluster.round()
 
 
-def test_a_node_that_joins_gets_its_share_after_a_while() -> None:
+def test_rebalancing_moves_tasks_to_a_new_node_after_a_delay() -> None:
     cluster = a_cluster()
     cluster.join(2)
     cluster.rounds(20)
@@ -40,7 +40,7 @@ def test_a_node_that_joins_gets_its_share_after_a_while() -> None:
     cluster.settle()
 
 
-def test_nothing_is_moved_unless_somebody_asks_for_it() -> None:
+def test_rebalancing_moves_nothing_until_enabled() -> None:
     cluster = a_cluster(tasks=0)
     cluster.join(2)
     wait_a_while(cluster)
@@ -50,7 +50,7 @@ def test_nothing_is_moved_unless_somebody_asks_for_it() -> None:
     cluster.until(lambda: per_node(cluster) == {"node1": 3, "node2": 3})
 
 
-def test_no_task_is_stopped_before_the_one_that_takes_over_runs() -> None:
+def test_rebalancing_stops_no_task_before_its_replacement_runs() -> None:
     cluster = a_cluster()
     cluster.join(2)
     wait_a_while(cluster)
@@ -62,7 +62,7 @@ def test_no_task_is_stopped_before_the_one_that_takes_over_runs() -> None:
     assert per_node(cluster) == {"node1": 3, "node2": 3}
 
 
-def test_only_so_many_tasks_move_at_once() -> None:
+def test_rebalancing_limits_concurrent_moves() -> None:
     cluster = a_cluster(replicas=9)
     for number in (2, 3):
         cluster.join(number)
@@ -73,7 +73,7 @@ def test_only_so_many_tasks_move_at_once() -> None:
     assert set(per_node(cluster).values()) == {3}
 
 
-def test_a_difference_of_one_is_left_alone() -> None:
+def test_rebalancing_ignores_a_difference_of_one_task() -> None:
     cluster = a_cluster(replicas=1)
     cluster.join(2)
     wait_a_while(cluster)
@@ -81,7 +81,7 @@ def test_a_difference_of_one_is_left_alone() -> None:
     assert len(cluster.tasks()) == 1
 
 
-def test_a_node_that_does_not_suit_gets_nothing() -> None:
+def test_rebalancing_respects_placement_constraints() -> None:
     cluster = a_cluster(placement=on("node.hostname == host1"))
     cluster.join(2)
     wait_a_while(cluster)
@@ -89,7 +89,7 @@ def test_a_node_that_does_not_suit_gets_nothing() -> None:
     assert per_node(cluster) == {"node1": 6}
 
 
-def test_a_node_gets_no_more_than_it_has_room_for() -> None:
+def test_rebalancing_respects_node_capacity() -> None:
     cluster = a_cluster(reservations=Resources(nano_cpus=10**9))
     cluster.join(2, cpus=1)
     wait_a_while(cluster)
@@ -97,7 +97,7 @@ def test_a_node_gets_no_more_than_it_has_room_for() -> None:
     assert per_node(cluster) == {"node1": 5, "node2": 1}
 
 
-def test_a_task_that_can_not_be_moved_stays_and_is_not_tried_for_ever() -> None:
+def test_rebalancing_does_not_retry_a_failed_move_forever() -> None:
     cluster = a_cluster(replicas=2)
     cluster.broken.add("v1")
     cluster.join(2)
@@ -107,7 +107,7 @@ def test_a_task_that_can_not_be_moved_stays_and_is_not_tried_for_ever() -> None:
     assert cluster.kinds().count("task.rebalanced") <= 2
 
 
-def test_a_setting_that_nobody_means_is_refused() -> None:
+def test_negative_rebalance_limit_is_rejected() -> None:
     cluster = ToyCluster()
     reply = cluster.submit(UpdateCluster(principal=SOMEBODY, rebalance_tasks=-1))
     assert isinstance(reply, Rejected)

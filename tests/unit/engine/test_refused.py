@@ -1,4 +1,4 @@
-"""When trying again brings no task: what tells those who wait that nothing will come."""
+"""Tests of the detection of stuck tasks, for which further waiting will not help."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from tests.support.builders.engine import BAD, CRASHING, ENDING, FLAPPING, ToyCl
 
 
 def refusals(cluster: ToyCluster, rounds: int) -> list[str]:
-    """What was said of the service in each of some rounds."""
+    """Run some rounds and return the service's stuck reason after each, or "" if it is not stuck."""
     said = []
     for _ in range(rounds):
         cluster.round()
@@ -24,7 +24,7 @@ def refusals(cluster: ToyCluster, rounds: int) -> list[str]:
 @pytest.mark.parametrize(
     ("image", "reason"), [(BAD, "shop_web.1 rejected: no such image"), (CRASHING, "shop_web.1 failed: can't be started")]
 )
-def test_what_is_refused_twice_in_a_row_will_not_come(image: str, reason: str) -> None:
+def test_task_rejected_twice_in_a_row_is_stuck(image: str, reason: str) -> None:
     cluster = ToyCluster()
     cluster.run(a_spec(image))
     said = refusals(cluster, 12)
@@ -33,13 +33,13 @@ def test_what_is_refused_twice_in_a_row_will_not_come(image: str, reason: str) -
 
 
 @pytest.mark.parametrize("image", ["v1", ENDING, FLAPPING])
-def test_a_program_that_ran_was_not_refused_whatever_became_of_it(image: str) -> None:
+def test_task_that_ran_is_never_stuck(image: str) -> None:
     cluster = ToyCluster()
     cluster.run(a_spec(image))
     assert set(refusals(cluster, 12)) == {""}
 
 
-def test_a_refusal_that_passes_is_waited_for() -> None:
+def test_task_with_one_transient_rejection_is_not_stuck() -> None:
     cluster = ToyCluster()
     cluster.broken = {"v1"}
     cluster.run(a_spec("v1", restart=RestartPolicy(delay_ns=Duration(5 * SECOND))))
@@ -49,13 +49,13 @@ def test_a_refusal_that_passes_is_waited_for() -> None:
     assert cluster.health().converged
 
 
-def test_nobody_waits_for_a_next_try_that_is_far_off() -> None:
+def test_rejected_task_with_a_long_restart_delay_is_stuck() -> None:
     cluster = ToyCluster()
     cluster.run(a_spec(BAD, restart=RestartPolicy(delay_ns=Duration(60 * SECOND))))
     assert refusals(cluster, 4)[-1] == "shop_web.1 rejected: no such image"
 
 
-def test_a_task_that_suits_no_node_will_not_come_but_one_that_lacks_room_may() -> None:
+def test_task_is_stuck_on_unmet_constraints_but_not_on_insufficient_resources() -> None:
     cluster = ToyCluster(nodes=2)
     cluster.run(a_spec(placement=on("node.labels.disk==ssd")))
     assert refusals(cluster, 2)[-1].startswith("shop_web.1: no suitable node (scheduling constraints not satisfied on 2 nodes")
@@ -64,7 +64,7 @@ def test_a_task_that_suits_no_node_will_not_come_but_one_that_lacks_room_may() -
     assert "insufficient resources" in cluster.health().message
 
 
-def test_nothing_is_refused_any_more_once_the_cause_is_mended() -> None:
+def test_task_is_no_longer_stuck_once_the_cause_is_fixed() -> None:
     cluster = ToyCluster()
     cluster.broken = {"v1"}
     cluster.run()
@@ -74,7 +74,7 @@ def test_nothing_is_refused_any_more_once_the_cause_is_mended() -> None:
     assert refusal_of(cluster.view, cluster.service()) is None
 
 
-def test_what_was_refused_of_an_earlier_spec_says_nothing_about_this_one() -> None:
+def test_rejections_of_an_earlier_spec_do_not_make_a_task_stuck() -> None:
     cluster = ToyCluster()
     cluster.run(a_spec(BAD))
     assert any(refusals(cluster, 12))

@@ -1,4 +1,4 @@
-"""Restarts, delays, attempts, eviction."""
+"""Tests of restart policies, restart delays, attempt limits and eviction."""
 
 from __future__ import annotations
 
@@ -33,7 +33,7 @@ def fail(cluster: ToyCluster) -> None:
     cluster.report(cluster.running()[0], TaskState.FAILED, error="task: non-zero exit (1)", exit_code=1)
 
 
-def test_a_failed_task_is_replaced_in_its_slot_in_the_same_entry_as_its_report() -> None:
+def test_failed_task_is_replaced_in_the_same_log_entry_as_its_report() -> None:
     cluster = a_cluster(policy())
     before = cluster.entries
     fail(cluster)
@@ -43,7 +43,7 @@ def test_a_failed_task_is_replaced_in_its_slot_in_the_same_entry_as_its_report()
     assert (successor.slot, successor.desired, cluster.state(successor)) == (1, TaskState.RUNNING, TaskState.ASSIGNED)
 
 
-def test_the_restart_delay_runs_while_the_successor_is_prepared() -> None:
+def test_replacement_is_prepared_during_the_restart_delay() -> None:
     cluster = a_cluster(policy(delay_ns=FIVE_SECONDS))
     fail(cluster)
     failed_at = cluster.now
@@ -54,7 +54,7 @@ def test_the_restart_delay_runs_while_the_successor_is_prepared() -> None:
     assert cluster.view.status_of(successor.id).running_at >= failed_at + FIVE_SECONDS
 
 
-def test_a_new_leader_keeps_the_delay_that_is_running() -> None:
+def test_restart_delay_survives_a_leader_change() -> None:
     cluster = a_cluster(policy(delay_ns=FIVE_SECONDS))
     fail(cluster)
     failed_at = cluster.now
@@ -63,7 +63,7 @@ def test_a_new_leader_keeps_the_delay_that_is_running() -> None:
     assert FIVE_SECONDS <= cluster.now - failed_at <= FIVE_SECONDS + SECOND
 
 
-def test_a_slot_whose_old_and_new_task_end_in_one_report_is_filled_again_also_when_that_pauses_the_update() -> None:
+def test_slot_is_refilled_when_both_its_tasks_fail_and_the_update_pauses() -> None:
     start_first = settings(1, update=UpdateConfig(order=UpdateOrder.START_FIRST))
     cluster = a_cluster(policy())
     cluster.run(a_spec("v2", restart=policy()), start_first)
@@ -78,7 +78,7 @@ def test_a_slot_whose_old_and_new_task_end_in_one_report_is_filled_again_also_wh
     assert [(task.slot, task.spec) for task in cluster.live()] == [(1, cluster.service().spec)]
 
 
-def test_a_task_that_fails_while_it_waits_to_start_is_not_replaced_faster_than_the_delay() -> None:
+def test_task_rejected_before_its_start_still_waits_for_the_restart_delay() -> None:
     cluster = a_cluster(policy(delay_ns=FIVE_SECONDS), image=BAD)
     cluster.rounds(200)
     made = cluster.kinds().count("task.rejected")
@@ -97,7 +97,7 @@ def test_a_task_that_fails_while_it_waits_to_start_is_not_replaced_faster_than_t
         (RestartCondition.NONE, TaskState.FAILED, False),
     ],
 )
-def test_the_condition_decides_whether_a_task_is_restarted(
+def test_restart_condition_decides_whether_a_task_is_restarted(
     condition: RestartCondition, state: TaskState, restarts: bool
 ) -> None:
     cluster = a_cluster(policy(condition=condition))
@@ -106,7 +106,7 @@ def test_the_condition_decides_whether_a_task_is_restarted(
     assert (len(cluster.live()) == 1) is restarts
 
 
-def test_three_attempts_are_four_tasks_per_slot_and_spec() -> None:
+def test_max_attempts_of_three_allows_four_tasks_per_slot_and_spec() -> None:
     cluster = a_cluster(policy(max_attempts=3), image=FLAPPING)
     cluster.rounds(40)
     assert len(cluster.tasks()) == 4
@@ -122,7 +122,7 @@ def test_three_attempts_are_four_tasks_per_slot_and_spec() -> None:
     assert len([task for task in cluster.tasks() if task.spec == spec_digest(changed)]) == 4
 
 
-def test_attempts_outlive_a_change_of_leader() -> None:
+def test_restart_attempts_survive_a_leader_change() -> None:
     cluster = a_cluster(policy(max_attempts=3), image=FLAPPING)
     for _ in range(20):
         cluster.new_leader()
@@ -130,8 +130,8 @@ def test_attempts_outlive_a_change_of_leader() -> None:
     assert len(cluster.tasks()) == 4
 
 
-def test_the_attempts_of_another_spec_do_not_count() -> None:
-    """What follows an old task while the update is paused has the new spec, and all its attempts before it."""
+def test_restart_attempts_are_reset_by_a_new_spec() -> None:
+    """While the update is paused, an old task's replacement gets the new spec with all attempts available."""
     cluster = a_cluster(policy(max_attempts=3))
     for _ in range(2):
         fail(cluster)
@@ -143,8 +143,8 @@ def test_the_attempts_of_another_spec_do_not_count() -> None:
     assert [(task.spec, task.restarts) for task in cluster.live()] == [(cluster.service().spec, ())]
 
 
-def test_what_fails_when_its_update_is_taken_back_has_had_that_try() -> None:
-    """What was prepared to take its place is of the spec that nobody wants any more, and is no successor."""
+def test_task_that_fails_together_with_a_rollback_uses_a_restart_attempt() -> None:
+    """The task prepared to replace it has the rolled-back spec and does not count as its replacement."""
     cluster = a_cluster(policy(delay_ns=FIVE_SECONDS, max_attempts=2), replicas=2)
     cluster.run(a_spec("v2", restart=policy()), settings(2))
     cluster.until(lambda: any(task.slot == 2 and task.desired is TaskState.READY for task in cluster.live()))
@@ -157,7 +157,7 @@ def test_what_fails_when_its_update_is_taken_back_has_had_that_try() -> None:
     assert successor.gate.not_before == cluster.now + FIVE_SECONDS
 
 
-def test_only_attempts_within_the_window_count() -> None:
+def test_only_restarts_within_the_window_count_as_attempts() -> None:
     cluster = a_cluster(policy(max_attempts=2, window_ns=10 * SECOND))
     for _ in range(6):
         fail(cluster)
@@ -165,13 +165,13 @@ def test_only_attempts_within_the_window_count() -> None:
     assert len(cluster.running()) == 1
 
 
-def test_an_attempt_as_long_ago_as_the_window_counts_no_more() -> None:
+def test_restart_exactly_one_window_ago_does_not_count() -> None:
     window = policy(max_attempts=3, window_ns=10 * SECOND)
     attempts = (Instant(5 * SECOND), Instant(5 * SECOND + 1))
     assert counted(window, attempts, Instant(15 * SECOND)) == attempts[1:]
 
 
-def test_a_drained_node_hands_its_tasks_over_without_delay_and_waits_for_the_old_ones() -> None:
+def test_drain_skips_the_restart_delay_but_waits_for_the_old_task_to_stop() -> None:
     cluster = a_cluster(policy(delay_ns=FIVE_SECONDS), replicas=2, nodes=2)
     cluster.drain(1)
     old = next(task for task in cluster.tasks() if task.node_id == "node1")
@@ -183,7 +183,7 @@ def test_a_drained_node_hands_its_tasks_over_without_delay_and_waits_for_the_old
     assert [task.node_id for task in cluster.running()] == ["node2", "node2"]
 
 
-def test_tasks_of_a_node_that_is_down_run_elsewhere_without_waiting_for_the_old() -> None:
+def test_tasks_of_a_down_node_are_replaced_without_waiting_for_them_to_stop() -> None:
     cluster = a_cluster(policy(), replicas=1, nodes=2)
     (old,) = cluster.running()
     cluster.crash(int(old.node_id[-1]))
@@ -192,7 +192,7 @@ def test_tasks_of_a_node_that_is_down_run_elsewhere_without_waiting_for_the_old(
 
 
 @pytest.mark.parametrize("state", [NodeState.UNKNOWN, NodeState.DISCONNECTED])
-def test_a_node_that_is_only_out_of_sight_keeps_its_tasks(state: NodeState) -> None:
+def test_unknown_or_disconnected_node_keeps_its_tasks(state: NodeState) -> None:
     cluster = a_cluster(policy(), replicas=2, nodes=2)
     entries, tasks = cluster.entries, cluster.tasks()
     cluster.submit(ReportNode(id=tasks[0].node_id, state=state))
@@ -229,7 +229,7 @@ def test_a_paused_node_keeps_tasks_whose_constraints_it_no_longer_satisfies_unti
 
 
 def two_nodes_with_an_engine_label() -> ToyCluster:
-    """One of two replicas on each node; both need the label, and a node that is described anew without it has it no more."""
+    """Return a two-node cluster with one replica on each, constrained to an engine label that `describe_node` can remove."""
     cluster = ToyCluster(nodes=2)
     for number in (1, 2):
         cluster.describe_node(number, engine_labels=(("disk", "ssd"),))
@@ -239,7 +239,7 @@ def two_nodes_with_an_engine_label() -> ToyCluster:
     return cluster
 
 
-def test_an_evicted_task_that_must_not_restart_is_stopped_and_not_replaced() -> None:
+def test_evicted_task_with_restart_condition_none_is_not_replaced() -> None:
     cluster = a_cluster(once(), replicas=1, nodes=2)
     (task,) = cluster.running()
     cluster.drain(int(task.node_id[-1]))
@@ -247,11 +247,11 @@ def test_an_evicted_task_that_must_not_restart_is_stopped_and_not_replaced() -> 
     assert [(task.desired, cluster.state(task)) for task in cluster.tasks()] == [(TaskState.SHUTDOWN, TaskState.SHUTDOWN)]
 
 
-def test_a_successor_waits_for_as_long_as_the_old_task_takes_while_its_node_is_up() -> None:
+def test_replacement_waits_indefinitely_for_a_stopping_task_on_a_ready_node() -> None:
     cluster = a_cluster(policy(), replicas=1, nodes=2)
     (old,) = cluster.running()
     node = int(old.node_id[-1])
-    cluster.alive.discard(old.node_id)  # it doesn't answer, but nobody has noticed yet
+    cluster.alive.discard(old.node_id)  # the node stops responding but is not yet marked down
     cluster.drain(node)
     drained_at = cluster.now
     while cluster.now < drained_at + 10 * MINUTE:
@@ -261,7 +261,7 @@ def test_a_successor_waits_for_as_long_as_the_old_task_takes_while_its_node_is_u
     cluster.until(lambda: any(task.node_id != old.node_id for task in cluster.running()))
 
 
-def test_a_label_that_goes_moves_exactly_the_tasks_of_the_services_that_need_it() -> None:
+def test_removing_a_node_label_moves_only_the_tasks_that_require_it() -> None:
     cluster = ToyCluster(nodes=2)
     for number in (1, 2):
         cluster.describe_node(number, engine_labels=(("disk", "ssd"),))
@@ -277,7 +277,7 @@ def test_a_label_that_goes_moves_exactly_the_tasks_of_the_services_that_need_it(
     assert {task.id for task in cluster.running("shop_any")} == kept
 
 
-def test_the_task_that_runs_is_never_reaped_and_the_history_is_bounded_also_with_attempts() -> None:
+def test_task_history_is_bounded_by_max_attempts_and_keeps_the_running_task() -> None:
     cluster = a_cluster(policy(max_attempts=8, window_ns=Duration(SECOND)))
     for _ in range(12):
         fail(cluster)
@@ -286,8 +286,8 @@ def test_the_task_that_runs_is_never_reaped_and_the_history_is_bounded_also_with
     assert len(cluster.tasks()) == 9
 
 
-def test_a_slot_whose_old_task_completes_while_the_update_is_paused_gets_the_new_one_that_may_be_tried_again() -> None:
-    """What the old task's policy says of it is not the last word: the slot's latest task is one that may be restarted."""
+def test_old_task_completing_during_a_paused_update_is_replaced_with_the_new_spec() -> None:
+    """The old task's restart policy does not decide, because the slot's latest task is one that may be restarted."""
     on_failure = policy(condition=RestartCondition.ON_FAILURE, max_attempts=3)
     cluster = a_cluster(on_failure)
     (old,) = cluster.running()

@@ -1,4 +1,4 @@
-"""`--on-failure revert`: what fails gives way to what had converged before it."""
+"""Tests of `--on-failure revert`, which reverts a failed revision to the last converged one."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ def following(**fields: Any) -> ToyCluster:
 
 
 def commit(cluster: ToyCluster, label: str, *images: str) -> Any:
-    """A commit whose stack has a service for each image."""
+    """Deploy a commit whose stack has one service per image."""
     services = [(f"s{number}", a_spec(image), settings(1)) for number, image in enumerate(images)]
     return cluster.deploy(*services, source="infra", principal=INFRA, label=label)
 
@@ -32,7 +32,7 @@ def results(cluster: ToyCluster) -> list[tuple[str, str, str]]:
     return [(row.label, row.state.value, row.back_from) for row in rows]
 
 
-def test_a_commit_that_fails_gives_way_to_the_last_one_that_had_converged() -> None:
+def test_failed_commit_is_reverted_to_the_last_converged_one() -> None:
     cluster = following()
     commit(cluster, "good", "v1", "v1")
     cluster.settle()
@@ -50,8 +50,8 @@ def test_a_commit_that_fails_gives_way_to_the_last_one_that_had_converged() -> N
     assert cluster.images("shop_s0") + cluster.images("shop_s1") == ["v3", "v3"]
 
 
-def test_another_leader_finds_what_is_to_give_way() -> None:
-    """Also if the one before stopped right after the failure was stored."""
+def test_leader_change_does_not_repeat_an_automatic_revert() -> None:
+    """A new leader checks for failed revisions, because the old one may have stopped right after storing the failure."""
     cluster = following()
     commit(cluster, "good", "v1")
     cluster.settle()
@@ -63,7 +63,7 @@ def test_another_leader_finds_what_is_to_give_way() -> None:
     assert len(cluster.view.revisions) == 3
 
 
-def test_a_newer_commit_is_not_undone_for_the_failure_of_an_earlier_one() -> None:
+def test_newer_commit_is_not_reverted_for_the_failure_of_an_earlier_one() -> None:
     cluster = following()
     commit(cluster, "good", "v1", "v1")
     cluster.settle()
@@ -74,7 +74,7 @@ def test_a_newer_commit_is_not_undone_for_the_failure_of_an_earlier_one() -> Non
     assert [label for label, _, _ in results(cluster)] == ["good", "bad", "newer"]
 
 
-def test_the_first_commit_of_all_stays_and_people_are_told_once() -> None:
+def test_failed_first_commit_is_not_reverted_and_emits_one_event() -> None:
     cluster = following()
     commit(cluster, "bad", BAD)
     cluster.rounds(30)
@@ -85,7 +85,7 @@ def test_the_first_commit_of_all_stays_and_people_are_told_once() -> None:
     assert cluster.kinds().count("revision.stays") <= 2
 
 
-def test_what_people_apply_gives_way_stack_by_stack() -> None:
+def test_failed_manual_deploy_reverts_only_its_own_stack() -> None:
     cluster = ToyCluster()
     cluster.deploy(("web", a_spec("v1"), settings(1)), stack="blog")
     cluster.deploy(("web", a_spec("v1"), settings(1)), label="shop-1")
@@ -97,7 +97,7 @@ def test_what_people_apply_gives_way_stack_by_stack() -> None:
     assert results(cluster)[-1] == ("shop-1", "converged", "shop-2")
 
 
-def test_without_it_a_failed_commit_stays() -> None:
+def test_failed_commit_stays_deployed_without_automatic_revert() -> None:
     cluster = following()
     source = cluster.view.sources.get("infra")
     assert source is not None
@@ -110,8 +110,8 @@ def test_without_it_a_failed_commit_stays() -> None:
     assert results(cluster)[-1][:2] == ("bad", "failed")
 
 
-def test_the_way_back_runs_no_job_and_waits_for_none() -> None:
-    """An earlier migration often refuses what a later one has made."""
+def test_revert_neither_reruns_nor_waits_for_jobs() -> None:
+    """An older migration often fails on the schema that a newer one created."""
     cluster = ToyCluster()
     migrated(cluster, "v1")
     cluster.settle()

@@ -1,4 +1,4 @@
-"""Whose services may have what of hosts: deployers and git sources go by a list, and what runs keeps the rights it has."""
+"""Tests of host access at admission: allowlists for deployers and git sources, and permissions of existing services."""
 
 from __future__ import annotations
 
@@ -37,7 +37,7 @@ SOCKET = "/var/run/docker.sock"
 
 @pytest.fixture
 def cluster() -> ToyCluster:
-    """One that allows /srv, with a deployer, an admin and a git source."""
+    """Return a cluster that allows /srv and has a deployer, an admin and a git source."""
     cluster = ToyCluster()
     cluster.submit(UpdateCluster(principal=SOMEBODY, allow=("/srv",), disallow=EVERYTHING))
     cluster.submit(PutUser(name="ann", role=UserRole.DEPLOYER, principal=SOMEBODY))
@@ -67,10 +67,10 @@ def set_spec(cluster: ToyCluster, principal: Principal, spec: TaskSpec, replicas
     return cluster.submit(SetSpec(name="shop_web", spec=digest, settings=settings(replicas), principal=principal))
 
 
-def test_a_deployer_is_told_all_that_may_not_be_and_nothing_is_deployed(cluster: ToyCluster) -> None:
+def test_deployer_gets_all_host_access_violations_and_nothing_is_deployed(cluster: ToyCluster) -> None:
     reply = deploy(cluster, ANN, a_bind("/srv/a", SOCKET, privileged=True))
     assert isinstance(reply, Rejected)
-    assert reply.message == f"shop_web binds {SOCKET}, which ann (deployer) may not (and 1 more)"
+    assert reply.message == f"shop_web bind-mounts {SOCKET}, which is not allowed for ann (deployer) (and 1 more)"
     assert [(one.code, one.stack, one.key) for one in reply.violations] == [
         ("policy.path", "shop", f"services.web.volumes.{SOCKET}"),
         ("policy.host", "shop", "services.web.privileged"),
@@ -79,33 +79,33 @@ def test_a_deployer_is_told_all_that_may_not_be_and_nothing_is_deployed(cluster:
     assert not cluster.view.services
 
 
-def test_what_was_allowed_may_be_deployed(cluster: ToyCluster) -> None:
+def test_deployer_can_bind_mount_an_allowed_path(cluster: ToyCluster) -> None:
     cluster.submit(UpdateCluster(principal=SOMEBODY, allow=(SOCKET,)))
     assert isinstance(deploy(cluster, ANN, a_bind("/srv/a", SOCKET)), Applied)
     assert cluster.service().allowed == ("/srv", SOCKET)
 
 
 @pytest.mark.parametrize("principal", [SOMEBODY, ROOT])
-def test_admins_and_the_local_socket_are_free(cluster: ToyCluster, principal: Principal) -> None:
+def test_admins_and_local_socket_users_have_unrestricted_host_access(cluster: ToyCluster, principal: Principal) -> None:
     assert isinstance(deploy(cluster, principal, a_bind("/", privileged=True)), Applied)
     assert cluster.service().allowed == EVERYTHING
 
 
-def test_an_admin_with_a_deployers_certificate_is_a_deployer(cluster: ToyCluster) -> None:
+def test_admin_with_a_deployer_certificate_is_restricted_as_a_deployer(cluster: ToyCluster) -> None:
     reply = cluster.deploy(("web", a_bind(SOCKET), settings()), principal=ROOT, role=UserRole.DEPLOYER)
     assert isinstance(reply, Rejected)
-    assert "which root (deployer) may not" in reply.message
+    assert "which is not allowed for root (deployer)" in reply.message
 
 
-def test_a_repository_is_bound_by_the_cluster_and_a_directory_is_not(cluster: ToyCluster) -> None:
+def test_cluster_allowlist_restricts_git_sources_but_not_directory_sources(cluster: ToyCluster) -> None:
     reply = deploy(cluster, REPOSITORY, a_bind(SOCKET))
     assert isinstance(reply, Rejected)
-    assert 'which source "main" may not' in reply.message
+    assert 'which is not allowed for source "main"' in reply.message
     follow(cluster, SourceKind.DIRECTORY)
     assert isinstance(deploy(cluster, REPOSITORY, a_bind(SOCKET)), Applied)
 
 
-def test_a_repository_may_have_a_list_of_its_own(cluster: ToyCluster) -> None:
+def test_source_allowlist_replaces_the_cluster_allowlist(cluster: ToyCluster) -> None:
     follow(cluster, allowed=("/var/run//docker.sock",))
     assert isinstance(deploy(cluster, REPOSITORY, a_bind(SOCKET)), Applied)
     reply = deploy(cluster, REPOSITORY, a_bind("/srv/a"))
@@ -114,7 +114,7 @@ def test_a_repository_may_have_a_list_of_its_own(cluster: ToyCluster) -> None:
     assert isinstance(follow(cluster, allowed=("srv",)), Rejected)
 
 
-def test_a_deployer_scales_forces_and_rolls_back_what_an_admin_has_deployed(cluster: ToyCluster) -> None:
+def test_deployer_can_scale_force_update_and_roll_back_an_admin_service(cluster: ToyCluster) -> None:
     deploy(cluster, ROOT, a_bind(SOCKET))
     deploy(cluster, ROOT, a_bind("/srv/a"))
     for command in (
@@ -126,7 +126,7 @@ def test_a_deployer_scales_forces_and_rolls_back_what_an_admin_has_deployed(clus
     assert cluster.service().allowed == EVERYTHING
 
 
-def test_whoever_changes_a_service_needs_the_rights_that_it_has(cluster: ToyCluster) -> None:
+def test_changing_a_spec_requires_permission_for_its_host_access(cluster: ToyCluster) -> None:
     deploy(cluster, ROOT, a_bind(SOCKET))
     for change in (deploy, set_spec):
         reply = change(cluster, ANN, a_bind(SOCKET, image="v2"))
@@ -137,7 +137,7 @@ def test_whoever_changes_a_service_needs_the_rights_that_it_has(cluster: ToyClus
     assert cluster.service().allowed == EVERYTHING
 
 
-def test_a_rollback_brings_back_the_rights_with_the_spec(cluster: ToyCluster) -> None:
+def test_rollback_restores_the_allowlist_of_the_previous_spec(cluster: ToyCluster) -> None:
     deploy(cluster, ANN, a_bind("/srv/a"))
     deploy(cluster, ROOT, a_bind(SOCKET))
     cluster.submit(RollbackService(name="shop_web", principal=ROOT))
@@ -146,7 +146,7 @@ def test_a_rollback_brings_back_the_rights_with_the_spec(cluster: ToyCluster) ->
     assert cluster.service().allowed == EVERYTHING
 
 
-def test_an_admin_who_deploys_the_same_gives_it_all_rights_and_replaces_no_task(cluster: ToyCluster) -> None:
+def test_admin_redeploy_of_the_same_spec_grants_full_access_and_replaces_no_task(cluster: ToyCluster) -> None:
     deploy(cluster, ANN, a_bind("/srv/a"))
     cluster.settle()
     tasks = cluster.tasks()
@@ -156,7 +156,7 @@ def test_an_admin_who_deploys_the_same_gives_it_all_rights_and_replaces_no_task(
     assert cluster.tasks() == tasks
 
 
-def test_a_shorter_list_takes_nothing_from_what_runs(cluster: ToyCluster) -> None:
+def test_shrinking_the_allowlist_does_not_affect_running_services(cluster: ToyCluster) -> None:
     deploy(cluster, REPOSITORY, a_bind("/srv/a"))
     cluster.submit(UpdateCluster(principal=SOMEBODY, disallow=("/srv",)))
     assert isinstance(deploy(cluster, REPOSITORY, a_bind("/srv/a"), replicas=2), Applied)
@@ -164,7 +164,7 @@ def test_a_shorter_list_takes_nothing_from_what_runs(cluster: ToyCluster) -> Non
     assert isinstance(deploy(cluster, REPOSITORY, a_bind("/srv/a", image="v2")), Rejected)
 
 
-def test_a_repository_goes_by_a_list_that_came_after_it(cluster: ToyCluster) -> None:
+def test_source_sync_applies_a_narrowed_allowlist_to_an_unchanged_service(cluster: ToyCluster) -> None:
     cluster.submit(UpdateCluster(principal=SOMEBODY, allow=EVERYTHING))
     deploy(cluster, REPOSITORY, a_bind("/srv/a"))
     assert "host" in cluster.service().allowed
@@ -173,33 +173,33 @@ def test_a_repository_goes_by_a_list_that_came_after_it(cluster: ToyCluster) -> 
     assert cluster.service().allowed == ("/srv",)
 
 
-def test_a_planned_revision_has_the_rights_of_its_source(cluster: ToyCluster) -> None:
+def test_revision_planned_by_an_admin_uses_the_allowlist_of_its_source(cluster: ToyCluster) -> None:
     reply = cluster.deploy(("web", a_bind(SOCKET), settings()), source="main", principal=ROOT)
     assert isinstance(reply, Rejected)
     assert 'source "main"' in reply.message
 
 
-def test_a_cluster_that_nobody_has_bound_allows_everything() -> None:
+def test_cluster_without_an_allowlist_allows_all_host_access() -> None:
     cluster = ToyCluster()
     cluster.submit(PutUser(name="ann", role=UserRole.DEPLOYER, principal=SOMEBODY))
     assert isinstance(deploy(cluster, ANN, a_bind("/", privileged=True)), Applied)
 
 
-def test_what_another_entry_allows_as_well_is_not_taken_away(cluster: ToyCluster) -> None:
+def test_disallowing_a_path_covered_by_a_broader_entry_is_rejected(cluster: ToyCluster) -> None:
     reply = cluster.submit(UpdateCluster(principal=SOMEBODY, disallow=("/srv/a",)))
     assert isinstance(reply, Rejected)
-    assert reply.message == "/srv/a stays allowed, as /srv is"
+    assert reply.message == "cannot disallow /srv/a: it is covered by /srv"
     assert isinstance(cluster.submit(UpdateCluster(principal=SOMEBODY, disallow=("/data",))), Applied)
 
 
-def test_a_list_has_an_end(cluster: ToyCluster) -> None:
+def test_allowlist_with_too_many_entries_is_rejected(cluster: ToyCluster) -> None:
     many = tuple(f"/data/{number}" for number in range(200))
     reply = cluster.submit(UpdateCluster(principal=SOMEBODY, allow=many))
     assert isinstance(reply, Rejected)
     assert cluster.view.cluster.allowed == ("/srv",)
 
 
-def test_as_long_as_a_manager_cannot_read_the_list_there_is_none() -> None:
+def test_setting_an_allowlist_is_rejected_until_all_managers_are_upgraded() -> None:
     cluster = ToyCluster(level=1)
     reply = cluster.submit(UpdateCluster(principal=SOMEBODY, allow=("/srv",), disallow=EVERYTHING))
     assert isinstance(reply, Rejected)
@@ -207,7 +207,7 @@ def test_as_long_as_a_manager_cannot_read_the_list_there_is_none() -> None:
     assert msgspec.structs.replace(cluster.view.cluster, allowed=EVERYTHING) == cluster.view.cluster
 
 
-def test_files_of_the_stacks_own_repository_are_nothing_of_the_host_but_every_manager_has_to_know_them(
+def test_repository_file_mounts_need_no_host_access_but_need_upgraded_managers(
     cluster: ToyCluster,
 ) -> None:
     mount = Mount(type=MountType.BIND, source="./html", target="/www", read_only=True, content="a1" * 32)
@@ -218,7 +218,7 @@ def test_files_of_the_stacks_own_repository_are_nothing_of_the_host_but_every_ma
     assert reply.code == "cluster.upgrading"
 
 
-def test_a_secret_is_for_stacks_of_its_own_source_unless_it_was_made_by_hand(cluster: ToyCluster) -> None:
+def test_secret_of_another_source_is_denied_but_a_manual_secret_is_shared(cluster: ToyCluster) -> None:
     def secret(name: str, stack: str) -> Secret:
         return Secret(name=name, id=name, digest=BlobDigest("d"), created_at=cluster.now, updated_at=cluster.now, stack=stack)
 
@@ -231,7 +231,7 @@ def test_a_secret_is_for_stacks_of_its_own_source_unless_it_was_made_by_hand(clu
     reply = deploy(cluster, ANN, reading("db_pw"))
     assert isinstance(reply, Rejected)
     assert reply.code == "policy.secret"
-    assert reply.message == 'shop_web uses the secret "db_pw" of the stack "db", which ann (deployer) may not'
+    assert reply.message == 'shop_web uses the secret "db_pw" of the stack "db", which is not allowed for ann (deployer)'
     assert isinstance(deploy(cluster, ANN, reading("shared")), Applied)
     assert isinstance(deploy(cluster, ROOT, reading("db_pw")), Applied)
     assert not warnings_of(cluster.view, "shop")
@@ -240,7 +240,7 @@ def test_a_secret_is_for_stacks_of_its_own_source_unless_it_was_made_by_hand(clu
     assert warning.message == 'shop_web uses the secret "db_pw" of the stack "db"'
 
 
-def test_a_stack_may_use_a_secret_of_another_one_from_the_same_repository(cluster: ToyCluster) -> None:
+def test_stack_can_use_a_secret_of_another_stack_from_the_same_source(cluster: ToyCluster) -> None:
     owner = Stack(name="db", owner=Owner(source="main"), created_at=cluster.now, updated_at=cluster.now)
     secret = Secret(name="pw", id="pw", digest=BlobDigest("d"), created_at=cluster.now, updated_at=cluster.now, stack="db")
     cluster.put(owner, secret, Blob(digest=BlobDigest("d"), data=b"", sealed=True))

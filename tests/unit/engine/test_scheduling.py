@@ -1,4 +1,4 @@
-"""Placement through the whole engine: what a decision sees of the nodes, and what becomes of tasks that wait."""
+"""Tests of scheduling through the whole engine: node accounting and the handling of pending tasks."""
 
 from __future__ import annotations
 
@@ -35,19 +35,19 @@ def wanting_gpus(number: int, image: str = "v1") -> TaskSpec:
 
 
 def with_gpus(cluster: ToyCluster, number: int, *names: str) -> None:
-    """The node says that it has these gpus."""
+    """Register a node with the given named GPUs."""
     resources = a_description(number).resources
     generic = (GenericResource(kind="gpu", names=names),) if names else ()
     cluster.describe_node(number, resources=msgspec.structs.replace(resources, generic=generic))
 
 
 def gpus(cluster: ToyCluster) -> list[str]:
-    """The gpus of the tasks that run, each as often as it is used."""
+    """Return the GPU names of the running tasks, with one entry per use."""
     return sorted(name for task in cluster.running() for one in task.generic for name in one.names)
 
 
 def fail(cluster: ToyCluster) -> None:
-    """The task that runs, or will, fails."""
+    """Wait for a running task and report it as failed."""
     cluster.until(lambda: bool(cluster.running()))
     cluster.report(cluster.running()[0], TaskState.FAILED, error="gone")
 
@@ -65,7 +65,7 @@ def spread(cluster: ToyCluster, number: int, rack: str) -> None:
 # Generic resources.
 
 
-def test_named_values_are_never_given_to_two_live_tasks() -> None:
+def test_named_gpu_is_never_assigned_to_two_live_tasks() -> None:
     cluster = ToyCluster()
     with_gpus(cluster, 1, "a", "b", "c")
     cluster.run(wanting_gpus(1), settings(4))
@@ -75,7 +75,7 @@ def test_named_values_are_never_given_to_two_live_tasks() -> None:
     assert cluster.view.status_of(waiting.id).reason == "schedule.resources"
 
 
-def test_a_named_value_is_free_again_when_its_task_has_stopped() -> None:
+def test_named_gpu_is_freed_when_its_task_stops() -> None:
     cluster = ToyCluster()
     with_gpus(cluster, 1, "a")
     cluster.run(wanting_gpus(1), settings(2))
@@ -88,7 +88,7 @@ def test_a_named_value_is_free_again_when_its_task_has_stopped() -> None:
     assert gpus(cluster) == ["a"]
 
 
-def test_named_values_survive_a_change_of_leader() -> None:
+def test_gpu_assignments_survive_a_leader_change() -> None:
     cluster = ToyCluster()
     with_gpus(cluster, 1, "a", "b")
     cluster.run(wanting_gpus(1), settings(1))
@@ -100,7 +100,7 @@ def test_named_values_survive_a_change_of_leader() -> None:
     assert gpus(cluster) == ["a", "b"]
 
 
-def test_an_update_on_a_node_without_spare_gpus_hands_them_over() -> None:
+def test_update_reuses_the_gpus_of_replaced_tasks() -> None:
     cluster = ToyCluster()
     with_gpus(cluster, 1, "a", "b")
     cluster.run(wanting_gpus(1), settings(2))
@@ -111,7 +111,7 @@ def test_an_update_on_a_node_without_spare_gpus_hands_them_over() -> None:
     assert gpus(cluster) == ["a", "b"]
 
 
-def test_a_gpu_that_has_gone_is_not_handed_over_to_the_next_task() -> None:
+def test_replacement_does_not_inherit_a_gpu_the_node_has_lost() -> None:
     cluster = ToyCluster()
     with_gpus(cluster, 1, "a", "b")
     cluster.run(wanting_gpus(1), settings(1))
@@ -123,10 +123,10 @@ def test_a_gpu_that_has_gone_is_not_handed_over_to_the_next_task() -> None:
     assert (cluster.images(), gpus(cluster)) == (["v2"], ["b"])
 
 
-# Filters that look at other tasks.
+# Filters that depend on other tasks.
 
 
-def test_replicas_per_node_are_never_exceeded_not_even_while_updating_start_first() -> None:
+def test_max_replicas_per_node_holds_during_a_start_first_update() -> None:
     cluster = ToyCluster(nodes=3)
     update = UpdateConfig(monitor_ns=1, order=UpdateOrder.START_FIRST)
     for image in ("v1", "v2"):
@@ -136,14 +136,14 @@ def test_replicas_per_node_are_never_exceeded_not_even_while_updating_start_firs
     assert cluster.images() == ["v2", "v2"]
 
 
-def test_more_replicas_than_nodes_allow_wait_with_the_reason() -> None:
+def test_replicas_above_the_per_node_limit_are_pending_with_the_reason() -> None:
     cluster = ToyCluster(nodes=2)
     cluster.run(a_spec(placement=Placement(max_per_node=1)), settings(3))
     cluster.rounds(5)
     (waiting,) = [task for task in cluster.live() if not task.node_id]
     assert (
         cluster.view.status_of(waiting.id).error
-        == "no suitable node (max replicas per node limit exceeded on 2 nodes): 1 for each"
+        == "no suitable node (max replicas per node limit exceeded on 2 nodes): at most 1 per node"
     )
     cluster.join(3)
     cluster.settle()
@@ -159,7 +159,7 @@ def test_a_host_port_is_used_once_per_node() -> None:
     cluster.settle()
 
 
-def test_an_ingress_port_is_shared_where_the_node_can_do_it_also_while_updating_start_first() -> None:
+def test_shared_ingress_port_allows_a_start_first_update_on_a_capable_node() -> None:
     cluster = ToyCluster(nodes=2)
     cluster.describe_node(1, features=("ports-map", "ports-shared"))
     port = Port(target=80, published=8080)
@@ -173,7 +173,7 @@ def test_an_ingress_port_is_shared_where_the_node_can_do_it_also_while_updating_
     assert not [event for event in cluster.view.events.values() if event.kind == "rollout.gave_way"]
 
 
-def test_a_network_of_a_plugin_runs_where_the_plugin_is() -> None:
+def test_task_on_a_plugin_network_runs_on_the_node_with_the_plugin() -> None:
     cluster = ToyCluster(nodes=2)
     cluster.describe_node(1, features=("ports-map", "network:bridge"))
     cluster.describe_node(2, features=("ports-map", "network:bridge", "network:weave"))
@@ -183,7 +183,7 @@ def test_a_network_of_a_plugin_runs_where_the_plugin_is() -> None:
     assert nodes_of(cluster.live()) == {"node2": 2}
 
 
-def test_tasks_are_spread_over_racks_and_stay_so_through_updates() -> None:
+def test_spread_over_racks_is_kept_through_updates() -> None:
     cluster = ToyCluster(nodes=4)
     for number, rack in ((1, "a"), (2, "b"), (3, "b"), (4, "b")):
         spread(cluster, number, rack)
@@ -194,7 +194,7 @@ def test_tasks_are_spread_over_racks_and_stay_so_through_updates() -> None:
         assert nodes_of(cluster.running()) == {"node1": 3, "node2": 1, "node3": 1, "node4": 1}
 
 
-# Failing, waiting.
+# Failures and pending tasks.
 
 
 def test_five_failures_on_a_node_send_the_next_task_elsewhere() -> None:
@@ -205,7 +205,7 @@ def test_five_failures_on_a_node_send_the_next_task_elsewhere() -> None:
     cluster.until(lambda: bool(cluster.live()) and cluster.live()[-1].node_id == "node2")
 
 
-def test_a_node_that_fails_again_and_again_is_still_used_where_there_is_no_other() -> None:
+def test_repeatedly_failing_node_is_used_if_there_is_no_other() -> None:
     cluster = ToyCluster(nodes=1)
     cluster.run(a_spec(BAD), settings(1))
     cluster.until(lambda: cluster.kinds().count("task.rejected") >= 7)
@@ -224,7 +224,7 @@ def test_a_failure_counts_against_its_node_for_five_minutes(minutes: int, node: 
     assert cluster.live()[0].node_id == node
 
 
-def test_failures_count_for_a_new_leader_too() -> None:
+def test_node_failure_counts_survive_a_leader_change() -> None:
     cluster = ToyCluster(nodes=1)
     cluster.run(a_spec(FLAPPING), settings(1))
     cluster.until(lambda: cluster.kinds().count("task.failed") >= 6)
@@ -234,7 +234,7 @@ def test_failures_count_for_a_new_leader_too() -> None:
     cluster.until(lambda: bool(cluster.live()) and cluster.live()[-1].node_id == "node2")
 
 
-def test_a_waiting_task_is_placed_in_the_decision_in_which_a_suitable_node_comes() -> None:
+def test_pending_task_is_scheduled_in_the_decision_that_adds_a_suitable_node() -> None:
     cluster = ToyCluster(nodes=1)
     cluster.run(a_spec(placement=Placement(constraints=("node.labels.disk == ssd",))), settings(1))
     assert not cluster.live()[0].node_id
@@ -242,7 +242,7 @@ def test_a_waiting_task_is_placed_in_the_decision_in_which_a_suitable_node_comes
     assert cluster.live()[0].node_id == "node2"
 
 
-def test_the_words_of_a_waiting_task_are_written_only_when_they_change() -> None:
+def test_pending_task_message_is_written_only_when_it_changes() -> None:
     cluster = ToyCluster(nodes=1)
     cluster.run(a_spec(reservations=Resources(nano_cpus=100 * CORE)), settings(2))
     services = tuple(row.id for row in cluster.view.services.values())
@@ -251,23 +251,23 @@ def test_the_words_of_a_waiting_task_are_written_only_when_they_change() -> None
     cluster.join(2)
     after = cluster.view.status_of(cluster.live()[0].id)
     assert (before.error, after.error) == (
-        "no suitable node (insufficient resources on 1 node): it asks for 100 CPUs (the largest has 8 CPUs)",
-        "no suitable node (insufficient resources on 2 nodes): it asks for 100 CPUs (the largest has 8 CPUs)",
+        "no suitable node (insufficient resources on 1 node): the task reserves 100 CPUs (the largest node has 8 CPUs)",
+        "no suitable node (insufficient resources on 2 nodes): the task reserves 100 CPUs (the largest node has 8 CPUs)",
     )
     assert after.at == before.at
 
 
-def test_a_task_larger_than_any_node_waits_for_ever_with_the_reason() -> None:
+def test_task_larger_than_any_node_stays_pending_with_the_reason() -> None:
     cluster = ToyCluster(nodes=3)
     cluster.run(a_spec(reservations=Resources(memory_bytes=1 << 50)), settings(1))
     cluster.rounds(20)
     assert cluster.health().message == (
         "shop_web.1: no suitable node (insufficient resources on 3 nodes): "
-        "it asks for 1024TiB of memory (the largest has 32GiB of memory)"
+        "the task reserves 1024TiB of memory (the largest node has 32GiB of memory)"
     )
 
 
-def test_room_of_a_task_that_stops_is_not_given_away_before_it_has_stopped() -> None:
+def test_reservation_of_a_stopping_task_is_held_until_it_has_stopped() -> None:
     cluster = ToyCluster(nodes=1, cpus=2)
     cluster.run(a_spec(reservations=Resources(nano_cpus=2 * CORE)), settings(1))
     cluster.settle()
@@ -280,7 +280,7 @@ def test_room_of_a_task_that_stops_is_not_given_away_before_it_has_stopped() -> 
     assert cluster.running("shop_late")
 
 
-def test_a_drained_node_that_is_the_only_room_leaves_the_replacement_waiting() -> None:
+def test_replacement_for_a_drained_task_stays_pending_without_a_suitable_node() -> None:
     cluster = ToyCluster(nodes=2)
     cluster.run(a_spec(placement=Placement(max_per_node=1)), settings(2))
     cluster.settle()
@@ -290,7 +290,7 @@ def test_a_drained_node_that_is_the_only_room_leaves_the_replacement_waiting() -
     assert any("max replicas per node" in cluster.view.status_of(task.id).error for task in cluster.live())
 
 
-def test_tcp_and_udp_of_one_number_are_two_ports_of_a_node() -> None:
+def test_tcp_and_udp_host_ports_with_the_same_number_are_tracked_separately() -> None:
     cluster = ToyCluster()
     tcp, udp = (Port(target=53, published=53, protocol=protocol, mode=PublishMode.HOST) for protocol in ("tcp", "udp"))
     cluster.deploy(("tcp", a_spec(ports=(tcp,)), settings()), ("udp", a_spec(ports=(udp,)), settings()))
@@ -299,7 +299,7 @@ def test_tcp_and_udp_of_one_number_are_two_ports_of_a_node() -> None:
     assert [task.node_id for task in cluster.live("late_both")] == [""]
 
 
-def test_two_services_that_compete_for_the_last_room_leave_one_with_a_reason() -> None:
+def test_only_one_of_two_services_gets_the_last_free_cpu() -> None:
     cluster = ToyCluster(nodes=1, cpus=1)
     spec = a_spec(reservations=Resources(nano_cpus=CORE))
     cluster.deploy(("one", spec, settings(1)), ("two", spec, settings(1)))

@@ -1,4 +1,4 @@
-"""A source that leads elsewhere is marked until all that it owns is there, or was let go."""
+"""Tests of a source that changes location, which stays marked as moved until its missing stacks are resolved."""
 
 from __future__ import annotations
 
@@ -22,26 +22,26 @@ def report(cluster: ToyCluster, *held: str) -> bool:
     return cluster.view.sources.get("infra").moved
 
 
-def test_a_source_that_owns_nothing_may_lead_anywhere() -> None:
+def test_source_without_stacks_is_not_marked_as_moved() -> None:
     cluster = ToyCluster()
     assert not put(cluster, "https://git.test/one")
     assert not put(cluster, "https://git.test/two")
 
 
-def test_another_place_counts_as_moved_until_nothing_is_held_back() -> None:
+def test_relocated_source_is_marked_as_moved_until_no_prune_is_pending() -> None:
     cluster = ToyCluster()
     put(cluster, "https://git.test/one")
     cluster.deploy(("web", a_spec(), settings(1)), source="infra", principal=INFRA)
     assert not put(cluster, "https://git.test/one")
     assert put(cluster, "https://git.test/one", path="other")
-    assert put(cluster, "https://git.test/one", path="other"), "the same again approves nothing"
+    assert put(cluster, "https://git.test/one", path="other"), "repeating the change must not clear the mark"
     assert report(cluster, "shop")
     assert not report(cluster)
 
 
-def test_the_same_path_on_another_node_is_another_place() -> None:
+def test_same_path_on_another_node_marks_the_source_as_moved() -> None:
     cluster = ToyCluster()
     put(cluster, "/srv/stacks")
     cluster.deploy(("web", a_spec(), settings(1)), source="infra", principal=INFRA)
-    assert not put(cluster, "/srv/stacks", node=NodeId("node1")), "nobody knew whose it was"
+    assert not put(cluster, "/srv/stacks", node=NodeId("node1")), "the source's node was unknown before"
     assert put(cluster, "/srv/stacks", node=NodeId("node2"))

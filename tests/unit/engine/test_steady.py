@@ -1,4 +1,4 @@
-"""Converged is what has run for as long as an update would be watched; a crash loop is visible between the crashes."""
+"""Tests that a service converges only after the monitor period, and that a crash loop never looks healthy."""
 
 from __future__ import annotations
 
@@ -19,17 +19,17 @@ def a_cluster(replicas: int = 2) -> ToyCluster:
     return cluster
 
 
-def test_what_has_only_just_started_has_not_converged() -> None:
+def test_service_converges_only_after_the_monitor_period() -> None:
     cluster = a_cluster()
     since = cluster.now
-    assert cluster.health().message == "shop_web.1 runs, and is watched for 5 s"
+    assert cluster.health().message == "shop_web.1 is running and is monitored for 5 s"
     assert "revision.converged" not in cluster.kinds()
     cluster.settle()
     assert 5 * SECOND <= cluster.now - since <= 6 * SECOND
     cluster.until(lambda: "revision.converged" in cluster.kinds(), limit=1)
 
 
-def test_a_program_that_ends_again_and_again_is_never_healthy_in_between() -> None:
+def test_crash_looping_service_is_never_healthy_between_crashes() -> None:
     cluster = a_cluster(1)
     for times in range(1, 8):
         (task,) = cluster.running()
@@ -44,7 +44,7 @@ def test_a_program_that_ends_again_and_again_is_never_healthy_in_between() -> No
     cluster.until(lambda: cluster.health().converged, limit=2000)
 
 
-def test_once_it_has_converged_nothing_more_is_written() -> None:
+def test_converged_service_causes_no_further_writes() -> None:
     cluster = a_cluster()
     cluster.settle()
     entries = cluster.entries

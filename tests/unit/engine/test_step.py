@@ -1,4 +1,4 @@
-"""The pipeline as a whole: containment, reports, nodes, sources, limits, cost."""
+"""Tests of the engine step as a whole: error isolation, status reports, nodes, sources, limits and cost."""
 
 from __future__ import annotations
 
@@ -46,11 +46,11 @@ def a_cluster(replicas: int = 2, nodes: int = 1) -> ToyCluster:
     return cluster
 
 
-# Containment.
+# Error isolation.
 
 
 def a_cluster_with_a_broken_service() -> ToyCluster:
-    """`shop_bad` names a spec that isn't there; `shop_web` is well."""
+    """Return a cluster in which `shop_bad` references a missing spec and `shop_web` is healthy."""
     cluster = ToyCluster(checked=False)
     cluster.deploy(("bad", a_spec("v9"), settings(1)), ("web", a_spec("v1"), settings(1)))
     cluster.settle()
@@ -58,7 +58,7 @@ def a_cluster_with_a_broken_service() -> ToyCluster:
     return cluster
 
 
-def test_a_service_that_makes_a_stage_fail_is_frozen_and_the_others_go_on() -> None:
+def test_service_that_raises_an_error_is_frozen_and_others_continue() -> None:
     cluster = a_cluster_with_a_broken_service()
     cluster.new_leader()
     assert "is not in the state" in cluster.service("shop_bad").frozen
@@ -68,7 +68,7 @@ def test_a_service_that_makes_a_stage_fail_is_frozen_and_the_others_go_on() -> N
     cluster.until(lambda: len(cluster.running("shop_web")) == 3)
 
 
-def test_a_frozen_service_stays_frozen_through_a_change_of_leader_and_writes_nothing() -> None:
+def test_frozen_service_stays_frozen_without_writes_after_a_leader_change() -> None:
     cluster = a_cluster_with_a_broken_service()
     cluster.new_leader()
     before = cluster.entries
@@ -76,7 +76,7 @@ def test_a_frozen_service_stays_frozen_through_a_change_of_leader_and_writes_not
     assert cluster.written_since(before) == {NodeStatus}
 
 
-def test_a_frozen_service_thaws_when_another_leader_can_handle_it() -> None:
+def test_frozen_service_is_unfrozen_by_an_update_or_a_new_leader() -> None:
     cluster = a_cluster()
     service = cluster.service()
     put(cluster, msgspec.structs.replace(service, frozen="KeyError: x"))
@@ -87,17 +87,17 @@ def test_a_frozen_service_thaws_when_another_leader_can_handle_it() -> None:
     assert cluster.service().frozen == ""
 
 
-def test_a_broken_stage_does_not_leave_half_of_its_writes() -> None:
+def test_failed_stage_leaves_no_partial_writes() -> None:
     cluster = a_cluster_with_a_broken_service()
     before = cluster.tasks("shop_bad")
     cluster.new_leader()
     assert cluster.tasks("shop_bad") == before
 
 
-# Reports of tasks.
+# Task status reports.
 
 
-def test_a_report_that_goes_back_is_ignored() -> None:
+def test_status_report_with_an_earlier_state_is_ignored() -> None:
     cluster = a_cluster()
     task = cluster.running()[0]
     before = cluster.entries
@@ -105,7 +105,7 @@ def test_a_report_that_goes_back_is_ignored() -> None:
     assert cluster.entries == before
 
 
-def test_a_report_from_another_node_is_ignored() -> None:
+def test_status_report_from_another_node_is_ignored() -> None:
     cluster = a_cluster()
     task = cluster.running()[0]
     status = TaskStatus(id=task.id, state=TaskState.FAILED, at=START)
@@ -114,8 +114,8 @@ def test_a_report_from_another_node_is_ignored() -> None:
     assert cluster.state(task) is TaskState.RUNNING
 
 
-def test_a_report_of_a_task_that_its_node_was_not_given_yet_is_ignored() -> None:
-    """Of a global service: the node is known before the task is assigned to it."""
+def test_status_report_for_an_unassigned_task_is_ignored() -> None:
+    """A task of a global service has its node ID before it is assigned."""
     cluster = ToyCluster()
     cluster.submit(ReportNode(id=NodeId("node1"), state=NodeState.UNKNOWN))
     cluster.run(wanted=settings(mode=ServiceMode.GLOBAL))
@@ -125,7 +125,7 @@ def test_a_report_of_a_task_that_its_node_was_not_given_yet_is_ignored() -> None
     assert cluster.state(waiting) is TaskState.PENDING
 
 
-def test_no_task_is_observed_to_be_in_a_state_that_is_only_ever_desired() -> None:
+def test_status_report_with_the_state_remove_is_ignored() -> None:
     cluster = ToyCluster()
     cluster.run()
     cluster.settle()
@@ -134,13 +134,13 @@ def test_no_task_is_observed_to_be_in_a_state_that_is_only_ever_desired() -> Non
     assert cluster.state(task) is TaskState.RUNNING
 
 
-def test_a_report_on_an_unknown_task_is_ignored() -> None:
+def test_status_report_for_an_unknown_task_is_ignored() -> None:
     cluster = a_cluster()
     status = TaskStatus(id=type(cluster.tasks()[0].id)("gone"), state=TaskState.FAILED, at=START)
     assert cluster.submit(ReportTasks(node_id=NodeId("node1"), statuses=(status,))) == Applied(changed=False)
 
 
-def test_the_same_report_again_writes_nothing_but_more_detail_is_kept() -> None:
+def test_repeated_status_report_writes_only_new_details() -> None:
     cluster = a_cluster()
     task = cluster.running()[0]
     before, at = cluster.entries, cluster.view.status_of(task.id).at
@@ -152,7 +152,7 @@ def test_the_same_report_again_writes_nothing_but_more_detail_is_kept() -> None:
     assert (status.pid, status.container_id, status.at) == (42, "c1", at)
 
 
-def test_the_instant_at_which_a_task_first_ran_is_cluster_time() -> None:
+def test_task_running_at_uses_cluster_time() -> None:
     cluster = ToyCluster()
     cluster.run()
     cluster.until(lambda: bool(cluster.running()))
@@ -163,14 +163,14 @@ def test_the_instant_at_which_a_task_first_ran_is_cluster_time() -> None:
 # Nodes.
 
 
-def test_a_node_registers_once_and_the_same_again_writes_nothing() -> None:
+def test_repeated_node_registration_writes_nothing() -> None:
     cluster = ToyCluster(nodes=1)
     before = cluster.entries
     cluster.submit(RegisterNode(id=NodeId("node1"), description=a_description(1), node=a_node(1)))
     assert cluster.entries == before
 
 
-def test_since_when_a_node_is_ready_does_not_move_with_what_it_says_of_itself() -> None:
+def test_node_description_change_keeps_the_ready_timestamp() -> None:
     cluster = ToyCluster()
     before = cluster.view.node_statuses.get("node1")
     cluster.rounds(3)
@@ -186,7 +186,7 @@ def test_since_when_a_node_is_ready_does_not_move_with_what_it_says_of_itself() 
     assert again.at == cluster.now > before.at
 
 
-def test_a_stranger_is_refused() -> None:
+def test_inputs_for_an_unknown_node_are_rejected() -> None:
     cluster = ToyCluster(nodes=1)
     reply = cluster.submit(RegisterNode(id=NodeId("node7"), description=a_description(7)))
     assert isinstance(reply, Rejected)
@@ -198,7 +198,7 @@ def test_a_stranger_is_refused() -> None:
         assert isinstance(cluster.submit(command), Rejected)
 
 
-def test_nothing_new_is_placed_on_a_node_that_is_drained_or_out_of_sight() -> None:
+def test_no_task_is_scheduled_on_a_drained_or_unknown_node() -> None:
     cluster = a_cluster(nodes=2)
     cluster.drain(2)
     cluster.submit(ReportNode(id=NodeId("node1"), state=NodeState.UNKNOWN))
@@ -213,7 +213,7 @@ def test_nothing_new_is_placed_on_a_node_that_is_drained_or_out_of_sight() -> No
 # Sources.
 
 
-def test_a_source_that_says_the_same_again_writes_nothing() -> None:
+def test_unchanged_source_and_poll_result_write_nothing() -> None:
     cluster = ToyCluster()
     source = Source(name="infra", kind=SourceKind.DIRECTORY, location="/srv/infra")
     assert cluster.submit(PutSource(source=source, principal=SOMEBODY)) == Applied(changed=True, version=cluster.view.version)
@@ -226,7 +226,7 @@ def test_a_source_that_says_the_same_again_writes_nothing() -> None:
     assert cluster.entries == before
 
 
-def test_an_error_of_a_source_keeps_what_was_read_before_and_is_told_once() -> None:
+def test_source_error_keeps_the_last_revision_and_emits_one_event() -> None:
     cluster = ToyCluster()
     cluster.submit(ReportSource(name="infra", seen="abc", revision=RevisionId("r1")))
     for _ in range(3):
@@ -241,7 +241,7 @@ def test_an_error_of_a_source_keeps_what_was_read_before_and_is_told_once() -> N
 # The first leader, limits, cost.
 
 
-def test_the_first_full_pass_makes_the_cluster() -> None:
+def test_first_full_pass_creates_the_cluster_record() -> None:
     store = Store()
     decision = step(store.view, [FullPass(cluster_id="c1")], START, random.Random(1))
     assert decision.transaction is not None
@@ -251,7 +251,7 @@ def test_the_first_full_pass_makes_the_cluster() -> None:
     assert step(store.view, [FullPass()], START, random.Random(1)).transaction is None
 
 
-def test_a_fault_of_ours_refuses_one_input_and_no_other() -> None:
+def test_internal_error_rejects_only_the_failing_input() -> None:
     cluster = a_cluster()
     broken = ScaleService(name="shop_web", replicas="three", principal=SOMEBODY)  # type: ignore[arg-type]
     fine = ScaleService(name="shop_web", replicas=3, principal=SOMEBODY)
@@ -261,7 +261,7 @@ def test_a_fault_of_ours_refuses_one_input_and_no_other() -> None:
     assert isinstance(decision.replies[1], Applied)
 
 
-def test_time_that_went_back_counts_as_the_states_own() -> None:
+def test_step_uses_the_state_time_if_the_clock_went_backwards() -> None:
     cluster = a_cluster()
     before = cluster.view.now
     command = ScaleService(name="shop_web", replicas=3, principal=SOMEBODY)
@@ -270,7 +270,7 @@ def test_time_that_went_back_counts_as_the_states_own() -> None:
     assert decision.transaction.now == before
 
 
-def test_deciding_changes_nothing_by_itself_and_the_same_twice() -> None:
+def test_step_is_deterministic_and_leaves_the_state_unchanged() -> None:
     cluster = a_cluster()
     command = ScaleService(name="shop_web", replicas=6, principal=SOMEBODY)
     first = step(cluster.view, [command], cluster.now, random.Random(5))
@@ -279,7 +279,7 @@ def test_deciding_changes_nothing_by_itself_and_the_same_twice() -> None:
     assert encode(first.transaction) == encode(second.transaction)
 
 
-def test_an_entry_stays_within_its_limits_and_names_what_it_had_no_room_for() -> None:
+def test_large_deployment_is_split_into_log_entries_below_1_mib() -> None:
     cluster = ToyCluster(checked=False)
     services = [(f"s{number:03}", a_spec(f"v{number}"), settings(30)) for number in range(100)]
     cluster.deploy(*services)
@@ -288,7 +288,7 @@ def test_an_entry_stays_within_its_limits_and_names_what_it_had_no_room_for() ->
 
 
 class _CountingRows(dict[str, Any]):
-    """A table that counts how often it is read, and how often as a whole."""
+    """A table that counts key lookups and full scans."""
 
     lookups = scans = 0
 
@@ -302,7 +302,7 @@ class _CountingRows(dict[str, Any]):
 
 
 @pytest.mark.parametrize("state", [TaskState.RUNNING, TaskState.FAILED])
-def test_a_report_on_one_task_scans_no_table_of_tasks(state: TaskState) -> None:
+def test_status_report_does_not_scan_the_task_tables(state: TaskState) -> None:
     cluster = ToyCluster()
     cluster.run(wanted=settings(3))
     cluster.rounds(2)
@@ -310,7 +310,7 @@ def test_a_report_on_one_task_scans_no_table_of_tasks(state: TaskState) -> None:
         cluster.settle()
     view: Any = cluster.view
     tasks, statuses = _CountingRows(view.tasks), _CountingRows(view.statuses)
-    view.hold({**view.tables, "tasks": tasks, "statuses": statuses})
+    cluster.store.view.hold({**view.tables, "tasks": tasks, "statuses": statuses})
     task = cluster.live()[0]
     report = msgspec.structs.replace(view.status_of(task.id), state=state)
     step(view, [ReportTasks(node_id=task.node_id, statuses=(report,))], cluster.now, random.Random(1))
@@ -319,7 +319,7 @@ def test_a_report_on_one_task_scans_no_table_of_tasks(state: TaskState) -> None:
     assert statuses.lookups
 
 
-def test_looking_at_a_service_that_is_gone_does_nothing() -> None:
+def test_wakeup_for_a_deleted_service_writes_nothing() -> None:
     cluster = ToyCluster()
     gone = Wake(services=(ServiceId("gone"),))
     assert step(cluster.view, [gone], cluster.now, random.Random(1)).transaction is None

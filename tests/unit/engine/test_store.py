@@ -1,4 +1,4 @@
-"""The store: applying, looking up, forking, snapshots."""
+"""Tests of the store: applying entries, indexed lookups, forks and snapshots."""
 
 from __future__ import annotations
 
@@ -64,7 +64,7 @@ def test_an_applied_transaction_shows_in_the_live_view() -> None:
     assert changes.index == 7
 
 
-def test_an_entry_that_opens_a_term_changes_nothing_but_the_index() -> None:
+def test_empty_log_entry_only_advances_the_index() -> None:
     store = Store()
     put(store, a_task(1))
     changes = store.apply(9, b"")
@@ -75,7 +75,7 @@ def test_an_entry_that_opens_a_term_changes_nothing_but_the_index() -> None:
 @pytest.mark.parametrize(
     "data", [b"\xff", b"garbage", encode([1, 2, 3]), encode([START, [["no-such-record", 1]], []]), b"\x91" * 5000]
 )
-def test_an_entry_that_is_no_transaction_is_counted_and_changes_nothing(data: bytes) -> None:
+def test_undecodable_log_entry_is_counted_and_changes_nothing(data: bytes) -> None:
     store = Store()
     put(store, a_task(1))
     before = contents(store.view)
@@ -84,7 +84,7 @@ def test_an_entry_that_is_no_transaction_is_counted_and_changes_nothing(data: by
     assert (store.undecodable, store.index, store.view.version) == (1, 2, 1)
 
 
-def test_deleting_what_is_not_there_is_no_error() -> None:
+def test_deleting_a_missing_row_is_not_an_error() -> None:
     store = Store()
     delete(store, ("tasks", "t1"), ("no-such-table", "x"))
     assert store.view.version == 1
@@ -97,7 +97,7 @@ def test_cluster_time_never_goes_back() -> None:
     assert store.view.now == START + 5
 
 
-def test_tasks_are_found_by_service_and_by_node_as_they_move() -> None:
+def test_task_indexes_by_service_and_node_follow_updates() -> None:
     store = Store()
     put(store, a_task(1), a_task(2, service="s2"))
     assert [task.id for task in store.view.tasks_of_service(ServiceId("s1"))] == ["t1"]
@@ -110,7 +110,7 @@ def test_tasks_are_found_by_service_and_by_node_as_they_move() -> None:
     assert store.view.tasks_of_service(ServiceId("s1")) == []
 
 
-def test_a_service_that_is_being_removed_has_lost_its_name_but_not_its_stack() -> None:
+def test_service_being_removed_is_found_by_stack_but_not_by_name() -> None:
     store = Store()
     put(store, a_service())
     assert store.view.service_named("shop_web") == a_service()
@@ -119,7 +119,7 @@ def test_a_service_that_is_being_removed_has_lost_its_name_but_not_its_stack() -
     assert {service.id for service in store.view.services_of_stack("shop")} == {"s1", "s2"}
 
 
-def test_tasks_wait_until_they_are_assigned() -> None:
+def test_waiting_tasks_lists_a_task_until_it_is_assigned() -> None:
     store = Store()
     put(store, a_task(1), TaskStatus(id=TaskId("t1"), state=TaskState.PENDING, at=START))
     assert [task.id for task in store.view.waiting_tasks()] == ["t1"]
@@ -127,11 +127,11 @@ def test_tasks_wait_until_they_are_assigned() -> None:
     assert store.view.waiting_tasks() == []
 
 
-def test_a_task_without_a_report_is_new() -> None:
+def test_task_without_a_status_is_in_state_new() -> None:
     assert Store().view.status_of(TaskId("t1")).state is TaskState.NEW
 
 
-def test_a_frozen_state_and_a_fork_do_not_see_later_entries_nor_each_other() -> None:
+def test_frozen_state_and_fork_are_isolated_from_later_writes() -> None:
     store = Store()
     put(store, *(a_task(number) for number in range(200)))
     frozen, fork = store.freeze(), store.fork()
@@ -156,7 +156,7 @@ def a_busy_store() -> Store:
     return cluster.store
 
 
-def test_a_restored_snapshot_is_the_same_state() -> None:
+def test_restored_snapshot_equals_the_original_state() -> None:
     store = a_busy_store()
     store.apply(store.index + 1, b"garbage")
     restored = Store.restore(b"".join(store.freeze().chunks()))
@@ -171,18 +171,18 @@ def test_a_restored_snapshot_is_the_same_state() -> None:
     assert found == {task.id for task in store.view.tasks_of_service(service.id)}
 
 
-def test_a_snapshot_of_a_restored_state_is_the_same_bytes() -> None:
+def test_snapshot_of_a_restored_state_is_byte_identical() -> None:
     written = b"".join(a_busy_store().freeze().chunks())
     assert b"".join(Store.restore(written).freeze().chunks()) == written
 
 
-def test_a_snapshot_of_something_else_is_refused() -> None:
+def test_restore_rejects_data_that_is_not_a_snapshot() -> None:
     with pytest.raises(StackdError) as caught:
         Store.restore(b"PK\x03\x04")
     assert caught.value.code == "engine.snapshot.format"
 
 
-def test_a_snapshot_of_a_newer_format_is_refused_with_a_hint() -> None:
+def test_restore_rejects_a_newer_snapshot_format_with_a_hint() -> None:
     head = encode([2, 1, 1, START, 0])
     with pytest.raises(StackdError) as caught:
         Store.restore(SNAPSHOT_MAGIC + len(head).to_bytes(4, "big") + head)
@@ -191,14 +191,14 @@ def test_a_snapshot_of_a_newer_format_is_refused_with_a_hint() -> None:
 
 
 @pytest.mark.parametrize("keep", [0.3, 0.6, 0.99])
-def test_a_snapshot_that_was_cut_off_is_refused(keep: float) -> None:
+def test_restore_rejects_a_truncated_snapshot(keep: float) -> None:
     written = b"".join(a_busy_store().freeze().chunks())
     with pytest.raises(StackdError) as caught:
         Store.restore(written[: int(len(written) * keep)])
     assert caught.value.code == "engine.snapshot.damaged"
 
 
-def test_an_installed_state_takes_the_place_of_the_present_one_and_tells_what_changed() -> None:
+def test_installing_a_snapshot_replaces_the_state_and_returns_the_changes() -> None:
     store, other = Store(), a_busy_store()
     put(store, a_task(1), a_service("gone", id="s9"))
     changes = store.install(b"".join(other.freeze().chunks()))
@@ -209,8 +209,8 @@ def test_an_installed_state_takes_the_place_of_the_present_one_and_tells_what_ch
     assert {row.key for row in changes.puts if isinstance(row, Task)} == {task.id for task in other.view.tasks.values()}
 
 
-def test_a_manager_that_nobody_asks_keeps_its_accounts_up_to_date() -> None:
-    """Else what it has to catch up on when it leads would grow with every task that has ever been."""
+def test_deferred_index_updates_stay_bounded_without_readers() -> None:
+    """Otherwise a follower's backlog would grow with every task, and it would have to catch up when it becomes leader."""
     store = Store()
     for number in range(UNSETTLED_MAX + 300):
         put(store, a_task(number))

@@ -1,4 +1,4 @@
-"""A node whose agent is there but can't do its work: no new tasks, then others do it, and it gets its share when it is well."""
+"""Tests of connected but unhealthy nodes, which get no new tasks and later lose their tasks until they recover."""
 
 from __future__ import annotations
 
@@ -30,11 +30,11 @@ def state_of(cluster: ToyCluster, number: int = 1) -> tuple[NodeState, str]:
 
 
 def places(cluster: ToyCluster) -> list[str]:
-    """Where tasks run that are to run: nobody can tell of those that were left behind."""
+    """Return the nodes of the tasks that are and should be running, ignoring those left on a down node."""
     return sorted(task.node_id for task in cluster.running() if task.desired is TaskState.RUNNING)
 
 
-def test_a_short_trouble_moves_nothing_and_keeps_new_tasks_away() -> None:
+def test_briefly_unhealthy_node_keeps_its_tasks_but_gets_no_new_ones() -> None:
     cluster = a_cluster()
     before = places(cluster)
     cluster.trouble(1, AWAY)
@@ -47,7 +47,7 @@ def test_a_short_trouble_moves_nothing_and_keeps_new_tasks_away() -> None:
     assert state_of(cluster) == (NodeState.READY, "")
 
 
-def test_the_tasks_of_an_engine_that_stays_away_run_elsewhere() -> None:
+def test_tasks_are_rescheduled_when_docker_engine_stays_unreachable() -> None:
     cluster = a_cluster()
     cluster.trouble(1, AWAY)
     cluster.trouble(1, GIVEN_UP)
@@ -60,7 +60,7 @@ def test_the_tasks_of_an_engine_that_stays_away_run_elsewhere() -> None:
     assert "node1" not in places(cluster)
 
 
-def test_an_update_goes_on_although_a_node_in_trouble_confirms_nothing() -> None:
+def test_update_completes_although_an_unhealthy_node_reports_nothing() -> None:
     cluster = a_cluster()
     cluster.trouble(1, GIVEN_UP)
     cluster.run(replace(a_spec("v2"), restart=NO_WAIT), settings(3, update=QUICK))
@@ -68,20 +68,20 @@ def test_an_update_goes_on_although_a_node_in_trouble_confirms_nothing() -> None
     assert places(cluster) == ["node2", "node2", "node3"] or places(cluster) == ["node2", "node3", "node3"]
 
 
-def test_nothing_leaves_a_node_in_trouble_while_there_is_no_other() -> None:
+def test_unhealthy_node_keeps_its_tasks_while_there_is_no_other_node() -> None:
     cluster = a_cluster(nodes=1)
     cluster.trouble(1, GIVEN_UP)
     assert state_of(cluster) == (NodeState.DISCONNECTED, AWAY.reason)
     before = {task.id for task in cluster.live()}
     cluster.join(2)
     assert {task.id for task in cluster.live()} == before
-    cluster.trouble(1, GIVEN_UP)  # the agent says it with every heartbeat
+    cluster.trouble(1, GIVEN_UP)  # the agent repeats the condition with every heartbeat
     assert state_of(cluster) == (NodeState.DOWN, AWAY.reason)
     cluster.settle()
     assert places(cluster) == ["node2"] * 3
 
 
-def test_a_fenced_task_waits_until_its_node_can_tell_that_it_has_ended() -> None:
+def test_fenced_task_on_an_unhealthy_node_is_replaced_only_after_its_lease_expires() -> None:
     cluster = a_cluster(replicas=1, spec=replace(a_spec(), restart=NO_WAIT, fence=True))
     (task,) = cluster.running()
     number = int(task.node_id.removeprefix("node"))
@@ -92,13 +92,13 @@ def test_a_fenced_task_waits_until_its_node_can_tell_that_it_has_ended() -> None
 
     cluster.submit(ReportNode(id=task.node_id, state=NodeState.DISCONNECTED, message="the node's connection was lost"))
     assert state_of(cluster, number)[0] is NodeState.DOWN
-    cluster.crash(number)  # now its lease ends
+    cluster.crash(number)  # the node's lease starts to expire now
     cluster.rounds(5, SECOND)
     assert not [one for one in cluster.running() if one.id != task.id]
     cluster.until(lambda: any(one.id != task.id for one in cluster.running()), limit=600)
 
 
-def test_a_fenced_task_leaves_a_node_that_is_well_again_and_drained() -> None:
+def test_fenced_task_leaves_a_drained_node_once_the_node_is_healthy() -> None:
     cluster = a_cluster(replicas=1, spec=replace(a_spec(), restart=NO_WAIT, fence=True))
     (task,) = cluster.running()
     number = int(task.node_id.removeprefix("node"))
@@ -111,7 +111,7 @@ def test_a_fenced_task_leaves_a_node_that_is_well_again_and_drained() -> None:
     assert task.id not in [one.id for one in cluster.running()]
 
 
-def test_what_a_full_node_runs_stays_and_what_it_cannot_make_is_tried_elsewhere() -> None:
+def test_node_with_a_full_disk_keeps_running_tasks_and_loses_unstarted_ones() -> None:
     cluster = a_cluster(replicas=2)
     cluster.run(replace(a_spec(), restart=NO_WAIT), settings(3))
     (new,) = [task for task in cluster.live() if cluster.state(task) is not TaskState.RUNNING]
@@ -126,7 +126,7 @@ def test_what_a_full_node_runs_stays_and_what_it_cannot_make_is_tried_elsewhere(
     assert running <= {task.id for task in cluster.running()}
 
 
-def test_a_global_service_does_without_a_full_node_until_it_is_well() -> None:
+def test_global_update_skips_a_node_with_a_full_disk_until_it_recovers() -> None:
     cluster = ToyCluster(nodes=3)
     cluster.run(replace(a_spec(), restart=NO_WAIT), settings(mode=ServiceMode.GLOBAL, update=QUICK))
     cluster.settle()
@@ -138,13 +138,13 @@ def test_a_global_service_does_without_a_full_node_until_it_is_well() -> None:
     assert cluster.images() == ["v2"] * 3
 
 
-def test_a_task_whose_data_is_on_the_node_says_what_it_waits_for() -> None:
+def test_task_pinned_to_an_unhealthy_node_reports_the_node_condition() -> None:
     volume = Mount(type=MountType.VOLUME, source="shop_data", target="/data")
     cluster = a_cluster(replicas=1, spec=TaskSpec(container=ContainerSpec(image="v1", mounts=(volume,)), restart=NO_WAIT))
     (task,) = cluster.running()
     cluster.trouble(int(task.node_id.removeprefix("node")), GIVEN_UP)
     (waiting,) = cluster.live()
-    assert "can't work: its Docker engine does not answer" in cluster.view.status_of(waiting.id).error
+    assert "is unhealthy: its Docker engine does not answer" in cluster.view.status_of(waiting.id).error
 
     cluster.trouble(int(task.node_id.removeprefix("node")), None)
     assert cluster.state(waiting) is TaskState.PENDING
@@ -153,16 +153,16 @@ def test_a_task_whose_data_is_on_the_node_says_what_it_waits_for() -> None:
     assert [one.id for one in cluster.running()] == [waiting.id]
 
 
-def test_a_new_leader_learns_of_the_trouble_and_nothing_comes_back_meanwhile() -> None:
+def test_unhealthy_node_stays_down_across_a_leader_change() -> None:
     cluster = a_cluster()
     cluster.trouble(1, GIVEN_UP)
     cluster.submit(FullPass())
     assert state_of(cluster) == (NodeState.DOWN, AWAY.reason)
-    cluster.trouble(1, AWAY)  # its agent was started anew, and has to wait again
+    cluster.trouble(1, AWAY)  # the agent was restarted, so the condition is not yet marked as lasting
     assert state_of(cluster) == (NodeState.DOWN, AWAY.reason)
 
 
-def test_nothing_leaves_while_a_manager_cannot_read_why() -> None:
+def test_unhealthy_node_keeps_its_tasks_until_all_managers_are_upgraded() -> None:
     cluster = a_cluster(level=1)
     before = {task.id for task in cluster.live()}
     cluster.trouble(1, GIVEN_UP)

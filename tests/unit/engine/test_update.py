@@ -1,4 +1,4 @@
-"""The rolling updater."""
+"""Tests of the rolling updater."""
 
 from __future__ import annotations
 
@@ -73,19 +73,19 @@ def test_an_update_replaces_every_task_once() -> None:
     assert (rollout(cluster).total, rollout(cluster).done) == (4, 4)
 
 
-def test_creating_a_service_is_no_update() -> None:
+def test_creating_a_service_starts_no_rollout() -> None:
     assert len(a_cluster().view.rollouts) == 0
 
 
 @pytest.mark.parametrize(("parallelism", "lowest"), [(1, 5), (2, 4), (0, 0)])
-def test_stop_first_takes_down_as_many_slots_as_parallelism_says(parallelism: int, lowest: int) -> None:
+def test_stop_first_update_takes_down_at_most_parallelism_slots(parallelism: int, lowest: int) -> None:
     cluster = a_cluster(6, config(parallelism=parallelism))
     update(cluster)
     assert lowest_running_during(cluster) == lowest
 
 
 @pytest.mark.parametrize(("parallelism", "prepared"), [(1, 2), (2, 4), (6, 10)])
-def test_as_many_are_prepared_as_are_updated_at_once_and_at_most_four_ahead_of_them(parallelism: int, prepared: int) -> None:
+def test_updater_prepares_at_most_four_tasks_beyond_its_parallelism(parallelism: int, prepared: int) -> None:
     cluster = a_cluster(16, config(parallelism=parallelism))
     update(cluster)
     most = 0
@@ -96,13 +96,13 @@ def test_as_many_are_prepared_as_are_updated_at_once_and_at_most_four_ahead_of_t
 
 
 @pytest.mark.parametrize("parallelism", [1, 2, 0])
-def test_start_first_never_runs_fewer_tasks_than_wanted(parallelism: int) -> None:
+def test_start_first_update_never_drops_below_the_replica_count(parallelism: int) -> None:
     cluster = a_cluster(4, config(parallelism=parallelism, order=UpdateOrder.START_FIRST))
     update(cluster)
     assert lowest_running_during(cluster) == 4
 
 
-def test_new_tasks_of_the_next_slots_are_prepared_before_their_turn() -> None:
+def test_updater_prepares_the_tasks_of_the_next_slots_in_advance() -> None:
     cluster = a_cluster(6, config(parallelism=1))
     update(cluster)
     assert [(task.slot, task.desired) for task in cluster.live() if task.rollout] == [
@@ -111,7 +111,7 @@ def test_new_tasks_of_the_next_slots_are_prepared_before_their_turn() -> None:
     ]
 
 
-def test_the_new_task_is_told_to_start_in_the_entry_that_reports_the_old_one_down() -> None:
+def test_new_task_starts_in_the_log_entry_that_reports_the_old_one_stopped() -> None:
     cluster = a_cluster(1)
     update(cluster)
     cluster.until(lambda: cluster.tasks()[0].desired is TaskState.SHUTDOWN)
@@ -132,7 +132,7 @@ def test_an_image_that_cannot_be_prepared_pauses_the_update_with_no_downtime() -
     assert len(cluster.live()) == 3
     assert rollout(cluster).message == "update paused: shop_web.1 rejected: no such image"
     assert cluster.health() == ("failed", False, "update paused: shop_web.1 rejected: no such image")
-    assert cluster.tasks()[1].desired is TaskState.SHUTDOWN  # its record stays and shows why
+    assert cluster.tasks()[1].desired is TaskState.SHUTDOWN  # the rejected task is kept in the history to show the error
 
 
 def test_a_task_that_fails_to_start_pauses_the_update_and_the_slot_is_still_restarted() -> None:
@@ -144,7 +144,7 @@ def test_a_task_that_fails_to_start_pauses_the_update_and_the_slot_is_still_rest
     assert any(task.slot == 1 for task in cluster.live())
 
 
-def test_after_a_pause_a_fixed_spec_rolls_on() -> None:
+def test_fixed_spec_starts_a_new_rollout_after_a_pause() -> None:
     cluster = a_cluster(3)
     update(cluster, BAD)
     cluster.until(lambda: rollout(cluster).state is RolloutState.PAUSED)
@@ -154,7 +154,7 @@ def test_after_a_pause_a_fixed_spec_rolls_on() -> None:
     assert rollout(cluster).generation == 2
 
 
-def test_a_forced_update_of_a_paused_one_starts_over() -> None:
+def test_force_update_restarts_a_paused_rollout() -> None:
     cluster = a_cluster(2)
     update(cluster, BAD)
     cluster.until(lambda: rollout(cluster).state is RolloutState.PAUSED)
@@ -177,12 +177,12 @@ def test_a_failed_update_rolls_back_to_the_previous_spec() -> None:
     cluster.until(lambda: rollout(cluster).state is RolloutState.ROLLBACK_COMPLETED)
     cluster.settle()
     assert cluster.images() == ["v1"] * 3
-    assert len(before & {task.id for task in cluster.running()}) == 2  # only the slot that was taken is replaced
+    assert len(before & {task.id for task in cluster.running()}) == 2  # only the slot that was updated is replaced
     assert cluster.service().previous is None
     assert "can't be started" in rollout(cluster).message
 
 
-def test_a_rolled_back_service_has_the_submitted_version_of_its_old_spec() -> None:
+def test_rollback_restores_the_previous_spec_version() -> None:
     cluster = a_cluster(2, ROLL_BACK)
     version = cluster.service().spec_version
     update(cluster, BAD)
@@ -192,7 +192,7 @@ def test_a_rolled_back_service_has_the_submitted_version_of_its_old_spec() -> No
 
 def test_a_failing_rollback_pauses_instead_of_rolling_back() -> None:
     cluster = a_cluster(2, ROLL_BACK, rollback=ROLL_BACK)
-    cluster.broken.add("v1")  # its image has left the registry meanwhile
+    cluster.broken.add("v1")  # the old image has since been removed from the registry
     update(cluster, CRASHING)
     cluster.until(lambda: rollout(cluster).state is RolloutState.ROLLBACK_PAUSED)
     assert rollout(cluster).message.startswith("rollback paused: shop_web.1 rejected")
@@ -200,7 +200,7 @@ def test_a_failing_rollback_pauses_instead_of_rolling_back() -> None:
     assert cluster.images() == ["v1"]
 
 
-def test_rolling_back_by_hand_can_be_undone() -> None:
+def test_manual_rollback_can_be_undone() -> None:
     cluster = a_cluster(2)
     update(cluster, "v2")
     cluster.settle()
@@ -214,8 +214,8 @@ def test_rolling_back_by_hand_can_be_undone() -> None:
     assert cluster.images() == ["v2"] * 2
 
 
-def test_a_ratio_that_is_reached_exactly_is_not_exceeded() -> None:
-    """29 of 50 is 0.58, though 0.58 times 50 is a little less than 29 in binary."""
+def test_update_does_not_pause_at_exactly_max_failure_ratio() -> None:
+    """29 of 50 is 0.58, although 0.58 * 50 is slightly less than 29 in floating point."""
     cluster = a_cluster(50, config(parallelism=0, max_failure_ratio=0.58, monitor_ns=SECOND))
     update(cluster)
     cluster.until(lambda: len([task for task in cluster.running() if task.rollout]) == 50)
@@ -226,7 +226,7 @@ def test_a_ratio_that_is_reached_exactly_is_not_exceeded() -> None:
         assert rollout(cluster).state is state
 
 
-def test_the_ratio_is_one_of_the_slots_that_are_updated_however_many_come_beside_them() -> None:
+def test_failure_ratio_ignores_slots_added_during_the_update() -> None:
     cluster = a_cluster(2, config(parallelism=0, max_failure_ratio=0.5, monitor_ns=SECOND))
     update(cluster)
     cluster.submit(ScaleService(name="shop_web", replicas=6, principal=SOMEBODY))
@@ -236,7 +236,7 @@ def test_the_ratio_is_one_of_the_slots_that_are_updated_however_many_come_beside
         assert rollout(cluster).state is state
 
 
-def test_failures_up_to_the_ratio_are_borne() -> None:
+def test_update_tolerates_failures_up_to_max_failure_ratio() -> None:
     cluster = a_cluster(4, config(max_failure_ratio=0.5, monitor_ns=SECOND))
     update(cluster, "v2")
     for slot in (1, 2):
@@ -253,7 +253,7 @@ def test_failures_up_to_the_ratio_are_borne() -> None:
     assert rollout(cluster).state is RolloutState.PAUSED
 
 
-def test_a_failure_after_the_monitor_window_is_not_the_updates() -> None:
+def test_failure_after_the_monitor_period_does_not_count_against_the_update() -> None:
     cluster = a_cluster(2, config(monitor_ns=SECOND, delay_ns=Duration(5 * SECOND)))
     update(cluster)
     cluster.until(lambda: any(task.rollout for task in cluster.running()))
@@ -262,7 +262,7 @@ def test_a_failure_after_the_monitor_window_is_not_the_updates() -> None:
     assert rollout(cluster).failed == ()
 
 
-def test_the_monitor_window_begins_when_the_task_runs_however_long_it_was_prepared_before() -> None:
+def test_monitor_period_starts_when_the_task_runs_not_when_it_is_prepared() -> None:
     cluster = a_cluster(2, config(delay_ns=Duration(10 * SECOND), monitor_ns=Duration(2 * SECOND)))
     update(cluster)
     cluster.until(lambda: cluster.images() == ["v2", "v2"])
@@ -272,7 +272,7 @@ def test_the_monitor_window_begins_when_the_task_runs_however_long_it_was_prepar
     assert rollout(cluster).state is RolloutState.PAUSED
 
 
-def test_a_failure_of_an_old_task_is_not_the_updates() -> None:
+def test_failure_of_an_old_task_does_not_count_against_the_update() -> None:
     cluster = a_cluster(3)
     update(cluster)
     cluster.report(cluster.running()[-1], TaskState.FAILED, error="killed")
@@ -281,7 +281,7 @@ def test_a_failure_of_an_old_task_is_not_the_updates() -> None:
     assert cluster.images() == ["v2"] * 3
 
 
-def test_with_continue_failures_are_only_counted() -> None:
+def test_failure_action_continue_only_counts_failures() -> None:
     cluster = a_cluster(3, config(failure_action=FailureAction.CONTINUE))
     update(cluster, CRASHING)
     cluster.until(lambda: rollout(cluster).state is RolloutState.COMPLETED)
@@ -296,7 +296,7 @@ def test_the_update_delay_is_kept_between_slots() -> None:
     assert abs(second - first) >= 10 * SECOND
 
 
-def test_what_ends_right_after_its_start_breaks_no_more_tasks_than_are_updated_at_once() -> None:
+def test_tasks_that_crash_at_startup_affect_at_most_parallelism_slots() -> None:
     cluster = a_cluster(6, config(parallelism=2, monitor_ns=Duration(2 * SECOND)))
     update(cluster)
     cluster.until(lambda: cluster.images().count("v2") == 2)
@@ -309,7 +309,7 @@ def test_what_ends_right_after_its_start_breaks_no_more_tasks_than_are_updated_a
     assert cluster.images() == ["v1"] * 4
 
 
-def test_the_monitor_window_ends_the_update_and_a_nanosecond_costs_nothing() -> None:
+def test_update_completes_after_the_monitor_period_unless_it_is_negligible() -> None:
     cluster = a_cluster(1, config(monitor_ns=Duration(5 * SECOND)))
     update(cluster)
     cluster.until(lambda: cluster.images() == ["v2"])
@@ -323,7 +323,7 @@ def test_the_monitor_window_ends_the_update_and_a_nanosecond_costs_nothing() -> 
     assert rollout(cluster).state is RolloutState.COMPLETED
 
 
-def test_a_new_spec_in_the_middle_wins_and_keeps_what_matches_already() -> None:
+def test_new_spec_during_an_update_wins_and_keeps_matching_tasks() -> None:
     cluster = a_cluster(4)
     original = {task.id for task in cluster.running()}
     update(cluster, "v2")
@@ -334,7 +334,7 @@ def test_a_new_spec_in_the_middle_wins_and_keeps_what_matches_already() -> None:
     assert len(original & {task.id for task in cluster.running()}) >= 2
 
 
-def test_tasks_prepared_for_a_spec_no_longer_wanted_are_removed() -> None:
+def test_tasks_prepared_for_a_superseded_spec_are_removed() -> None:
     cluster = a_cluster(3)
     update(cluster, "v2")
     update(cluster, "v1")
@@ -343,7 +343,7 @@ def test_tasks_prepared_for_a_spec_no_longer_wanted_are_removed() -> None:
     assert cluster.images() == ["v1"] * 3
 
 
-def test_replicas_and_settings_change_in_place() -> None:
+def test_changing_service_settings_replaces_no_task() -> None:
     cluster = a_cluster(3)
     kept = [task.id for task in cluster.running()]
     cluster.run(a_spec("v1"), settings(3, update=config(parallelism=2), labels=(("a", "b"),)))
@@ -351,7 +351,7 @@ def test_replicas_and_settings_change_in_place() -> None:
     assert [task.id for task in cluster.running()] == kept
 
 
-def test_constraints_that_the_node_satisfies_change_in_place_and_others_replace() -> None:
+def test_new_constraints_replace_only_tasks_on_nodes_that_no_longer_match() -> None:
     cluster = ToyCluster(nodes=2)
     cluster.run(a_spec("v1"), settings(2))
     cluster.settle()
@@ -364,7 +364,7 @@ def test_constraints_that_the_node_satisfies_change_in_place_and_others_replace(
     assert {task.node_id for task in running} == {kept.node_id}
 
 
-def test_a_port_that_is_now_known_to_be_for_all_of_ipv4_replaces_no_task() -> None:
+def test_explicit_ipv4_wildcard_bind_address_replaces_no_task() -> None:
     cluster = ToyCluster(nodes=1)
     port = Port(target=80, published=8080, mode=PublishMode.HOST)
     cluster.run(a_spec("v1", ports=(port,)), settings(1))
@@ -378,7 +378,7 @@ def test_a_port_that_is_now_known_to_be_for_all_of_ipv4_replaces_no_task() -> No
     assert [task.id for task in cluster.running()] != kept
 
 
-def test_a_replacement_may_use_what_the_task_it_replaces_holds() -> None:
+def test_stop_first_update_reuses_the_port_and_cpu_of_the_old_task() -> None:
     cluster = ToyCluster(nodes=1, cpus=2)
     port = (Port(target=80, published=8080, mode=PublishMode.HOST),)
     whole = Resources(nano_cpus=2 * 10**9)
@@ -389,7 +389,7 @@ def test_a_replacement_may_use_what_the_task_it_replaces_holds() -> None:
     assert cluster.images() == ["v2"]
 
 
-def test_a_replacement_that_fits_nowhere_keeps_the_old_task_and_the_rollout_says_why() -> None:
+def test_unschedulable_replacement_keeps_the_old_task_and_reports_the_reason() -> None:
     cluster = ToyCluster(nodes=1, cpus=2)
     cluster.run(a_spec("v1"), settings(1))
     cluster.settle()
@@ -398,12 +398,12 @@ def test_a_replacement_that_fits_nowhere_keeps_the_old_task_and_the_rollout_says
     assert cluster.images() == ["v1"]
     assert rollout(cluster).message == (
         "update waits for a node for shop_web.1: no suitable node (insufficient resources on 1 node): "
-        "it asks for 3 CPUs (the largest has 2 CPUs)"
+        "the task reserves 3 CPUs (the largest node has 2 CPUs)"
     )
     assert cluster.health().health == "degraded"
 
 
-def test_a_finished_run_once_task_is_replaced_in_its_turn() -> None:
+def test_update_replaces_completed_one_shot_tasks_one_at_a_time() -> None:
     cluster = ToyCluster()
     cluster.run(a_spec(ENDING, restart=once()), settings(3))
     cluster.until(lambda: cluster.live() == [] and bool(cluster.tasks()))
@@ -413,7 +413,7 @@ def test_a_finished_run_once_task_is_replaced_in_its_turn() -> None:
     assert cluster.images() == ["v2"] * 3
 
 
-def test_a_slot_whose_attempts_are_used_up_keeps_its_old_task() -> None:
+def test_slot_with_exhausted_restart_attempts_keeps_its_old_task() -> None:
     cluster = a_cluster(2, config(failure_action=FailureAction.CONTINUE))
     update(cluster, BAD, restart=once())
     cluster.until(lambda: rollout(cluster).state is RolloutState.COMPLETED)
@@ -423,7 +423,7 @@ def test_a_slot_whose_attempts_are_used_up_keeps_its_old_task() -> None:
     assert cluster.health().health == "degraded"
 
 
-def test_a_stuck_service_takes_a_good_spec_at_once() -> None:
+def test_update_of_a_failing_service_skips_the_restart_delay() -> None:
     cluster = ToyCluster()
     cluster.run(a_spec(BAD, restart=RestartPolicy(delay_ns=Duration(600 * SECOND))), settings(2))
     cluster.rounds(5)
@@ -432,7 +432,7 @@ def test_a_stuck_service_takes_a_good_spec_at_once() -> None:
     assert cluster.images() == ["v2"] * 2
 
 
-def test_a_global_service_rolls_node_by_node() -> None:
+def test_global_service_is_updated_node_by_node() -> None:
     cluster = ToyCluster(nodes=3)
     cluster.run(a_spec("v1"), settings(mode=ServiceMode.GLOBAL))
     cluster.settle()
@@ -442,7 +442,7 @@ def test_a_global_service_rolls_node_by_node() -> None:
     assert [task.node_id for task in cluster.running()] == ["node1", "node2", "node3"]
 
 
-def test_a_new_leader_goes_on_with_an_update() -> None:
+def test_update_continues_across_leader_changes() -> None:
     cluster = a_cluster(4)
     update(cluster)
     for _ in range(100):
@@ -455,7 +455,7 @@ def test_a_new_leader_goes_on_with_an_update() -> None:
     assert rollout(cluster).generation == 1
 
 
-def test_a_new_leader_keeps_the_pause_between_two_slots() -> None:
+def test_update_delay_survives_a_leader_change() -> None:
     cluster = a_cluster(2, config(delay_ns=Duration(10 * SECOND)))
     update(cluster)
     cluster.until(lambda: "v2" in cluster.images())
@@ -465,8 +465,8 @@ def test_a_new_leader_keeps_the_pause_between_two_slots() -> None:
     assert abs(second - first) >= 10 * SECOND
 
 
-def test_what_was_prepared_stop_first_is_not_started_beside_its_old_task_when_the_settings_change() -> None:
-    """It counts on what the old task holds, and the node has no room for both."""
+def test_task_prepared_for_stop_first_is_not_started_early_after_switching_to_start_first() -> None:
+    """The prepared task relies on the old task's reservation, and the node cannot fit both."""
     cluster = ToyCluster(cpus=8)
     half = Resources(nano_cpus=4 * 10**9)
     cluster.run(a_spec(reservations=half), settings(2, update=config(delay_ns=Duration(10 * SECOND))))
@@ -481,7 +481,7 @@ def test_what_was_prepared_stop_first_is_not_started_beside_its_old_task_when_th
     assert "rollout.gave_way" in cluster.kinds()
 
 
-def test_scaling_up_during_an_update_makes_tasks_of_the_new_spec_at_once() -> None:
+def test_scaling_up_during_an_update_creates_tasks_with_the_new_spec() -> None:
     cluster = a_cluster(2)
     update(cluster)
     cluster.submit(ScaleService(name="shop_web", replicas=5, principal=SOMEBODY))
@@ -491,7 +491,7 @@ def test_scaling_up_during_an_update_makes_tasks_of_the_new_spec_at_once() -> No
     cluster.settle()
 
 
-def test_scaling_in_the_middle_of_an_update_leaves_the_good_spec_to_go_back_to() -> None:
+def test_scaling_during_an_update_keeps_the_rollback_target() -> None:
     cluster = a_cluster(2, ROLL_BACK)
     good = cluster.service().spec
     update(cluster, CRASHING)
@@ -500,7 +500,7 @@ def test_scaling_in_the_middle_of_an_update_leaves_the_good_spec_to_go_back_to()
     assert (cluster.service().spec, cluster.service().settings.replicas) == (good, 3)
 
 
-def test_a_slot_lost_together_with_the_successor_prepared_for_it_is_still_part_of_the_update() -> None:
+def test_slot_that_loses_its_old_and_prepared_task_stays_part_of_the_rollout() -> None:
     cluster = ToyCluster(nodes=3)
     cluster.run(a_spec("v1"), settings(6, update=config(parallelism=2)))
     cluster.settle()
@@ -514,7 +514,7 @@ def test_a_slot_lost_together_with_the_successor_prepared_for_it_is_still_part_o
     assert (rollout(cluster).done, rollout(cluster).total) == (6, 6)
 
 
-def test_an_old_task_goes_when_its_successor_runs_however_many_other_slots_were_lost_meanwhile() -> None:
+def test_old_task_stops_when_its_replacement_runs_even_if_other_slots_were_lost() -> None:
     cluster = ToyCluster(nodes=3)
     cluster.run(a_spec("v1"), settings(6, update=config(parallelism=1, order=UpdateOrder.START_FIRST)))
     cluster.settle()
@@ -524,14 +524,14 @@ def test_an_old_task_goes_when_its_successor_runs_however_many_other_slots_were_
     lost = next(number for number in (1, 2, 3) if f"node{number}" not in (old.node_id, new.node_id))
     cluster.crash(lost)
     replaced_early = [task for task in cluster.live() if task.rollout and task.desired is TaskState.RUNNING and task.slot != 1]
-    assert len(replaced_early) == 2  # more than the update takes on by itself
+    assert len(replaced_early) == 2  # more than the update's parallelism
     cluster.report(new, TaskState.RUNNING)
     assert (cluster.tasks()[0].id, cluster.tasks()[0].desired) == (old.id, TaskState.SHUTDOWN)
     cluster.settle()
     assert rollout(cluster).state is RolloutState.COMPLETED
 
 
-def test_many_new_specs_in_a_row_never_pile_up_tasks_in_a_slot() -> None:
+def test_rapid_spec_changes_do_not_accumulate_tasks_in_a_slot() -> None:
     cluster = a_cluster(1, START_FIRST)
     for number in range(2, 7):
         update(cluster, f"v{number}")
@@ -542,7 +542,7 @@ def test_many_new_specs_in_a_row_never_pile_up_tasks_in_a_slot() -> None:
     assert cluster.images() == ["v6"]
 
 
-def test_a_rollback_with_a_task_that_was_never_placed_settles() -> None:
+def test_rollback_with_an_unscheduled_task_converges() -> None:
     cluster = ToyCluster(nodes=3)
     restart = RestartPolicy(condition=RestartCondition.ON_FAILURE, delay_ns=0)
     port = (Port(target=80, published=8080, mode=PublishMode.HOST),)
@@ -566,7 +566,7 @@ def test_a_paused_rollback_writes_nothing_when_its_delay_has_passed() -> None:
     assert cluster.written_since(before) == {NodeStatus}
 
 
-def test_scaling_up_together_with_an_update_starts_the_new_slots_at_once_and_rolls_the_others() -> None:
+def test_update_with_scale_up_starts_new_slots_at_once_and_rolls_the_rest() -> None:
     cluster = a_cluster(2, config(parallelism=1))
     cluster.run(a_spec("v2"), settings(5, update=config(parallelism=1)))
     at_once = [task for task in cluster.live() if task.desired is TaskState.RUNNING and not task.replaces and task.slot > 2]
@@ -576,7 +576,7 @@ def test_scaling_up_together_with_an_update_starts_the_new_slots_at_once_and_rol
     assert cluster.images() == ["v2"] * 5
 
 
-def test_scaling_down_together_with_an_update_removes_the_surplus_at_once_and_rolls_the_rest() -> None:
+def test_update_with_scale_down_removes_the_surplus_at_once_and_rolls_the_rest() -> None:
     cluster = a_cluster(4, config(parallelism=1))
     cluster.run(a_spec("v2"), settings(2, update=config(parallelism=1)))
     assert [task.slot for task in cluster.tasks() if task.desired is TaskState.REMOVE] == [3, 4]
@@ -585,7 +585,7 @@ def test_scaling_down_together_with_an_update_removes_the_surplus_at_once_and_ro
     assert cluster.images() == ["v2", "v2"]
 
 
-def test_a_task_that_crashes_while_the_update_is_paused_comes_back_with_the_new_spec() -> None:
+def test_task_that_crashes_during_a_paused_update_restarts_with_the_new_spec() -> None:
     cluster = a_cluster(3)
     cluster.broken.add("v2")
     update(cluster, "v2")
@@ -596,7 +596,7 @@ def test_a_task_that_crashes_while_the_update_is_paused_comes_back_with_the_new_
     assert sorted(cluster.images()) == ["v1", "v1", "v2"]
 
 
-def test_a_new_task_that_completes_and_need_not_run_again_has_not_failed() -> None:
+def test_new_task_that_completes_without_restart_is_not_an_update_failure() -> None:
     cluster = a_cluster(2, config(monitor_ns=Duration(5 * SECOND)))
     update(cluster, ENDING, restart=RestartPolicy(condition=RestartCondition.ON_FAILURE))
     cluster.settle()
@@ -612,7 +612,7 @@ def test_every_forced_update_replaces_every_task() -> None:
         assert before.isdisjoint(task.id for task in cluster.running())
 
 
-def test_each_state_of_an_update_is_told_once() -> None:
+def test_each_rollout_state_emits_one_event() -> None:
     cluster = a_cluster(2, ROLL_BACK)
     update(cluster, BAD)
     cluster.settle()
@@ -620,18 +620,18 @@ def test_each_state_of_an_update_is_told_once() -> None:
     assert told == ["rollout.updating", "rollout.rollback_started", "rollout.rollback_completed"]
 
 
-def test_without_a_rollback_config_a_rollback_has_the_defaults() -> None:
+def test_rollback_without_a_rollback_config_uses_the_defaults() -> None:
     cluster = a_cluster(2)
     cluster.run(a_spec(BAD), ServiceSettings(replicas=2, update=ROLL_BACK))
     cluster.until(lambda: rollout(cluster).state is RolloutState.ROLLBACK_COMPLETED)
     assert cluster.images() == ["v1", "v1"]
 
 
-def test_without_a_previous_spec_an_update_that_was_to_roll_back_pauses_and_says_so() -> None:
+def test_update_pauses_if_there_is_no_previous_spec_to_roll_back_to() -> None:
     cluster = a_cluster(2, ROLL_BACK)
     cluster.run(a_spec(BAD), settings(2, update=ROLL_BACK))
     forgotten = msgspec.structs.replace(cluster.service(), previous=None)
     cluster.store.apply(cluster.store.index + 1, encode(Transaction(now=cluster.now, puts=(forgotten,))))
     cluster.until(lambda: rollout(cluster).state is RolloutState.PAUSED)
-    assert "there is no previous spec to go back to" in rollout(cluster).message
+    assert "there is no previous spec to roll back to" in rollout(cluster).message
     assert cluster.images() == ["v1", "v1"]

@@ -1,4 +1,4 @@
-"""What an update finds in the slots that an earlier one of the same spec has left: it is part of the later one."""
+"""Tests that a rollout adopts the tasks that an earlier rollout of the same spec left behind."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from tests.support.builders.engine import BAD, SOMEBODY, ToyCluster, a_spec, set
 
 
 def begun(order: UpdateOrder) -> ToyCluster:
-    """A cluster in the middle of an update that never ends: what can't be prepared is tried again and again."""
+    """Return a cluster with an update that never finishes, because its rejected tasks are retried forever."""
     cluster = ToyCluster(nodes=1)
     cluster.run(a_spec("v1"), settings(3, update=UpdateConfig(monitor_ns=1)))
     cluster.settle()
@@ -26,7 +26,7 @@ def submit(cluster: ToyCluster, order: UpdateOrder, action: FailureAction) -> No
     cluster.run(a_spec(BAD), settings(3, update=UpdateConfig(order=order, failure_action=action, monitor_ns=1)))
 
 
-def test_a_rollback_to_a_task_that_is_only_starting_is_done_when_that_one_runs() -> None:
+def test_rollback_to_a_starting_task_completes_when_that_task_runs() -> None:
     cluster = ToyCluster(nodes=1)
     update = UpdateConfig(order=UpdateOrder.START_FIRST, monitor_ns=1)
     cluster.run(a_spec("v1"), settings(1, update=update))
@@ -51,9 +51,7 @@ def rollout(cluster: ToyCluster) -> Rollout:
 
 @pytest.mark.parametrize("order", list(UpdateOrder))
 @pytest.mark.parametrize("before", list(UpdateOrder))
-def test_a_try_that_an_earlier_update_of_the_same_spec_began_counts_when_it_fails(
-    before: UpdateOrder, order: UpdateOrder
-) -> None:
+def test_failure_of_a_task_adopted_from_an_earlier_rollout_pauses_the_update(before: UpdateOrder, order: UpdateOrder) -> None:
     cluster = begun(before)
     first = rollout(cluster).generation
     submit(cluster, order, FailureAction.PAUSE)

@@ -1,4 +1,4 @@
-"""A task runs where its data is, and nobody finds data that isn't the slot's own."""
+"""Tests of volume affinity: tasks run on the node with their data, and never mount stale data."""
 
 from __future__ import annotations
 
@@ -47,7 +47,7 @@ def a_running_database(wanted=None, nodes: int = 3, **fields: object) -> ToyClus
     return cluster
 
 
-def test_the_database_of_a_dead_node_waits_and_goes_on_with_its_data() -> None:
+def test_task_with_a_volume_on_a_down_node_waits_for_that_node() -> None:
     cluster = a_running_database()
     home = running_on(cluster)
     cluster.crash(number_of(home))
@@ -55,14 +55,14 @@ def test_the_database_of_a_dead_node_waits_and_goes_on_with_its_data() -> None:
     code, sentence = the_reason(cluster)
     assert code == "schedule.volume_elsewhere"
     host = f"host{number_of(home)}"
-    assert f"its volume shop_data is on {host}, which is down" in sentence
+    assert f"volume shop_data is on {host}, which is down" in sentence
     assert "stackd volume release shop_data" in sentence
     cluster.recover(number_of(home))
     cluster.settle()
     assert running_on(cluster) == home
 
 
-def test_who_asks_for_it_starts_empty_elsewhere_and_never_finds_the_old_copy() -> None:
+def test_when_lost_empty_restarts_elsewhere_and_never_mounts_the_stale_copy() -> None:
     cluster = a_running_database(settings(1, when_lost=WhenLost.EMPTY), nodes=2)
     home = running_on(cluster)
     cluster.crash(number_of(home))
@@ -72,10 +72,10 @@ def test_who_asks_for_it_starts_empty_elsewhere_and_never_finds_the_old_copy() -
     elsewhere = running_on(cluster)
     cluster.crash(number_of(elsewhere))
     cluster.rounds(50, SECOND)
-    assert "old data in a volume of the same name on 1 node" in the_reason(cluster)[1]
+    assert "stale volume of the same name on 1 node" in the_reason(cluster)[1]
 
 
-def test_services_that_share_a_lost_volume_start_empty_together() -> None:
+def test_services_sharing_a_lost_volume_restart_on_the_same_node() -> None:
     cluster = ToyCluster(nodes=2)
     may_be_lost = settings(1, when_lost=WhenLost.EMPTY)
     cluster.deploy(("api", a_database("api"), may_be_lost), ("web", a_database("web"), may_be_lost))
@@ -89,7 +89,7 @@ def test_services_that_share_a_lost_volume_start_empty_together() -> None:
     assert home not in elsewhere
 
 
-def test_a_drained_node_gives_its_database_to_nobody() -> None:
+def test_task_with_a_volume_is_not_moved_off_a_drained_node() -> None:
     cluster = a_running_database(settings(1, drain_start_first=True))
     home = running_on(cluster)
     cluster.drain(number_of(home))
@@ -100,7 +100,7 @@ def test_a_drained_node_gives_its_database_to_nobody() -> None:
     assert running_on(cluster) == home
 
 
-def test_an_update_is_stop_first_and_stays_whatever_the_file_says() -> None:
+def test_update_of_a_task_with_a_volume_is_always_stop_first_on_the_same_node() -> None:
     start_first = replace(QUICK, order=UpdateOrder.START_FIRST)
     cluster = a_running_database(settings(1, update=start_first))
     home = running_on(cluster)
@@ -115,7 +115,7 @@ def test_an_update_is_stop_first_and_stays_whatever_the_file_says() -> None:
     assert running_on(cluster) == home
 
 
-def test_each_slot_keeps_its_own_node() -> None:
+def test_each_slot_with_a_volume_stays_on_its_node_through_updates() -> None:
     cluster = a_running_database(settings(3))
     homes = {task.slot: task.node_id for task in cluster.running()}
     assert len(set(homes.values())) == 3
@@ -132,7 +132,7 @@ def test_services_that_share_a_volume_run_on_its_node() -> None:
     assert running_on(cluster, "shop_db") == running_on(cluster, "shop_backup")
 
 
-def test_what_never_started_binds_nobody() -> None:
+def test_task_that_never_started_does_not_pin_its_slot_to_a_node() -> None:
     cluster = ToyCluster(nodes=2)
     cluster.broken.add("v1")
     cluster.run(a_database(), settings(1))
@@ -144,7 +144,7 @@ def test_what_never_started_binds_nobody() -> None:
     assert running_on(cluster) != home
 
 
-def test_a_task_that_ran_only_after_it_was_told_to_stop_leaves_data_also_if_its_record_goes_first() -> None:
+def test_volume_of_a_task_that_ran_while_stopping_stays_pinned_after_it_is_reaped() -> None:
     cluster = ToyCluster(nodes=2)
     cluster.run(a_database(), settings(1))
     (first,) = cluster.live()
@@ -159,7 +159,7 @@ def test_a_task_that_ran_only_after_it_was_told_to_stop_leaves_data_also_if_its_
     assert the_reason(cluster)[0] == "schedule.volume_elsewhere"
 
 
-def test_tasks_that_ran_before_the_cluster_could_note_it_are_kept_where_they_are() -> None:
+def test_volumes_of_existing_tasks_are_recorded_when_the_feature_level_is_raised() -> None:
     cluster = a_running_database(level=1)
     assert not len(cluster.view.volumes)
     home = running_on(cluster)
@@ -169,7 +169,7 @@ def test_tasks_that_ran_before_the_cluster_could_note_it_are_kept_where_they_are
     assert copy.since
 
 
-def test_a_slot_that_was_moving_when_the_cluster_began_to_note_data_has_one_copy_in_the_end() -> None:
+def test_slot_moving_while_the_feature_level_is_raised_holds_one_volume_copy() -> None:
     cluster = a_running_database(nodes=2, level=1)
     former = running_on(cluster)
     cluster.drain(number_of(former), Availability.PAUSE)
@@ -181,7 +181,7 @@ def test_a_slot_that_was_moving_when_the_cluster_began_to_note_data_has_one_copy
     assert {copy.node_id: len(copy.holders) for copy in cluster.view.volumes.values()} == {former: 0, present: 1}
 
 
-def test_a_fenced_task_that_may_run_on_takes_back_no_data_that_was_given_up() -> None:
+def test_lost_fenced_task_does_not_reclaim_a_released_volume() -> None:
     cluster = ToyCluster(nodes=2)
     cluster.run(a_database(fence=True), settings(1, when_lost=WhenLost.EMPTY))
     cluster.settle()
@@ -193,7 +193,7 @@ def test_a_fenced_task_that_may_run_on_takes_back_no_data_that_was_given_up() ->
     assert cluster.kinds().count("volume.given_up") == 1
 
 
-def test_a_stack_that_is_deployed_again_has_its_data() -> None:
+def test_redeployed_stack_returns_to_the_node_with_its_volume() -> None:
     cluster = a_running_database()
     home = running_on(cluster)
     cluster.submit(RemoveStack(name="shop", principal=SYSTEM))
@@ -203,7 +203,7 @@ def test_a_stack_that_is_deployed_again_has_its_data() -> None:
     assert running_on(cluster) == home
 
 
-def test_global_services_have_a_copy_on_each_node() -> None:
+def test_global_service_has_a_volume_copy_on_each_node() -> None:
     cluster = ToyCluster(nodes=3)
     cluster.run(a_database(), settings(mode=ServiceMode.GLOBAL))
     cluster.settle()
@@ -221,16 +221,16 @@ def test_global_services_have_a_copy_on_each_node() -> None:
         a_volume("scratch-{{.Task.ID}}"),
     ],
 )
-def test_volumes_that_are_the_same_everywhere_or_kept_by_nobody_bind_no_task(mount: Mount) -> None:
+def test_bind_anonymous_remote_and_per_task_volumes_do_not_pin_a_task(mount: Mount) -> None:
     assert kept_volumes(a_database("v1", mount)) == ()
 
 
-def test_a_folder_of_the_host_under_a_volume_s_name_stays_on_its_node() -> None:
+def test_local_volume_backed_by_a_host_directory_pins_its_task() -> None:
     mount = a_volume(driver="local", driver_options=(("device", "/srv/pg"), ("o", "bind"), ("type", "none")))
     assert kept_volumes(a_database("v1", mount)) == ("shop_data",)
 
 
-def test_data_from_before_the_cluster_decides_where_each_slot_starts() -> None:
+def test_imported_volume_locations_decide_where_each_slot_starts() -> None:
     cluster = ToyCluster(nodes=4)
     where = {1: "node3", 2: "node2"}
     homes = tuple(VolumeHome(volume="shop_data", service="shop_web", slot=slot, node_id=node) for slot, node in where.items())

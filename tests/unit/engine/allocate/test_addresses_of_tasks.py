@@ -1,4 +1,4 @@
-"""Addresses: given with the task, unique, held until it has stopped, and free again by themselves (semantics 15)."""
+"""Tests of IP address allocation and release for tasks and services (semantics 15)."""
 
 from __future__ import annotations
 
@@ -24,32 +24,32 @@ from tests.support.builders.network import (
 )
 
 TINY = a_network(subnet="10.9.0.0/29")
-"""Five addresses beside the gateway."""
+"""A network with five usable addresses."""
 
 
-def test_a_task_is_addressed_and_placed_in_the_entry_that_makes_it() -> None:
+def test_task_is_created_allocated_and_scheduled_in_one_log_entry() -> None:
     cluster = ToyCluster()
     run_on(cluster, FRONT, replicas=3)
-    assert cluster.entries == 5  # the first pass, the feature level, the node, the content, and everything else at once
+    assert cluster.entries == 5  # full pass, feature level, node, staged content, and one entry for the rest
     for task in cluster.tasks():
         assert task.attachments
         assert task.node_id
 
 
-def test_addresses_lie_in_the_subnet_and_are_neither_gateway_nor_broadcast() -> None:
+def test_allocated_addresses_exclude_gateway_and_broadcast() -> None:
     cluster = ToyCluster()
     run_on(cluster, TINY, replicas=4)
     taken = {address_of(task) for task in cluster.tasks()} | {address_of(endpoint_of(cluster))}
     assert taken == {f"10.9.0.{number}" for number in range(2, 7)}
 
 
-def test_the_prefix_of_the_subnet_is_part_of_the_address() -> None:
+def test_task_address_includes_the_subnet_prefix_length() -> None:
     cluster = ToyCluster()
     run_on(cluster, TINY)
     assert all(task.attachments[0].v4.endswith("/29") for task in cluster.tasks())
 
 
-def test_no_two_live_allocations_share_an_address() -> None:
+def test_addresses_stay_unique_through_update_and_scaling() -> None:
     cluster = ToyCluster(nodes=3)
     run_on(cluster, FRONT, replicas=20)
     cluster.settle()
@@ -59,7 +59,7 @@ def test_no_two_live_allocations_share_an_address() -> None:
     assert len(in_use) == len(set(in_use)) == 26
 
 
-def test_a_released_address_is_not_given_out_again_before_the_range_wraps() -> None:
+def test_released_address_is_not_reused_before_the_pool_wraps() -> None:
     cluster = ToyCluster()
     run_on(cluster, a_network(subnet="10.9.0.0/28"))
     cluster.settle()
@@ -71,7 +71,7 @@ def test_a_released_address_is_not_given_out_again_before_the_range_wraps() -> N
     assert len(seen) == len(set(seen))
 
 
-def test_an_address_is_held_while_the_task_is_shutting_down() -> None:
+def test_task_keeps_its_address_until_it_has_shut_down() -> None:
     cluster = ToyCluster()
     run_on(cluster, FRONT)
     cluster.settle()
@@ -84,7 +84,7 @@ def test_an_address_is_held_while_the_task_is_shutting_down() -> None:
     assert before.uses(network, task.attachments[0].v4) == 0
 
 
-def test_an_exhausted_pool_says_so_in_the_status_of_the_tasks() -> None:
+def test_exhausted_address_pool_is_reported_in_task_status() -> None:
     cluster = ToyCluster()
     run_on(cluster, TINY, replicas=6)
     waiting = [task for task in cluster.tasks() if not task.attachments]
@@ -93,7 +93,7 @@ def test_an_exhausted_pool_says_so_in_the_status_of_the_tasks() -> None:
         status = cluster.view.status_of(task.id)
         assert status.state is TaskState.NEW
         assert status.reason == "allocate.address.exhausted"
-        assert status.error == 'no address is left in network "shop_front" (10.9.0.0/29)'
+        assert status.error == 'no free address in network "shop_front" (10.9.0.0/29)'
         assert not task.node_id
     assert cluster.kinds().count("task.unaddressable") == 1
 
@@ -111,16 +111,16 @@ def test_freeing_one_address_unblocks_exactly_one_task() -> None:
     assert len(cluster.live()) == 6
 
 
-def test_what_a_step_frees_itself_is_looked_at_again_at_once() -> None:
+def test_addresses_of_a_removed_unscheduled_service_are_reallocated_immediately() -> None:
     cluster = ToyCluster(nodes=0)
     run_on(cluster, TINY, replicas=4)
     cluster.deploy(("web", joining("shop_front"), settings(2)), stack="late", objects={})
     assert {cluster.view.status_of(task.id).reason for task in cluster.tasks("late_web")} == {"allocate.address.exhausted"}
-    cluster.submit(RemoveService(name="shop_web", principal=SOMEBODY))  # none of its tasks ever had a node
+    cluster.submit(RemoveService(name="shop_web", principal=SOMEBODY))  # none of its tasks was ever scheduled
     assert all(task.attachments for task in cluster.tasks("late_web"))
 
 
-def test_a_node_that_is_lost_keeps_the_addresses_of_its_tasks() -> None:
+def test_tasks_on_a_down_node_keep_their_addresses() -> None:
     cluster = ToyCluster(nodes=2)
     run_on(cluster, FRONT, replicas=2)
     cluster.settle()
@@ -134,7 +134,7 @@ def test_a_node_that_is_lost_keeps_the_addresses_of_its_tasks() -> None:
     assert cluster.view.ledger.addresses.uses(network, lost.attachments[0].v4) == 0
 
 
-def test_ipv6_addresses_come_beside_the_ipv4_ones() -> None:
+def test_dual_stack_network_allocates_ipv4_and_ipv6_addresses() -> None:
     cluster = ToyCluster()
     run_on(cluster, a_network(ipv6=True), replicas=2)
     held = [task.attachments[0] for task in cluster.tasks()]
@@ -143,7 +143,7 @@ def test_ipv6_addresses_come_beside_the_ipv4_ones() -> None:
     assert all(one.v4 for one in held)
 
 
-def test_a_service_on_two_networks_has_an_address_in_each() -> None:
+def test_task_on_two_networks_gets_an_address_on_each() -> None:
     cluster = ToyCluster()
     networks = (a_network("shop_front"), a_network("shop_back"))
     cluster.deploy(("web", joining("shop_front", "shop_back"), settings()), objects={"networks": networks})
@@ -151,17 +151,17 @@ def test_a_service_on_two_networks_has_an_address_in_each() -> None:
     assert [one.network for one in task.attachments] == [status_of(cluster.view, one.name).id for one in networks]
 
 
-def test_a_task_that_lacks_one_address_takes_none() -> None:
+def test_task_gets_no_addresses_if_one_of_its_networks_is_full() -> None:
     cluster = ToyCluster()
-    full = a_network("shop_full", subnet="10.9.0.0/30")  # one address, and the service takes it
+    full = a_network("shop_full", subnet="10.9.0.0/30")  # its only address becomes the virtual IP
     spec = joining("shop_front", "shop_full")
     cluster.deploy(("web", spec, settings()), objects={"networks": (FRONT, full)})
     (task,) = cluster.tasks()
     assert task.attachments == ()
-    assert cluster.view.ledger.addresses.population(status_of(cluster.view, "shop_front").id) == 1  # the service's
+    assert cluster.view.ledger.addresses.population(status_of(cluster.view, "shop_front").id) == 1  # the virtual IP
 
 
-def test_a_static_address_of_two_replicas_leaves_the_second_waiting() -> None:
+def test_second_replica_with_the_same_static_address_stays_unallocated() -> None:
     cluster = ToyCluster()
     attachment = NetworkAttachment(network="shop_front", addresses=("10.9.0.5",))
     spec = a_spec(networks=(attachment,))
@@ -172,7 +172,7 @@ def test_a_static_address_of_two_replicas_leaves_the_second_waiting() -> None:
 
 
 @pytest.mark.parametrize("address", ["192.0.2.1", "10.9.0.1"])
-def test_a_static_address_outside_of_the_subnet_or_the_gateways_is_said_to_be_impossible(address: str) -> None:
+def test_static_address_outside_the_subnet_or_on_the_gateway_is_not_allocated(address: str) -> None:
     cluster = ToyCluster()
     attachment = NetworkAttachment(network="shop_front", addresses=(address,))
     cluster.deploy(
@@ -181,29 +181,29 @@ def test_a_static_address_outside_of_the_subnet_or_the_gateways_is_said_to_be_im
     assert cluster.view.status_of(cluster.tasks()[0].id).reason == "allocate.address.taken"
 
 
-def test_tasks_of_node_local_networks_have_no_address() -> None:
+def test_tasks_on_node_local_networks_get_no_address() -> None:
     cluster = ToyCluster()
     run_on(cluster, a_network(driver="bridge"), replicas=2)
     cluster.settle()
     assert all(not task.attachments for task in cluster.tasks())
 
 
-def test_tasks_on_the_network_of_the_host_have_no_address() -> None:
+def test_tasks_on_the_host_network_get_no_address() -> None:
     cluster = ToyCluster()
     cluster.run(joining("host"))
     cluster.settle()
     assert cluster.tasks()[0].attachments == ()
 
 
-def test_global_tasks_are_addressed_too() -> None:
+def test_tasks_of_a_global_service_get_addresses() -> None:
     cluster = ToyCluster(nodes=3)
     run_on(cluster, FRONT, mode=ServiceMode.GLOBAL)
     assert len({address_of(task) for task in cluster.tasks()}) == 3
 
 
-def test_people_are_told_once_when_four_fifths_are_in_use_and_again_only_after_many_came_back() -> None:
+def test_address_usage_warning_fires_at_80_percent_and_rearms_after_usage_drops() -> None:
     cluster = ToyCluster()
-    network = a_network(subnet="10.9.0.0/28")  # 13 addresses, of which the service itself has one
+    network = a_network(subnet="10.9.0.0/28")  # 13 addresses, one of which is the virtual IP
     told = []
     for replicas in (9, 10, 12, 9, 10, 2, 9, 10):
         run_on(cluster, network, replicas=replicas)
@@ -212,7 +212,7 @@ def test_people_are_told_once_when_four_fifths_are_in_use_and_again_only_after_m
     assert told == [0, 1, 1, 1, 1, 1, 1, 2]
 
 
-def test_a_virtual_address_is_given_per_network_and_kept_through_updates() -> None:
+def test_virtual_ip_is_kept_through_updates() -> None:
     cluster = ToyCluster()
     run_on(cluster, FRONT, replicas=2)
     cluster.settle()
@@ -223,7 +223,7 @@ def test_a_virtual_address_is_given_per_network_and_kept_through_updates() -> No
     assert endpoint_of(cluster).virtual == before
 
 
-def test_switching_to_dnsrr_frees_the_virtual_address_and_back_gives_one() -> None:
+def test_dnsrr_mode_frees_the_virtual_ip_and_vip_mode_allocates_one() -> None:
     cluster = ToyCluster()
     run_on(cluster, FRONT)
     cluster.settle()
@@ -238,7 +238,7 @@ def test_switching_to_dnsrr_frees_the_virtual_address_and_back_gives_one() -> No
     assert len(endpoint_of(cluster).virtual) == 1
 
 
-def test_leaving_a_network_frees_the_virtual_address_there() -> None:
+def test_leaving_a_network_frees_its_virtual_ip() -> None:
     cluster = ToyCluster()
     both = (FRONT, a_network("shop_back"))
     cluster.deploy(("web", joining("shop_front", "shop_back"), settings()), objects={"networks": both})
@@ -250,7 +250,7 @@ def test_leaving_a_network_frees_the_virtual_address_there() -> None:
     assert cluster.view.ledger.addresses.population(status_of(cluster.view, "shop_back").id) == 0
 
 
-def test_a_removed_service_gives_its_virtual_address_back() -> None:
+def test_removing_a_service_frees_its_virtual_ip() -> None:
     cluster = ToyCluster()
     run_on(cluster, FRONT)
     cluster.settle()
@@ -260,7 +260,7 @@ def test_a_removed_service_gives_its_virtual_address_back() -> None:
     assert cluster.view.ledger.addresses.population(network) == 0
 
 
-def test_addresses_of_a_removed_network_are_free_when_its_last_task_has_ended() -> None:
+def test_removed_network_is_released_when_its_last_task_ends() -> None:
     cluster = ToyCluster()
     run_on(cluster, FRONT)
     cluster.settle()
@@ -273,7 +273,7 @@ def test_addresses_of_a_removed_network_are_free_when_its_last_task_has_ended() 
     assert network.id not in cluster.view.network_statuses
 
 
-def test_a_network_made_again_while_old_tasks_stop_is_another_one() -> None:
+def test_network_recreated_while_old_tasks_stop_does_not_reuse_their_addresses() -> None:
     cluster = ToyCluster()
     run_on(cluster, FRONT)
     cluster.settle()
@@ -287,7 +287,7 @@ def test_a_network_made_again_while_old_tasks_stop_is_another_one() -> None:
     assert old.pools == status_of(cluster.view, "shop_front").pools or old.id not in cluster.view.network_statuses
 
 
-def test_a_leader_that_reads_the_state_back_gives_out_nothing_twice() -> None:
+def test_new_leader_restored_from_a_snapshot_allocates_no_duplicate_addresses() -> None:
     cluster = ToyCluster()
     run_on(cluster, FRONT, replicas=3)
     cluster.restore()
@@ -296,7 +296,7 @@ def test_a_leader_that_reads_the_state_back_gives_out_nothing_twice() -> None:
     assert len(in_use) == len(set(in_use)) == 10
 
 
-def test_two_pools_are_filled_one_after_the_other() -> None:
+def test_second_address_pool_is_used_when_the_first_is_full() -> None:
     cluster = ToyCluster()
     network = NetworkSpec(name="shop_front", pools=(Pool(subnet="10.9.0.0/30"), Pool(subnet="10.9.1.0/29")))
     run_on(cluster, network, replicas=3)
@@ -304,7 +304,7 @@ def test_two_pools_are_filled_one_after_the_other() -> None:
     assert address_of(endpoint_of(cluster)) == "10.9.0.2"
 
 
-def test_a_node_that_goes_down_while_a_task_waits_for_an_address_changes_nothing() -> None:
+def test_node_failure_while_a_task_waits_for_an_address_frees_no_addresses() -> None:
     cluster = ToyCluster(nodes=2)
     run_on(cluster, TINY, replicas=5)
     cluster.rounds(4)

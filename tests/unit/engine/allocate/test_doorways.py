@@ -1,4 +1,4 @@
-"""Entry nodes have an address on the networks of services that host names lead to, and on no other."""
+"""Tests of proxy endpoints, which ingress nodes get only on the networks of services with routes."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ def entries_on(cluster: ToyCluster) -> list[str]:
     return [doorway.node_id for doorway in status_of(cluster.view, "shop_front").doorways]
 
 
-def test_an_entry_node_gets_an_address_that_nobody_else_has() -> None:
+def test_each_ingress_node_gets_a_unique_proxy_address() -> None:
     cluster = ToyCluster(3)
     cluster.deploy(("web", joining("shop_front"), ROUTED), objects={"networks": (FRONT,)})
     assert entries_on(cluster) == []
@@ -31,10 +31,10 @@ def test_an_entry_node_gets_an_address_that_nobody_else_has() -> None:
     cluster.settle()
     status = status_of(cluster.view, "shop_front")
     own = [f"{status.id} {doorway.attachment.v4}" for doorway in status.doorways]
-    assert len({*own, *addresses_in_use(cluster.view)}) == 2 + 2 + 1  # two entry nodes, two tasks, the virtual address
+    assert len({*own, *addresses_in_use(cluster.view)}) == 2 + 2 + 1  # two ingress nodes, two tasks and the virtual IP
 
 
-def test_it_is_taken_back_when_the_node_is_no_entry_node_or_is_gone() -> None:
+def test_proxy_endpoint_is_released_when_ingress_is_disabled_or_the_node_removed() -> None:
     cluster = ToyCluster(3)
     set_entry(cluster, 1)
     set_entry(cluster, 2)
@@ -46,26 +46,26 @@ def test_it_is_taken_back_when_the_node_is_no_entry_node_or_is_gone() -> None:
     assert entries_on(cluster) == []
 
 
-def test_services_without_a_name_have_no_entry_on_their_network() -> None:
+def test_network_of_a_service_without_routes_gets_no_proxy_endpoint() -> None:
     cluster = ToyCluster(2)
     set_entry(cluster, 1)
     cluster.deploy(("web", joining("shop_front"), settings()), objects={"networks": (FRONT,)})
     assert entries_on(cluster) == []
 
 
-def test_a_network_goes_with_its_last_task_though_entry_nodes_are_on_it() -> None:
+def test_proxy_endpoints_do_not_keep_an_unused_network_alive() -> None:
     cluster = ToyCluster(1)
     set_entry(cluster, 1)
     cluster.deploy(("web", joining("shop_front"), ROUTED), objects={"networks": (FRONT,)})
     cluster.settle()
-    for image in ("v2", "v3"):  # the version before may still be gone back to
+    for image in ("v2", "v3"):  # the previous version is still a rollback target
         cluster.deploy(("web", joining(image=image), settings()))
         cluster.settle()
     cluster.rounds(10)
     assert list(cluster.view.network_statuses.values()) == []
 
 
-def test_a_snapshot_tells_the_same_addresses() -> None:
+def test_proxy_endpoints_survive_a_snapshot_restore() -> None:
     cluster = ToyCluster(1)
     set_entry(cluster, 1)
     cluster.deploy(("web", joining("shop_front"), ROUTED), objects={"networks": (FRONT,)})

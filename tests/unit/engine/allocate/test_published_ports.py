@@ -1,4 +1,4 @@
-"""Ports of the whole cluster: those that a service names, and those that the engine chooses (semantics 15.3)."""
+"""Tests of explicit and dynamically allocated published ports (semantics 15.3)."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from tests.support.builders.engine import SOMEBODY, ToyCluster, a_spec, settings
 from tests.support.builders.network import endpoint_of
 
 DYNAMIC_FIRST, DYNAMIC_LAST = 30_000, 32_767
-"""Swarm's range, which firewalls know."""
+"""Swarm's dynamic port range, which existing firewall rules expect."""
 
 
 def publishing(*ports: Port, image: str = "v1") -> TaskSpec:
@@ -36,19 +36,19 @@ def deploy(cluster: ToyCluster, stack: str, *ports: Port, **fields: object) -> R
     return cluster.deploy(("web", publishing(*ports), settings(**fields)), stack=stack)
 
 
-def test_two_services_cannot_hold_the_same_ingress_port() -> None:
+def test_two_services_cannot_publish_the_same_ingress_port() -> None:
     cluster = ToyCluster(nodes=2)
     assert isinstance(deploy(cluster, "shop", ingress(8080)), Applied)
     refused(deploy(cluster, "late", ingress(8080)), "deploy.port.conflict")
 
 
-def test_the_same_host_port_in_two_services_is_accepted() -> None:
+def test_two_services_can_publish_the_same_host_mode_port() -> None:
     cluster = ToyCluster(nodes=2)
     deploy(cluster, "shop", host(8080))
     assert isinstance(deploy(cluster, "late", host(8080)), Applied)
 
 
-def test_an_ingress_and_a_host_port_of_one_number_are_refused_either_way_round() -> None:
+def test_ingress_and_host_mode_ports_with_the_same_number_conflict() -> None:
     cluster = ToyCluster(nodes=2)
     deploy(cluster, "shop", host(8080))
     refused(deploy(cluster, "late", ingress(8080)), "deploy.port.conflict")
@@ -56,19 +56,19 @@ def test_an_ingress_and_a_host_port_of_one_number_are_refused_either_way_round()
     refused(deploy(cluster, "late", host(9090)), "deploy.port.conflict")
 
 
-def test_the_same_number_of_another_protocol_is_another_port() -> None:
+def test_tcp_and_udp_ports_with_the_same_number_do_not_conflict() -> None:
     cluster = ToyCluster(nodes=2)
     deploy(cluster, "shop", ingress(53))
     assert isinstance(deploy(cluster, "late", Port(target=53, published=53, protocol="udp")), Applied)
 
 
-def test_a_port_without_a_number_gets_one_between_30000_and_32767() -> None:
+def test_dynamic_ports_are_allocated_from_30000_upward() -> None:
     cluster = ToyCluster()
     deploy(cluster, "shop", ingress(), ingress(target=81))
     assert numbers(cluster) == [DYNAMIC_FIRST, DYNAMIC_FIRST + 1]
 
 
-def test_a_chosen_port_is_stable_across_unrelated_updates_and_changes_of_leader() -> None:
+def test_dynamic_port_is_stable_across_updates_and_leader_changes() -> None:
     cluster = ToyCluster()
     deploy(cluster, "early", ingress())
     deploy(cluster, "shop", ingress())
@@ -79,7 +79,7 @@ def test_a_chosen_port_is_stable_across_unrelated_updates_and_changes_of_leader(
     assert numbers(cluster)[1:] == before
 
 
-def test_a_port_that_is_named_wins_over_one_that_was_chosen() -> None:
+def test_explicit_port_displaces_a_dynamic_port_of_the_same_service() -> None:
     cluster = ToyCluster()
     deploy(cluster, "shop", ingress())
     (chosen,) = numbers(cluster)
@@ -89,14 +89,14 @@ def test_a_port_that_is_named_wins_over_one_that_was_chosen() -> None:
     assert first not in (0, chosen)
 
 
-def test_a_chosen_port_is_taken_for_everybody_else() -> None:
+def test_dynamic_port_cannot_be_published_by_another_service() -> None:
     cluster = ToyCluster(nodes=2)
     deploy(cluster, "shop", ingress())
     (chosen,) = numbers(cluster)
     refused(deploy(cluster, "late", ingress(chosen)), "deploy.port.conflict")
 
 
-def test_a_port_is_not_chosen_that_a_service_of_the_same_revision_names() -> None:
+def test_dynamic_allocation_skips_explicit_ports_of_the_same_revision() -> None:
     cluster = ToyCluster(nodes=2)
     cluster.deploy(
         ("any", publishing(ingress()), settings()),
@@ -105,14 +105,14 @@ def test_a_port_is_not_chosen_that_a_service_of_the_same_revision_names() -> Non
     assert numbers(cluster, "shop_any") == [DYNAMIC_FIRST + 1]
 
 
-def test_a_host_port_without_a_number_is_left_to_the_node() -> None:
+def test_host_mode_port_without_a_number_is_not_allocated_by_the_manager() -> None:
     cluster = ToyCluster()
     deploy(cluster, "shop", host())
     assert numbers(cluster) == [0]
 
 
-def test_the_ports_of_a_removed_service_are_free() -> None:
-    """At once, those that it named and those that were chosen, although its tasks are still stopping."""
+def test_removing_a_service_frees_its_published_ports() -> None:
+    """Both explicit and dynamic ports are freed immediately, even while the service's tasks are stopping."""
     cluster = ToyCluster()
     deploy(cluster, "shop", ingress(), ingress(8080, target=81))
     cluster.settle()
@@ -121,13 +121,13 @@ def test_the_ports_of_a_removed_service_are_free() -> None:
     assert isinstance(deploy(cluster, "late", *(ingress(port, target=port) for port in ports)), Applied)
 
 
-def test_dnsrr_and_an_ingress_port_are_refused() -> None:
+def test_ingress_port_in_dnsrr_mode_is_rejected() -> None:
     cluster = ToyCluster()
     refused(deploy(cluster, "shop", ingress(8080), endpoint_mode=EndpointMode.DNSRR), "deploy.port.dnsrr")
     assert isinstance(deploy(cluster, "shop", host(8080), endpoint_mode=EndpointMode.DNSRR), Applied)
 
 
-def test_without_a_free_port_the_tasks_say_what_they_wait_for() -> None:
+def test_exhausted_dynamic_port_range_is_reported_in_task_status() -> None:
     cluster = ToyCluster(nodes=2)
     cluster.checked = False
     crowd = tuple(ingress(number, target=number) for number in range(DYNAMIC_FIRST, DYNAMIC_LAST + 1))

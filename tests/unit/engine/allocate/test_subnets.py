@@ -1,4 +1,4 @@
-"""Subnets and VXLAN ids for networks: first fit, never overlapping, given back with the last address (semantics 15.2)."""
+"""Tests of first-fit allocation and release of subnets and VXLAN IDs (semantics 15.2)."""
 
 from __future__ import annotations
 
@@ -23,18 +23,18 @@ def subnet_of(cluster: ToyCluster, name: str) -> str:
 
 
 def use_pools(cluster: ToyCluster, *pools: str, bits: int | None = None) -> Reply:
-    """Let networks get their subnets (of /bits) out of `pools`."""
+    """Set the cluster's address pools and subnet prefix length."""
     return cluster.submit(UpdateCluster(principal=SOMEBODY, address_pools=pools or None, subnet_bits=bits))
 
 
-def test_networks_get_the_first_free_subnets_of_four_thousand_addresses() -> None:
+def test_networks_get_the_first_free_slash_20_subnets() -> None:
     cluster = ToyCluster()
     for name in ("one", "two"):
         create(cluster, a_network(name))
     assert [subnet_of(cluster, name) for name in ("one", "two")] == ["10.0.0.0/20", "10.0.16.0/20"]
 
 
-def test_the_first_address_is_the_gateway_unless_one_is_named() -> None:
+def test_gateway_defaults_to_the_first_address_of_the_subnet() -> None:
     cluster = ToyCluster()
     create(cluster, a_network("one"))
     create(cluster, NetworkSpec(name="two", pools=(Pool(subnet="10.9.0.0/24", gateway="10.9.0.254"),)))
@@ -42,32 +42,32 @@ def test_the_first_address_is_the_gateway_unless_one_is_named() -> None:
     assert status_of(cluster.view, "two").pools[0].gateway == "10.9.0.254"
 
 
-def test_a_subnet_that_is_asked_for_is_passed_over_by_the_others() -> None:
+def test_subnet_allocation_skips_explicitly_requested_subnets() -> None:
     cluster = ToyCluster()
     create(cluster, a_network("asked", subnet="10.0.1.0/24"))
     create(cluster, a_network("any"))
     assert subnet_of(cluster, "any") == "10.0.16.0/20"
 
 
-def test_the_subnet_of_a_node_is_passed_over() -> None:
+def test_subnet_allocation_skips_node_addresses() -> None:
     cluster = ToyCluster()
     cluster.join(2, address="10.0.0.17")
     create(cluster, a_network("any"))
     assert subnet_of(cluster, "any") == "10.0.16.0/20"
 
 
-def test_an_overlapping_subnet_waits_with_the_reason_until_the_other_one_is_gone() -> None:
+def test_overlapping_subnet_is_pending_until_the_other_network_is_removed() -> None:
     cluster = ToyCluster()
     create(cluster, a_network("one", subnet="10.9.0.0/16"))
     create(cluster, a_network("two", subnet="10.9.8.0/24"))
     status = status_of(cluster.view, "two")
     assert (status.pools, status.reason) == ((), "allocate.subnet.taken")
-    assert status.error == 'the subnet 10.9.8.0/24 overlaps with network "one"'
+    assert status.error == 'subnet 10.9.8.0/24 overlaps with network "one"'
     remove(cluster, "one")
     assert subnet_of(cluster, "two") == "10.9.8.0/24"
 
 
-def test_when_all_subnets_are_given_out_the_next_network_waits_for_one() -> None:
+def test_network_waits_for_a_subnet_when_the_pools_are_exhausted() -> None:
     cluster = ToyCluster()
     use_pools(cluster, "10.0.0.0/24", bits=25)
     for name in ("one", "two", "three"):
@@ -77,7 +77,7 @@ def test_when_all_subnets_are_given_out_the_next_network_waits_for_one() -> None
     assert subnet_of(cluster, "three") == "10.0.0.0/25"
 
 
-def test_networks_to_come_get_subnets_of_another_size_out_of_other_pools_and_present_ones_keep_theirs() -> None:
+def test_changed_address_pools_apply_only_to_new_networks() -> None:
     cluster = ToyCluster()
     create(cluster, a_network("before"))
     assert isinstance(use_pools(cluster, "172.20.0.0/16", "192.168.0.0/16", bits=16), Applied)
@@ -87,7 +87,7 @@ def test_networks_to_come_get_subnets_of_another_size_out_of_other_pools_and_pre
     assert [subnet_of(cluster, name) for name in names] == ["10.0.0.0/20", "172.20.0.0/16", "192.168.0.0/16"]
 
 
-def test_another_pool_gives_a_network_that_waits_its_subnet_at_once() -> None:
+def test_adding_an_address_pool_unblocks_a_pending_network() -> None:
     cluster = ToyCluster()
     use_pools(cluster, "10.0.0.0/20")
     for name in ("one", "two"):
@@ -97,7 +97,7 @@ def test_another_pool_gives_a_network_that_waits_its_subnet_at_once() -> None:
     assert subnet_of(cluster, "two") == "10.1.0.0/20"
 
 
-def test_the_same_pools_again_change_nothing() -> None:
+def test_setting_the_same_address_pools_is_a_no_op() -> None:
     cluster = ToyCluster()
     use_pools(cluster, "10.64.0.0/12", bits=22)
     assert use_pools(cluster, "10.64.0.0/12") == Applied(changed=False)
@@ -109,7 +109,7 @@ def test_the_same_pools_again_change_nothing() -> None:
     [
         (("somewhere",), None, "cluster.pool"),
         (("10.0.0.1/8",), None, "cluster.pool"),  # an address, not a range
-        (("fd00::/8",), None, "cluster.pool"),  # IPv6 subnets are of the cluster's own prefix
+        (("fd00::/8",), None, "cluster.pool"),  # IPv6 subnets come from the cluster's own prefix
         (("10.0.0.0/24",), 20, "cluster.pool"),
         (("0.0.0.0/0",), None, "cluster.pool"),
         (("224.0.0.0/8",), None, "cluster.pool"),
@@ -119,20 +119,20 @@ def test_the_same_pools_again_change_nothing() -> None:
         (tuple(f"10.{number}.0.0/16" for number in range(65)), None, "cluster.setting"),
     ],
 )
-def test_pools_that_make_no_sense_are_refused(pools: tuple[str, ...], bits: int | None, code: str) -> None:
+def test_invalid_cluster_address_pools_are_rejected(pools: tuple[str, ...], bits: int | None, code: str) -> None:
     reply = use_pools(ToyCluster(), *pools, bits=bits)
     assert isinstance(reply, Rejected)
     assert reply.code == code
 
 
-def test_the_size_of_subnets_and_the_pools_have_to_fit_also_when_one_of_them_changes() -> None:
+def test_new_subnet_size_must_fit_the_existing_address_pools() -> None:
     cluster = ToyCluster()
     use_pools(cluster, "10.0.0.0/16")
     assert isinstance(use_pools(cluster, bits=12), Rejected)
     assert isinstance(use_pools(cluster, bits=16), Applied)
 
 
-def test_overlays_get_a_vxlan_id_of_their_own() -> None:
+def test_each_overlay_network_gets_its_own_vxlan_id() -> None:
     cluster = ToyCluster()
     for name in ("one", "two"):
         create(cluster, a_network(name))
@@ -140,7 +140,7 @@ def test_overlays_get_a_vxlan_id_of_their_own() -> None:
     assert [status_of(cluster.view, name).vni for name in ("one", "two", "local")] == [4096, 4097, 0]
 
 
-def test_a_vxlan_id_that_is_asked_for_is_given_once() -> None:
+def test_requested_vxlan_id_is_allocated_only_once() -> None:
     cluster = ToyCluster()
     option = (("com.docker.network.driver.overlay.vxlanid_list", "5000"),)
     create(cluster, a_network("one", driver_options=option))
@@ -149,7 +149,7 @@ def test_a_vxlan_id_that_is_asked_for_is_given_once() -> None:
     assert status_of(cluster.view, "two").reason == "allocate.subnet.taken"
 
 
-def test_an_ipv6_network_gets_a_unique_local_subnet_beside_its_ipv4_one() -> None:
+def test_ipv6_network_gets_a_unique_local_subnet_and_an_ipv4_subnet() -> None:
     cluster = ToyCluster()
     create(cluster, a_network("one", ipv6=True))
     create(cluster, a_network("two", ipv6=True))
@@ -160,7 +160,7 @@ def test_an_ipv6_network_gets_a_unique_local_subnet_beside_its_ipv4_one() -> Non
     assert first[1].subnet != second[1].subnet
 
 
-def test_networks_of_a_node_get_no_subnet() -> None:
+def test_node_local_network_gets_no_subnet() -> None:
     cluster = ToyCluster()
     create(cluster, a_network("local", driver="bridge"))
     assert status_of(cluster.view, "local").pools == ()
@@ -178,13 +178,13 @@ def test_networks_of_a_node_get_no_subnet() -> None:
         Pool(gateway="10.9.0.1"),
     ],
 )
-def test_a_pool_that_makes_no_sense_is_refused(pool: Pool) -> None:
+def test_network_with_an_invalid_ipam_pool_is_rejected(pool: Pool) -> None:
     reply = create(ToyCluster(), NetworkSpec(name="one", pools=(pool,)))
     assert isinstance(reply, Rejected)
     assert reply.code == "network.pool"
 
 
-def test_addresses_come_from_the_range_that_is_named() -> None:
+def test_network_with_an_ip_range_keeps_the_default_gateway() -> None:
     cluster = ToyCluster()
     reply = create(cluster, NetworkSpec(name="one", pools=(Pool(subnet="10.9.0.0/24", ip_range="10.9.0.128/25"),)))
     assert isinstance(reply, Applied)

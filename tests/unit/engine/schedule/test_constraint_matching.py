@@ -31,7 +31,7 @@ NODE = a_node(
         ("node.platform.arch == amd64", True),
         ("node.labels.disk == ssd", True),
         ("Node.Labels.disk == ssd", True),
-        ("node.labels.Disk == ssd", False),  # the name of a label has its case
+        ("node.labels.Disk == ssd", False),  # label names are case-sensitive
         ("node.labels.Zone != b", True),
         ("node.labels.rack == r1", False),
         ("node.labels.rack != r1", True),  # a missing label is the empty string
@@ -46,25 +46,25 @@ NODE = a_node(
         ("node.ip == fd00::/8", False),
     ],
 )
-def test_a_constraint_is_decided_as_swarmkit_does(constraint: str, satisfied: bool) -> None:
+def test_placement_constraint_matches_as_in_swarmkit(constraint: str, satisfied: bool) -> None:
     assert matches([constraint], NODE.node, NODE.status) is satisfied
 
 
-def test_all_constraints_must_hold() -> None:
+def test_node_must_satisfy_all_placement_constraints() -> None:
     assert matches(["node.role == manager", "node.labels.disk == ssd"], NODE.node, NODE.status)
     assert not matches(["node.role == manager", "node.labels.disk == hdd"], NODE.node, NODE.status)
 
 
-def test_no_constraints_match_every_node() -> None:
+def test_empty_constraint_list_matches_every_node() -> None:
     assert matches([], NODE.node, NODE.status)
 
 
 @pytest.mark.parametrize("nonsense", ["node.labels.disk", "node.color == red", "node.ip == everywhere", ""])
-def test_a_constraint_that_does_not_parse_is_satisfied_by_no_node(nonsense: str) -> None:
+def test_invalid_constraint_matches_no_node(nonsense: str) -> None:
     assert not matches([nonsense], NODE.node, NODE.status)
 
 
-def test_a_node_without_an_address_lies_in_no_network() -> None:
+def test_ip_constraint_treats_a_node_without_an_address_as_outside_every_subnet() -> None:
     nowhere = a_node(address="")
     assert not matches(["node.ip == 0.0.0.0/0"], nowhere.node, nowhere.status)
     assert matches(["node.ip != 0.0.0.0/0"], nowhere.node, nowhere.status)

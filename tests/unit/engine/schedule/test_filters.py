@@ -1,4 +1,4 @@
-"""Each filter by itself: what it asks for, and how it says no (semantics 12.3, 13)."""
+"""Tests of each scheduler filter and its failure message (semantics 12.3, 13)."""
 
 from __future__ import annotations
 
@@ -44,7 +44,7 @@ def refusal(wanted: TaskSpec, *nodes: NodeInfo) -> tuple[str, str]:
     return verdict.code, verdict.sentence
 
 
-# Nodes that come up at all.
+# Schedulable nodes.
 
 
 @pytest.mark.parametrize(
@@ -58,13 +58,13 @@ def refusal(wanted: TaskSpec, *nodes: NodeInfo) -> tuple[str, str]:
         {"executors": ()},
     ],
 )
-def test_a_node_that_takes_nothing_is_not_open(fields: dict[str, Any]) -> None:
+def test_unavailable_node_is_not_schedulable(fields: dict[str, Any]) -> None:
     closed = a_node("n1", **fields)
     assert not is_open(closed.node, closed.status)
     assert place(a_group(1), [closed], {}).assigned == {}
 
 
-def test_a_node_that_is_ready_and_active_and_has_an_executor_is_open() -> None:
+def test_ready_active_node_with_an_executor_is_schedulable() -> None:
     node = a_node()
     assert is_open(node.node, node.status)
     assert not is_open(None, node.status)
@@ -74,7 +74,7 @@ def test_a_node_that_is_ready_and_active_and_has_an_executor_is_open() -> None:
 # Generic resources.
 
 
-def test_a_counted_resource_is_given_out_until_none_is_left() -> None:
+def test_counted_generic_resource_is_assigned_until_exhausted() -> None:
     node = offering("n1", GenericResource(kind="gpu", amount=5))
     group = a_group(3, wanting("gpu", 2))
     result = place(group, [node], {})
@@ -82,23 +82,23 @@ def test_a_counted_resource_is_given_out_until_none_is_left() -> None:
     assert set(result.given.values()) == {(GenericResource(kind="gpu", amount=2),)}
 
 
-def test_named_values_are_given_in_order_and_each_to_one_task() -> None:
+def test_named_generic_resources_are_assigned_in_order_to_one_task_each() -> None:
     node = offering("n1", GenericResource(kind="gpu", names=("a", "b", "c")))
     group = a_group(3, wanting("gpu", 1))
     given = place(group, [node], {}).given
     assert sorted(one.names for generic in given.values() for one in generic) == [("a",), ("b",), ("c",)]
 
 
-def test_a_task_that_asks_for_more_than_a_node_has_says_so() -> None:
+def test_insufficient_generic_resources_are_reported_in_the_failure_message() -> None:
     assert refusal(wanting("gpu", 2), offering("n1", GenericResource(kind="gpu", names=("a",)))) == (
         "schedule.resources",
-        "no suitable node (insufficient resources on 1 node): it asks for 2 gpu (the largest has no gpu)",
+        "no suitable node (insufficient resources on 1 node): the task reserves 2 gpu (the largest node has no gpu)",
     )
     assert refusal(wanting("gpu", 1), a_node("n1"))[0] == "schedule.resources"
 
 
 def with_all_in_use(name: str, *generic: GenericResource) -> NodeInfo:
-    """A node that has these, of which none is left."""
+    """Return a node that has the given generic resources, all of them reserved."""
     node = a_node(name)
     resources = Resources(generic=generic)
     node.status = msgspec.structs.replace(
@@ -107,7 +107,7 @@ def with_all_in_use(name: str, *generic: GenericResource) -> NodeInfo:
     return node
 
 
-def test_a_stop_first_successor_may_have_the_named_value_of_its_predecessor() -> None:
+def test_stop_first_replacement_reuses_the_named_resource_of_its_predecessor() -> None:
     gpu = GenericResource(kind="gpu", names=("a",))
     node = with_all_in_use("n1", gpu)
     held = Resources(generic=(gpu,))
@@ -118,7 +118,7 @@ def test_a_stop_first_successor_may_have_the_named_value_of_its_predecessor() ->
     assert len(result.unplaced) == 1
 
 
-def test_what_a_node_has_no_more_is_not_passed_on_to_a_successor() -> None:
+def test_replacement_does_not_inherit_a_resource_the_node_no_longer_has() -> None:
     gone, left = GenericResource(kind="gpu", names=("a",)), GenericResource(kind="gpu", names=("b",))
     for offered in ((), (left,)):
         node = with_all_in_use("n1", *offered)
@@ -130,7 +130,7 @@ def test_what_a_node_has_no_more_is_not_passed_on_to_a_successor() -> None:
 # Executor, plugins, platform, volumes.
 
 
-def test_a_service_gets_the_executor_it_asks_for() -> None:
+def test_task_is_scheduled_on_a_node_with_its_requested_executor() -> None:
     nodes = a_node("n1", executors=("docker",)), a_node("n2", executors=("docker", "process"))
     assert takers(spec(executor="process"), *nodes) == {"n2": 1}
     assert refusal(spec(executor="process"), nodes[0])[0] == "schedule.executor_missing"
@@ -143,7 +143,7 @@ def test_a_service_gets_the_executor_it_asks_for() -> None:
         (spec(log=LogDriver(name="gelf")), "log:gelf"),
     ],
 )
-def test_a_driver_has_to_be_on_a_node_that_names_its_plugins(wanted: TaskSpec, word: str) -> None:
+def test_plugin_filter_rejects_nodes_that_list_plugins_but_not_the_driver(wanted: TaskSpec, word: str) -> None:
     kind = word.partition(":")[0]
     has, lacks = a_node("n1", features=(word, f"{kind}:local")), a_node("n2", features=(f"{kind}:local",))
     latest, silent = a_node("n3", features=(f"{word}:latest",)), a_node("n4", features=())
@@ -151,17 +151,17 @@ def test_a_driver_has_to_be_on_a_node_that_names_its_plugins(wanted: TaskSpec, w
     assert refusal(wanted, lacks) == ("schedule.plugin", f"no suitable node (missing plugin on 1 node): {word}")
 
 
-def test_a_feature_that_only_begins_like_a_kind_of_plugin_is_none() -> None:
+def test_plugin_filter_ignores_features_that_only_resemble_a_plugin_prefix() -> None:
     assert takers(spec(log=LogDriver(name="gelf")), a_node("n1", features=("login", "logs"))) == {"n1": 1}
 
 
-def test_drivers_that_every_node_has_ask_for_nothing() -> None:
+def test_built_in_volume_and_log_drivers_need_no_plugin() -> None:
     mount = Mount(type=MountType.VOLUME, source="data", target="/data", driver="local")
     assert takers(running(mounts=(mount,)), a_node("n1", features=("volume:other",))) == {"n1": 1}
     assert takers(spec(log=LogDriver(name="none")), a_node("n1", features=("log:other",))) == {"n1": 1}
 
 
-def test_the_driver_of_a_network_has_to_be_there() -> None:
+def test_task_is_scheduled_on_a_node_with_its_network_driver() -> None:
     group = a_group(1)
     wanting_weave = type(group)(service=group.service, spec=group.spec, tasks=group.tasks, network_drivers=("weave",))
     nodes = [a_node("n1", features=("network:weave",)), a_node("n2", features=("network:bridge",))]
@@ -181,7 +181,7 @@ def test_the_driver_of_a_network_has_to_be_there() -> None:
         ("", "", True),
     ],
 )
-def test_a_platform_matches_by_any_of_its_names(platform: str, arch: str, fits: bool) -> None:
+def test_platform_filter_accepts_architecture_aliases(platform: str, arch: str, fits: bool) -> None:
     node = a_node("n1")
     node.status = msgspec.structs.replace(node.status, description=msgspec.structs.replace(node.status.description, arch=arch))
     assert bool(takers(running(platform=platform), node)) is fits
@@ -195,7 +195,7 @@ def test_cluster_volumes_need_a_node_that_can_attach_them() -> None:
     assert refusal(wanted, a_node("n2"))[0] == "schedule.volumes"
 
 
-def test_files_from_git_are_mounted_by_nodes_that_can_fetch_them() -> None:
+def test_task_mounting_files_from_git_needs_a_node_that_can_fetch_them() -> None:
     wanted = running(mounts=(Mount(type=MountType.BIND, source="./html", target="/www", content="a1" * 32),))
     assert takers(wanted, a_node("n1", features=(FETCHES_FILES,)), a_node("n2")) == {"n1": 1}
     assert refusal(wanted, a_node("n2"))[0] == "schedule.files"
@@ -208,21 +208,21 @@ def at_most(number: int) -> TaskSpec:
     return spec(placement=Placement(max_per_node=number))
 
 
-def test_a_node_takes_no_more_replicas_than_allowed() -> None:
+def test_max_replicas_per_node_leaves_excess_tasks_unplaced() -> None:
     nodes = [a_node(f"n{i}") for i in range(3)]
     result = place(a_group(8, at_most(2)), nodes, {})
     assert Counter(result.assigned.values()) == {"n0": 2, "n1": 2, "n2": 2}
     assert {verdict.code for verdict in result.unplaced.values()} == {"schedule.max_per_node"}
 
 
-def test_a_stop_first_successor_is_not_one_more_replica() -> None:
+def test_stop_first_replacement_does_not_count_against_max_replicas_per_node() -> None:
     node = a_node("n1", tasks_of_service=1, tasks_total=1, slots_of_service=1)
     task = a_task(1)
     result = place(a_group([task, a_task(2)], at_most(1)), [node], {task.id: Discount(node_id=node.id)})
     assert result.assigned == {task.id: "n1"}
 
 
-def test_replaced_tasks_leave_no_room_for_others_under_the_limit() -> None:
+def test_tasks_being_replaced_still_block_new_replicas_under_max_per_node() -> None:
     nodes = [a_node("n1", tasks_of_service=1, slots_of_service=1), a_node("n2", tasks_of_service=1, slots_of_service=1)]
     first, second = a_task(1), a_task(2)
     discounts = {first.id: Discount(node_id=nodes[0].id), second.id: Discount(node_id=nodes[1].id)}
@@ -230,15 +230,15 @@ def test_replaced_tasks_leave_no_room_for_others_under_the_limit() -> None:
     assert set(result.assigned) == {first.id, second.id}
 
 
-def test_a_start_first_successor_needs_a_place_of_its_own() -> None:
+def test_start_first_replacement_counts_against_max_replicas_per_node() -> None:
     node = a_node("n1", tasks_of_service=1, slots_of_service=1)
     assert not place(a_group(1, at_most(1)), [node], {}).assigned
 
 
-# How it is said.
+# Failure messages.
 
 
-def test_the_verdict_counts_the_nodes_of_each_filter_most_first() -> None:
+def test_failure_message_lists_the_filter_with_most_rejected_nodes_first() -> None:
     nodes = [
         a_node("n1", state=NodeState.DOWN),
         a_node("n2", availability=Availability.PAUSE),
@@ -247,5 +247,5 @@ def test_the_verdict_counts_the_nodes_of_each_filter_most_first() -> None:
     assert refusal(a_spec(ports=listeners(80)), *nodes) == (
         "schedule.no_node",
         "no suitable node (2 nodes not available for new tasks; published port already in use on 1 node): "
-        "1 down, 1 paused; 80/tcp, which each node has once",
+        "1 down, 1 paused; 80/tcp, which can be bound only once per node",
     )

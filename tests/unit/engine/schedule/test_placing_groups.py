@@ -36,39 +36,39 @@ def test_new_tasks_fill_the_least_loaded_nodes_first() -> None:
     assert Counter(result.assigned.values()) == {"n2": 3, "n3": 2}
 
 
-def test_tasks_of_the_service_count_before_tasks_of_others() -> None:
+def test_node_ranking_weighs_tasks_of_the_same_service_before_total_tasks() -> None:
     nodes = [a_node("n1", tasks_of_service=1, tasks_total=1), a_node("n2", tasks_of_service=0, tasks_total=40)]
     result = place(a_group(1), nodes, {})
     assert set(result.assigned.values()) == {"n2"}
 
 
-def test_a_node_where_the_spec_fails_again_and_again_comes_last() -> None:
+def test_node_with_repeated_failures_of_the_spec_is_ranked_last() -> None:
     nodes = [a_node("n1", recent_failures=5), a_node("n2", tasks_of_service=9, tasks_total=9, recent_failures=4)]
     assert set(place(a_group(3), nodes, {}).assigned.values()) == {"n2"}
 
 
-def test_a_failing_node_is_still_used_where_there_is_no_other() -> None:
+def test_failing_node_is_used_if_there_is_no_other() -> None:
     assert set(place(a_group(1), [a_node("n1", recent_failures=9)], {}).assigned.values()) == {"n1"}
 
 
-def test_a_node_takes_no_more_than_it_has_memory_for() -> None:
+def test_memory_reservations_never_exceed_node_capacity() -> None:
     nodes = [a_node("n1", memory=250 * MIB), a_node("n2", memory=100 * MIB)]
     group = a_group(5, a_spec(memory=100 * MIB))
     result = place(group, nodes, {})
     assert Counter(result.assigned.values()) == {"n1": 2, "n2": 1}
     assert {verdict.sentence for verdict in result.unplaced.values()} == {
-        "no suitable node (insufficient resources on 2 nodes): it asks for 100MiB of memory"
+        "no suitable node (insufficient resources on 2 nodes): the task reserves 100MiB of memory"
     }
 
 
-def test_a_published_port_is_given_out_once_per_node() -> None:
+def test_published_port_is_bound_once_per_node() -> None:
     group = a_group(3, a_spec(ports=listeners(80)))
     result = place(group, [a_node("n1"), a_node("n2")], {})
     assert sorted(result.assigned.values()) == ["n1", "n2"]
     assert [verdict.code for verdict in result.unplaced.values()] == ["schedule.port_in_use"]
 
 
-def test_udp_and_tcp_of_one_number_are_two_listeners() -> None:
+def test_udp_port_in_use_does_not_block_the_same_tcp_port() -> None:
     node = a_node("n1", used_ports={("udp", 53)})
     assert place(a_group(1, a_spec(ports=[Port(target=53, published=53)])), [node], {}).assigned
 
@@ -76,28 +76,28 @@ def test_udp_and_tcp_of_one_number_are_two_listeners() -> None:
 SHARING = ("ports-map", "ports-shared")
 
 
-def test_the_tasks_of_a_service_share_an_ingress_port_of_a_node_that_can_do_it() -> None:
+def test_replicas_share_an_ingress_port_on_a_node_that_supports_sharing() -> None:
     group = a_group(3, a_spec(ports=listeners(80)))
     result = place(group, [a_node("n1", features=SHARING)], {})
     assert len(result.assigned) == 3
 
 
-def test_a_port_is_shared_with_the_tasks_of_the_service_that_are_there_and_with_no_others() -> None:
+def test_ingress_port_is_shared_only_with_tasks_of_the_same_service() -> None:
     group = a_group(1, a_spec(ports=listeners(80)))
     assert not place(group, [a_node(features=SHARING, used_ports={("tcp", 80)})], {}).assigned
     assert place(group, [a_node(features=SHARING, used_ports={("tcp", 80)}, shared_ports={("tcp", 80)})], {}).assigned
 
 
-def test_where_tasks_cannot_share_a_port_the_second_one_is_told_so() -> None:
+def test_failure_message_explains_when_a_node_cannot_share_a_port() -> None:
     result = place(a_group(2, a_spec(ports=listeners(80))), [a_node()], {})
     (verdict,) = result.unplaced.values()
     assert verdict.sentence == (
         "no suitable node (published port already in use on 1 node): "
-        "80/tcp, by another task of the service, and tasks can't share ports there"
+        "80/tcp, used by another task of the service on nodes that cannot share ports"
     )
 
 
-def test_without_root_a_port_is_shared_and_mapped_if_tasks_listen_where_they_are_told() -> None:
+def test_rootless_node_shares_and_maps_ports_if_tasks_use_their_assigned_port() -> None:
     node = a_node(features=("ports-told",))
     told = ContainerSpec(image="web:1", env=("PORT={{.Task.Port}}",))
     for ports, placed in ([Port(target=80, published=8080)], 0), (listeners(80), 1):
@@ -106,24 +106,24 @@ def test_without_root_a_port_is_shared_and_mapped_if_tasks_listen_where_they_are
         assert len(place(a_group(3, msgspec.structs.replace(spec, container=told)), [node], {}).assigned) == 3
 
 
-def test_a_port_in_host_mode_is_shared_with_nobody() -> None:
+def test_host_mode_port_is_never_shared() -> None:
     group = a_group(2, a_spec(ports=[Port(target=80, published=80, mode=PublishMode.HOST)]))
     assert len(place(group, [a_node(features=SHARING)], {}).assigned) == 1
 
 
-def test_a_port_still_to_be_chosen_collides_with_nothing() -> None:
+def test_port_without_a_published_number_never_conflicts() -> None:
     group = a_group(3, a_spec(ports=[Port(target=80)]))
     assert len(place(group, [a_node("n1")], {}).assigned) == 3
 
 
-def test_later_groups_see_what_earlier_ones_took() -> None:
+def test_later_task_groups_see_the_reservations_of_earlier_groups() -> None:
     nodes = [a_node("n1", cpus=1), a_node("n2", cpus=1)]
     first = place(a_group(1, a_spec(cpus=1), service="a"), nodes, {})
     second = place(a_group(1, a_spec(cpus=1), service="b"), nodes, {})
     assert sorted([*first.assigned.values(), *second.assigned.values()]) == ["n1", "n2"]
 
 
-def test_the_sentence_counts_nodes_by_the_filter_that_refused_them() -> None:
+def test_failure_message_counts_rejected_nodes_per_filter() -> None:
     nodes = [
         a_node("n1", state=NodeState.DOWN),
         a_node("n2", availability=Availability.DRAIN),
@@ -132,41 +132,41 @@ def test_the_sentence_counts_nodes_by_the_filter_that_refused_them() -> None:
     verdict = verdict_of(nodes, memory=MIB)
     assert verdict.sentence == (
         "no suitable node (2 nodes not available for new tasks; insufficient resources on 1 node): "
-        "1 down, 1 drained; it asks for 1MiB of memory (the largest has 1B of memory)"
+        "1 down, 1 drained; the task reserves 1MiB of memory (the largest node has 1B of memory)"
     )
     assert verdict.code == "schedule.no_node"
 
 
-def test_the_constraints_that_no_node_meets_are_named() -> None:
+def test_failure_message_lists_the_unsatisfied_constraints() -> None:
     wanted = ["node.role == worker", *(f"node.labels.{name} == yes" for name in "abcde")]
     assert sentence_of([a_node("n1")], constraints=wanted).endswith(
         "not satisfied on 1 node): node.labels.a == yes, node.labels.b == yes, node.labels.c == yes and 2 more"
     )
 
 
-def test_every_filter_explains_itself() -> None:
+def test_each_scheduler_filter_has_a_failure_message() -> None:
     other_port = [Port(target=80, published=8080)]
     assert "1 node not available for new tasks" in sentence_of([a_node(state=NodeState.UNKNOWN)])
     assert "1 node not available for new tasks" in sentence_of([a_node(availability=Availability.PAUSE)])
     assert "insufficient resources on 1 node" in sentence_of([a_node(cpus=1)], cpus=2)
-    assert "nothing to run tasks with on 1 node" in sentence_of([a_node(executors=())])
+    assert "no executor available on 1 node" in sentence_of([a_node(executors=())])
     assert "published ports have to equal target ports on 1 node" in sentence_of([a_node(features=())], ports=other_port)
     assert "scheduling constraints not satisfied on 1 node" in sentence_of([a_node()], constraints=["node.role == manager"])
     assert "published port already in use on 1 node" in sentence_of([a_node(used_ports={("tcp", 80)})], ports=listeners(80))
 
 
-def test_a_cluster_without_nodes_says_so() -> None:
-    assert sentence_of([]) == "no suitable node (there is none to choose from)"
+def test_failure_message_for_a_cluster_without_nodes() -> None:
+    assert sentence_of([]) == "no suitable node (no nodes are available)"
 
 
-def test_a_verdict_tells_whether_a_task_that_ends_could_help() -> None:
+def test_placement_failure_flags_whether_freed_capacity_could_help() -> None:
     assert verdict_of([a_node(cpus=1)], cpus=2).lacks_room
     assert verdict_of([a_node(state=NodeState.DOWN), a_node("n2", used_ports={("tcp", 80)})], ports=listeners(80)).lacks_room
     assert not verdict_of([a_node(state=NodeState.DOWN)]).lacks_room
     assert not verdict_of([a_node(cpus=1)], cpus=2, constraints=["node.role == manager"]).lacks_room
 
 
-def test_a_node_without_port_mapping_takes_ports_that_are_equal() -> None:
+def test_node_without_port_mapping_accepts_equal_published_and_target_ports() -> None:
     assert place(a_group(1, a_spec(ports=listeners(8080))), [a_node(features=())], {}).assigned
 
 
@@ -176,18 +176,18 @@ def test_a_preassigned_task_is_confirmed_on_its_node() -> None:
     assert result.assigned == {tasks[0].id: "n1", tasks[1].id: "n2"}
 
 
-def test_a_preassigned_task_goes_nowhere_else() -> None:
+def test_preassigned_task_is_never_placed_on_another_node() -> None:
     task = a_task(0, node="n1")
     result = place(a_group([task]), [a_node("n1", availability=Availability.DRAIN), a_node("n2")], {})
     assert result.unplaced[task.id].code == "schedule.not_ready"
 
 
-def test_a_preassigned_task_of_a_node_that_is_gone_is_refused() -> None:
+def test_preassigned_task_of_a_removed_node_stays_unplaced() -> None:
     task = a_task(0, node="gone")
     assert place(a_group([task]), [a_node("n1")], {}).unplaced[task.id].code == "schedule.no_node"
 
 
-def test_a_successor_takes_the_room_and_the_port_of_its_predecessor() -> None:
+def test_replacement_reuses_the_reservation_and_port_of_its_predecessor() -> None:
     full = a_node("n1", cpus=0, used_ports={("tcp", 80)}, tasks_total=1, tasks_of_service=1)
     task = a_task(1)
     spec = a_spec(cpus=1, ports=listeners(80))
@@ -196,7 +196,7 @@ def test_a_successor_takes_the_room_and_the_port_of_its_predecessor() -> None:
     assert full.available == Resources()
 
 
-def test_nobody_else_takes_what_a_predecessor_still_holds() -> None:
+def test_reservation_of_a_replaced_task_is_unavailable_to_other_tasks() -> None:
     full = a_node("n1", used_ports={("tcp", 80)}, tasks_total=1, tasks_of_service=1)
     heir, stranger = a_task(2), a_task(1)
     held = Discount(NodeId("n1"), Resources(nano_cpus=2_000_000_000), frozenset({("tcp", 80)}))
@@ -205,7 +205,7 @@ def test_nobody_else_takes_what_a_predecessor_still_holds() -> None:
     assert stranger.id in result.unplaced
 
 
-def test_a_rolling_update_stays_where_its_tasks_are() -> None:
+def test_rolling_update_keeps_replacements_on_their_nodes() -> None:
     names = ["n1", "n2", "n3"]
     tasks = [a_task(slot) for slot in (1, 2, 3)]
     discounts = {task.id: Discount(NodeId(name)) for task, name in zip(tasks, reversed(names), strict=True)}
@@ -214,20 +214,20 @@ def test_a_rolling_update_stays_where_its_tasks_are() -> None:
     assert result.assigned == {task.id: discounts[task.id].node_id for task in tasks}
 
 
-def test_a_successor_leaves_a_node_that_is_more_loaded_than_another() -> None:
+def test_replacement_moves_to_a_less_loaded_node() -> None:
     crowded = a_node("n1", tasks_total=3, tasks_of_service=3)
     task = a_task(1)
     result = place(a_group([task]), [crowded, a_node("n2")], {task.id: Discount(NodeId("n1"))})
     assert result.assigned == {task.id: "n2"}
 
 
-def test_a_successor_leaves_a_drained_node() -> None:
+def test_replacement_moves_off_a_drained_node() -> None:
     task = a_task(1)
     nodes = [a_node("n1", availability=Availability.DRAIN), a_node("n2", tasks_total=5, tasks_of_service=5)]
     assert place(a_group([task]), nodes, {task.id: Discount(NodeId("n1"))}).assigned == {task.id: "n2"}
 
 
-def test_ten_thousand_tasks_of_a_hundred_services_on_a_thousand_nodes_take_a_moment() -> None:
+def test_placing_10000_tasks_on_1000_nodes_takes_under_3_seconds() -> None:
     nodes = [a_node(f"n{i:04d}", cpus=4, labels={"disk": "ssd" if i % 2 else "hdd"}) for i in range(1000)]
     spec = a_spec(cpus=0.1, constraints=["node.labels.disk == ssd"])
     groups = [a_group(100, spec, service=f"s{i}") for i in range(100)]

@@ -1,4 +1,4 @@
-"""Spread preferences: totals are evened out branch by branch, from the outermost label in (semantics 12.5)."""
+"""Tests of spread preferences, which balance task counts level by level from the first label (semantics 12.5)."""
 
 from __future__ import annotations
 
@@ -30,20 +30,20 @@ def per_label(nodes: list[NodeInfo], result: Placements, label: str) -> Counter[
 RACKS = ["node.labels.rack"]
 
 
-def test_six_tasks_over_two_racks_are_three_and_three_however_many_nodes_a_rack_has() -> None:
+def test_spread_balances_racks_regardless_of_their_node_count() -> None:
     nodes = [in_rack("n1", "a"), in_rack("n2", "b"), in_rack("n3", "b"), in_rack("n4", "b")]
     result = place(a_group(6, spread_over(*RACKS)), nodes, {})
     assert per_label(nodes, result, "rack") == {"a": 3, "b": 3}
     assert Counter(result.assigned.values()) == {"n1": 3, "n2": 1, "n3": 1, "n4": 1}
 
 
-def test_all_nodes_without_the_label_are_one_branch() -> None:
+def test_spread_groups_all_unlabelled_nodes_into_one_branch() -> None:
     nodes = [in_rack("n1", "a"), a_node("n2"), a_node("n3"), a_node("n4", labels={"other": "b"})]
     result = place(a_group(6, spread_over(*RACKS)), nodes, {})
     assert per_label(nodes, result, "rack") == {"a": 3, "": 3}
 
 
-def test_two_levels_are_balanced_at_the_first_label_first() -> None:
+def test_spread_over_two_labels_balances_the_first_label_first() -> None:
     nodes = [
         a_node(f"{dc}{rack}", labels={"dc": dc, "rack": rack})
         for dc, racks in (("east", "abc"), ("west", "a"))
@@ -54,45 +54,45 @@ def test_two_levels_are_balanced_at_the_first_label_first() -> None:
     assert sorted(count for node, count in Counter(result.assigned.values()).items() if node.startswith("east")) == [1, 1, 2]
 
 
-def test_totals_are_evened_out_not_only_new_tasks() -> None:
+def test_spread_balances_total_task_counts_including_existing_tasks() -> None:
     nodes = [in_rack("n1", "a", tasks_of_service=4), in_rack("n2", "b"), in_rack("n3", "b")]
     result = place(a_group(5, spread_over(*RACKS)), nodes, {})
     assert per_label(nodes, result, "rack") == {"b": 5} or per_label(nodes, result, "rack") == {"a": 1, "b": 4}
 
 
-def test_tasks_on_nodes_that_take_no_more_count_for_their_branch() -> None:
+def test_spread_counts_tasks_on_full_nodes_toward_their_branch() -> None:
     nodes = [in_rack("n1", "a", tasks_of_service=3, used_ports={("tcp", 1)}), in_rack("n2", "a"), in_rack("n3", "b")]
     result = place(a_group(3, spread_over(*RACKS)), nodes, {})
     assert per_label(nodes, result, "rack") == {"b": 3}
 
 
-def test_nodes_without_the_label_are_a_branch_of_their_own() -> None:
+def test_spread_gives_unlabelled_nodes_an_equal_share() -> None:
     nodes = [in_rack("n1", "a"), in_rack("n2", "b"), a_node("n3"), a_node("n4")]
     result = place(a_group(6, spread_over(*RACKS)), nodes, {})
     assert per_label(nodes, result, "rack") == {"a": 2, "b": 2, "": 2}
 
 
-def test_a_full_branch_leaves_the_rest_to_the_others() -> None:
+def test_spread_places_remaining_tasks_elsewhere_when_a_branch_is_full() -> None:
     spec = spread_over(*RACKS, reservations=Resources(memory_bytes=GIB))
     nodes = [in_rack("n1", "a", memory=GIB), in_rack("n2", "b", memory=8 * GIB)]
     result = place(a_group(6, spec), nodes, {})
     assert per_label(nodes, result, "rack") == {"a": 1, "b": 5}
 
 
-def test_labels_of_the_engine_can_be_spread_over_and_others_are_no_preference() -> None:
+def test_spread_supports_engine_labels_and_ignores_other_attributes() -> None:
     nodes = [a_node("n1", engine_labels={"disk": "ssd"}), a_node("n2", engine_labels={"disk": "hdd"}), a_node("n3")]
     result = place(a_group(6, spread_over("node.hostname", "engine.labels.disk")), nodes, {})
     assert Counter(result.assigned.values()) == {"n1": 2, "n2": 2, "n3": 2}
 
 
-def test_a_successor_leaves_its_node_only_for_a_better_branch() -> None:
+def test_replacement_stays_on_its_node_if_no_spread_branch_is_better() -> None:
     nodes = [in_rack("n1", "a", tasks_of_service=2, tasks_total=2), in_rack("n2", "b", tasks_of_service=1, tasks_total=1)]
     task = a_task(1)
     stays = place(a_group([task], spread_over(*RACKS)), nodes, {task.id: Discount(node_id=nodes[0].id)})
     assert stays.assigned == {task.id: "n1"}
 
 
-def test_a_successor_moves_to_a_branch_that_has_fewer() -> None:
+def test_replacement_moves_to_a_spread_branch_with_fewer_tasks() -> None:
     nodes = [in_rack("n1", "a", tasks_of_service=3, tasks_total=3), in_rack("n2", "b")]
     task = a_task(1)
     moves = place(a_group([task], spread_over(*RACKS)), nodes, {task.id: Discount(node_id=nodes[0].id)})
