@@ -1,1 +1,1 @@
-"""From a directory or a git repository to proposals: read a source as a whole, decide what it asks for, hand it on."""
+"""GitOps sources: read a directory or git repository as a snapshot, decide what to deploy and prune, and submit it."""

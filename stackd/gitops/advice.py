@@ -1,4 +1,4 @@
-"""What to do about a repository that git can't read. Only git's and ssh's words tell the causes apart."""
+"""Hints for failed git commands. The cause can only be identified from the error output of git and ssh."""
 
 from __future__ import annotations
 
@@ -7,35 +7,39 @@ import re
 _ADVICE = (
     (
         r"host key|host identification",
-        "`ssh-keyscan HOST > FILE`, compare the fingerprint with the server's, then"
-        " `stackd source update {} --ssh-key KEY --known-hosts FILE`",
+        (
+            "run `ssh-keyscan HOST > FILE`, verify the server's fingerprint, then run `stackd source update {} --ssh-key "
+            "KEY --known-hosts FILE`"
+        ),
     ),
     (
         r"permission denied \(",
-        "add the public key to the repository as a deploy key, or give another one:"
-        " `stackd source update {} --ssh-key KEY --known-hosts FILE`",
+        (
+            "add the public key to the repository as a deploy key, or use another key: `stackd source update {} --ssh-key "
+            "KEY --known-hosts FILE`"
+        ),
     ),
     (
         r"authentication failed|could not read (username|password)|returned error: 40[13]",
-        "give a token that may read the repository: `stackd source update {} --token-file FILE`",
+        "set a token with read access to the repository: `stackd source update {} --token-file FILE`",
     ),
     (
         r"ssl certificate|certificate (verif|subject)",
-        "name the root certificate of the server: `stackd source update {} --ca FILE`",
+        "set the server's CA certificate: `stackd source update {} --ca FILE`",
     ),
     (
         r"not found|does not appear to be a git repository|does not exist",
-        "check the URL, and that the key or token may read this repository; `stackd source update {}` changes both",
+        "check the URL and that the key or token has read access; use `stackd source update {}` to change them",
     ),
     (
         r"could not resolve|connection (refused|timed out|closed|reset)|(failed to|couldn't) connect|unreachable|no route to",
-        "check that the managers reach the server; stackd tries again by itself, `stackd sync {}` at once",
+        "check that the managers can reach the server; stackd retries automatically, or run `stackd sync {}` to retry now",
     ),
 )
-"""The first that fits counts."""
+"""Pairs of error pattern and hint. The first match is used."""
 
 
 def advice_on_git(source: str, code: str, message: str) -> str:
-    """The next step after this error of a source; "" if git hasn't failed, or the cause isn't known."""
+    """Return a hint for a source's git error, or "" if the error is not from git or its cause is unknown."""
     fitting = (text for pattern, text in _ADVICE if re.search(pattern, message, re.IGNORECASE))
     return next(fitting, "").format(source) if code == "source.git.failed" else ""

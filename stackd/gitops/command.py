@@ -1,7 +1,7 @@
-"""Running git: in surroundings of its own, for a limited time, writing files of a limited size.
+"""Runs git in an isolated environment, with a timeout and a file size limit.
 
-Nothing of the daemon's surroundings reaches git but what a server may ask for; its only configuration is a private file that
-allows exactly the one protocol of the remote. A command that takes too long is killed with all its children.
+git inherits only the environment variables that it needs to reach a server. Its only configuration is a private file that
+allows just the remote's protocol. A command that times out is killed together with its child processes.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ from stackd.gitops.credentials import Credentials, Opened
 from stackd.gitops.remote import Remote
 
 MAX_OUTPUT_BYTES = 64 * 1024 * 1024
-"""What a single command may print: a tree of several hundred thousand files."""
+"""Maximum output of one git command, enough to list a tree of several hundred thousand files."""
 
 _INHERITED = ("PATH", "SSH_AUTH_SOCK", "GIT_ASKPASS", "TMPDIR")
 _PROXIES = ("http_proxy", "https_proxy", "HTTPS_PROXY", "all_proxy", "ALL_PROXY", "no_proxy", "NO_PROXY")
@@ -32,16 +32,16 @@ _CERTIFICATES = {
     "GIT_SSL_CERT": "",
     "GIT_SSL_KEY": "",
 }
-"""What git calls the authorities that it trusts and the certificate that it shows, and what other programs call the same."""
+"""git's TLS environment variables (trusted CAs, client certificate), each mapped to its generic equivalent, if any."""
 
 _SSH = "ssh -F none -o BatchMode=yes -o StrictHostKeyChecking=yes -o ConnectTimeout=20"
 
 _OUTGREW = os.strerror(errno.EFBIG)
-"""What git says, in the C locale, when it meets the limit on the size of files."""
+"""The error text that git prints in the C locale when it hits the file size limit."""
 
 
 class GitCommand:
-    """Runs git for one remote; `home` is a folder of its own."""
+    """Runs git commands for one remote, using the dedicated directory `home` as $HOME."""
 
     def __init__(self, home: Path, remote: Remote, credentials: Credentials, *, timeout_seconds: float) -> None:
         self._home = home
@@ -52,8 +52,7 @@ class GitCommand:
         self._environment = _environment(home, os.environ)
 
     def configure(self) -> None:
-        """Write the configuration, and open the credentials that it names until `close`. Its name is the one that every git
-        looks for in its home."""
+        """Write `.gitconfig` in the home directory, and keep the credential files that it refers to open until `close`."""
         self.close()
         opened = self._opened = Opened(self._credentials, self._remote)
         self._environment |= {"GIT_SSH_COMMAND": _SSH + opened.ssh} | opened.variables
@@ -65,18 +64,21 @@ class GitCommand:
             self._opened = None
 
     async def run(self, *arguments: str, options: tuple[str, ...] = (), file_limit_bytes: int | None = None) -> bytes:
-        """The output of a git command; `options` go before it. Raises StackdError `source.git.*` or `source.too_large`."""
+        """Run a git command and return its output. `options` are placed before the subcommand.
+
+        Raises StackdError `source.git.*` or `source.too_large`.
+        """
         process = await self._start(["git", *options, *arguments])
         if file_limit_bytes is not None:
-            with contextlib.suppress(ProcessLookupError):  # it has ended already
-                # The children that write files are started later, and inherit it.
+            with contextlib.suppress(ProcessLookupError):  # the process has already exited
+                # The child processes that write files start later and inherit the limit.
                 resource.prlimit(process.pid, resource.RLIMIT_FSIZE, (file_limit_bytes, file_limit_bytes))
         try:
             async with asyncio.timeout(self._timeout_seconds):
                 output, complaints = await asyncio.gather(_all_of(process.stdout), _all_of(process.stderr))
                 status = await process.wait()
         except TimeoutError as exc:
-            message = f"git {arguments[0]} took longer than {self._timeout_seconds:g} s"
+            message = f"git {arguments[0]} timed out after {self._timeout_seconds:g} s"
             raise StackdError("source.git.timeout", message, retry=Retry.LATER) from exc
         finally:
             await _reap(process)
@@ -85,7 +87,7 @@ class GitCommand:
         return output
 
     def pipe(self, *arguments: str) -> subprocess.Popen[bytes]:
-        """A git that answers on its output what is asked on its input, until it is killed."""
+        """Start a long-running git process with pipes for stdin and stdout. The caller must kill it."""
         return subprocess.Popen(
             ["git", *arguments],
             env=self._environment,
@@ -96,8 +98,11 @@ class GitCommand:
         )
 
     async def _start(self, command: list[str]) -> asyncio.subprocess.Process:
-        """A running git in a session of its own, so that its children end with it. A cancellation waits until it has started:
-        asyncio would kill git alone, and then wait for whoever still holds its pipes."""
+        """Start git in a new session, so that its child processes can be killed with it.
+
+        Cancellation is delayed until git has started. Otherwise asyncio would kill only git, and then wait for the children
+        that still hold its pipes.
+        """
         starting = asyncio.ensure_future(
             asyncio.create_subprocess_exec(
                 *command,
@@ -106,13 +111,13 @@ class GitCommand:
                 stdout=subprocess.PIPE,
                 stderr=subprocess.PIPE,
                 start_new_session=True,
-                restore_signals=False,  # SIGXFSZ stays ignored: git itself says that a file grew too large
+                restore_signals=False,  # keep SIGXFSZ ignored, so that git reports an oversized file itself
             )
         )
         try:
             return await asyncio.shield(starting)
         except FileNotFoundError as exc:
-            raise StackdError("source.git.missing", "there is no git on this host", hint="install git") from exc
+            raise StackdError("source.git.missing", "git is not installed on this host", hint="install git") from exc
         except asyncio.CancelledError:
             await _reap(await starting)
             raise
@@ -124,27 +129,29 @@ async def _all_of(stream: asyncio.StreamReader | None) -> bytes:
         data += piece
         if len(data) > MAX_OUTPUT_BYTES:
             raise StackdError(
-                "source.too_large", f"git printed more than {MAX_OUTPUT_BYTES} bytes", hint="use a smaller repository"
+                "source.too_large", f"git output exceeds {MAX_OUTPUT_BYTES} bytes", hint="use a smaller repository"
             )
     return bytes(data)
 
 
 async def _reap(process: asyncio.subprocess.Process) -> None:
-    """End a command that has not ended by itself, with its process group (ssh, a remote helper)."""
+    """Kill the process group of a command that is still running (including ssh or a remote helper), and wait for it."""
     if process.returncode is None:
-        with contextlib.suppress(ProcessLookupError):  # it ended this moment
+        with contextlib.suppress(ProcessLookupError):  # the process has just exited
             os.killpg(process.pid, signal.SIGKILL)
     await process.wait()
 
 
 def _failure(verb: str, status: int, complaints: str, file_limit_bytes: int | None) -> StackdError:
-    """git's own words: the first complaint (often of ssh) and the fatal one. They may quote a remote, so they are cleaned
-    and cut."""
+    """Build an error from git's stderr: the first line (often from ssh) and the first fatal line.
+
+    The text may come from the remote, so it is sanitized and truncated.
+    """
     if file_limit_bytes is not None and _OUTGREW in complaints:
         return StackdError(
             "source.too_large",
-            f"the commit takes more than {file_limit_bytes >> 20} MiB, half of what is free on this disk",
-            hint="make room below the data directory, or keep the stacks in a smaller repository",
+            f"the commit is larger than {file_limit_bytes >> 20} MiB, half of the free disk space",
+            hint="free up space in the data directory, or move the stacks to a smaller repository",
             retry=Retry.LATER,
         )
     lines = [line.strip() for line in complaints.splitlines()]
@@ -157,12 +164,12 @@ def _failure(verb: str, status: int, complaints: str, file_limit_bytes: int | No
 
 
 def printable(text: str) -> str:
-    """`text` without characters that would do something to a terminal."""
+    """Return `text` with unprintable characters, such as terminal escapes, replaced by "?"."""
     return "".join(character if character.isprintable() else "?" for character in text)
 
 
 def _environment(home: Path, surroundings: Mapping[str, str]) -> dict[str, str]:
-    """Only what reaching a server may need. The keys and known hosts are those of the user the daemon runs as."""
+    """Return the minimal environment for git. ssh uses the keys and known hosts of the daemon's user."""
     passed = {name: surroundings[name] for name in (*_INHERITED, *_PROXIES) if name in surroundings}
     for name, elsewhere in _CERTIFICATES.items():
         if value := surroundings.get(name) or surroundings.get(elsewhere):
@@ -179,8 +186,11 @@ def _environment(home: Path, surroundings: Mapping[str, str]) -> dict[str, str]:
 
 
 def _configuration(remote: Remote) -> str:
-    """A file and not `-c` options, because the far end of a local fetch is git too and has to see it. Nothing is synced: what a
-    power cut damages is fetched again."""
+    """Return the content of `.gitconfig`.
+
+    A file is used instead of `-c` options because the server side of a local fetch is also git and must see the settings. fsync
+    is off: anything damaged by a power failure is fetched again.
+    """
     safe = "".join(f"\tdirectory = {_quoted(path)}\n" for path in remote.local_directories())
     return (
         f'[protocol]\n\tallow = never\n[protocol "{remote.protocol}"]\n\tallow = always\n'

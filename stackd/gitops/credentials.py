@@ -1,7 +1,7 @@
-"""What opens a private repository: an ssh key with the server's host keys, a token for https, the root of a private authority.
+"""Credentials for a private repository: an ssh key with known hosts, an https token, or a private CA certificate.
 
-The cluster keeps them sealed and every manager can open them, so whichever leads can fetch. git and ssh read them from the
-daemon's memory: no file has them, no argument and no variable.
+The cluster stores credentials sealed. Every manager can unseal them, so any leader can fetch. git and ssh read them from the
+daemon's memory: they never appear on disk, in arguments or in environment variables.
 """
 
 from __future__ import annotations
@@ -19,24 +19,27 @@ from stackd.gitops.remote import Remote
 
 _PEM_KEY = re.compile(r"-----BEGIN (?P<kind>[A-Z ]*)PRIVATE KEY-----(?P<body>.*?)-----END (?P=kind)PRIVATE KEY-----", re.DOTALL)
 _UNENCRYPTED = b"openssh-key-v1\0\0\0\0\x04none"
-"""How the body of an OpenSSH key begins that needs no passphrase (PROTOCOL.key)."""
+"""Prefix of the body of an OpenSSH private key that has no passphrase (PROTOCOL.key)."""
 
 SHORTEST_HOOK = 16
-"""Whoever guesses it can have the repository looked at as often as he likes."""
+"""Minimum length of a webhook secret. An attacker who guesses it can trigger unlimited polls of the repository."""
 
 MAX_BYTES = 64 * 1024
-"""Of each part: known hosts of a large forge are a few KiB, a bundle of private roots too."""
+"""Maximum size of each credential file. The known hosts of a large git host, or a private CA bundle, take a few KiB."""
 
 
 HOOK = "hook secret"
 
 ANY_USER = "git"
-"""Forges look at the token alone, but want a name beside it."""
+"""Default user name for a token. Git hosts check only the token but still require a user name."""
 
 
 class Credentials(Record):
-    """Each part is "" if there is none. `user` belongs to the `token`. `hook` is what the forge signs its messages with: it
-    opens nothing, and goes nowhere. Its repr shows nothing."""
+    """The credentials of a git source. Unset fields are "". The repr never shows the values.
+
+    `user` is the user name for `token`. `hook` is the secret that the git host signs webhooks with; it grants no access and is
+    never sent.
+    """
 
     ssh_key: str = ""
     known_hosts: str = ""
@@ -50,60 +53,69 @@ class Credentials(Record):
 
     @property
     def parts(self) -> tuple[str, ...]:
-        """What there is, in words for people."""
+        """Return the display names of the credentials that are set."""
         named = {"ssh key": self.ssh_key, "token": self.token, "CA certificate": self.authority, HOOK: self.hook}
         return tuple(name for name, value in named.items() if value)
 
 
 NO_CREDENTIALS = Credentials()
-"""What the user has who runs the daemon is used instead."""
+"""Empty credentials: git then uses those of the user who runs the daemon."""
 
 
 def check_credentials(credentials: Credentials, remote: Remote) -> None:
-    """Raise StackdError `source.credentials.bad` for what can't open this remote."""
+    """Raise StackdError `source.credentials.bad` if the credentials are invalid or unusable for this remote."""
     wanted = {"ssh": ("ssh key",), "https": ("token", "CA certificate")}.get(remote.protocol, ())
     for part in credentials.parts:
         if part not in (*wanted, HOOK):
-            raise _bad(f"a repository that is reached by {remote.protocol} takes no {part}", _HINTS[part])
+            raise _bad(f"the {part} cannot be used with a {remote.protocol} repository URL", _HINTS[part])
     if any(len(part) > MAX_BYTES for part in (credentials.ssh_key, credentials.known_hosts, credentials.authority)):
-        raise _bad(f"a file has more than {MAX_BYTES >> 10} KiB", "name the file that holds just the key or certificate")
+        raise _bad(
+            f"a credentials file is larger than {MAX_BYTES >> 10} KiB", "use a file that contains only the key or certificate"
+        )
     if (credentials.known_hosts and not credentials.ssh_key) or (credentials.user and not credentials.token):
-        raise _bad("a host key goes with an ssh key, and a user name with a token", "give both")
+        raise _bad("known hosts require an ssh key, and a user name requires a token", "specify both")
     if credentials.ssh_key:
         _check_key(credentials.ssh_key)
         if not credentials.known_hosts.strip():
-            hint = "`ssh-keyscan HOST > FILE`, compare the fingerprint with the server's, then --known-hosts FILE"
-            raise _bad("an ssh key needs the server's host key beside it", hint)
+            hint = "run `ssh-keyscan HOST > FILE`, verify the server's fingerprint, then pass --known-hosts FILE"
+            raise _bad("an ssh key requires the server's host key", hint)
     if credentials.token and (not credentials.token.isprintable() or not credentials.user.isprintable()):
-        raise _bad("the token has more than one line", "the file holds the token and nothing else")
+        raise _bad("the token must be a single line", "put only the token in the file")
     if credentials.hook and (len(credentials.hook) < SHORTEST_HOOK or not credentials.hook.isprintable()):
-        raise _bad(f"a hook secret has at least {SHORTEST_HOOK} characters, on one line", "`openssl rand -hex 32` makes one")
+        raise _bad(
+            f"a hook secret must be a single line of at least {SHORTEST_HOOK} characters",
+            "generate one with `openssl rand -hex 32`",
+        )
     if credentials.authority:
         try:
             ssl.create_default_context(cadata=credentials.authority)
         except (ssl.SSLError, ValueError) as exc:
-            raise _bad("the CA certificate can't be read", "it begins with -----BEGIN CERTIFICATE-----") from exc
+            raise _bad(
+                "cannot parse the CA certificate", "use a PEM file that starts with -----BEGIN CERTIFICATE-----"
+            ) from exc
 
 
 _HINTS = {
-    "ssh key": "name it as ssh://git@HOST/PATH or git@HOST:PATH",
-    "token": "name it as https://HOST/PATH",
-    "CA certificate": "name it as https://HOST/PATH",
+    "ssh key": "use a URL of the form ssh://git@HOST/PATH or git@HOST:PATH",
+    "token": "use a URL of the form https://HOST/PATH",
+    "CA certificate": "use a URL of the form https://HOST/PATH",
 }
 
 
 def _check_key(text: str) -> None:
     found = _PEM_KEY.search(text)
     if found is None:
-        raise _bad("the ssh key is no private key", "name the file without .pub")
+        raise _bad("the ssh key is not a private key", "use the key file without the .pub extension")
     is_locked = "ENCRYPTED" in found["kind"] or "Proc-Type: 4,ENCRYPTED" in found["body"]
     if found["kind"] == "OPENSSH ":
         try:
             is_locked = not base64.b64decode(found["body"]).startswith(_UNENCRYPTED)
         except binascii.Error as exc:
-            raise _bad("the ssh key is damaged", "copy the whole file") from exc
+            raise _bad("the ssh key is corrupt", "copy the whole file") from exc
     if is_locked:
-        raise _bad("the ssh key has a passphrase", "make a deploy key without one: ssh-keygen -t ed25519 -N ''")
+        raise _bad(
+            "the ssh key is protected by a passphrase", "create a deploy key without a passphrase: ssh-keygen -t ed25519 -N ''"
+        )
 
 
 def _bad(message: str, hint: str) -> StackdError:
@@ -111,16 +123,16 @@ def _bad(message: str, hint: str) -> StackdError:
 
 
 class Opened:
-    """Credentials as git can use them for one remote, until they are closed."""
+    """In-memory credential files and git settings for one remote, valid until `close` is called."""
 
     def __init__(self, credentials: Credentials, remote: Remote) -> None:
         self._files: list[int] = []
         self.ssh = ""
-        """Further arguments of ssh, for a shell."""
+        """Extra ssh arguments, as shell text."""
         self.variables: dict[str, str] = {}
-        """For git's environment, in place of the daemon's."""
+        """Environment variables for git, which override the daemon's."""
         self.settings = ""
-        """Further lines of git's configuration."""
+        """Extra lines for `.gitconfig`."""
         if credentials.ssh_key:
             key, hosts = self._file(f"{credentials.ssh_key.strip()}\n"), self._file(credentials.known_hosts)
             self.ssh = (
@@ -131,7 +143,7 @@ class Opened:
             parts = urlsplit(remote.url)
             user = credentials.user or parts.username or ANY_USER
             answer = self._file(f"username={user}\npassword={credentials.token}\n")
-            place = f"{parts.scheme}://{parts.netloc.rpartition('@')[2]}"  # nobody else is told, wherever the server sends git
+            place = f"{parts.scheme}://{parts.netloc.rpartition('@')[2]}"  # never send the token to a redirect target
             self.settings += f'[credential "{place}"]\n\thelper = "!f() {{ test \\"$1\\" != get || cat {answer}; }}; f"\n'
         if credentials.authority:
             self.variables["GIT_SSL_CAINFO"] = self._file(credentials.authority)
@@ -141,9 +153,9 @@ class Opened:
             os.close(self._files.pop())
 
     def _file(self, text: str) -> str:
-        """The path of a file in memory, which only this user can open, and only as long as the daemon runs."""
+        """Write `text` to a memfd and return its path. Only this user can open it, and only while the daemon runs."""
         descriptor = os.memfd_create("stackd")
         self._files.append(descriptor)
-        os.fchmod(descriptor, 0o600)  # else ssh refuses a key
+        os.fchmod(descriptor, 0o600)  # ssh rejects a key with wider permissions
         os.write(descriptor, text.encode())
         return f"/proc/{os.getpid()}/fd/{descriptor}"

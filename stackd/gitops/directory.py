@@ -1,8 +1,8 @@
-"""A directory as a tree of stack files, and the side files that a stack in it may read.
+"""Read-only access to the stack files in a directory, and to the files that they reference.
 
-Symbolic links are followed to find stack files, wherever they lead: whoever may write to the directory put them there.
-Side files are another matter, because a stack file may come from elsewhere: the path it names has to end inside the
-directory, or inside the folder its stack file stands in. Nothing is ever written.
+Symlinks are followed anywhere to find stack files, because only a user with write access to the directory can create them. A
+stack file may come from an untrusted author, so a file that it references must resolve inside the source directory or inside
+the stack file's own directory.
 """
 
 from __future__ import annotations
@@ -22,16 +22,19 @@ from stackd.spec.files import MAX_FILE_BYTES
 from stackd.spec.load import MAX_BYTES
 
 UNSETTLED_NS = 100_000_000
-"""A file changed less than 0.1 s ago may change again within one tick of the file system's clock (up to 10 ms), unseen
-by its times: it is read again at the next look."""
+"""Files modified more recently than this (0.1 s) are read again at the next poll. A second change within one tick of the file
+system's clock (up to 10 ms) would not show in the timestamps.
+"""
 
 MAX_ENTRIES = 200_000
-"""A directory with more entries isn't a source but a mistake (a whole home, say)."""
+"""Maximum number of entries in a source directory. More suggests a wrong path, such as a whole home directory."""
 
 
 class DirectoryFiles:
-    """The files of folder `base` (relative to `root`, "" is the root itself). `confined` False lifts all limits on where
-    a path may lead: for files that a person applies from their own machine."""
+    """Reads files relative to the directory `base`, which is relative to `root` ("" is the root).
+
+    With `confined=False`, paths may point anywhere. That is for files that a user applies from their own machine.
+    """
 
     def __init__(self, root: Path, base: str = "", *, confined: bool = True) -> None:
         self._folder = Path(os.path.abspath(root / base))
@@ -45,7 +48,7 @@ class DirectoryFiles:
         return str(self._folder)
 
     def text(self, name: str) -> bytes:
-        # A link to a stack file may lead out of the directory.
+        # A symlink to a stack file may point outside the directory.
         return refuse_placeholder(name, _read(os.path.join(self._folder, name), name, MAX_BYTES + 1))
 
     def read(self, path: str) -> bytes:
@@ -72,33 +75,36 @@ class DirectoryFiles:
         if os.path.isabs(path) or not any(os.path.commonpath((real, top)) == top for top in self._allowed):
             raise StackdError(
                 "spec.file.escapes",
-                f'"{path}" lies outside of the source',
-                hint="put the file into the source and name it by a relative path",
+                f'"{path}" is outside the source directory',
+                hint="move the file into the source directory and use a relative path",
             )
         return real
 
 
 class DirectoryTree:
-    """All of a directory. `exclude` are folders that don't belong to it, such as the daemon's own data directory."""
+    """The file tree of a directory source. `exclude` lists subdirectories to skip, such as the daemon's data directory."""
 
     def __init__(self, root: Path, *, exclude: tuple[Path, ...] = (), confined: bool = True) -> None:
         self._root = root
         self._exclude = frozenset(os.path.realpath(path) for path in exclude)
         self._confined = confined
         self.linked_folders: set[str] = set()
-        """Real paths of the folders that the last walk reached through links."""
+        """Real paths of the directories that the last walk reached through symlinks."""
         self.unseen: dict[str, str] = {}
 
     def files(self, folder: str) -> DirectoryFiles:
         return DirectoryFiles(self._root, folder, confined=self._confined)
 
     def paths(self) -> list[str]:
-        """What may be stack files, relative to the root. Raises StackdError `source.unreadable` if any folder can't be
-        listed: stacks that can't be seen must not look like stacks that were deleted."""
+        """Return the paths of candidate stack files, relative to the root.
+
+        Raises StackdError `source.unreadable` if any directory cannot be listed, so that unreadable stacks are not mistaken for
+        deleted ones.
+        """
         self.linked_folders, self.unseen = set(), {}
         found: list[str] = []
         visited: set[tuple[int, int]] = set()
-        # Links are followed last, so that a folder inside the directory is known by its own path.
+        # Follow symlinks last, so that a subdirectory is found under its real path.
         links: list[str] = []
         budget = MAX_ENTRIES
         waiting = [""]
@@ -121,20 +127,20 @@ class DirectoryTree:
                 elif entry.is_symlink() and _is_folder(entry):
                     links.append(path)
                 elif entry.is_symlink() and not os.path.exists(entry.path):
-                    self.unseen[path] = "is a link that leads nowhere"
+                    self.unseen[path] = "is a broken symlink"
             if budget < 0:
                 raise StackdError(
-                    "source.too_large", f"{self._root} has more than {MAX_ENTRIES} entries", hint="name a smaller folder"
+                    "source.too_large", f"{self._root} has more than {MAX_ENTRIES} entries", hint="use a smaller directory"
                 )
         return found
 
     def _enter(self, folder: str, visited: set[tuple[int, int]]) -> bool:
-        """Whether the folder is still to be walked: each real folder is, once."""
+        """Return True if the directory should be walked. Each real directory is walked only once."""
         try:
             found = os.stat(self._root / folder)
         except FileNotFoundError:
             if not folder:
-                raise _unreadable(self._root, "it doesn't exist") from None
+                raise _unreadable(self._root, "it does not exist") from None
             return False
         except OSError as exc:
             raise _unreadable(self._root / folder, _reason(exc)) from exc
@@ -155,7 +161,7 @@ class DirectoryTree:
 
 
 def _is_file(entry: os.DirEntry[str]) -> bool:
-    """A dangling link counts: its stack file is missing, not deleted."""
+    """Return True for a file or a broken symlink. A broken symlink means that the stack file is missing, not deleted."""
     try:
         return entry.is_file() or (entry.is_symlink() and not entry.is_dir())
     except OSError:
@@ -170,7 +176,7 @@ def _is_folder(entry: os.DirEntry[str]) -> bool:
 
 
 def _read(real: str, shown: str, limit: int) -> bytes:
-    """Up to `limit` bytes of a regular file. Opened without blocking, or a named pipe would hold the reader for ever."""
+    """Read up to `limit` bytes of a regular file. O_NONBLOCK keeps a named pipe from blocking the reader forever."""
     try:
         descriptor = os.open(real, os.O_RDONLY | os.O_NONBLOCK | os.O_CLOEXEC)
         try:
@@ -183,15 +189,17 @@ def _read(real: str, shown: str, limit: int) -> bytes:
     except (FileNotFoundError, NotADirectoryError) as exc:
         raise _missing(shown) from exc
     except OSError as exc:
-        raise StackdError("spec.file.unreadable", f'"{shown}" can\'t be read: {_reason(exc)}') from exc
+        raise StackdError("spec.file.unreadable", f'cannot read "{shown}": {_reason(exc)}') from exc
 
 
 def _missing(path: str) -> StackdError:
-    return StackdError("spec.file.missing", f'there is no file "{path}"', hint="paths start from the stack file's folder")
+    return StackdError(
+        "spec.file.missing", f'file "{path}" not found', hint="use a path relative to the stack file's directory"
+    )
 
 
 def _unreadable(path: Path, reason: str) -> StackdError:
-    return StackdError("source.unreadable", f"{path} can't be read: {reason}")
+    return StackdError("source.unreadable", f"cannot read {path}: {reason}")
 
 
 def _reason(exc: OSError) -> str:

@@ -1,13 +1,11 @@
-"""Which files of a source are stack files, and what their stacks are called. Pure: paths in, stack files out.
+"""Finds the stack files among a source's paths and derives their stack names. Does no I/O.
 
-The rule, told to users in docs/sources.md:
-
-- every `*.yaml` or `*.yml` directly in the source's root is a stack, named after the file;
-- `stack.yaml`, `compose.yaml` and `docker-compose.yaml` (or `.yml`) are stacks in the root and in any folder below it,
-  named after their folder;
-- hidden files and folders don't count, and a top-level `name:` in the file wins over either name;
-- a file with secrets that SOPS has encrypted is no stack;
-- `compose.override.yaml` and its like, which Compose puts on top of the file beside them, have no effect: a warning says so.
+The rules (see docs/sources.md):
+- Every `*.yaml` or `*.yml` file directly in the source's root is a stack, named after the file.
+- `stack.yaml`, `compose.yaml` and `docker-compose.yaml` (or `.yml`) are stacks at any depth, named after their directory.
+- Hidden files and directories are skipped. A top-level `name:` in the file overrides the derived name.
+- A SOPS-encrypted secrets file is not a stack.
+- Override files such as `compose.override.yaml`, which Compose merges automatically, are ignored with a warning.
 """
 
 from __future__ import annotations
@@ -25,27 +23,28 @@ _OVERRIDES = tuple(f"{stem}.override" for stem in _NAMED_AFTER_FOLDER)
 
 @dataclass(frozen=True, slots=True)
 class StackFile:
-    """A stack file by its path from the source's root; `name` is the stack's unless the file says otherwise."""
+    """A stack file: its path relative to the source's root, and the default stack name, which the file may override."""
 
     path: str
     name: str
 
     @property
     def folder(self) -> str:
-        """The folder the file lies in, "" for the root."""
+        """Return the file's directory, or "" for the root."""
         return posixpath.dirname(self.path)
 
 
 def may_be_stack_file(name: str) -> bool:
-    """Whether a file called `name` can be a stack file at all: what a walk need not look at otherwise."""
+    """Return True if a file with this name could be a stack file. A directory walk can skip all other files."""
     return name.endswith(SUFFIXES) and not name.startswith(".")
 
 
 def find_stack_files(paths: Iterable[str], root_name: str) -> tuple[tuple[StackFile, ...], tuple[Problem, ...]]:
-    """The stack files among `paths` (relative to the root, `/` between parts), ordered by path.
+    """Return the stack files among `paths`, sorted by path, and any errors and warnings.
 
-    `root_name` names stacks whose folder is the root. A folder with two files that would both be its stack is a problem:
-    to take one and pass over the other in silence would be a guess. Problems may be warnings."""
+    Paths are relative to the root and use `/`. `root_name` is the name of a stack whose directory is the root. Two stack files
+    for the same directory are an error, because silently picking one would be a guess.
+    """
     found: list[StackFile] = []
     overrides: list[str] = []
     problems: list[Problem] = []
@@ -56,7 +55,7 @@ def find_stack_files(paths: Iterable[str], root_name: str) -> tuple[tuple[StackF
         if suffix not in SUFFIXES or any(part.startswith(".") for part in path.split("/")):
             continue
         if not path.isprintable():
-            problems.append(Problem("source.path.bad", f"{path!a} has characters in its name that can't be shown"))
+            problems.append(Problem("source.path.bad", f"the path {path!a} contains unprintable characters"))
         elif stem in _NAMED_AFTER_FOLDER:
             if folder in of_folder:
                 problems.append(_ambiguous(of_folder[folder], path))
@@ -72,14 +71,16 @@ def find_stack_files(paths: Iterable[str], root_name: str) -> tuple[tuple[StackF
 
 
 def is_override(path: str, problems: Iterable[Problem]) -> bool:
-    """Whether a file that was read as a stack, with `problems`, is an override, and names no stack of its own."""
+    """Return True if a file that failed to load with `problems` is a Compose override file without a stack name."""
     is_nameless = any(each.code == "spec.name.bad" and each.position == Position(path) for each in problems)
     return is_nameless and posixpath.splitext(posixpath.basename(path))[0] in _OVERRIDES
 
 
 def without_overrides(path: str, problems: tuple[Problem, ...]) -> tuple[Problem, ...]:
-    """What is wrong with a stack file that was found in the root: of an override only that it has no effect, and nothing of a
-    file with encrypted secrets."""
+    """Filter the problems of a stack file in the source's root.
+
+    An override file yields only a warning that it is ignored. An encrypted secrets file yields nothing.
+    """
     stem = posixpath.splitext(posixpath.basename(path))[0]
     if stem not in _NAMED_AFTER_FOLDER and any(each.code == "spec.yaml.no_stack" for each in problems):
         return ()
@@ -87,8 +88,7 @@ def without_overrides(path: str, problems: tuple[Problem, ...]) -> tuple[Problem
 
 
 def unread_overrides(problems: Iterable[Problem], read: Callable[[], Collection[str]]) -> tuple[Problem, ...]:
-    """The problems without overrides that some stack file names, and that therefore have an effect: `read` says which files
-    were read."""
+    """Drop the "ignored" warning for override files that a stack file references. `read` returns the paths that were read."""
     found = tuple(problems)
     if not any(each.code == _IGNORED for each in found):
         return found
@@ -104,9 +104,9 @@ def _override(path: str) -> Problem:
     base = name.replace(".override", "")
     return Problem(
         "source.override.ignored",
-        f"{path} has no effect: only Compose puts it on top of {base}",
+        f"{path} is ignored: unlike Docker Compose, stackd does not merge it into {base}",
         position=Position(path),
-        hint=f"join the two files: `stackd config -f {base} -f {name}` prints them as one",
+        hint=f"merge the two files: `stackd config -f {base} -f {name}` prints the result",
         severity="warning",
     )
 
@@ -114,7 +114,7 @@ def _override(path: str) -> Problem:
 def _ambiguous(first: str, second: str) -> Problem:
     return Problem(
         "source.stack.ambiguous",
-        f"{first} and {second} would both be the stack of their folder",
+        f"found two stack files in the same directory: {first} and {second}",
         position=Position(second),
-        hint="keep one of them, or move one to a folder of its own",
+        hint="remove one of them, or move it to its own directory",
     )

@@ -1,7 +1,7 @@
-"""A bare mirror of one remote, behind one small class, and never a checkout.
+"""A bare git mirror of one remote.
 
-No worktree means no hooks, no filters, no links that lead out, no half-written files. What is fetched is one commit without
-its history, and without files that are larger than anything that is ever read. A fetch that is cut off leaves nothing behind.
+There is no checkout, so there are no hooks, filters, escaping symlinks or half-written files. A fetch gets one commit without
+history, and omits blobs that are too large to ever be read. An interrupted fetch leaves nothing behind.
 """
 
 from __future__ import annotations
@@ -25,27 +25,29 @@ from stackd.gitops.signatures import keep_signers, unsigned
 OLDEST_GIT = (2, 30)
 
 TIMEOUT_SECONDS = 300.0
-"""For one fetch; a server that sends less than 1 KiB/s for half a minute is given up on earlier."""
+"""Timeout for one fetch. The fetch is aborted earlier if the server sends less than 1 KiB/s for 30 seconds."""
 
 FETCHES_PER_CLEANING = 100
-"""Each fetch of a shallow commit leaves a small pack behind; after so many they are repacked and old commits dropped."""
+"""Number of fetches between runs of `git gc`. Each shallow fetch leaves a small pack and an old commit behind."""
 
 TIP = "refs/stackd/tip"
-"""Where in the mirror the fetched commit stands."""
+"""The ref in the mirror that points to the fetched commit."""
 
 MOST_COMMITS = 50
-"""How far back a branch is looked through for commits that came together."""
+"""Maximum history depth that is searched for commits skipped between two polls."""
 
 LARGEST_FILE_BYTES = 32 * 1024 * 1024
-"""Larger ones are not fetched, where the server can leave them out: nothing reads them, and no task can mount them."""
+"""Maximum size of a fetched blob, if the server supports filters. Larger files are never read and cannot be mounted."""
 
 FILES = ("100644", "100755")
 LINK = "120000"
 SUBMODULE = "160000"
-"""How git calls the kinds of entries."""
+"""git's modes for tree entries."""
 
 ASKED_AT_ONCE = 500
-"""Objects whose names fit into a pipe (64 KiB): git may wait for us to read before it reads on."""
+"""Number of object IDs per request to `git cat-file`. They must fit in a pipe buffer (64 KiB), because git may block until its
+output is read.
+"""
 
 _OBJECT_ID = re.compile(r"[0-9a-f]{40}|[0-9a-f]{64}")
 _VERSION = re.compile(r"git version (\d+)\.(\d+)")
@@ -57,7 +59,7 @@ _LOGGED = ("--no-show-signature", "--format=%H%x00%an <%ae>%x00%s")
 
 @dataclass(frozen=True, slots=True)
 class Commit:
-    """A commit, and who made it why."""
+    """A git commit's ID, author and subject line."""
 
     id: str
     author: str
@@ -66,8 +68,11 @@ class Commit:
 
 @dataclass(frozen=True, slots=True)
 class TreeEntry:
-    """A file of a commit. `mode` is git's: 100644, 100755, 120000 (link) or 160000 (submodule). `size` is beyond every limit if
-    the file was too large to be fetched."""
+    """A file in a commit.
+
+    `mode` is the git mode: 100644, 100755, 120000 (symlink) or 160000 (submodule). `size` exceeds every limit if the blob was
+    too large to fetch.
+    """
 
     mode: str
     object_id: str
@@ -75,7 +80,7 @@ class TreeEntry:
 
 
 class Git:
-    """One remote and its mirror below `home`, a folder of its own. One command at a time; nobody else uses the mirror."""
+    """A git remote and its mirror in the dedicated directory `home`. Owns the mirror, and runs one command at a time."""
 
     def __init__(
         self,
@@ -93,8 +98,10 @@ class Git:
         self._fetches = 0
 
     async def prepare(self) -> None:
-        """Make the mirror, or find it. One that git doesn't take for a repository any more is made anew: it holds nothing
-        that can't be fetched again. Raises StackdError `source.git.missing` or `source.git.old`."""
+        """Open or create the mirror. A corrupt mirror is recreated, since everything in it can be fetched again.
+
+        Raises StackdError `source.git.missing` or `source.git.old`.
+        """
         self._home.mkdir(mode=0o700, parents=True, exist_ok=True)
         self._git.configure()
         check_version((await self._git.run("--version")).decode(errors="replace"))
@@ -108,25 +115,27 @@ class Git:
         await self.renew()
 
     def close(self) -> None:
-        """Forget the credentials, until `prepare` is called again."""
+        """Close the credential files until `prepare` is called again."""
         self._git.close()
 
     async def renew(self, object_hash: str = "sha1") -> None:
-        """An empty mirror in place of what is there."""
+        """Replace the mirror with an empty one."""
         if self._mirror.exists():
             shutil.rmtree(self._mirror)
         await self._git.run("init", "--quiet", "--bare", "--template=", f"--object-format={object_hash}", str(self._mirror))
         self._hash = object_hash
 
     async def remote_refs(self, *patterns: str) -> dict[str, str]:
-        """The remote's refs that match exactly, with the commits they point to (a signed tag's is under `NAME^{}`)."""
+        """Return the commit ID for each remote ref that matches exactly. A signed tag's commit is under `NAME^{}`."""
         output = await self._run("ls-remote", "--quiet", "--end-of-options", self._remote.url, *patterns)
         lines = (line.partition("\t") for line in output.decode(errors="replace").splitlines())
         return {name: commit for commit, _, name in lines if _OBJECT_ID.fullmatch(commit)}
 
     async def fetch(self, wanted: str, expected: str) -> Commit:
-        """Fetch a ref or a commit without its history; the commit it has led to. `expected` is the id that was seen
-        last: its length says how the repository names its objects."""
+        """Fetch a ref or commit without history, and return the fetched commit.
+
+        `expected` is the last seen commit ID. Its length gives the repository's object format (SHA-1 or SHA-256).
+        """
         object_hash = "sha256" if len(expected) == 64 else "sha1"
         if object_hash != self._hash:
             await self.renew(object_hash)
@@ -145,13 +154,15 @@ class Git:
         return commit
 
     async def overtaken(self, wanted: str, known: str, present: str) -> list[Commit]:
-        """What a branch has between the commits `known` and `present`, the latest first; nothing if it doesn't lead from one to
-        the other within MOST_COMMITS steps. `wanted` is what was fetched last."""
+        """Return the commits between `known` and `present` on the last fetched ref `wanted`, newest first.
+
+        The result is empty if `known` is not an ancestor of `present` within MAX_HISTORY_DEPTH commits.
+        """
         about = (await self._run("cat-file", "commit", present)).partition(b"\n\n")[0]
         parents = [line[len("parent ") :].decode() for line in about.splitlines() if line.startswith(b"parent ")]
         if parents[:1] in ([], [known]):
             return []
-        # In a place of its own: whoever has a commit is taken to have its files, too.
+        # Use a separate repository: git assumes that a repository with a commit also has its files.
         place = self._home / "line.git"
         options = ("--git-dir", str(place))
         try:
@@ -166,7 +177,7 @@ class Git:
         return line[places[present] + 1 : places[known]] if places.keys() >= {present, known} else []
 
     async def unsigned(self, commit: str, signers: str) -> Problem | None:
-        """What is wrong with the commit if none of `signers` has signed it. Raises StackdError if that can't be told."""
+        """Return a problem if the commit is not signed by one of `signers`. Raises StackdError if the check cannot run."""
         options = await asyncio.to_thread(keep_signers, self._home, signers)
         try:
             await self._git.run("verify-commit", commit, options=(*self._there(), *options))
@@ -177,7 +188,7 @@ class Git:
         return None
 
     async def tree(self, commit: str) -> dict[str, TreeEntry]:
-        """Every file of a commit by its path from the top."""
+        """Return all files of a commit, keyed by path from the repository root."""
         output = await self._run("ls-tree", "-r", "-z", "-l", "--full-tree", commit)
         entries: dict[str, TreeEntry] = {}
         for record in output.decode(errors="surrogateescape").split("\0"):
@@ -189,7 +200,7 @@ class Git:
 
     @contextlib.contextmanager
     def blobs(self) -> Iterator[BlobReader]:
-        """Contents from the mirror. Blocking, for use in a thread; the disk is local and nothing is fetched."""
+        """Yield a reader for the mirror's blobs. Reads block, so use a thread. They are local and never fetch."""
         process = self._git.pipe(*self._there(), "cat-file", "--batch")
         try:
             yield BlobReader(process)
@@ -198,13 +209,15 @@ class Git:
             process.communicate()
 
     async def _run(self, *arguments: str, partial: bool = False, file_limit_bytes: int | None = None) -> bytes:
-        """The output of a command on the mirror. A `partial` one is told that what the mirror lacks is with the remote; the
-        others must never go there for it."""
+        """Run a git command on the mirror and return its output.
+
+        With `partial`, the remote is configured as a promisor for missing objects. Other commands must never fetch them.
+        """
         options = (*self._there(), *(self._origin(f"blob:limit={LARGEST_FILE_BYTES + 1}") if partial else ()))
         return await self._git.run(*arguments, options=options, file_limit_bytes=file_limit_bytes)
 
     def _origin(self, without: str) -> Iterator[str]:
-        """The remote as git's options name it, `without` some of what it has."""
+        """Yield the `-c` options that define the remote as a promisor with the given partial clone filter."""
         for key, value in (("url", self._remote.url), ("promisor", "true"), ("partialCloneFilter", without)):
             yield from ("-c", f"remote.origin.{key}={value}")
 
@@ -212,36 +225,36 @@ class Git:
         return "--git-dir", str(self._mirror)
 
     def _room(self) -> int:
-        """How large a pack may get: the log of the cluster is on the same disk."""
+        """Return the maximum pack size: half of the free space, because the Raft log is on the same disk."""
         return shutil.disk_usage(self._home).free // 2
 
     def _clear(self) -> None:
-        """A git that was killed leaves its locks and half a pack behind, and nobody else has a right to one here."""
+        """Remove lock files and partial packs left by a killed git. This is safe because no other process uses the mirror."""
         for pattern in _LEFTOVERS:
             for path in self._mirror.rglob(pattern):
                 path.unlink(missing_ok=True)
 
 
 def _commits(logged: bytes) -> list[Commit]:
-    """What `git log` says in the form _LOGGED."""
+    """Parse `git log` output in the _LOG_OPTIONS format."""
     lines = (line.split("\0", 2) for line in logged.decode(errors="replace").strip().split("\n"))
     return [Commit(id=commit, author=printable(author), subject=printable(subject)) for commit, author, subject in lines]
 
 
 class BlobReader:
-    """A running `git cat-file --batch`."""
+    """Reads blobs through a running `git cat-file --batch` process."""
 
     def __init__(self, process: subprocess.Popen[bytes]) -> None:
         self._process = process
         self._owed = 0
-        """Answers that nobody has read yet."""
+        """Number of responses that have not been read yet."""
 
     def read(self, object_id: str) -> bytes:
-        """The whole object; the caller has checked its size. Raises StackdError `source.git.failed`."""
+        """Return a blob's content. The caller must check its size first. Raises StackdError `source.git.failed`."""
         return next(self.read_all((object_id,)))
 
     def read_all(self, object_ids: Sequence[str]) -> Iterator[bytes]:
-        """Several, one after the other: git reads ahead while they are used. Raises the same."""
+        """Yield the contents of several blobs in order, while git reads ahead. Raises StackdError `source.git.failed`."""
         for begin in range(0, len(object_ids), ASKED_AT_ONCE):
             asked = object_ids[begin : begin + ASKED_AT_ONCE]
             self._ask(asked)
@@ -249,7 +262,7 @@ class BlobReader:
 
     def _ask(self, object_ids: Sequence[str]) -> None:
         while self._owed:
-            self._answer("")  # whoever asked has given up
+            self._answer("")  # discard the response to an abandoned request
         stdin = self._process.stdin
         assert stdin is not None
         try:
@@ -257,7 +270,7 @@ class BlobReader:
             stdin.flush()
             self._owed = len(object_ids)
         except BrokenPipeError as exc:
-            raise StackdError("source.git.failed", "git cat-file has ended early", retry=Retry.LATER) from exc
+            raise StackdError("source.git.failed", "git cat-file exited unexpectedly", retry=Retry.LATER) from exc
 
     def _answer(self, object_id: str) -> bytes:
         stdout = self._process.stdout
@@ -265,14 +278,16 @@ class BlobReader:
         self._owed -= 1
         header = stdout.readline().split()
         if len(header) != 3:
-            raise StackdError("source.git.failed", f"the mirror lacks object {object_id}", retry=Retry.LATER)
+            raise StackdError("source.git.failed", f"object {object_id} is missing from the git mirror", retry=Retry.LATER)
         size = int(header[2])
         return stdout.read(size + 1)[:size]
 
 
 def check_version(said: str) -> None:
-    """Raise StackdError("source.git.old") if what `git --version` says is too old for us."""
+    """Raise StackdError `source.git.old` if the output of `git --version` shows an unsupported version."""
     found = _VERSION.match(said)
     if found and (int(found[1]), int(found[2])) < OLDEST_GIT:
         oldest = ".".join(map(str, OLDEST_GIT))
-        raise StackdError("source.git.old", f"this host has {printable(said.strip())}", hint=f"install git {oldest} or newer")
+        raise StackdError(
+            "source.git.old", f"git on this host is too old: {printable(said.strip())}", hint=f"install git {oldest} or newer"
+        )

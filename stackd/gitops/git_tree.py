@@ -1,5 +1,6 @@
-"""The files of one commit: where its stack files are, and what a stack in it may read. Links lead anywhere in the commit, and
-nowhere else; submodules aren't followed."""
+"""The file tree of one git commit. Symlinks may point anywhere inside the commit but not outside. Submodules are not
+followed.
+"""
 
 from __future__ import annotations
 
@@ -18,11 +19,11 @@ from stackd.spec.files import MAX_FILE_BYTES, Packed
 from stackd.spec.load import MAX_BYTES
 
 MAXLINKS = 16
-"""Symbolic links on the way to one file; more is a loop."""
+"""Maximum number of symlinks followed to resolve one path. More is treated as a loop."""
 
 
 class Blobs(Protocol):
-    """Reads files by the names of their contents."""
+    """Reads git blobs by object ID."""
 
     def read(self, object_id: str) -> bytes: ...
 
@@ -30,10 +31,10 @@ class Blobs(Protocol):
 
 
 class GitTree:
-    """The files of one commit, below the folder `root`."""
+    """The files of one commit under the directory `root`."""
 
     def __init__(self, entries: Mapping[str, TreeEntry], blobs: Blobs, root: str = "", packing: Packing | None = None) -> None:
-        """`packing` makes contents of what tasks mount; None: nothing can be mounted."""
+        """Create the tree. `packing` packs bind-mounted files for nodes; without it, files from git cannot be mounted."""
         self.entries = entries
         self._blobs = blobs
         self._root = root
@@ -42,13 +43,15 @@ class GitTree:
         self.unseen: dict[str, str] = {}
 
     def paths(self) -> list[str]:
-        """See `snapshot.Tree`. Links are followed last, and nothing is looked through twice: a file below the root is known by
-        its own path."""
+        """Return the paths of candidate stack files (see `snapshot.SourceTree`).
+
+        Symlinks are followed last and no directory is scanned twice, so a file under the root is found under its real path.
+        """
         top = self._place(self._root)
         if top is None or not self.below(top):
-            why = f'the commit has no folder "{self._root}"' if self._root else "the commit is empty"
+            why = f'directory "{self._root}" not found in the commit' if self._root else "the commit is empty"
             if top is not None and (module := _submodule_of(self.entries, top)) is not None:
-                why = f'"{module}" is a submodule, and those aren\'t followed'
+                why = f'"{module}" is a submodule, and submodules are not supported'
             raise StackdError("source.unreadable", why)
         self.unseen = {}
         found: list[str] = []
@@ -62,18 +65,18 @@ class GitTree:
                 entry = self.entries[place]
                 is_stack = place.endswith(SUFFIXES)
                 if not is_stack and entry.mode in FILES:
-                    continue  # nearly all of a large repository
+                    continue  # the common case in a large repository
                 path = posixpath.join(shown, place[len(folder) :].lstrip("/"))
                 if _is_hidden(path) or (visited and _is_within(place, visited)):
                     continue
                 if is_stack:
                     found.append(path)
                 elif entry.mode == SUBMODULE:
-                    self.unseen[path] = "is a submodule, and those aren't followed"
+                    self.unseen[path] = "is a submodule, and submodules are not supported"
                 elif (target := self._place(place)) is not None and self.below(target):
                     waiting.append((path, target))
                 elif target not in self.entries:
-                    self.unseen[path] = "is a link that leads nowhere in the commit"
+                    self.unseen[path] = "is a symlink whose target is not in the commit"
             visited.add(folder)
         return found
 
@@ -83,21 +86,21 @@ class GitTree:
         return GitTreeFiles(self.entries, self._blobs, base, packer)
 
     def below(self, folder: str) -> Sequence[str]:
-        """All files in a folder of the commit and below it; none if there is no such folder."""
+        """Return the paths of all files under a directory of the commit, recursively. Empty if the directory does not exist."""
         if not folder:
             return self._sorted
         first, end = (bisect_left(self._sorted, folder + after) for after in ("/", chr(ord("/") + 1)))
         return self._sorted[first:end]
 
     def _place(self, path: str) -> str | None:
-        """Where a path leads; None if that is outside of the commit."""
+        """Resolve a path within the commit, or return None if it points outside."""
         try:
             return self.locate("", path)
         except StackdError:
             return None
 
     def locate(self, folder: str, path: str) -> str:
-        """Where a path leads that starts in a folder. Raises StackdError `spec.file.escapes`."""
+        """Resolve a path relative to `folder`. Raises StackdError `spec.file.escapes`."""
         return GitTreeFiles(self.entries, self._blobs, folder).locate(path)
 
     def contents(self, entries: Iterable[TreeEntry]) -> Iterator[bytes]:
@@ -105,7 +108,7 @@ class GitTree:
 
 
 class FolderPacker:
-    """Makes contents of what the stack files of one folder mount."""
+    """Packs the bind mounts of the stack files in one directory of a commit."""
 
     def __init__(self, tree: GitTree, folder: str, packing: Packing) -> None:
         self._tree = tree
@@ -120,10 +123,10 @@ class FolderPacker:
 
 
 class GitTreeFiles:
-    """The files of a commit as folder `base` sees them. A path may lead anywhere in the commit and nowhere else."""
+    """Reads a commit's files relative to the directory `base`. Paths cannot point outside the commit."""
 
     directory: str | None = None
-    """There is no folder on any host."""
+    """Always None: a commit has no directory on any host."""
 
     def __init__(self, entries: Mapping[str, TreeEntry], blobs: Blobs, base: str, packer: FolderPacker | None = None) -> None:
         self.packer = packer
@@ -141,15 +144,17 @@ class GitTreeFiles:
     def fingerprint(self, path: str) -> str:
         plain = self._entries.get(self._beside + path)
         if plain is not None and plain.mode in FILES:
-            return plain.object_id  # nearly always; no link can be on the way
+            return plain.object_id  # the common case: the path cannot contain a symlink
         try:
             return self._entry(path).object_id
         except StackdError as exc:
             return exc.code
 
     def locate(self, path: str) -> str:
-        """Where in the commit `path` leads, through links (whose targets start from the folder the link stands in). Raises
-        StackdError `spec.file.escapes`."""
+        """Resolve `path` to a path in the commit, following symlinks relative to their own directory.
+
+        Raises StackdError `spec.file.escapes`.
+        """
         place: list[str] = []
         waiting = [*self._base.split("/"), *path.split("/")]
         links = 0
@@ -184,11 +189,13 @@ class GitTreeFiles:
         found = self._entries.get(place)
         if found is None or found.mode not in FILES:
             if (module := _submodule_of(self._entries, place)) is not None:
-                hint = "commit the file itself, or follow the submodule's repository"
-                message = f'"{path}" lies in the submodule "{module}", and those aren\'t followed'
+                hint = "commit the file directly, or add the submodule's repository as a source"
+                message = f'"{path}" is in the submodule "{module}", and submodules are not supported'
                 raise StackdError("spec.file.missing", message, hint=hint)
             raise StackdError(
-                "spec.file.missing", f'there is no file "{path}" in the commit', hint="paths start from the stack file's folder"
+                "spec.file.missing",
+                f'file "{path}" not found in the commit',
+                hint="use a path relative to the stack file's directory",
             )
         return found
 
@@ -197,12 +204,12 @@ class GitTreeFiles:
 
 
 def _submodule_of(entries: Mapping[str, TreeEntry], place: str) -> str | None:
-    """The submodule that a path leads into."""
+    """Return the path of the submodule that contains a path, if any."""
     return next((part for part in _upwards(place) if (one := entries.get(part)) is not None and one.mode == SUBMODULE), None)
 
 
 def _is_within(path: str, folders: Collection[str]) -> bool:
-    """Whether `path` is one of these folders, or lies below one."""
+    """Return True if `path` is one of `folders` or is inside one."""
     return "" in folders or any(part in folders for part in _upwards(path))
 
 
@@ -219,6 +226,6 @@ def _is_hidden(path: str) -> bool:
 def _escapes(path: str) -> StackdError:
     return StackdError(
         "spec.file.escapes",
-        f'"{path}" lies outside of the repository',
-        hint="commit the file and name it by a relative path",
+        f'"{path}" is outside the repository',
+        hint="commit the file and use a relative path",
     )

@@ -1,7 +1,7 @@
-"""Whether a forge has sent a message: by what GitHub, GitLab, Gitea and Forgejo document. Pure.
+"""Verifies webhook signatures as documented by GitHub, GitLab, Gitea and Forgejo. Does no I/O.
 
-GitHub, Gitea and Forgejo sign the body with the secret that they share with us (HMAC-SHA256); GitLab sends the secret itself.
-What the body says doesn't matter: a message is only a reason to look at the repository.
+GitHub, Gitea and Forgejo sign the body with the shared secret (HMAC-SHA256). GitLab sends the secret itself. The body is not
+parsed: a webhook only triggers a poll of the repository.
 """
 
 from __future__ import annotations
@@ -16,7 +16,7 @@ GITLAB = "x-gitlab-token"
 
 
 class Signature:
-    """That of one message, whose body is given piece by piece. `headers` have names in lower case."""
+    """Verifies the signature of one webhook request, whose body is fed in chunks. Header names must be lower case."""
 
     def __init__(self, secret: str, headers: Mapping[str, str]) -> None:
         self._secret = secret.encode()
@@ -27,7 +27,7 @@ class Signature:
         self._body.update(piece)
 
     def is_genuine(self) -> bool:
-        """Whether the first signature that there is fits; a second one makes nothing of a wrong one."""
+        """Return True if the first signature header present is valid. A second header cannot make up for an invalid one."""
         if not self._secret:
             return False
         digest = self._body.hexdigest().encode()

@@ -1,7 +1,7 @@
-"""What tasks mount of a repository (`./html:/www:ro`): a file or folder of the commit as one content, which nodes fetch.
+"""Packs a file or directory of a commit that tasks bind-mount (`./html:/www:ro`) into one archive that nodes fetch.
 
-Links that lead to something inside the folder stay links, and so do absolute ones, which mean a place in the task. Others are
-replaced by what they lead to in the commit. What can't be brought along is an error that names it.
+Symlinks that point inside the directory are kept, as are absolute ones, which refer to a path in the container. Other symlinks
+are replaced by their target in the commit. Anything that cannot be packed raises an error that names the path.
 """
 
 from __future__ import annotations
@@ -18,59 +18,59 @@ from stackd.gitops.placeholders import refuse_placeholder
 from stackd.spec.files import Packed, PackedFile
 
 MOUNT_BYTES = 256 * 1024 * 1024
-"""What a single mount may bring along: each manager keeps it, and each version of it that can be gone back to."""
+"""Maximum size of one mount from git. Every manager stores it, along with each version available for rollback."""
 
 MOUNT_FILES = 50_000
 
 LINKS_DEEP = 8
-"""Links out of a folder that lead to folders with such links, and so on."""
+"""Maximum nesting of symlinks that point outside the mounted directory."""
 
 REMEMBERED = 4096
-"""Folders whose content is remembered by what is in them."""
+"""Maximum number of packed directories in the cache, which is keyed by a hash of their entries."""
 
-_TOO_LARGE = "put large files into an image or a volume"
+_TOO_LARGE = "put large files in an image or a volume"
 
 
 class Shelf(Protocol):
-    """Where contents are kept for nodes."""
+    """Stores packed mounts for nodes to fetch."""
 
     def has(self, digest: str) -> bool:
-        """Whether it is still there. It is removed if nothing has come of it for an hour."""
+        """Return True if the content is still stored. Content that stays unused for an hour is removed."""
         ...
 
     def put(self, files: Iterator[PackedFile]) -> Packed:
-        """Keep these files as one content. Raises what `files` raises, and StackdError if there is no room."""
+        """Store the files as one archive. Propagates errors from `files`, and raises StackdError if the disk is full."""
         ...
 
 
 class Commit(Protocol):
-    """What has to be known of a commit."""
+    """The read access to a git commit that packing needs."""
 
     @property
     def entries(self) -> Mapping[str, TreeEntry]: ...
 
     def below(self, folder: str) -> Sequence[str]:
-        """The paths of all files below a folder, in order."""
+        """Return the sorted paths of all files under a directory."""
         ...
 
     def locate(self, folder: str, path: str) -> str:
-        """Where a path leads that starts in a folder. Raises StackdError `spec.file.escapes`."""
+        """Resolve a path relative to `folder`. Raises StackdError `spec.file.escapes`."""
         ...
 
     def contents(self, entries: Iterable[TreeEntry]) -> Iterator[bytes]:
-        """What these hold, in their order."""
+        """Yield the content of each entry, in order."""
         ...
 
 
 class Packing:
-    """Packs folders of one repository, and remembers them from commit to commit."""
+    """Packs directories of one repository, and caches the results across commits."""
 
     def __init__(self, shelf: Shelf) -> None:
         self._shelf = shelf
         self._known: dict[str, Packed] = {}
 
     def pack(self, commit: Commit, folder: str, path: str) -> Packed:
-        """What lies at `path`, which starts in `folder`, as a content. Raises StackdError."""
+        """Pack the file or directory at `path`, which is relative to `folder`. Raises StackdError."""
         found = _listed(commit, folder, path)
         name = _name_of(found)
         known = self._known.get(name)
@@ -82,7 +82,7 @@ class Packing:
         return known
 
     def gives(self, commit: Commit, folder: str, path: str, packed: Packed) -> bool:
-        """Whether packing the same path would give the same, which is still there."""
+        """Return True if packing `path` again would produce `packed`, and that content is still stored."""
         try:
             return self._known.get(_name_of(_listed(commit, folder, path))) == packed and self._shelf.has(packed.digest)
         except StackdError:
@@ -90,7 +90,7 @@ class Packing:
 
 
 class _Found(NamedTuple):
-    """A file by its path in what is mounted; `place` is where it lies in the commit."""
+    """A file to pack. `path` is its path within the mount, and `commit_path` is its path in the commit."""
 
     path: str
     place: str
@@ -105,13 +105,13 @@ def _listed(commit: Commit, folder: str, path: str) -> list[_Found]:
         if len(found) > MOUNT_FILES:
             raise StackdError("spec.mount.too_large", f'"{path}" has more than {MOUNT_FILES} files', hint=_TOO_LARGE)
     if not found:
-        hint = "paths start from the stack file's folder"
-        raise StackdError("spec.file.missing", f'there is neither file nor folder "{path}" in the commit', hint=hint)
+        hint = "use a path relative to the stack file's directory"
+        raise StackdError("spec.file.missing", f'file or directory "{path}" not found in the commit', hint=hint)
     return sorted(found)
 
 
 def _look(commit: Commit, top: str, shown: str, links: int) -> Iterator[_Found]:
-    """What lies at `top`, as it is to be below `shown`."""
+    """Yield the files at the commit path `top`, with their mount paths under `prefix`."""
     entry = commit.entries.get(top)
     if entry is not None and entry.mode in FILES:
         yield _Found(shown, top, entry)
@@ -121,8 +121,8 @@ def _look(commit: Commit, top: str, shown: str, links: int) -> Iterator[_Found]:
         inner = place[len(top) :].lstrip("/")
         path = posixpath.join(shown, inner) if inner else shown
         if entry.mode == SUBMODULE:
-            message = f'"{place}" is a submodule, and those aren\'t followed'
-            raise StackdError("spec.file.missing", message, hint="commit the files themselves")
+            message = f'"{place}" is a submodule, and submodules are not supported'
+            raise StackdError("spec.file.missing", message, hint="commit the files directly")
         if entry.mode != LINK:
             yield _Found(path, place, entry)
             continue
@@ -135,14 +135,14 @@ def _look(commit: Commit, top: str, shown: str, links: int) -> Iterator[_Found]:
 
 
 def _through(commit: Commit, place: str, shown: str, target: str, links: int) -> Iterator[_Found]:
-    """What a link leads to that leaves the folder."""
+    """Yield the files at the target of a symlink that points outside the mounted directory."""
     try:
         there = commit.locate(posixpath.dirname(place), target) if links else ""
     except StackdError:
         there = ""
     if not there or not (there in commit.entries or commit.below(there)):
-        message = f'"{place}" is a link to "{target}", which is nothing in the commit'
-        raise StackdError("spec.file.escapes", message, hint="commit what it leads to, or remove the link")
+        message = f'"{place}" is a symlink to "{target}", which is not in the commit'
+        raise StackdError("spec.file.escapes", message, hint="commit the target, or remove the symlink")
     yield from _look(commit, there, shown, links - 1)
 
 
@@ -157,7 +157,7 @@ def _check_sizes(path: str, found: Sequence[_Found]) -> None:
         message = f'"{largest.place}" is larger than {binary_size(LARGEST_FILE_BYTES)}'
         raise StackdError("spec.mount.too_large", message, hint=_TOO_LARGE)
     if (size := sum(one.entry.size for one in found)) > MOUNT_BYTES:
-        message = f'"{path}" has {binary_size(size)}, and {binary_size(MOUNT_BYTES)} is the most that can be mounted from git'
+        message = f'"{path}" is {binary_size(size)}; a mount from git is limited to {binary_size(MOUNT_BYTES)}'
         raise StackdError("spec.mount.too_large", message, hint=_TOO_LARGE)
 
 

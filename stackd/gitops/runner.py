@@ -1,8 +1,8 @@
-"""Follows sources: look, decide, propose, report; again when something has changed or somebody asks.
+"""The sync loop of a source: poll, decide, deploy and report, repeated on every change or request.
 
-A runner holds no state that matters. What the source owns is asked of the cluster each time, and a proposal that changes
-nothing is a no-op there, so a restart or a new leader begins with a full look. Each error is reported once, not at every
-look, and so is its end.
+A runner keeps no essential state. It asks the cluster on each poll which stacks the source owns, and deploying an unchanged
+stack is a no-op, so a restart or a new leader simply starts with a full poll. An error is reported once when it appears and
+once when it clears, not on every poll.
 """
 
 from __future__ import annotations
@@ -24,71 +24,73 @@ from stackd.gitops.sync import SyncDecision, decide, hidden_stacks
 _log = logging.getLogger(__name__)
 
 MAX_WARNINGS = 10
-"""As many as a person reads; they are kept with the source's status."""
+"""Maximum number of warnings stored in a source's status."""
 
 SHORTEST_PAUSE_SECONDS = 1.0
-"""Between two looks of which the second is for a window that opens."""
+"""Minimum delay before a poll that is triggered by a deploy window opening."""
 
 _NO_FAULT_OF_THE_COMMIT = ("source.suspended", "source.not_found")
-"""Refusals that say nothing of it."""
+"""Rejection codes that are not caused by the commit."""
 
 COMMIT_DIGITS = 12
-"""As much of a commit's id as people are shown."""
+"""Length of an abbreviated commit ID."""
 
 
 class Origin(Protocol):
-    """Where snapshots come from."""
+    """Provides snapshots of a source, such as a git repository or a directory."""
 
     async def snapshot(self) -> SourceSnapshot:
-        """The source as it is now; raises StackdError if it can't be reached or read."""
+        """Return the source's current snapshot. Raises StackdError if the source is unreachable or unreadable."""
         ...
 
     async def changed(self) -> None:
-        """Returns when it is time to look again. A wake-up for nothing is allowed, a missed change isn't for long."""
+        """Wait until the next poll is due. Spurious wake-ups are allowed, but a change must not be missed for long."""
         ...
 
     async def close(self) -> None: ...
 
 
 class Deployed(NamedTuple):
-    """What has come of a snapshot, and what of it isn't deployed yet."""
+    """The result of deploying a snapshot, and the changes that are still waiting."""
 
     reply: Reply
     waits: tuple[Wait, ...] = ()
 
 
 class Deployer(Protocol):
-    """What a runner needs of the cluster."""
+    """The cluster operations that a SourceRunner uses."""
 
     def owned_stacks(self, source: str) -> Mapping[str, str]:
-        """The stacks that the source owns at present, and the file in it that each came from."""
+        """Return the stacks that the source currently owns, mapped to their stack files."""
         ...
 
     def has_moved(self, source: str) -> bool:
-        """Whether the stacks that the source owns came from another place, and nobody has approved that they go."""
+        """Return True if the source's stacks came from a different location and their removal has not been approved."""
         ...
 
     async def deploy(
         self, source: str, snapshot: SourceSnapshot, prune: tuple[str, ...], now: Instant, *, adopt: bool = False
     ) -> Deployed:
-        """Flip to the snapshot and remove the stacks in `prune`, but for what has to wait, or change nothing. `adopt`: stacks
-        of others are taken over. Raises StackdError if it can't be asked for now."""
+        """Atomically deploy the snapshot and remove the stacks in `prune`, except for changes that must wait.
+
+        With `adopt`, stacks with another owner are taken over. Raises StackdError if the request cannot be submitted now.
+        """
         ...
 
     def last_seen(self, source: str) -> str:
-        """The label of the last snapshot that was reported, "" for none."""
+        """Return the label of the last reported snapshot, or "" if there is none."""
         ...
 
     async def report(self, report: ReportSource) -> None: ...
 
 
 class SourceRunner:
-    """Runs one source. `run` and `sync_now` may overlap; looks are made one after the other."""
+    """Keeps one source in sync. `run` and `sync_now` may overlap; their polls are serialized."""
 
     def __init__(self, name: str, origin: Origin, deployer: Deployer, clock: Clock) -> None:
         self.name = name
         self.looked_at = Instant(0)
-        """When the last look was over, whatever it came to. Most find nothing new, and that isn't stored anywhere."""
+        """End time of the last poll, whatever its result. Most polls find no change, and those are not stored."""
         self._clock = clock
         self._origin = origin
         self._deployer = deployer
@@ -102,12 +104,12 @@ class SourceRunner:
         self._outlets: Outlets | None = None
         self._overtaken: tuple[PassedCommit, ...] = ()
         self._waiting = ""
-        """The label of a snapshot that waits as a whole."""
+        """Label of the snapshot whose whole deployment is waiting."""
         self._revision = RevisionId("")
         self._reported: ReportSource | None = None
 
     async def run(self) -> None:
-        """Follow the source until cancelled. Afterwards nobody looks at it any more: the next runner has it to itself."""
+        """Sync the source until cancelled. No poll is left running on return, so the next runner has exclusive access."""
         try:
             while True:
                 await self._look()
@@ -119,9 +121,9 @@ class SourceRunner:
             await self._origin.close()
 
     async def _until_news(self) -> None:
-        """Return when it is time to look again: something may have changed, or a window opens."""
+        """Wait until the source may have changed or a deploy window opens."""
         opens = self._next_opening()
-        is_to_come = opens is not None and opens > self.looked_at  # else it is tried at the usual interval, whatever failed
+        is_to_come = opens is not None and opens > self.looked_at  # otherwise retry at the usual interval, whatever failed
         seconds = max(SHORTEST_PAUSE_SECONDS, (opens - self._clock.now()) / SECOND) if opens and is_to_come else None
         try:
             async with asyncio.timeout(seconds):
@@ -133,8 +135,10 @@ class SourceRunner:
         return min((wait.until for wait in self._waits if wait.until), default=None)
 
     async def sync_now(self, *, approve_prune: bool = False, adopt: bool = False, insist: bool = True) -> None:
-        """Look at once, and with `insist` propose even what was proposed before: that takes back what was changed by hand.
-        Raises the error that is also reported, or Unavailable if the source is no longer followed as it was."""
+        """Poll the source now. With `force`, redeploy even an unchanged snapshot, which reverts manual changes.
+
+        Raises the error that is also reported in the status, or Unavailable if the source was reconfigured meanwhile.
+        """
         look = asyncio.ensure_future(self._look(insist=insist, approve_prune=approve_prune, adopt=adopt))
         self._asked.add(look)
         try:
@@ -143,7 +147,7 @@ class SourceRunner:
             look.cancel()
             self._asked.discard(look)
         if look.cancelled():
-            raise Unavailable("source.changing", f"source {self.name} has just been changed", hint="try again")
+            raise Unavailable("source.changing", f"source {self.name} was reconfigured during the sync", hint="try again")
         if (error := look.result()) is not None:
             raise error
 
@@ -158,24 +162,24 @@ class SourceRunner:
                 decision = await self._propose(snapshot, insist=insist, approve_prune=approve_prune, adopt=adopt)
             except StackdError as exc:
                 error = exc
-            except Exception as exc:  # contained: a fault in one source must stop neither the others nor the daemon
-                _log.exception("source %s: reading it failed", self.name)
-                error = StackdError("source.failed", f"reading the source failed: {exc!r}")
+            except Exception as exc:  # a bug in one source must not stop other sources or the daemon
+                _log.exception("source %s: failed to read the source", self.name)
+                error = StackdError("source.failed", f"failed to read the source: {exc!r}")
             passed = await self._passed(snapshot, error) if snapshot is not None else ()
             self.looked_at = self._clock.now()
             await self._report(decision, error, passed)
             return error
 
     async def _passed(self, snapshot: SourceSnapshot, error: StackdError | None) -> tuple[PassedCommit, ...]:
-        """The commits of which nothing comes: those that came together with this one, and itself if it was refused."""
+        """Return the commits that will not be deployed: those superseded by this one, and this one if it was rejected."""
         if snapshot.overtaken is None:
             return ()
         known = self._deployer.last_seen(self.name)
         if known != snapshot.label:
             try:
                 self._overtaken = await snapshot.overtaken(known) if known else ()
-            except StackdError as exc:  # it is good to know, and no more
-                _log.info("source %s: nobody knows which commits came together: %s", self.name, exc)
+            except StackdError as exc:  # the list is only informational
+                _log.info("source %s: cannot list the commits since the last poll: %s", self.name, exc)
         is_refused = isinstance(error, SpecErrors | Refused) and error.code not in _NO_FAULT_OF_THE_COMMIT
         if not is_refused and snapshot.label != self._waiting:
             return self._overtaken
@@ -187,7 +191,7 @@ class SourceRunner:
 
     async def _propose(self, snapshot: SourceSnapshot, *, insist: bool, approve_prune: bool, adopt: bool) -> SyncDecision:
         if snapshot.problems:
-            if self._waits:  # nothing of it will be deployed
+            if self._waits:  # the waiting changes will no longer be deployed
                 self._waits, self._deployed = (), ""
             raise SpecErrors(snapshot.problems)
         self._outlets = snapshot.settings.outlets({stack.spec.name: stack.file for stack in snapshot.stacks})
@@ -206,8 +210,8 @@ class SourceRunner:
             self._waiting = snapshot.label if is_waiting and self._waits else ""
             if isinstance(reply, Rejected) and is_waiting:
                 if reply.code != WAITING:
-                    return SyncDecision(deploy=False)  # asked for again at each look, until somebody lets it go ahead
-                self._deployed = snapshot.label  # asked for again once a window opens
+                    return SyncDecision(deploy=False)  # resubmitted on every poll until a user allows it
+                self._deployed = snapshot.label  # resubmitted when a deploy window opens
                 return decision
             self._accept(reply, snapshot)
         self._deployed = snapshot.label
@@ -225,7 +229,7 @@ class SourceRunner:
                 assert_never(other)
 
     async def _report(self, decision: SyncDecision, error: StackdError | None, passed: tuple[PassedCommit, ...]) -> None:
-        """Tell the cluster what this look has come to, unless it was told just that before."""
+        """Report the result of this poll to the cluster, unless it equals the last report."""
         report = ReportSource(
             name=self.name,
             seen=self._seen,
@@ -244,7 +248,7 @@ class SourceRunner:
         try:
             await self._deployer.report(report)
         except StackdError as exc:
-            _log.info("source %s: not reported now, but at the next look: %s", self.name, exc)
+            _log.info("source %s: failed to report the status, will retry at the next poll: %s", self.name, exc)
             return
         self._reported = report
 
@@ -256,16 +260,16 @@ class SourceRunner:
         elif error is not None:
             _log.warning("source %s: %s", self.name, error)
         elif self._reported is not None and self._reported.error:
-            _log.info("source %s: usable again", self.name)
+            _log.info("source %s: recovered", self.name)
         known = self._reported.warnings if self._reported is not None else ()
         for warning in (one for one in self._warnings if one not in known):
             _log.warning("source %s: %s", self.name, warning)
         if decision.held:
-            _log.warning("source %s: not removing %s: %s", self.name, ", ".join(decision.held), decision.reason)
+            _log.warning("source %s: not pruning %s: %s", self.name, ", ".join(decision.held), decision.reason)
 
 
 class Sources:
-    """All sources that this manager follows. They may change while it does."""
+    """The runners of all sources that this manager syncs. Sources can be added and removed while it runs."""
 
     def __init__(self, runners: Iterable[SourceRunner] = ()) -> None:
         self._runners = {runner.name: runner for runner in runners}
@@ -274,7 +278,7 @@ class Sources:
         self._stopping = asyncio.Event()
 
     async def run(self) -> None:
-        """Follow them all, until cancelled or stopped."""
+        """Run all source runners until cancelled or stopped."""
         async with asyncio.TaskGroup() as self._group:
             for runner in self._runners.values():
                 self._start(runner)
@@ -282,24 +286,26 @@ class Sources:
             await self._end(*self._tasks)
 
     def follow(self, runner: SourceRunner) -> None:
-        """Also follow this one, whose name no other has."""
+        """Add and start a runner. Its source name must be unique."""
         self._runners[runner.name] = runner
         self._start(runner)
 
     async def drop(self, name: str) -> None:
-        """Don't follow this one any more; returns once it isn't being looked at."""
+        """Stop syncing a source, and wait until its current poll has ended."""
         self._runners.pop(name, None)
         await self._end(name)
 
     def last_looks(self) -> dict[str, Instant]:
-        """When each was last looked at."""
+        """Return the time of the last poll, by source name."""
         return {name: runner.looked_at for name, runner in self._runners.items() if runner.looked_at}
 
     async def sync_now(self, source: str, *, approve_prune: bool, adopt: bool = False, insist: bool = True) -> None:
-        """Look at `source` ("" is all) and propose what it says. Raises NotFound, or the source's own error: of several the
-        first, once all were looked at."""
+        """Poll and deploy `source` now, or all sources if it is "".
+
+        Raises NotFound or the source's error. With several sources, the first error is raised after all have been polled.
+        """
         if source and source not in self._runners:
-            raise NotFound("source.not_found", f'there is no source "{source}"', hint="`stackd source ls` lists them")
+            raise NotFound("source.not_found", f'source "{source}" not found', hint="run `stackd source ls` to list sources")
         errors: list[StackdError] = []
         for runner in [self._runners[source]] if source else list(self._runners.values()):
             try:
@@ -310,7 +316,7 @@ class Sources:
             raise errors[0]
 
     async def stop(self) -> None:
-        """Follow no source any more; returns once none is being looked at."""
+        """Stop all runners, and wait until their polls have ended."""
         self._stopping.set()
         await self._end(*self._tasks)
 
@@ -326,7 +332,7 @@ class Sources:
 
 
 def _found(violation: Violation, snapshot: SourceSnapshot) -> Problem:
-    """The violation with its place in the source."""
+    """Convert a host policy violation to a problem with its position in the stack file."""
     places = {stack.spec.name: stack.sources for stack in snapshot.stacks}
     return Problem(violation.code, violation.message, places[violation.stack].position(violation.key), violation.hint)
 

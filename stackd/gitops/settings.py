@@ -1,6 +1,7 @@
-"""The settings that a source has of itself, in one optional file at its root: how its stacks are deployed. Pure.
+"""Parses `.stackd.yaml`, the optional file in a source's root that controls how its stacks are deployed.
 
-They serve order and not safety: whoever may push may change them. What must not depend on that is an option of the source.
+These settings are not a security boundary, because anyone with push access can change them. Settings that must be enforced are
+options of the source instead.
 """
 
 from __future__ import annotations
@@ -25,14 +26,14 @@ from stackd.spec.problems import Problems, in_file_order
 from stackd.spec.schema import schema_text
 
 SETTINGS_FILE = ".stackd.yaml"
-"""Hidden, and therefore no stack."""
+"""Name of the settings file. It is hidden, so it is never taken for a stack file."""
 
 MANUAL = "manual"
 
 
 @dataclass(frozen=True, slots=True)
 class Rules:
-    """What holds for some stacks; None: what is said further up."""
+    """The deploy rules set at one level (source, directory or stack). None inherits from the enclosing level."""
 
     needs_approval: bool | None = None
     windows: tuple[Window, ...] | None = None
@@ -42,7 +43,7 @@ class Rules:
 
 @dataclass(frozen=True, slots=True)
 class StackRules:
-    """What holds for one stack. `notify` are names of secrets."""
+    """The effective deploy rules for one stack. `notify` holds secret names."""
 
     needs_approval: bool = False
     windows: tuple[Window, ...] = ()
@@ -52,9 +53,12 @@ class StackRules:
 
 @dataclass(frozen=True, slots=True)
 class Settings:
-    """All that the file says. `prune_limit` None: as the source's rules have it. `forge` and `token` are for
-    statuses of commits, as `Outlets` has them. `named` are the places of its stacks and folders,
-    for whoever knows which there are. `reverts`: a commit that fails gives way to the last one that had converged."""
+    """The parsed content of `.stackd.yaml`.
+
+    A `prune_limit` of None uses the default limit. `forge` and `token` configure commit statuses, as in `Outlets`. `positions`
+    locates each stack and directory named in the file, for warnings about unknown ones. With `reverts`, a failed commit is
+    rolled back to the last commit that converged.
+    """
 
     top: Rules = Rules()
     folders: Mapping[str, Rules] = field(default_factory=dict)
@@ -66,7 +70,7 @@ class Settings:
     reverts: bool = False
 
     def outlets(self, stacks: Mapping[str, str]) -> Outlets:
-        """Where news go of these stacks (their files by name), and of the source itself."""
+        """Return the notification targets for the source and its stacks. `stacks` maps stack names to files."""
         if not any(rules.notify for rules in (self.top, *self.folders.values(), *self.stacks.values())):
             return Outlets(forge=self.forge, token=self.token)
         standard = self.top.notify or ()
@@ -81,7 +85,7 @@ class Settings:
         )
 
     def of(self, stack: str, file: str) -> StackRules:
-        """The rules for a stack by its name and its file: each from the nearest place that says something."""
+        """Return the effective rules for a stack. Each rule comes from the most specific level that sets it."""
         folder, places = posixpath.dirname(file), [self.stacks.get(stack)]
         while folder:
             places.append(self.folders.get(folder))
@@ -100,10 +104,10 @@ NO_SETTINGS = Settings()
 
 
 def read_settings(text: bytes, file: str = SETTINGS_FILE) -> Settings:
-    """What the file says. Raises SpecErrors with everything that is wrong in it."""
-    if not text.strip():  # as a copy that failed leaves it; taken for no settings, it would let go what is to wait
-        hint = "remove the file, or write {} if it has nothing to say"
-        raise SpecErrors([Problem("source.settings.empty", "the file holds nothing", Position(file), hint)])
+    """Parse the settings file. Raises SpecErrors with all errors in it."""
+    if not text.strip():  # may be a failed copy; treating it as no settings would release waiting changes
+        hint = "remove the file, or write {} for no settings"
+        raise SpecErrors([Problem("source.settings.empty", "the file is empty", Position(file), hint)])
     problems = Problems()
     try:
         root = parse(text, file, problems)
@@ -134,7 +138,7 @@ def read_settings(text: bytes, file: str = SETTINGS_FILE) -> Settings:
 
 
 def settings_in(files: Files) -> tuple[Settings, tuple[Problem, ...]]:
-    """The settings among the files of a source's root, if there are any, and what is wrong with them."""
+    """Load the settings file from a source's root, if there is one. Return the settings and their errors."""
     try:
         return read_settings(files.read(SETTINGS_FILE)), ()
     except SpecErrors as exc:
@@ -145,15 +149,17 @@ def settings_in(files: Files) -> tuple[Settings, tuple[Problem, ...]]:
 
 
 def unknown_names(settings: Settings, stacks: Mapping[str, str], file: str = SETTINGS_FILE) -> tuple[Problem, ...]:
-    """Warnings about settings for what the source hasn't: a slip of the pen there would lift a rule. `stacks` are the files of
-    its stacks by name."""
+    """Return warnings for settings that name an unknown stack or directory, since a typo would disable a rule.
+
+    `stacks` maps stack names to files.
+    """
     folders = {folder for path in stacks.values() for folder in _parents(path)}
     return tuple(
         Problem(
             "source.settings.unused",
-            f'{file} has settings for the {kind} "{name}", which the source has not',
+            f'{file} has settings for the {kind} "{name}", which does not exist in the source',
             settings.named.get(f"{kind}s.{name}") or Position(file),
-            f'did you mean "{near}"?' if (near := nearest(name, known)) else f"remove them once the {kind} is gone",
+            f'did you mean "{near}"?' if (near := nearest(name, known)) else f"remove these settings if the {kind} was deleted",
             severity="warning",
         )
         for kind, said, known in (("folder", settings.folders, folders), ("stack", settings.stacks, stacks.keys()))
@@ -184,13 +190,13 @@ def _window(said: Mapping[str, str]) -> Window:
 
 @cache
 def _validator() -> Any:
-    from jsonschema import Draft7Validator  # most sources have no settings
+    from jsonschema import Draft7Validator  # imported lazily: most sources have no settings
 
     return Draft7Validator(json.loads(schema_text("settings")))
 
 
 def _problem(error: Any, root: Node) -> Problem:
-    """What the schema finds, in our words, at the place where it is written."""
+    """Convert a JSON Schema validation error to a problem with its position in the file."""
     path = [str(part) for part in error.absolute_path]
     node, where = _node_at(root, error.absolute_path), ".".join(path)
     under = f" under {where}" if where else ""
@@ -199,30 +205,33 @@ def _problem(error: Any, root: Node) -> Problem:
             known = list(error.schema.get("properties", ()))
             wrong = next(name for name in error.instance if name not in known)
             near = nearest(str(wrong), known)
-            hint = f'did you mean "{near}"?' if near else f"the keys are {', '.join(known)}"
+            hint = f'did you mean "{near}"?' if near else f"valid keys: {', '.join(known)}"
             place = _key_of(node, str(wrong))
             return Problem("source.settings.key", f'unknown key "{wrong}"{under}', place, hint)
         case "required":
             missing = next(name for name in error.validator_value if name not in error.instance)
-            return Problem("source.settings.missing", f'"{missing}" is missing{under}', node.position(), _told(error))
+            return Problem("source.settings.missing", f'missing required key "{missing}"{under}', node.position(), _told(error))
         case "enum":
             choices = ", ".join(map(str, error.validator_value))
             return Problem(
-                "source.settings.value", f"{where} is one of {choices}, not {describe(node)}", node.position(), _told(error)
+                "source.settings.value",
+                f"{where} must be one of {choices}, not {describe(node)}",
+                node.position(),
+                _told(error),
             )
         case "type":
             wanted = _KINDS.get(error.validator_value, str(error.validator_value))
             message = f"{where or 'the file'} must be {wanted}, not {describe(node)}"
             return Problem("source.settings.value", message, node.position(), _told(error))
         case _:
-            return Problem("source.settings.value", f"{where} can't be {describe(node)}", node.position(), _told(error))
+            return Problem("source.settings.value", f"{where} cannot be {describe(node)}", node.position(), _told(error))
 
 
-_KINDS = {"object": "a mapping", "array": "a list", "string": "a text", "integer": "a whole number"}
+_KINDS = {"object": "a mapping", "array": "a list", "string": "a string", "integer": "an integer"}
 
 
 def _told(error: Any) -> str | None:
-    """What the schema tells editors about the key."""
+    """Return the schema's description of the key, for use as a hint."""
     told: str | None = error.schema.get("description")
     return told
 
@@ -238,14 +247,14 @@ def _node_at(node: Node, path: Iterable[str | int]) -> Node:
 
 
 def _key_of(node: Node, *path: str) -> Position:
-    """Where the last key of the path is written."""
+    """Return the position of the last key in `path`."""
     *parents, key = path
     mapping = _node_at(node, parents)
     return mapping.entries[key].key.position() if isinstance(mapping, nodes.Mapping) else mapping.position()
 
 
 def _unknown_zones(node: Node) -> Iterator[Problem]:
-    """The time zones below `node` that this host doesn't know: a schema can't list them."""
+    """Yield an error for each time zone under `node` that this host does not know. The schema cannot list them."""
     match node:
         case nodes.Mapping():
             for name, entry in node.entries.items():
@@ -271,8 +280,8 @@ def _unknown_zone(node: nodes.Scalar) -> Problem:
     hint = (
         f'did you mean "{near}"?'
         if near
-        else "write it as Europe/Berlin"
+        else "use an IANA name such as Europe/Berlin"
         if known
-        else "this host has no time zones: install tzdata"
+        else "install tzdata: this host has no time zone database"
     )
-    return Problem("source.settings.value", f"there is no time zone {describe(node)}", node.position(), hint)
+    return Problem("source.settings.value", f"{describe(node)} is not a known time zone", node.position(), hint)

@@ -1,8 +1,8 @@
-"""Reading a source as a whole: every stack file it has, at one moment, with everything these name.
+"""Reads a snapshot of a source: all of its stack files and the files that they reference, at one point in time.
 
-A snapshot is all or nothing: one problem in one file makes the whole snapshot unusable, and then nothing is deployed and
-nothing is removed. Reading is incremental: a stack file is parsed again only if it, or a file it reads, has changed.
-Nothing here knows whether the files lie in a directory or in a git tree.
+A snapshot is all or nothing: one error in one file makes it unusable, and nothing is deployed or pruned. Reading is
+incremental: a stack file is parsed again only if it or a file that it references has changed. This module works the same for
+directories and git trees.
 """
 
 from __future__ import annotations
@@ -24,12 +24,14 @@ from stackd.spec.surroundings import Surroundings
 
 @dataclass(frozen=True, slots=True)
 class SourceSnapshot:
-    """A source at one moment. `label` is what a person knows it by: the commit id, or a digest of all that was read.
+    """The content of a source at one point in time.
 
-    With `problems`, `stacks` holds only what could be loaded, and must not be deployed. `unseen` are places that couldn't be
-    looked into, by path, and why: what was there before isn't known to be deleted. `warnings` stop nothing. `settings` say
-    how it is to be deployed. `overtaken` finds the commits that came between an earlier one and this, the latest last; None
-    where there are no commits."""
+    - `label`: the commit ID, or a digest of all files read.
+    - `problems`: errors. If there are any, `stacks` is incomplete and must not be deployed. `warnings` do not block a deploy.
+    - `unseen`: paths that could not be scanned, with the reason. Stacks that came from there must not be treated as deleted.
+    - `settings`: the source's deploy settings.
+    - `skipped_commits`: returns the commits between a given earlier commit and this one, oldest first. None for a directory.
+    """
 
     label: str
     stacks: tuple[LoadedStack, ...] = ()
@@ -46,44 +48,44 @@ class SourceSnapshot:
 
 
 class Packer(Protocol):
-    """Makes contents for nodes of what a stack mounts."""
+    """Packs a stack's bind mounts for nodes to fetch."""
 
     def pack(self, path: str) -> Packed:
-        """What lies at `path`, which starts from the stack file's folder. Raises StackdError."""
+        """Pack the file or directory at `path`, relative to the stack file's directory. Raises StackdError."""
         ...
 
     def gives(self, path: str, packed: Packed) -> bool:
-        """Whether `pack` would give the same again."""
+        """Return True if `pack(path)` would return `packed` again."""
         ...
 
 
 class TreeFiles(Files, Protocol):
-    """The files of a tree as one of its folders sees them."""
+    """Reads the files of a source tree relative to one of its directories."""
 
     @property
     def packer(self) -> Packer | None:
-        """None where tasks mount the folder itself."""
+        """Return the packer for bind mounts, or None if tasks mount the host directory directly."""
         ...
 
     def text(self, name: str) -> bytes:
-        """The content of the stack file `name`, cut off just above the size that the loader refuses."""
+        """Return the content of the stack file `name`, truncated just above the loader's size limit."""
         ...
 
     def fingerprint(self, path: str) -> str | None:
-        """Equal fingerprints mean equal content, or the same error; None when that can't be told from outside."""
+        """Return a value that stays equal while the file's content or read error is unchanged, or None if that is unknown."""
         ...
 
 
 class Tree(Protocol):
-    """A set of files at one moment."""
+    """The file tree of a source at one point in time."""
 
     @property
     def unseen(self) -> Mapping[str, str]:
-        """Places that `paths` couldn't look into (see `SourceSnapshot`)."""
+        """Return the paths that `paths` could not scan, with the reasons (see `SourceSnapshot`)."""
         ...
 
     def paths(self) -> Iterable[str]:
-        """The files that may be stack files, relative to the root; raises StackdError `source.unreadable`."""
+        """Return the paths of candidate stack files, relative to the root. Raises StackdError `source.unreadable`."""
         ...
 
     def files(self, folder: str) -> TreeFiles: ...
@@ -91,8 +93,10 @@ class Tree(Protocol):
 
 @dataclass(frozen=True, slots=True)
 class Reading:
-    """What was found in a tree. `digest` names the content of all files that were read, under the reader's key. `asked` has the
-    variables that each stack file took from the reader's environment."""
+    """The result of reading a source tree.
+
+    `digest` is a keyed hash of all files read. `variables_used` lists the environment variables that each stack file used.
+    """
 
     stacks: tuple[LoadedStack, ...]
     problems: tuple[Problem, ...]
@@ -104,10 +108,11 @@ class Reading:
 
 
 class StackReader:
-    """Reads trees again and again and remembers what it parsed. Not to be used from two threads at once.
+    """Reads source trees repeatedly and caches the parsed stack files. Not thread-safe.
 
-    `environment` is what `${VAR}` is taken from. `key` goes into the digest: it is shown to people and covers secrets,
-    which a bare hash would let anyone guess."""
+    `environment` supplies the values for `${VAR}`. `key` is the key of the digest, which is shown to users and covers secrets:
+    an unkeyed hash would allow guessing them.
+    """
 
     def __init__(self, environment: Mapping[str, str], *, key: bytes = b"") -> None:
         self._environment = environment
@@ -116,9 +121,9 @@ class StackReader:
         self._settings = _ReadSettings()
 
     def read(self, tree: Tree, root_name: str) -> Reading:
-        """All stacks of `tree`; raises StackdError if the tree as a whole can't be read."""
+        """Read all stacks in `tree`. Raises StackdError if the tree itself cannot be read."""
         found, problems = find_stack_files(tree.paths(), root_name)
-        # Rebuilt at each reading, so that what is gone is forgotten.
+        # Rebuild the cache on every read, so that deleted files are dropped.
         self._known = {file: self._parsed(file, tree.files(file.folder)) for file in found}
         parsed = self._known.values()
         stacks = tuple(each.stack for each in parsed if each.stack is not None)
@@ -131,7 +136,7 @@ class StackReader:
         )
         if not any(problem.severity == "error" for problem in problems):
             problems = (*problems, *unknown_names(self._settings.said, {stack.spec.name: stack.file for stack in stacks}))
-        # Stacks that share a file find the same in it.
+        # Stacks that share a file report the same problems, so remove duplicates.
         problems = unread_overrides(dict.fromkeys(problems), self._paths_read)
         return Reading(
             stacks=stacks,
@@ -144,11 +149,11 @@ class StackReader:
         )
 
     def files_read(self) -> tuple[tuple[str, str], ...]:
-        """Folder and path of every file that the last reading looked at, also of those that weren't there."""
+        """Return the directory and path of every file that the last read tried to open, including missing ones."""
         return (("", SETTINGS_FILE), *((file.folder, path) for file, parsed in self._known.items() for path in parsed.seen))
 
     def _paths_read(self) -> set[str]:
-        """Where in the tree the files are that stack files have read, without those files themselves."""
+        """Return the tree paths of the files that stack files reference, excluding the stack files themselves."""
         read = {posixpath.normpath(posixpath.join(folder, path)) for folder, path in self.files_read()}
         return read - {file.path for file in self._known}
 
@@ -159,7 +164,7 @@ class StackReader:
         recorder = _Recorder(files, self._key)
         said, problems = settings_in(recorder)
         seen = recorder.seen[SETTINGS_FILE]
-        is_there = problems or said is not NO_SETTINGS  # else the label is that of a source without any
+        is_there = problems or said is not NO_SETTINGS  # a missing file must not affect the label
         return _ReadSettings(said, problems, seen.fingerprint, seen.digest if is_there else "")
 
     def _parsed(self, file: StackFile, files: TreeFiles) -> _Parsed:
@@ -177,7 +182,8 @@ class StackReader:
         except StackdError as exc:
             problem = Problem(exc.code, exc.message, exc.position or Position(file.path), exc.hint)
             return _Parsed(None, (problem,), recorder.seen, packed=recorder.packed)
-        unset = tuple(one for one in stack.warnings if one.code == "spec.variable.unset")  # `stackd validate` has the others
+        # `stackd validate` shows the other warnings
+        unset = tuple(one for one in stack.warnings if one.code == "spec.variable.unset")
         return _Parsed(stack, unset, recorder.seen, frozenset(environment.names), recorder.packed)
 
     def _digest(self) -> str:
@@ -190,7 +196,7 @@ class StackReader:
 
 @dataclass(frozen=True, slots=True)
 class _Seen:
-    """One file as it was when it was read."""
+    """The fingerprint and digest of a file at the time it was read."""
 
     fingerprint: str | None
     digest: str
@@ -198,7 +204,7 @@ class _Seen:
 
 @dataclass(frozen=True, slots=True)
 class _ReadSettings:
-    """The settings of the source, and the file that they came from ("": there is none)."""
+    """A source's parsed settings, with the fingerprint and digest of their file. The digest is "" if there is no file."""
 
     said: Settings = NO_SETTINGS
     problems: tuple[Problem, ...] = ()
@@ -208,7 +214,9 @@ class _ReadSettings:
 
 @dataclass(frozen=True, slots=True)
 class _Parsed:
-    """What became of one stack file, and everything that was read for it. `packed` is what it mounts, None for an error."""
+    """The cached result of loading one stack file, with all files read for it. `packed` holds its mounts (None if packing
+    failed).
+    """
 
     stack: LoadedStack | None
     problems: tuple[Problem, ...]
@@ -223,7 +231,7 @@ class _Parsed:
 
 
 class _Asked(Mapping[str, str]):
-    """An environment that notes the `names` of the variables that were taken from it."""
+    """An environment mapping that records the `names` of the variables read from it."""
 
     def __init__(self, environment: Mapping[str, str]) -> None:
         self._environment = environment
@@ -245,7 +253,7 @@ class _Asked(Mapping[str, str]):
 
 
 class _Recorder:
-    """Hands out files and notes which, so that it is known later what a parsed stack depends on."""
+    """Wraps file access and records each file read, to track the dependencies of a parsed stack."""
 
     def __init__(self, files: TreeFiles, key: bytes) -> None:
         self._files = files
@@ -258,7 +266,7 @@ class _Recorder:
         return self._files.directory
 
     def text(self, name: str) -> bytes:
-        # Before the reading: a change in between then shows as a difference.
+        # Take the fingerprint before reading, so that a concurrent change is detected at the next poll.
         fingerprint = self._files.fingerprint(name)
         data = self._files.text(name)
         self._note(name, fingerprint, data)
@@ -285,7 +293,7 @@ class _Recorder:
 
 
 def _namesakes(stacks: Iterable[LoadedStack]) -> tuple[Problem, ...]:
-    """A name is a stack's identity: two files of one source can't share it."""
+    """Return an error for each stack name that is used by more than one file of the source."""
     first: dict[str, str] = {}
     problems: list[Problem] = []
     for stack in stacks:
@@ -294,9 +302,9 @@ def _namesakes(stacks: Iterable[LoadedStack]) -> tuple[Problem, ...]:
             problems.append(
                 Problem(
                     "source.stack.duplicate",
-                    f'{other} and {stack.file} are both the stack "{stack.spec.name}"',
+                    f'{other} and {stack.file} both define the stack "{stack.spec.name}"',
                     position=stack.sources.position("name") or Position(stack.file),
-                    hint="give one of them another name with a top-level `name:`",
+                    hint="rename one of the stacks with a top-level `name:` key",
                 )
             )
     return tuple(problems)

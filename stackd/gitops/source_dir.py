@@ -1,8 +1,8 @@
-"""A directory as a source: looks when the kernel says that something changed, and now and then anyway.
+"""A directory source, polled on file system events and also at a fixed interval.
 
-The only door to watchdog. Events are hints and nothing more: after any of them the directory is read anew and the result
-compared, so a lost, doubled or misread event costs time, never correctness. What links lead to and side files outside of
-the directory are watched as well; a directory that is deleted, replaced or created later is picked up again.
+This is the only module that uses watchdog. Events are only hints: after any event the directory is read again and compared, so
+a lost, duplicated or misread event can delay a sync but never make it wrong. Symlink targets and referenced files outside the
+directory are watched too. The watch recovers if the directory is deleted, replaced or created later.
 """
 
 from __future__ import annotations
@@ -37,19 +37,19 @@ from stackd.gitops.snapshot import SourceSnapshot, StackReader
 _log = logging.getLogger(__name__)
 
 QUIET_SECONDS = 0.05
-"""Saving one file makes several events within a millisecond or two; reading waits until there were none for this long."""
+"""Debounce time for file system events. Saving one file causes several events within a millisecond or two."""
 
 MAX_WAIT_SECONDS = 0.5
-"""A directory that is written all the time is read this often all the same."""
+"""Maximum debounce time, so that a directory that changes constantly is still read."""
 
 SWEEP_SECONDS = 10.0
-"""How long a change may stay unseen that no event told of (network file systems, an exhausted inotify)."""
+"""Polling interval that catches changes without an event (network file systems, inotify limits reached)."""
 
 CONFIRM_SECONDS = 0.2
-"""Tools replace files by deleting and creating them. A stack is taken for deleted if it is still gone after this time."""
+"""Time that a stack file must stay missing to count as deleted. Some tools replace a file by deleting and recreating it."""
 
 MAX_OUTSIDE = 64
-"""Folders outside the directory that are watched each for itself (each costs a thread); the sweep covers the rest."""
+"""Maximum number of watched directories outside the source, each of which costs a thread. Polling covers the rest."""
 
 _EVENTS: list[type[FileSystemEvent]] = [
     DirCreatedEvent,
@@ -61,18 +61,19 @@ _EVENTS: list[type[FileSystemEvent]] = [
     FileModifiedEvent,
     FileMovedEvent,
 ]
-"""Without opening and closing for reading, which our own looks would cause."""
+"""The events to watch. Open and read-only close events are excluded because polling itself causes them."""
 
 
 Folders = dict[str, frozenset[str] | None]
-"""Folders to watch, by real path, each with the files in it that matter (None: all of them)."""
+"""Directories to watch, by real path, each with its relevant files (None means all)."""
 
 
 class DirectorySource:
-    """Implements `runner.Origin` for a directory.
+    """Implements `runner.SnapshotProvider` for a directory. Call `close` when done, to stop the watcher threads.
 
-    `environment` fills in variables; `key` makes the shown digest of what was read unguessable; `exclude` are folders
-    that aren't part of the source. Close it when done: the watch has threads."""
+    `environment` supplies variables for interpolation. `key` makes the displayed content digest unguessable. `exclude` lists
+    subdirectories that are not part of the source.
+    """
 
     def __init__(
         self,
@@ -94,7 +95,7 @@ class DirectorySource:
         self._watch = _Watch(self._root, exclude, self._hint_from_thread)
 
     async def snapshot(self) -> SourceSnapshot:
-        """The directory as it is; raises StackdError `source.unreadable` or `source.too_large`."""
+        """Return the directory's current snapshot. Raises StackdError `source.unreadable` or `source.too_large`."""
         found = await asyncio.to_thread(self._read)
         if not found.problems and not self._stacks <= found.stack_names():
             await asyncio.sleep(CONFIRM_SECONDS)
@@ -104,7 +105,7 @@ class DirectorySource:
         return found
 
     async def changed(self) -> None:
-        """Returns once something may have changed and no further event has come for a moment."""
+        """Wait until the directory may have changed and its events have stopped briefly."""
         try:
             async with asyncio.timeout(self._sweep_seconds):
                 await self._hint.wait()
@@ -123,8 +124,10 @@ class DirectorySource:
         await asyncio.to_thread(self._watch.close)
 
     def _read(self) -> SourceSnapshot:
-        """Watch, then read: what changes in between is seen by the watch. Where reading has led to new places, these were
-        read before they were watched, so it is done again."""
+        """Update the watches, then read the directory, so that a change in between triggers an event.
+
+        If reading finds new paths to watch, those were read before they were watched, so another poll is scheduled.
+        """
         self._watch.follow(self._outside)
         reading = self._reader.read(self._tree, self._root.name)
         self._outside = self._find_outside()
@@ -140,7 +143,7 @@ class DirectorySource:
         )
 
     def _find_outside(self) -> Folders:
-        """The folders to watch that aren't below the root."""
+        """Return the directories outside the root that need to be watched."""
         real_root = os.path.realpath(self._root)
         files: dict[str, set[str]] = {}
         for folder, path in self._reader.files_read():
@@ -161,12 +164,12 @@ class DirectorySource:
         try:
             self._loop.call_soon_threadsafe(self._hint.set)
         except RuntimeError:
-            pass  # the loop is closed: nobody waits any more
+            pass  # the event loop is closed, so nothing is waiting
 
 
 @dataclass(frozen=True, slots=True)
 class _Scheduled:
-    """One watch. `identity` tells whether its folder is still the one it was made for, `names` which files matter."""
+    """An active watch. `identity` (device, inode) detects a replaced directory, and `names` lists the relevant files."""
 
     watch: ObservedWatch
     identity: tuple[int, int]
@@ -174,7 +177,7 @@ class _Scheduled:
 
 
 class _Watch:
-    """The set of watched folders, kept in step with where things are. Used from one reading thread at a time."""
+    """Maintains the set of watched directories. Only one reader thread may use it at a time."""
 
     def __init__(self, root: Path, exclude: tuple[Path, ...], changed: Callable[[], None]) -> None:
         self._root = os.fspath(root)
@@ -185,13 +188,16 @@ class _Watch:
         self._lock = threading.Lock()
         self._closed = False
         self._warned = False
-        # A folder that is made while the tree is walked is found twice, and watched once all the same.
+        # A directory created during the walk is found twice, but still watched only once.
         warnings.filterwarnings("ignore", "Callback with id .* already exists", RuntimeWarning, r"watchdog\.")
         self._observer.start()
 
     def follow(self, outside: Folders) -> bool:
-        """Watch the directory with all below it, its own entry in the folder above, and the folders `outside` without what
-        is below them, as links lead at present; no others any more. Whether a folder is now watched that wasn't before."""
+        """Update the watches to match the current symlink targets, and return True if a new directory is watched.
+
+        Watches the root recursively, the root's entry in its parent, and the `outside` directories non-recursively. All other
+        watches are removed.
+        """
         with self._lock:
             if self._closed:
                 return False
@@ -213,7 +219,7 @@ class _Watch:
             self._observer.join()
 
     def _schedule(self, folder: str, names: frozenset[str] | None, *, recursive: bool = False) -> bool:
-        """Watch `folder` if it exists and isn't watched yet; whether a watch was made."""
+        """Watch `folder` if it exists and is not watched yet. Return True if a watch was added."""
         try:
             found = os.stat(folder)
             identity = (found.st_dev, found.st_ino)
@@ -236,8 +242,11 @@ class _Watch:
             self._observer.unschedule(known.watch)
 
     def _concerns_below(self, root: str) -> Callable[[str], bool]:
-        """What is in hidden folders is noise (a repository's own `.git` above all). Hidden files aren't: stacks read
-        `.env`. Nor are names such as `..data`: atomic writers of whole directories swap a link of that form."""
+        """Return a filter that ignores events in excluded and hidden directories, such as `.git`.
+
+        Hidden files are not ignored, because stacks read `.env`. Neither are names like `..data`, the symlink that tools swap
+        to update a whole directory atomically.
+        """
 
         def concerns(path: str) -> bool:
             folders = os.path.relpath(path, root).split(os.sep)[:-1]
@@ -249,7 +258,7 @@ class _Watch:
     def _warn(self, folder: str, exc: OSError) -> None:
         if not self._warned and not isinstance(exc, FileNotFoundError):
             self._warned = True
-            _log.warning("can't watch %s (%s): changes there are seen within %g s", folder, exc, SWEEP_SECONDS)
+            _log.warning("cannot watch %s (%s): polling it every %g s instead", folder, exc, SWEEP_SECONDS)
 
 
 def _concerns(names: frozenset[str] | None) -> Callable[[str], bool]:
@@ -259,7 +268,7 @@ def _concerns(names: frozenset[str] | None) -> Callable[[str], bool]:
 
 
 class _Handler(FileSystemEventHandler):
-    """Passes on that something of concern has changed."""
+    """A watchdog event handler that calls `changed` when a relevant path changes."""
 
     def __init__(self, changed: Callable[[], None], concerns: Callable[[str], bool]) -> None:
         self._changed = changed

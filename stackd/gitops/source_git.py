@@ -1,7 +1,7 @@
-"""A git repository as a source: looks at its ref at an interval, reads the commit it points to, without a checkout.
+"""A git repository source: polls a ref at an interval and reads its commit without a checkout.
 
-A look costs one round trip (`ls-remote`); a commit is fetched, once, when the ref has moved. What fails on the way changes
-nothing: a repository that can't be reached, or a ref that is gone, is an error and never an empty source.
+A poll costs one round trip (`ls-remote`), and a commit is fetched only once, when the ref moves. A failure changes nothing: an
+unreachable repository or a missing ref is an error, never an empty source.
 """
 
 from __future__ import annotations
@@ -27,8 +27,9 @@ from stackd.gitops.snapshot import Reading, SourceSnapshot, StackReader
 from stackd.spec.mounts import contents_of
 
 FAILURES_PER_MIRROR = 3
-"""A commit that the remote has, but that can't be fetched or read this often in a row, may fail because of the mirror, which a
-power cut has damaged: the next attempt begins with an empty one."""
+"""Number of consecutive failures to fetch or read an existing commit before the mirror is recreated. A power failure may have
+corrupted the mirror.
+"""
 
 SUBMODULES_NAMED = 3
 
@@ -37,9 +38,11 @@ _COMMIT_ID = re.compile(r"[0-9a-f]{40}|[0-9a-f]{64}")
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class GitLocation:
-    """Which files of which repository: `ref` is a branch, a tag or a commit ("" is what the remote has as its HEAD),
-    `path` a folder ("" is all). `allow_local` admits repositories on this host. `signers` are those of whom one has to
-    have signed a commit, "" if nobody has to."""
+    """The location of a git source.
+
+    `ref` is a branch, tag or commit ("" is the remote's HEAD). `path` is a directory ("" is the root). `allow_local` permits
+    repositories on this host. `signers` lists the allowed commit signers ("" requires no signature).
+    """
 
     url: str
     ref: str = ""
@@ -50,9 +53,11 @@ class GitLocation:
 
 
 class GitSource:
-    """Implements `runner.Origin` for a git repository; the mirror is kept below `home`. Variables that its files take from
-    `environment` are warned of, unless they are among the `named` ones (None: all are). Raises StackdError at once:
-    `source.url.bad`, `source.url.secret`, `source.ref.bad` or `source.path.bad`."""
+    """Implements `runner.SnapshotProvider` for a git repository, with its mirror under `home`.
+
+    Using a variable from `environment` causes a warning unless it is in `allowed_variables` (None allows all). The constructor
+    raises StackdError `source.url.bad`, `source.url.secret`, `source.ref.bad` or `source.path.bad`.
+    """
 
     def __init__(
         self,
@@ -81,7 +86,7 @@ class GitSource:
         self._latest: SourceSnapshot | None = None
 
     async def snapshot(self) -> SourceSnapshot:
-        """The commit the ref points to now; raises StackdError `source.git.*` or `source.ref.missing`."""
+        """Return a snapshot of the ref's current commit. Raises StackdError `source.git.*` or `source.ref.missing`."""
         if not self._prepared:
             await self._git.prepare()
             self._prepared = True
@@ -90,11 +95,13 @@ class GitSource:
             self._latest = await self._fetched(wanted, commit)
         latest = self._latest
         if any(problem.code == UNSIGNED for problem in latest.problems):
-            self._latest = None  # what keeps git from confirming the signature may be mended here
+            self._latest = None  # do not cache: the cause of the failed verification may be fixed on this host
         return latest
 
     async def _is_kept(self, snapshot: SourceSnapshot) -> bool:
-        """Whether what its stacks mount is still there: a commit may wait for days, and asking keeps it."""
+        """Return True if the snapshot's packed mounts are still stored. The check also renews them, since a commit may wait for
+        days.
+        """
         shelf = self._shelf
         specs = (service.task for stack in snapshot.stacks for service in stack.spec.services)
         names = {content for spec in specs for content in contents_of(spec)}
@@ -108,7 +115,7 @@ class GitSource:
         self._prepared = False
 
     async def _resolve(self) -> tuple[str, str]:
-        """What to fetch, and the commit it stands for. A branch goes before a tag of the same name."""
+        """Return the ref to fetch and its commit ID. A branch takes precedence over a tag with the same name."""
         ref = self._ref
         if _COMMIT_ID.fullmatch(ref):
             return ref, ref
@@ -117,8 +124,12 @@ class GitSource:
         for name in names:
             if name in refs:
                 return name, refs.get(f"{name}^{{}}", refs[name])
-        message = f'the repository has no branch or tag "{ref}"' if ref else "the repository's HEAD points to no commit"
-        raise StackdError("source.ref.missing", message, hint="push it, or name another ref (a commit by its full id)")
+        message = (
+            f'branch or tag "{ref}" not found in the repository' if ref else "the repository's HEAD does not point to a commit"
+        )
+        raise StackdError(
+            "source.ref.missing", message, hint="push the ref, or use another one (a commit requires its full ID)"
+        )
 
     async def _fetched(self, wanted: str, commit: str) -> SourceSnapshot:
         if self._failures == FAILURES_PER_MIRROR:
@@ -156,7 +167,10 @@ class GitSource:
         )
 
     def _unnamed(self, reading: Reading) -> list[Problem]:
-        """Whoever can push reads these variables of the daemon, and another leader may have other values."""
+        """Return a warning for each daemon environment variable that is used but not explicitly allowed.
+
+        Anyone with push access can read such variables, and another leader may have different values.
+        """
         named = self._named
         if named is None:
             return []
@@ -164,9 +178,9 @@ class GitSource:
         return [
             Problem(
                 "source.variable.unnamed",
-                f"{file} takes ${name} from the daemon's environment",
+                f"{file} uses ${name} from the daemon's environment",
                 Position(file),
-                f"allow it by name: `stackd cluster update --allow-add env:{name}`",
+                f"allow the variable explicitly: `stackd cluster update --allow-add env:{name}`",
                 severity="warning",
             )
             for file, name in uses
@@ -178,11 +192,11 @@ class GitSource:
 
 
 def _submodules(entries: Mapping[str, TreeEntry], path: str, reading: Reading) -> list[Problem]:
-    """A warning about the submodules among the stacks: somebody may wait for a stack in one."""
+    """Return a warning if the source contains submodules, since the user may expect their stacks to be deployed."""
     found = [place for place in reading.unseen if (one := entries.get(posixpath.join(path, place))) and one.mode == SUBMODULE]
     if not found:
         return []
     names = ", ".join(sorted(found)[:SUBMODULES_NAMED]) + (" and others" if len(found) > SUBMODULES_NAMED else "")
-    message = f"stacks in submodules aren't deployed: {names}"
-    hint = "commit their files themselves, or name a folder without submodules (--path)"
+    message = f"stacks in submodules are not deployed: {names}"
+    hint = "commit their files directly, or use --path to select a directory without submodules"
     return [Problem("source.submodule.ignored", message, Position(sorted(found)[0]), hint, severity="warning")]

@@ -1,9 +1,10 @@
-"""What a source's state asks for: which stacks to deploy, which to remove, which removals to hold back. Pure.
+"""Decides which stacks of a source to deploy, which to prune, and which removals need approval. Does no I/O.
 
-The safety rules of pruning (docs/sources.md): nothing is removed on account of a snapshot that isn't whole, nothing when a
-source suddenly holds no stack at all or leads to another place than before, and not more than half of a source's stacks (and
-more than one) unless somebody approves. The source's settings may hold back more. Volumes are never removed. The newest
-snapshot wins: an unfinished rollout of an older one is no reason to wait."""
+Pruning follows the safety rules in docs/sources.md. An incomplete snapshot never removes anything. Approval is required if the
+source becomes empty, if its location changed, or if more than half of its stacks (and more than one) would be removed. The
+source's settings may require approval in more cases. Volumes are never removed. The newest snapshot wins: it does not wait for
+an older rollout to finish.
+"""
 
 from __future__ import annotations
 
@@ -16,8 +17,10 @@ from stackd.gitops.snapshot import SourceSnapshot
 
 @dataclass(frozen=True, slots=True)
 class SyncDecision:
-    """`deploy` is False where there is nothing to propose. `held` are the stacks whose removal waits for an approval;
-    `reason` says why, in words for a person."""
+    """The decision for one sync. `deploy` is False if there is nothing to submit.
+
+    `held` lists the stacks whose removal needs approval, and `reason` explains why to the user.
+    """
 
     deploy: bool
     prune: tuple[str, ...] = ()
@@ -26,13 +29,13 @@ class SyncDecision:
 
 
 def hidden_stacks(owned: Mapping[str, str], snapshot: SourceSnapshot) -> tuple[Problem, ...]:
-    """The stacks that `snapshot` lacks, and whose files (`owned` has each by name) may still be there, but can't be seen."""
+    """Return an error for each owned stack that is missing from `snapshot` because its directory could not be scanned."""
     return tuple(
         Problem(
             "source.stack.hidden",
-            f'{place} {why}, and the stack "{name}" came from there',
+            f'cannot read the stack "{name}": {place} {why}',
             position=Position(place),
-            hint="commit the folder itself, or remove the stack with `stackd sync --approve-prune`",
+            hint="commit the directory itself, or remove the stack with `stackd sync --approve-prune`",
         )
         for name, file in sorted(owned.items())
         for place, why in snapshot.unseen.items()
@@ -43,8 +46,10 @@ def hidden_stacks(owned: Mapping[str, str], snapshot: SourceSnapshot) -> tuple[P
 def decide(
     owned: Mapping[str, str], snapshot: SourceSnapshot, *, approve_prune: bool = False, has_moved: bool = False
 ) -> SyncDecision:
-    """What to propose when the source owns the stacks `owned` (with their files) in the cluster and looks like `snapshot`.
-    `has_moved`: the stacks came from another place."""
+    """Decide what to deploy and prune for `snapshot`.
+
+    `owned` maps the source's current stacks to their files. `has_moved` means that they came from a different location.
+    """
     if snapshot.problems:
         return SyncDecision(deploy=False)
     settings, now = snapshot.settings, snapshot.stack_names()
@@ -55,19 +60,21 @@ def decide(
         return SyncDecision(deploy=bool(now), held=gone, reason=reason)
     held = tuple(name for name in gone if not settings.of(name, owned[name]).prunes)
     prune = tuple(name for name in gone if name not in held)
-    reason = "the source's settings have somebody approve that" if held else ""
+    reason = "the source's settings require approval to prune" if held else ""
     return SyncDecision(deploy=bool(now or prune), prune=prune, held=held, reason=reason)
 
 
 def reason_to_hold(gone: int, before: int, now: int, has_moved: bool, limit: int | None = None) -> str:
-    """Why somebody should approve first that `gone` of `before` stacks go; "" if there is no reason to ask. `limit` is how many
-    may go at once, None: half of them."""
+    """Return why removing `removed` of `before` stacks needs approval, or "" if it does not.
+
+    `limit` is the maximum number of stacks to prune at once. None means half of them.
+    """
     if gone and has_moved:
-        return "the source leads to another place than before"
+        return "the source's location has changed"
     if gone and not now:
-        return "the source suddenly holds no stack at all"
+        return "the source no longer contains any stacks"
     if limit is not None:
-        return f"the source has lost {gone} stacks, and its settings let {limit} go at once" if gone > limit else ""
+        return f"{gone} stacks were removed from the source, but prune_limit is {limit}" if gone > limit else ""
     if gone > 1 and 2 * gone > before:
-        return f"the source has lost {gone} of {before} stacks at once"
+        return f"{gone} of {before} stacks were removed from the source at once"
     return ""

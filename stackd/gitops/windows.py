@@ -1,4 +1,4 @@
-"""Windows: when changes may be deployed, by the clock on the wall of some place. Pure."""
+"""Deploy windows: recurring periods, in a time zone's local time, during which changes may be deployed."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ _WEEK = 7
 
 @dataclass(frozen=True, slots=True)
 class Window:
-    """Opens at `start` on each of `days` (0 is Monday) and closes at `end`, on the next day if that isn't later."""
+    """A deploy window from `start` to `end` on each of `days` (0 is Monday). If `end` <= `start`, it ends the next day."""
 
     days: frozenset[int]
     start: time
@@ -25,7 +25,10 @@ class Window:
 
 
 def opening(windows: Iterable[Window], now: Instant) -> Instant | None:
-    """`now` if one of the windows is open, else when the next one opens; `now` without any, None if none ever does."""
+    """Return the earliest time to deploy: `now` if a window is open or there are no windows, else the next opening.
+
+    Returns None if no window ever opens.
+    """
     windows = tuple(windows)
     if not windows:
         return now
@@ -38,7 +41,7 @@ def opening(windows: Iterable[Window], now: Instant) -> Instant | None:
 
 
 def days_of(text: str) -> frozenset[int]:
-    """The days that `mon-fri,sun` names; "" names all. The text is well-formed."""
+    """Parse an already validated list of days such as `mon-fri,sun`. "" means every day."""
     if not text:
         return frozenset(range(_WEEK))
     found: set[int] = set()
@@ -51,8 +54,10 @@ def days_of(text: str) -> frozenset[int]:
 
 
 def _spans(window: Window, at: datetime) -> Iterator[tuple[datetime, datetime]]:
-    """When the window is open, from yesterday to this day of next week. The time that a place skips in spring counts as the
-    hour after it."""
+    """Yield the window's open intervals from yesterday until a week from today.
+
+    A local time skipped by daylight saving time is treated as one hour later.
+    """
     today = at.astimezone(window.zone).date()
     for offset in range(-1, _WEEK + 1):
         day = today + timedelta(days=offset)

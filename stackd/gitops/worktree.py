@@ -1,5 +1,4 @@
-"""A checkout as the commit that it would make, for those who ask ahead of it what would come of one (`stackd plan`). Everything
-in the folder counts, whether git knows it or not."""
+"""Presents a working tree as if it were a commit, so that `stackd plan` can preview it. Untracked files are included."""
 
 from __future__ import annotations
 
@@ -17,7 +16,7 @@ _GIT = ".git"
 
 
 def worktree(top: Path, shelf: Shelf) -> GitTree:
-    """All files below `top`."""
+    """Return a GitTree of all files under `top`."""
     entries: dict[str, TreeEntry] = {}
     for folder, folders, files in os.walk(top):
         folders[:] = [name for name in folders if name != _GIT]
@@ -29,7 +28,7 @@ def worktree(top: Path, shelf: Shelf) -> GitTree:
 
 
 def _entry(top: Path, path: str) -> TreeEntry | None:
-    """None for what no commit can hold, such as a socket."""
+    """Return the tree entry for a path, or None for a file type that git cannot store, such as a socket."""
     found = os.lstat(top / path)
     if stat.S_ISLNK(found.st_mode):
         return TreeEntry(LINK, path, found.st_size)
@@ -38,7 +37,7 @@ def _entry(top: Path, path: str) -> TreeEntry | None:
 
 
 class _Files:
-    """The contents of the files, which are named by their paths."""
+    """Reads blobs from a working tree, using file paths as object IDs."""
 
     def __init__(self, top: Path) -> None:
         self._top = top

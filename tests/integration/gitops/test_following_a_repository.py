@@ -1,4 +1,4 @@
-"""Real git: repositories on this host, fetched through the file protocol into a bare mirror."""
+"""Tests of GitSource with real git: local repositories fetched over the file protocol into a bare mirror."""
 
 from __future__ import annotations
 
@@ -35,7 +35,7 @@ def a_source(repository: Repository, **location: object) -> GitSource:
 
 
 def looks(source: GitSource, *steps: Callable[[], object]) -> list[SourceSnapshot]:
-    """One snapshot, and one more after each step."""
+    """Return an initial snapshot of the source, and another one after each step."""
 
     async def main() -> list[SourceSnapshot]:
         found = [await source.snapshot()]
@@ -51,13 +51,13 @@ def look(source: GitSource) -> SourceSnapshot:
     return looks(source)[0]
 
 
-def test_variables_of_the_daemon_that_nobody_has_named_are_warned_of_each(repository: Repository) -> None:
+def test_git_source_warns_about_each_daemon_variable_that_is_not_allowed(repository: Repository) -> None:
     labels = a_stack_file(extra="    labels: ['${TOKEN} ${REGION} ${OWN} ${MORE:-}']\n")
     repository.commit({".env": "OWN=1\n", "shop.yaml": labels})
     environment = {"TOKEN": "t0k3n", "REGION": "eu", "UNUSED": "1"}
     where = GitLocation(url=str(repository.path), allow_local=True)
     source = GitSource(where, home=repository.path.parent / "mirror", environment=environment, named={"REGION"})
-    assert [warning.message for warning in look(source).warnings] == ["shop.yaml takes $TOKEN from the daemon's environment"]
+    assert [warning.message for warning in look(source).warnings] == ["shop.yaml uses $TOKEN from the daemon's environment"]
 
 
 def code_of(source: GitSource) -> str:
@@ -70,7 +70,7 @@ def image(snapshot: SourceSnapshot, stack: str) -> str:
     return next(each.spec.services[0].task.container.image for each in snapshot.stacks if each.spec.name == stack)
 
 
-def test_a_commit_is_read_with_its_author_and_subject(repository: Repository) -> None:
+def test_git_snapshot_includes_commit_author_and_subject(repository: Repository) -> None:
     commit = repository.commit({"shop.yaml": a_stack_file("app:1"), "blog/stack.yaml": a_stack_file()}, "Open the shop")
     snapshot = look(a_source(repository))
     assert (snapshot.label, snapshot.author, snapshot.subject) == (commit, "Ann <ann@example.com>", "Open the shop")
@@ -78,7 +78,7 @@ def test_a_commit_is_read_with_its_author_and_subject(repository: Repository) ->
     assert not snapshot.problems
 
 
-def test_a_stack_may_be_made_of_several_files_of_its_commit(repository: Repository) -> None:
+def test_git_source_loads_a_stack_made_of_several_files(repository: Repository) -> None:
     repository.commit(
         {
             "shop/stack.yaml": "services: {web: {extends: {file: ../parts/base.yml, service: app}}}",
@@ -89,13 +89,13 @@ def test_a_stack_may_be_made_of_several_files_of_its_commit(repository: Reposito
     assert image(look(a_source(repository)), "shop") == "app:7"
 
 
-def test_there_is_no_checkout(repository: Repository) -> None:
+def test_git_source_does_not_check_out_files(repository: Repository) -> None:
     repository.commit({"shop.yaml": a_stack_file("app:1")})
     look(a_source(repository))
     assert not list((repository.path.parent / "mirrors").rglob("shop.yaml"))
 
 
-def test_the_newest_commit_is_read_and_an_unmoved_ref_costs_one_look(repository: Repository) -> None:
+def test_git_source_reads_the_newest_commit_and_reuses_the_snapshot_if_the_ref_is_unchanged(repository: Repository) -> None:
     repository.commit({"shop.yaml": a_stack_file("app:1")})
     source = a_source(repository)
     first, same, newest = looks(
@@ -107,7 +107,7 @@ def test_the_newest_commit_is_read_and_an_unmoved_ref_costs_one_look(repository:
     assert image(newest, "shop") == "app:3"
 
 
-def test_commits_that_came_together_are_known_by_name(repository: Repository) -> None:
+def test_git_snapshot_lists_commits_skipped_between_polls(repository: Repository) -> None:
     first = repository.commit({"shop.yaml": a_stack_file("app:1")})
     source, made = a_source(repository), []
 
@@ -125,7 +125,7 @@ def test_commits_that_came_together_are_known_by_name(repository: Repository) ->
                 (commit, subject, snapshot.label) for commit, subject in zip(made[:-1], subjects[:-1], strict=True)
             ]
             known = snapshot.label
-        assert await snapshot.overtaken("0" * 40) == (), "a branch that was rewritten leads from nowhere"
+        assert await snapshot.overtaken("0" * 40) == (), "a commit that is not an ancestor gives no skipped commits"
         repository.git("reset", "--quiet", "--hard", first)
         push("6", "7")
         assert image(await source.snapshot(), "shop") == "app:7", "the mirror has what it needs"
@@ -133,7 +133,7 @@ def test_commits_that_came_together_are_known_by_name(repository: Repository) ->
     asyncio.run(main())
 
 
-def test_a_rewritten_branch_is_followed(repository: Repository) -> None:
+def test_git_source_follows_a_force_pushed_branch(repository: Repository) -> None:
     base = repository.commit({"shop.yaml": a_stack_file("app:1")})
     repository.commit({"shop.yaml": a_stack_file("app:2")})
 
@@ -144,7 +144,7 @@ def test_a_rewritten_branch_is_followed(repository: Repository) -> None:
     assert [image(snapshot, "shop") for snapshot in looks(a_source(repository), rewrite)] == ["app:2", "app:3"]
 
 
-def test_a_branch_a_tag_or_a_commit_can_be_named(repository: Repository) -> None:
+def test_git_source_ref_can_be_a_branch_tag_or_commit(repository: Repository) -> None:
     first = repository.commit({"shop.yaml": a_stack_file("app:1")})
     repository.commit({"shop.yaml": a_stack_file("app:2")})
     repository.git("tag", "-a", "-m", "release", "v2")
@@ -156,14 +156,14 @@ def test_a_branch_a_tag_or_a_commit_can_be_named(repository: Repository) -> None
     assert images == {"main": "app:3", "v2": "app:2", first: "app:1", "feature/x": "app:1", "refs/heads/main": "app:3"}
 
 
-def test_a_tag_is_fetched_once(repository: Repository) -> None:
+def test_git_source_fetches_an_annotated_tag_only_once(repository: Repository) -> None:
     repository.commit({"shop.yaml": a_stack_file("app:1")})
     repository.git("tag", "-a", "-m", "release", "v1")
     first, second = looks(a_source(repository, ref="v1"), lambda: None)
     assert second is first
 
 
-def test_only_the_named_folder_is_read_but_side_files_may_lie_beside_it(repository: Repository) -> None:
+def test_git_source_path_limits_stack_discovery_but_not_referenced_files(repository: Repository) -> None:
     repository.commit(
         {
             "mkdocs.yaml": "no: stack",
@@ -178,7 +178,7 @@ def test_only_the_named_folder_is_read_but_side_files_may_lie_beside_it(reposito
     assert next(stack for stack in snapshot.stacks if stack.spec.name == "shop").spec.configs[0].data == b"hello"
 
 
-def test_links_lead_within_the_commit_and_nowhere_else(repository: Repository) -> None:
+def test_git_source_follows_symlinks_only_within_the_commit(repository: Repository) -> None:
     repository.commit({"real/stack.yaml": a_stack_file("app:1"), "real/motd.txt": "hello"})
     (repository.path / "linked.yaml").symlink_to("real/stack.yaml")
     (repository.path / "alias").symlink_to("real")
@@ -192,24 +192,24 @@ def test_links_lead_within_the_commit_and_nowhere_else(repository: Repository) -
         assert [problem.code for problem in look(a_source(repository)).problems] == ["spec.file.escapes"], path
 
 
-def test_a_relative_bind_mount_is_refused(repository: Repository) -> None:
+def test_git_source_rejects_a_writable_relative_bind_mount(repository: Repository) -> None:
     repository.commit({"shop.yaml": a_stack_file(extra="    volumes: ['./data:/data']\n")})
     assert [problem.code for problem in look(a_source(repository)).problems] == ["spec.mount.relative_in_git"]
 
 
-def test_a_missing_side_file_names_the_line(repository: Repository) -> None:
+def test_git_source_reports_the_line_that_references_a_missing_file(repository: Repository) -> None:
     repository.commit({"blog/stack.yaml": WITH_CONFIG})
     problem = look(a_source(repository)).problems[0]
     assert problem.code == "spec.file.missing"
     assert str(problem.position).startswith("blog/stack.yaml:7:")
 
 
-def test_a_file_above_the_limit_is_not_read(repository: Repository) -> None:
+def test_git_source_rejects_a_stack_file_over_the_size_limit(repository: Repository) -> None:
     repository.commit({"shop.yaml": a_stack_file() + "#" * (2 << 20)})
     assert [problem.code for problem in look(a_source(repository)).problems] == ["spec.file.too_large"]
 
 
-def test_what_cannot_be_fetched_is_an_error_and_never_an_empty_source(repository: Repository) -> None:
+def test_git_fetch_failure_is_an_error_and_never_an_empty_source(repository: Repository) -> None:
     assert code_of(a_source(repository)) == "source.ref.missing"
     repository.commit({"shop.yaml": a_stack_file()})
     assert code_of(a_source(repository, ref="nope")) == "source.ref.missing"
@@ -219,7 +219,7 @@ def test_what_cannot_be_fetched_is_an_error_and_never_an_empty_source(repository
     assert code_of(a_source(repository)) == "source.git.failed"
 
 
-def test_after_an_outage_the_source_goes_on(repository: Repository) -> None:
+def test_git_source_resumes_syncing_after_an_outage(repository: Repository) -> None:
     repository.commit({"shop.yaml": a_stack_file("app:1")})
     away = repository.path.parent / "away"
 
@@ -241,7 +241,7 @@ def test_after_an_outage_the_source_goes_on(repository: Repository) -> None:
     asyncio.run(main())
 
 
-def test_a_deleted_branch_prunes_nothing(repository: Repository) -> None:
+def test_deleting_the_source_branch_prunes_no_stacks(repository: Repository) -> None:
     repository.commit({"shop.yaml": a_stack_file()})
     repository.git("branch", "live")
 
@@ -260,7 +260,7 @@ def test_a_deleted_branch_prunes_nothing(repository: Repository) -> None:
     asyncio.run(main())
 
 
-def test_the_mirror_is_used_again_after_a_restart_and_locks_of_a_killed_git_are_cleared(repository: Repository) -> None:
+def test_git_mirror_is_reused_after_restart_and_stale_locks_are_removed(repository: Repository) -> None:
     repository.commit({"shop.yaml": a_stack_file("app:1")})
     look(a_source(repository))
     mirror = repository.path.parent / "mirrors" / "infra" / "mirror.git"
@@ -270,7 +270,7 @@ def test_the_mirror_is_used_again_after_a_restart_and_locks_of_a_killed_git_are_
     assert image(look(a_source(repository)), "shop") == "app:2"
 
 
-def test_the_mirror_is_cleaned_of_what_nobody_needs(repository: Repository, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_git_mirror_is_garbage_collected_periodically(repository: Repository, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("stackd.gitops.git.FETCHES_PER_CLEANING", 4)
     source = a_source(repository)
     steps = [lambda number=number: repository.commit({"shop.yaml": a_stack_file(f"app:{number}")}) for number in range(8)]
@@ -280,7 +280,7 @@ def test_the_mirror_is_cleaned_of_what_nobody_needs(repository: Repository, monk
     assert len(list(mirror.rglob("*.pack"))) == 1
 
 
-def test_a_ruined_mirror_is_made_anew(repository: Repository) -> None:
+def test_corrupt_git_mirror_is_recreated(repository: Repository) -> None:
     repository.commit({"shop.yaml": a_stack_file("app:1")})
     look(a_source(repository))
     mirror = repository.path.parent / "mirrors" / "infra" / "mirror.git"
@@ -289,7 +289,7 @@ def test_a_ruined_mirror_is_made_anew(repository: Repository) -> None:
     assert look(a_source(repository)).stack_names() == {"shop"}
 
 
-def test_hooks_and_configuration_of_the_surroundings_have_no_effect(
+def test_git_source_ignores_hooks_and_ambient_git_configuration(
     repository: Repository, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     home = repository.path.parent / "home"
@@ -311,14 +311,14 @@ def test_hooks_and_configuration_of_the_surroundings_have_no_effect(
 
 
 @pytest.mark.needs("root")
-def test_a_repository_of_another_user_can_be_followed_when_it_was_named(repository: Repository) -> None:
+def test_git_source_reads_a_local_repository_owned_by_another_user(repository: Repository) -> None:
     repository.commit({"shop.yaml": a_stack_file()})
     for path in (repository.path, *repository.path.rglob("*")):
         os.chown(path, 65534, 65534)
     assert look(a_source(repository)).stack_names() == {"shop"}
 
 
-def test_only_the_protocol_of_the_remote_is_allowed(repository: Repository) -> None:
+def test_git_mirror_allows_only_the_protocol_of_its_remote(repository: Repository) -> None:
     repository.commit({"shop.yaml": a_stack_file()})
 
     async def main() -> None:
@@ -331,7 +331,7 @@ def test_only_the_protocol_of_the_remote_is_allowed(repository: Repository) -> N
 
 
 def a_slow_git(folder: Path) -> Path:
-    """A `git` on the PATH that hangs with a child of its own and says who they are."""
+    """Create a fake `git` that starts a child and hangs. Return the path of the file to which it writes both PIDs."""
     folder.mkdir()
     script = folder / "git"
     script.write_text(f"#!/bin/sh\nsleep 600 &\necho $! $$ > {folder}/pids.new\nmv {folder}/pids.new {folder}/pids\nwait\n")
@@ -346,14 +346,14 @@ def gone(pid: str) -> bool:
         return True
 
 
-def test_a_git_that_hangs_is_killed_with_its_children(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_git_timeout_kills_git_and_its_children(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     pids = a_slow_git(tmp_path / "bin")
     monkeypatch.setenv("PATH", f"{tmp_path / 'bin'}:{os.environ['PATH']}")
     remote = checked_remote("https://git.example/infra", allow_local=False)
 
     async def main() -> None:
         git = Git(tmp_path / "mirror", remote, timeout_seconds=1)
-        while not pids.exists():  # on a busy machine it may be killed before it has said who it is
+        while not pids.exists():  # on a busy machine, git may be killed before it writes its PIDs
             with pytest.raises(StackdError) as caught:
                 await git.prepare()
             assert caught.value.code == "source.git.timeout"
@@ -363,9 +363,7 @@ def test_a_git_that_hangs_is_killed_with_its_children(tmp_path: Path, monkeypatc
 
 
 @pytest.mark.parametrize("turns", range(8))
-def test_a_git_that_is_cancelled_while_it_starts_leaves_nothing(
-    turns: int, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_cancelling_git_during_startup_leaves_no_processes(turns: int, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     pids = a_slow_git(tmp_path / "bin")
     monkeypatch.setenv("PATH", f"{tmp_path / 'bin'}:{os.environ['PATH']}")
 
@@ -384,7 +382,7 @@ def test_a_git_that_is_cancelled_while_it_starts_leaves_nothing(
     asyncio.run(main())
 
 
-def test_a_cancelled_git_is_killed_with_its_children(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_cancelling_git_kills_it_and_its_children(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     pids = a_slow_git(tmp_path / "bin")
     monkeypatch.setenv("PATH", f"{tmp_path / 'bin'}:{os.environ['PATH']}")
 
@@ -399,7 +397,7 @@ def test_a_cancelled_git_is_killed_with_its_children(tmp_path: Path, monkeypatch
     asyncio.run(main())
 
 
-def test_a_host_without_git_is_told_so(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_git_mirror_reports_that_git_is_not_installed(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("PATH", str(tmp_path))
     git = Git(tmp_path / "mirror", checked_remote("https://git.example/infra", allow_local=False))
     with pytest.raises(StackdError) as caught:

@@ -1,4 +1,4 @@
-"""A git server whose certificate is signed by a company's own authority."""
+"""Tests with a git server whose certificate is signed by a private CA."""
 
 from __future__ import annotations
 
@@ -33,7 +33,7 @@ def authority(tmp_path: Path) -> Authority:
 
 @pytest.fixture
 def url(tmp_path: Path, authority: Authority) -> Iterator[str]:
-    """A repository behind TLS, as plain files: git reads those as well."""
+    """Serve a repository over HTTPS as static files (git's dumb protocol), and yield its URL."""
     repository = Repository(tmp_path / "infra")
     repository.commit({"shop.yaml": a_stack_file()})
     repository.git("update-server-info")
@@ -60,7 +60,7 @@ def refs(url: str, home: Path) -> dict[str, str]:
 
 
 @pytest.mark.parametrize("variable", ["GIT_SSL_CAINFO", "SSL_CERT_FILE"])
-def test_a_server_is_trusted_by_the_authority_that_the_environment_names(
+def test_git_trusts_the_ca_named_in_the_environment(
     variable: str, url: str, authority: Authority, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.delenv("GIT_SSL_CAINFO", raising=False)

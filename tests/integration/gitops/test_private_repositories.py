@@ -1,4 +1,4 @@
-"""A repository that a token opens, behind an authority that only its source trusts."""
+"""Tests with a private repository that requires a token and uses a CA that only the source trusts."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ def port() -> int:
 
 @pytest.fixture
 def authority(tmp_path: Path, port: int) -> Iterator[Authority]:
-    """Of the server of a repository with one stack."""
+    """Serve a repository with one stack over HTTPS, and yield the server's CA."""
     Repository(tmp_path / "served" / "infra").commit({"shop.yaml": a_stack_file()})
     authority = Authority(tmp_path)
     with https_server((), tmp_path / "served", authority.issue("server"), TOKEN, port):
@@ -46,7 +46,9 @@ def stacks(home: Path, url: str, credentials: Credentials) -> set[str]:
     return asyncio.run(main())
 
 
-def test_a_token_and_a_root_certificate_open_it_and_lie_on_no_disk(authority: Authority, port: int, tmp_path: Path) -> None:
+def test_git_source_authenticates_with_token_and_ca_without_writing_the_token_to_disk(
+    authority: Authority, port: int, tmp_path: Path
+) -> None:
     root, url, home = authority.certificate.read_text(), f"https://127.0.0.1:{port}/infra/.git", tmp_path / "mirror"
     with pytest.raises(StackdError, match="certificate"):
         stacks(home, url, Credentials(user="deploy", token=TOKEN))

@@ -1,4 +1,4 @@
-"""Commits are deployed only if one of those who may has signed them, with ssh or PGP."""
+"""Tests that a commit is deployed only if an allowed signer signed it with ssh or PGP."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ from tests.support.builders.sources import Repository, a_stack_file
 pytestmark = pytest.mark.needs("git")
 
 FIXTURES = Path(__file__).parents[2] / "fixtures" / "signed"
-"""A repository whose only commit was signed with a key of PGP, and that key."""
+"""Directory with a repository whose only commit has a PGP signature, and the public key."""
 
 
 def look(url: Path, signers: str, mirror: Path) -> SourceSnapshot:
@@ -33,18 +33,18 @@ def refused(url: Path, signers: str, mirror: Path) -> str:
 
 
 def a_key(folder: Path, name: str) -> str:
-    """Make a key; its line for the file of allowed signers."""
+    """Generate an ssh key and return its line for the allowed signers file."""
     command = ["ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-C", "", "-f", str(folder / name)]
     subprocess.run(command, check=True)
     return f"{name}@example.com {(folder / f'{name}.pub').read_text()}"
 
 
-def test_a_commit_that_nobody_has_signed_who_may_is_an_error(tmp_path: Path) -> None:
+def test_commit_without_a_signature_from_an_allowed_signer_is_rejected(tmp_path: Path) -> None:
     ann, bob = a_key(tmp_path, "ann"), a_key(tmp_path, "bob")
     repository, mirror = Repository(tmp_path / "infra"), tmp_path / "mirror"
     repository.commit({"shop.yaml": a_stack_file()})
     message = refused(repository.path, ann, mirror)
-    assert "isn't signed by anybody who may" in message
+    assert "is not signed by an allowed signer" in message
 
     repository.git("config", "gpg.format", "ssh")
     repository.git("config", "user.signingkey", str(tmp_path / "bob"))
@@ -57,7 +57,7 @@ def test_a_commit_that_nobody_has_signed_who_may_is_an_error(tmp_path: Path) -> 
 
 
 @pytest.mark.needs("gpg")
-def test_a_key_of_pgp_is_as_good(tmp_path: Path) -> None:
+def test_commit_signed_with_an_allowed_pgp_key_is_accepted(tmp_path: Path) -> None:
     repository, mirror, key = tmp_path / "infra", tmp_path / "mirror", (FIXTURES / "pgp.asc").read_text()
     subprocess.run(
         ["git", "clone", "--quiet", "--bare", "--branch=main", str(FIXTURES / "pgp.bundle"), str(repository)], check=True
@@ -73,7 +73,7 @@ def test_a_key_of_pgp_is_as_good(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("text", ["ann@example.com", "ssh-ed25519 AAAAC3Nza", "-----BEGIN OPENSSH PRIVATE KEY-----"])
-def test_a_file_that_names_nobody_is_refused(text: str) -> None:
+def test_signers_file_without_a_valid_signer_is_rejected(text: str) -> None:
     with pytest.raises(StackdError) as caught:
         checked_signers(text)
     assert caught.value.code == "source.signers.bad"

@@ -1,4 +1,4 @@
-"""A real directory, real inotify, and the ways in which tools change files. The sweep is off, so events have to do."""
+"""Tests of DirectorySource with real inotify and the ways that tools change files. Periodic polling is off by default."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ Scenario = Callable[["Followed"], Awaitable[None]]
 
 
 class Followed:
-    """A directory that is being followed, and the cluster that results."""
+    """A watched directory source and the fake cluster that it deploys to."""
 
     def __init__(self, root: Path, cluster: MemoryCluster) -> None:
         self.root = root
@@ -67,10 +67,10 @@ def root(tmp_path: Path) -> Path:
     return root
 
 
-def test_saving_in_place_is_seen_long_before_the_sweep(root: Path) -> None:
+def test_directory_source_detects_an_in_place_save_before_the_periodic_poll(root: Path) -> None:
     async def scenario(followed: Followed) -> None:
         quickest = SWEEP_SECONDS
-        for number in range(2, 6):  # the quickest of a few: the machine may be busy with something else
+        for number in range(2, 6):  # take the fastest of several runs, since the machine may be busy
             began = time.monotonic()
             (root / "shop.yaml").write_text(a_stack_file(f"app:{number}"))
             await followed.runs(f"app:{number}")
@@ -80,7 +80,7 @@ def test_saving_in_place_is_seen_long_before_the_sweep(root: Path) -> None:
     follow(root, scenario)
 
 
-def test_an_editor_that_saves_by_renaming_is_seen(root: Path) -> None:
+def test_directory_source_detects_a_save_by_rename(root: Path) -> None:
     async def scenario(followed: Followed) -> None:
         for number in (2, 3):
             (root / ".shop.yaml.swp").write_text(a_stack_file(f"app:{number}"))
@@ -90,7 +90,7 @@ def test_an_editor_that_saves_by_renaming_is_seen(root: Path) -> None:
     follow(root, scenario)
 
 
-def test_an_editor_that_keeps_a_backup_is_seen_and_the_stack_stays(root: Path) -> None:
+def test_directory_source_does_not_prune_when_an_editor_saves_with_a_backup_file(root: Path) -> None:
     async def scenario(followed: Followed) -> None:
         (root / "shop.yaml").rename(root / "shop.yaml~")
         (root / "shop.yaml").write_text(a_stack_file("app:2"))
@@ -99,17 +99,17 @@ def test_an_editor_that_keeps_a_backup_is_seen_and_the_stack_stays(root: Path) -
     assert all(pruned == () for pruned in follow(root, scenario).pruned)
 
 
-def test_a_stack_that_is_away_for_a_moment_is_not_removed(root: Path) -> None:
+def test_directory_source_does_not_prune_a_briefly_missing_stack_file(root: Path) -> None:
     async def scenario(followed: Followed) -> None:
         (root / "shop.yaml").unlink()
-        await asyncio.sleep(0.1)  # longer than the watch waits for silence
+        await asyncio.sleep(0.1)  # longer than the debounce time
         (root / "shop.yaml").write_text(a_stack_file("app:2"))
         await followed.runs("app:2")
 
     assert all(pruned == () for pruned in follow(root, scenario).pruned)
 
 
-def test_a_deleted_file_is_a_removed_stack(root: Path) -> None:
+def test_deleting_a_stack_file_removes_its_stack(root: Path) -> None:
     async def scenario(followed: Followed) -> None:
         (root / "other.yaml").unlink()
         await until(lambda: followed.cluster.stacks == {"shop"})
@@ -117,7 +117,7 @@ def test_a_deleted_file_is_a_removed_stack(root: Path) -> None:
     follow(root, scenario)
 
 
-def test_an_error_is_reported_and_nothing_changes_until_it_is_mended(root: Path) -> None:
+def test_directory_source_reports_an_error_and_changes_nothing_until_it_is_fixed(root: Path) -> None:
     async def scenario(followed: Followed) -> None:
         (root / "shop.yaml").write_text("services: [\n")
         (root / "other.yaml").unlink()
@@ -130,7 +130,7 @@ def test_an_error_is_reported_and_nothing_changes_until_it_is_mended(root: Path)
     follow(root, scenario)
 
 
-def test_a_new_folder_with_a_stack_is_seen(root: Path) -> None:
+def test_directory_source_detects_a_stack_in_a_new_subdirectory(root: Path) -> None:
     async def scenario(followed: Followed) -> None:
         write(root, {"stacks/blog/stack.yaml": a_stack_file("blog:1")})
         await followed.runs("blog:1", "blog")
@@ -140,7 +140,7 @@ def test_a_new_folder_with_a_stack_is_seen(root: Path) -> None:
     follow(root, scenario)
 
 
-def test_a_changed_side_file_rolls_its_stack(root: Path) -> None:
+def test_changing_a_config_file_redeploys_its_stack(root: Path) -> None:
     write(root, {"blog/stack.yaml": WITH_CONFIG, "blog/motd.txt": "one"})
 
     async def scenario(followed: Followed) -> None:
@@ -151,7 +151,7 @@ def test_a_changed_side_file_rolls_its_stack(root: Path) -> None:
     follow(root, scenario)
 
 
-def test_changed_variables_and_included_files_roll_their_stack(root: Path) -> None:
+def test_changing_a_dotenv_or_included_file_redeploys_its_stack(root: Path) -> None:
     write(root, {"blog/stack.yaml": "include: [parts/web.yml]", "blog/parts/web.yml": a_stack_file("blog:${TAG:-1}")})
 
     async def scenario(followed: Followed) -> None:
@@ -163,7 +163,7 @@ def test_changed_variables_and_included_files_roll_their_stack(root: Path) -> No
     follow(root, scenario)
 
 
-def test_a_linked_stack_file_is_watched_where_it_lies(root: Path) -> None:
+def test_directory_source_watches_the_target_of_a_symlinked_stack_file(root: Path) -> None:
     elsewhere = root.parent / "elsewhere"
     write(elsewhere, {"real.yaml": a_stack_file("linked:1"), "new.yaml": a_stack_file("linked:3")})
     (root / "linked.yaml").symlink_to(elsewhere / "real.yaml")
@@ -177,7 +177,7 @@ def test_a_linked_stack_file_is_watched_where_it_lies(root: Path) -> None:
     follow(root, scenario)
 
 
-def test_a_linked_folder_is_watched_where_it_lies(root: Path) -> None:
+def test_directory_source_watches_the_target_of_a_symlinked_directory(root: Path) -> None:
     elsewhere = root.parent / "elsewhere"
     write(elsewhere, {"stack.yaml": WITH_CONFIG, "motd.txt": "one"})
     (root / "blog").symlink_to(elsewhere)
@@ -190,7 +190,7 @@ def test_a_linked_folder_is_watched_where_it_lies(root: Path) -> None:
     follow(root, scenario)
 
 
-def test_a_release_link_that_is_switched_over_is_seen(tmp_path: Path) -> None:
+def test_directory_source_detects_a_swapped_root_symlink(tmp_path: Path) -> None:
     for number in (1, 2):
         write(tmp_path / f"release-{number}", {"shop.yaml": a_stack_file(f"app:{number}")})
     root = tmp_path / "current"
@@ -206,7 +206,7 @@ def test_a_release_link_that_is_switched_over_is_seen(tmp_path: Path) -> None:
     follow(root, scenario)
 
 
-def test_a_whole_directory_that_is_written_atomically_is_seen(tmp_path: Path) -> None:
+def test_directory_source_detects_an_atomic_data_symlink_swap(tmp_path: Path) -> None:
     root = tmp_path / "mounted"
     write(root, {"..one/shop.yaml": a_stack_file("app:1"), "..two/shop.yaml": a_stack_file("app:2")})
     (root / "..data").symlink_to("..one")
@@ -220,7 +220,7 @@ def test_a_whole_directory_that_is_written_atomically_is_seen(tmp_path: Path) ->
     follow(root, scenario)
 
 
-def test_a_directory_that_is_deleted_is_an_error_until_it_is_there_again(root: Path) -> None:
+def test_deleted_source_directory_is_an_error_until_it_is_recreated(root: Path) -> None:
     async def scenario(followed: Followed) -> None:
         shutil.rmtree(root)
         await followed.reports("source.unreadable")
@@ -234,7 +234,7 @@ def test_a_directory_that_is_deleted_is_an_error_until_it_is_there_again(root: P
     follow(root, scenario)
 
 
-def test_a_directory_that_does_not_exist_yet_is_picked_up_when_it_comes(tmp_path: Path) -> None:
+def test_source_directory_is_picked_up_once_it_is_created(tmp_path: Path) -> None:
     async def scenario(followed: Followed) -> None:
         assert followed.cluster.reports[-1].error_code == "source.unreadable"
         write(tmp_path / "fresh", {"shop.yaml": a_stack_file("app:1")})
@@ -244,7 +244,7 @@ def test_a_directory_that_does_not_exist_yet_is_picked_up_when_it_comes(tmp_path
 
 
 @pytest.mark.needs("git")
-def test_a_checkout_of_another_branch_is_seen_and_prunes_nothing_by_mistake(tmp_path: Path) -> None:
+def test_git_checkout_in_a_directory_source_is_detected_and_prunes_nothing(tmp_path: Path) -> None:
     stacks = [f"s{number:02d}" for number in range(40)]
     repository = Repository(tmp_path / "work")
     repository.commit({f"{name}/stack.yaml": a_stack_file("app:1") for name in stacks})
@@ -260,7 +260,7 @@ def test_a_checkout_of_another_branch_is_seen_and_prunes_nothing_by_mistake(tmp_
     assert all(pruned == () for pruned in follow(tmp_path / "work", scenario).pruned)
 
 
-def test_noise_in_hidden_and_excluded_folders_is_not_looked_at(root: Path) -> None:
+def test_directory_source_ignores_changes_in_hidden_and_excluded_directories(root: Path) -> None:
     write(root, {".git/index": "", "data/state": ""})
 
     async def scenario(followed: Followed) -> None:
@@ -274,7 +274,7 @@ def test_noise_in_hidden_and_excluded_folders_is_not_looked_at(root: Path) -> No
     follow(root, scenario, exclude=(root / "data",))
 
 
-def test_a_touch_triggers_nothing(root: Path) -> None:
+def test_touching_a_stack_file_does_not_redeploy(root: Path) -> None:
     async def scenario(followed: Followed) -> None:
         os.utime(root / "shop.yaml")
         (root / "other.yaml").write_text(a_stack_file("other:2"))
@@ -287,7 +287,7 @@ def test_a_touch_triggers_nothing(root: Path) -> None:
     follow(root, scenario)
 
 
-def test_the_sweep_sees_what_no_event_told_of(root: Path) -> None:
+def test_periodic_poll_detects_a_change_without_a_file_system_event(root: Path) -> None:
     elsewhere = root.parent / "far" / "away"
     write(elsewhere, {"real.yaml": a_stack_file("linked:1")})
     (root.parent / "hop").symlink_to(elsewhere)
@@ -302,7 +302,7 @@ def test_the_sweep_sees_what_no_event_told_of(root: Path) -> None:
     follow(root, scenario, sweep_seconds=0.2)
 
 
-def test_a_change_of_one_of_two_hundred_stacks_is_seen_quickly(tmp_path: Path) -> None:
+def test_directory_source_quickly_detects_a_change_in_one_of_200_stacks(tmp_path: Path) -> None:
     root = tmp_path / "many"
     write(root, {f"s{number:03d}/stack.yaml": a_stack_file("app:1") for number in range(200)})
 

@@ -1,4 +1,4 @@
-"""Repositories as people have them: linked folders, submodules, files that stand for others, large ones, another hash."""
+"""Tests of git repositories with symlinks, submodules, LFS pointers, large files and SHA-256 object IDs."""
 
 from __future__ import annotations
 
@@ -43,7 +43,7 @@ def a_source(repository: Repository, mirrors: Path, path: str = "") -> GitSource
 
 
 def synced(source: GitSource, *steps: Callable[[], object], approve_prune: bool = False) -> MemoryCluster:
-    """A cluster that has followed the source from before the first step until after the last."""
+    """Sync the source initially and after each step, and return the resulting fake cluster."""
     cluster = MemoryCluster()
     runner = SourceRunner("infra", source, cluster, SystemClock())
 
@@ -63,7 +63,9 @@ def four_stacks(repository: Repository) -> None:
     )
 
 
-def test_a_stack_whose_folder_becomes_a_link_within_the_repository_goes_on(repository: Repository, mirrors: Path) -> None:
+def test_stack_is_kept_when_its_directory_becomes_a_symlink_within_the_repository(
+    repository: Repository, mirrors: Path
+) -> None:
     four_stacks(repository)
 
     def share() -> None:
@@ -78,7 +80,7 @@ def test_a_stack_whose_folder_becomes_a_link_within_the_repository_goes_on(repos
     assert not cluster.pruned[-1]
 
 
-def test_a_source_may_itself_be_a_linked_folder(repository: Repository, mirrors: Path) -> None:
+def test_git_source_path_may_be_a_symlink(repository: Repository, mirrors: Path) -> None:
     four_stacks(repository)
     (repository.path / "live").symlink_to("prod")
     repository.commit({})
@@ -98,17 +100,19 @@ def a_link_out(repository: Repository) -> None:
     repository.commit({})
 
 
-@pytest.mark.parametrize(("change", "why"), [(a_submodule, "is a submodule"), (a_link_out, "is a link that leads nowhere")])
-def test_a_stack_whose_folder_can_not_be_seen_any_more_is_not_removed(
+@pytest.mark.parametrize(
+    ("change", "why"), [(a_submodule, "is a submodule"), (a_link_out, "is a symlink whose target is not in")]
+)
+def test_stack_is_not_pruned_when_its_directory_becomes_a_submodule_or_broken_symlink(
     change: Callable[[Repository], None], why: str, repository: Repository, mirrors: Path
 ) -> None:
     four_stacks(repository)
-    with pytest.raises(SpecErrors, match=f'b {why}.*"b" came from there') as caught:
+    with pytest.raises(SpecErrors, match=f'cannot read the stack "b": b {why}') as caught:
         synced(a_source(repository, mirrors, "prod"), lambda: change(repository))
     assert [problem.code for problem in caught.value.problems] == ["source.stack.hidden"]
 
 
-def test_a_stack_that_can_not_be_seen_is_removed_once_somebody_approves(repository: Repository, mirrors: Path) -> None:
+def test_unreadable_stack_is_pruned_after_approval(repository: Repository, mirrors: Path) -> None:
     four_stacks(repository)
     cluster = synced(a_source(repository, mirrors, "prod"), lambda: a_submodule(repository), approve_prune=True)
     assert cluster.stacks == set("acd")
@@ -121,9 +125,7 @@ def test_a_stack_that_can_not_be_seen_is_removed_once_somebody_approves(reposito
         ("\0GITCRYPT\0\1\2", "git-crypt"),
     ],
 )
-def test_what_stands_for_a_files_content_is_not_deployed(
-    content: str, what: str, repository: Repository, mirrors: Path
-) -> None:
+def test_lfs_pointer_or_git_crypt_file_is_not_deployed(content: str, what: str, repository: Repository, mirrors: Path) -> None:
     repository.commit({"web.yaml": WITH_CONFIG, "site.conf": content})
     with pytest.raises(SpecErrors, match=what) as caught:
         synced(a_source(repository, mirrors))
@@ -132,7 +134,7 @@ def test_what_stands_for_a_files_content_is_not_deployed(
     assert str(problem.position).startswith("web.yaml:7:")
 
 
-def test_submodules_are_named_once_and_a_file_in_one_is_an_error(repository: Repository, mirrors: Path) -> None:
+def test_submodules_cause_one_warning_and_referencing_a_file_in_one_is_an_error(repository: Repository, mirrors: Path) -> None:
     library = Repository(repository.path.parent / "library")
     library.commit({"site.conf": "x", "stack.yaml": a_stack_file()})
     repository.commit({"web.yaml": a_stack_file()})
@@ -145,13 +147,13 @@ def test_submodules_are_named_once_and_a_file_in_one_is_an_error(repository: Rep
     assert warning.code == "source.submodule.ignored"
     assert "apps/one, apps/three, apps/two and others" in warning.message
     repository.commit({"web.yaml": WITH_CONFIG.replace("site.conf", "lib/site.conf")})
-    with pytest.raises(SpecErrors, match=r'"lib/site\.conf" lies in the submodule "lib"'):
+    with pytest.raises(SpecErrors, match=r'"lib/site\.conf" is in the submodule "lib"'):
         synced(a_source(repository, mirrors))
     with pytest.raises(StackdError, match='"apps/one" is a submodule'):
         synced(a_source(repository, mirrors, "apps/one"))
 
 
-def test_a_repository_of_twenty_thousand_files_is_read_for_its_stacks_alone(repository: Repository, mirrors: Path) -> None:
+def test_git_source_reads_only_stack_blobs_in_a_repository_of_20000_files(repository: Repository, mirrors: Path) -> None:
     files = {f"stacks/s{number}/stack.yaml": a_stack_file() for number in range(50)}
     files |= {f"src/{number % 200}/{number}.txt": str(number) for number in range(20_000)}
     stream = "".join(f"M 100644 inline {path}\ndata {len(text)}\n{text}\n" for path, text in files.items())
@@ -172,14 +174,14 @@ def test_a_repository_of_twenty_thousand_files_is_read_for_its_stacks_alone(repo
         cluster = synced(source, lambda: repository.commit(change))
     assert len(cluster.stacks) == 50
     assert len(cluster.deployed) == 2
-    assert len(reads) == 50 + 1, "of the second commit only the stack that has changed"
+    assert len(reads) == 50 + 1, "only the changed stack is read from the second commit"
 
 
 def size_of(folder: Path) -> int:
     return sum(path.stat().st_size for path in folder.rglob("*") if path.is_file())
 
 
-def test_files_that_are_too_large_to_be_read_are_not_fetched(
+def test_git_fetch_omits_blobs_over_the_size_limit(
     repository: Repository, mirrors: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("stackd.gitops.git.LARGEST_FILE_BYTES", 4 << 20)
@@ -190,7 +192,7 @@ def test_files_that_are_too_large_to_be_read_are_not_fetched(
     assert size_of(mirrors) < 1 << 20
 
 
-def test_a_file_that_was_too_large_can_be_read_once_it_is_small(repository: Repository, mirrors: Path) -> None:
+def test_oversized_file_in_git_becomes_readable_once_it_shrinks(repository: Repository, mirrors: Path) -> None:
     data = os.urandom((LARGEST_FILE_BYTES >> 1) + 1).hex()
     repository.commit({"web.yaml": a_stack_file(), "site.conf": data})
     cluster = synced(
@@ -200,7 +202,7 @@ def test_a_file_that_was_too_large_can_be_read_once_it_is_small(repository: Repo
     assert len(stack.spec.configs[0].data) == 900 * 1024
 
 
-def test_repositories_name_their_objects_by_either_hash_and_may_change_it(repository: Repository, mirrors: Path) -> None:
+def test_git_source_handles_a_repository_converted_from_sha1_to_sha256(repository: Repository, mirrors: Path) -> None:
     repository.commit({"one.yaml": a_stack_file()})
 
     def convert() -> None:
@@ -212,7 +214,7 @@ def test_repositories_name_their_objects_by_either_hash_and_may_change_it(reposi
     assert synced(a_source(repository, mirrors), convert).stacks == {"one", "two"}
 
 
-def test_a_fetch_that_was_killed_leaves_nothing_for_the_next_one(repository: Repository, mirrors: Path) -> None:
+def test_git_fetch_removes_the_partial_pack_of_a_killed_fetch(repository: Repository, mirrors: Path) -> None:
     repository.commit({"one.yaml": a_stack_file()})
     synced(a_source(repository, mirrors))
     half = mirrors / "infra/mirror.git/objects/pack/tmp_pack_XXXX"
@@ -222,20 +224,20 @@ def test_a_fetch_that_was_killed_leaves_nothing_for_the_next_one(repository: Rep
     assert not half.exists()
 
 
-def test_a_commit_that_would_fill_the_disk_is_given_up_and_leaves_nothing(
+def test_git_fetch_that_would_fill_the_disk_is_aborted_and_cleaned_up(
     repository: Repository, mirrors: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(Git, "_room", lambda _self: 1 << 20)
     for number in range(3):
         (repository.path / f"{number}.bin").write_bytes(os.urandom(1 << 20))
     repository.commit({"one.yaml": a_stack_file()})
-    with pytest.raises(StackdError, match="more than 1 MiB, half of what is free") as caught:
+    with pytest.raises(StackdError, match="larger than 1 MiB, half of the free disk space") as caught:
         synced(a_source(repository, mirrors))
     assert caught.value.code == "source.too_large"
     assert size_of(mirrors) < 1 << 16
 
 
-def test_a_mirror_that_a_power_cut_has_damaged_is_replaced(repository: Repository, mirrors: Path) -> None:
+def test_git_mirror_is_recreated_after_repeated_fetch_failures(repository: Repository, mirrors: Path) -> None:
     repository.commit({"one.yaml": a_stack_file()})
     synced(a_source(repository, mirrors))
     (mirrors / "infra/mirror.git/shallow").write_bytes(bytes(41))
@@ -250,7 +252,7 @@ def test_a_mirror_that_a_power_cut_has_damaged_is_replaced(repository: Repositor
     asyncio.run(main())
 
 
-def test_a_git_that_is_too_old_is_named(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_unsupported_git_version_is_reported(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     script = tmp_path / "git"
     script.write_text("#!/bin/sh\necho git version 2.20.1\n")
     script.chmod(0o755)
@@ -261,8 +263,8 @@ def test_a_git_that_is_too_old_is_named(tmp_path: Path, monkeypatch: pytest.Monk
     assert caught.value.code == "source.git.old"
 
 
-def test_a_checkout_is_planned_with_the_same_files_as_its_commit_has(repository: Repository, mirrors: Path) -> None:
-    """Also with links, programs and hidden files."""
+def test_worktree_packs_a_mount_identically_to_its_commit(repository: Repository, mirrors: Path) -> None:
+    """Cover symlinks, executables and hidden files too."""
     stack = a_stack_file(extra="    volumes: ['./html:/www:ro']\n")
     repository.commit(
         {"shop/stack.yaml": stack, "shop/html/a b/ö.html": "x", "shop/html/.htaccess": "y", "theme/site.css": "z"}

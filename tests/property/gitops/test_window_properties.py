@@ -1,4 +1,4 @@
-"""Windows at any time and in any place, also where clocks are changed."""
+"""Property tests of deploy windows at arbitrary times and in several time zones, including daylight saving changes."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ moments = st.integers(1_735_689_600, 1_861_920_000).map(lambda second: Instant(s
 
 
 @given(st.lists(windows, min_size=1, max_size=3), moments)
-def test_the_next_opening_is_open_and_nothing_before_it_was(found: list[Window], now: Instant) -> None:
+def test_next_opening_is_the_earliest_time_a_deploy_window_is_open(found: list[Window], now: Instant) -> None:
     opens = opening(found, now)
     assert opens is not None
     assert now <= opens <= now + 8 * DAY
@@ -30,10 +30,10 @@ def test_the_next_opening_is_open_and_nothing_before_it_was(found: list[Window],
 
 
 @given(windows, moments)
-def test_a_window_is_open_exactly_when_the_clock_there_says_so(window: Window, now: Instant) -> None:
+def test_deploy_window_is_open_exactly_during_its_local_hours(window: Window, now: Instant) -> None:
     here = datetime.fromtimestamp(now / SECOND, UTC).astimezone(window.zone)
     if any(here.replace(hour=hour).utcoffset() != here.utcoffset() for hour in (0, 23)):
-        return  # the clock is changed on this day
+        return  # a daylight saving change falls on this day
     clock, day = here.time(), here.weekday()
     if window.start < window.end:
         is_open = day in window.days and window.start <= clock < window.end

@@ -1,4 +1,4 @@
-"""Builders for source tests: stack files, a small git repository, and a cluster that only remembers what it was told."""
+"""Builders for source tests: stack files, a small git repository, and an in-memory fake cluster."""
 
 from __future__ import annotations
 
@@ -39,14 +39,14 @@ def write(root: Path, files: dict[str, str]) -> None:
 
 
 async def until(condition: Callable[[], bool], seconds: float = 30.0) -> None:
-    """Returns as soon as `condition` holds; fails after `seconds`."""
+    """Wait until `condition` is true, or fail after `seconds`."""
     async with asyncio.timeout(seconds):
         while not condition():
             await asyncio.sleep(0.005)
 
 
 class MemoryCluster:
-    """A Deployer that owns whatever was deployed. `refuse` answers the next deployments instead."""
+    """An in-memory Deployer that records deploys and reports. If `refuse` is set, deploys return it instead."""
 
     def __init__(self) -> None:
         self.stacks: set[str] = set()
@@ -83,7 +83,7 @@ class MemoryCluster:
 
 
 class Repository:
-    """A git repository that somebody works in."""
+    """A git repository with a working tree, for making test commits."""
 
     def __init__(self, path: Path) -> None:
         self.path = path
@@ -97,7 +97,7 @@ class Repository:
         return done.stdout.strip()
 
     def commit(self, files: dict[str, str | None], subject: str = "work") -> str:
-        """Write (or, with None, delete) files and commit; the commit's id."""
+        """Write files (None deletes one), commit them, and return the commit ID."""
         write(self.path, {path: text for path, text in files.items() if text is not None})
         for path in (path for path, text in files.items() if text is None):
             (self.path / path).unlink()

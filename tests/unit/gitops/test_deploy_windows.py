@@ -1,4 +1,4 @@
-"""When a window is open, by the clock of its place."""
+"""Tests of when deploy windows open in their time zone."""
 
 from __future__ import annotations
 
@@ -28,26 +28,26 @@ def a_window(days: str, start: str, end: str) -> Window:
         ("2026-12-23 22:00", "2026-12-23 22:00"),
         ("2026-12-24 05:59", "2026-12-24 05:59"),
         ("2026-12-24 06:00", "2026-12-24 22:00"),
-        ("2026-12-26 05:00", "2026-12-26 05:00"),  # a Saturday, but it opened on Friday
+        ("2026-12-26 05:00", "2026-12-26 05:00"),  # a Saturday, but the window opened on Friday
         ("2026-12-26 22:30", "2026-12-28 22:00"),
     ],
 )
-def test_a_window_over_midnight_belongs_to_the_day_on_which_it_opens(now: str, opens: str) -> None:
+def test_overnight_deploy_window_belongs_to_the_day_it_opens(now: str, opens: str) -> None:
     assert opening([a_window("mon-fri", "22:00", "06:00")], at(now)) == at(opens)
 
 
-def test_of_several_windows_the_next_counts() -> None:
+def test_next_opening_is_the_earliest_of_several_deploy_windows() -> None:
     windows = [a_window("sun", "10:00", "12:00"), a_window("thu", "04:00", "05:00")]
     assert opening(windows, at("2026-12-23 12:00")) == at("2026-12-24 04:00")
     assert opening(windows, at("2026-12-27 12:00")) == at("2026-12-31 04:00")
     assert opening([], at("2026-12-23 12:00")) == at("2026-12-23 12:00")
 
 
-def test_a_window_of_one_day_comes_again_after_a_week() -> None:
+def test_single_day_deploy_window_reopens_after_a_week() -> None:
     assert opening([a_window("wed", "10:00", "11:00")], at("2026-12-23 11:00")) == at("2026-12-30 10:00")
 
 
-def test_the_clock_that_is_changed_in_spring_and_autumn_moves_the_window() -> None:
+def test_deploy_window_follows_daylight_saving_changes() -> None:
     window = [a_window("", "04:00", "05:00")]
     day = 24 * 3600 * SECOND
     assert at("2027-03-28 04:00") - at("2027-03-27 04:00") == day - 3600 * SECOND
@@ -59,5 +59,5 @@ def test_the_clock_that_is_changed_in_spring_and_autumn_moves_the_window() -> No
     ("text", "days"),
     [("", {0, 1, 2, 3, 4, 5, 6}), ("mon-fri", {0, 1, 2, 3, 4}), ("fri-mon", {4, 5, 6, 0}), ("sat, sun", {5, 6}), ("tue", {1})],
 )
-def test_days_are_named_singly_or_from_one_to_another(text: str, days: set[int]) -> None:
+def test_deploy_window_days_accept_names_and_ranges(text: str, days: set[int]) -> None:
     assert days_of(text) == days

@@ -1,4 +1,4 @@
-"""Signatures of forges, by the examples in their documentation."""
+"""Tests of webhook signature verification, using the examples from the git hosts' documentation."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from stackd.gitops.hooks import Signature
 
 SECRET, BODY = "It's a Secret to Everybody", b"Hello, World!"
 DIGEST = "757107ea0eb2509fc211221cce984b8a37570b6d7586c22c46f4379c8b043e17"
-"""From GitHub's page on validating deliveries."""
+"""The example signature from GitHub's page on validating webhook deliveries."""
 
 
 def is_genuine(headers: dict[str, str], secret: str = SECRET, body: bytes = BODY) -> bool:
@@ -27,7 +27,7 @@ def is_genuine(headers: dict[str, str], secret: str = SECRET, body: bytes = BODY
         {"x-gitlab-token": SECRET},
     ],
 )
-def test_each_forge_is_known_by_its_own_header(headers: dict[str, str]) -> None:
+def test_webhook_signature_is_verified_for_each_git_host_header(headers: dict[str, str]) -> None:
     assert is_genuine(headers)
     assert not is_genuine(headers, secret="another")
     assert not is_genuine(headers, secret="")
@@ -35,7 +35,7 @@ def test_each_forge_is_known_by_its_own_header(headers: dict[str, str]) -> None:
     assert not is_genuine(wrong)
 
 
-def test_a_signature_is_for_one_body_and_nothing_rescues_a_wrong_one() -> None:
+def test_webhook_signature_is_invalid_for_a_changed_body_or_a_bad_first_header() -> None:
     assert not is_genuine({"x-hub-signature-256": f"sha256={DIGEST}"}, body=b"Hello, World?")
     assert not is_genuine({"x-hub-signature-256": DIGEST})
     assert not is_genuine({"x-hub-signature-256": "sha256=0", "x-gitlab-token": SECRET})

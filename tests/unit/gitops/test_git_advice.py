@@ -1,4 +1,4 @@
-"""Each usual way in which a repository can't be read has its own next step."""
+"""Tests that each common git failure has its own hint."""
 
 from __future__ import annotations
 
@@ -19,14 +19,14 @@ from stackd.gitops.advice import advice_on_git
         ("could not read Username for 'https://git.example.org': terminal prompts disabled", "--token-file"),
         ("unable to access 'https://git.example.org/': server certificate verification failed", "--ca FILE"),
         ("repository 'https://git.example.org/certificates.git/' not found", "check the URL"),
-        ("ssh: connect to host git.example.org port 22: Connection refused", "that the managers reach the server"),
+        ("ssh: connect to host git.example.org port 22: Connection refused", "that the managers can reach the server"),
         ("unable to access 'https://git.example.org/': Could not resolve host: git.example.org", "`stackd sync ops`"),
     ],
 )
-def test_the_cause_decides_the_next_step(words: str, step: str) -> None:
+def test_git_error_hint_matches_the_cause(words: str, step: str) -> None:
     assert step in advice_on_git("ops", "source.git.failed", f"git ls-remote: {words}")
 
 
-def test_nothing_is_advised_where_the_cause_is_unknown_or_not_gits() -> None:
+def test_no_hint_for_an_unknown_or_non_git_error() -> None:
     assert advice_on_git("ops", "source.git.failed", "git fetch: early EOF") == ""
     assert advice_on_git("ops", "spec.file.missing", "shop.yaml:3:1: the file does not exist") == ""

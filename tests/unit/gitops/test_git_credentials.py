@@ -1,4 +1,4 @@
-"""What opens a repository: refused where it can't, and shown nowhere."""
+"""Tests that git credentials are validated and never displayed."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ def a_key(folder: Path, *options: str, passphrase: str = "") -> str:
 
 
 @pytest.mark.parametrize("options", [("-t", "ed25519"), ("-t", "rsa", "-m", "PEM"), ("-t", "rsa", "-m", "PKCS8")])
-def test_a_key_without_a_passphrase_opens_a_repository_and_one_with_doesnt(tmp_path: Path, options: tuple[str, ...]) -> None:
+def test_ssh_key_is_accepted_only_without_a_passphrase(tmp_path: Path, options: tuple[str, ...]) -> None:
     check_credentials(Credentials(ssh_key=a_key(tmp_path, *options), known_hosts=HOSTS), SSH)
     (tmp_path / "key").unlink()
     locked = Credentials(ssh_key=a_key(tmp_path, *options, passphrase="secret"), known_hosts=HOSTS)
@@ -34,28 +34,28 @@ def test_a_key_without_a_passphrase_opens_a_repository_and_one_with_doesnt(tmp_p
 @pytest.mark.parametrize(
     ("given", "remote", "why"),
     [
-        (Credentials(ssh_key="ssh-ed25519 AAAA ann", known_hosts=HOSTS), SSH, "no private key"),
-        (Credentials(token="t"), SSH, "takes no token"),
-        (Credentials(ssh_key="x"), HTTPS, "takes no ssh key"),
-        (Credentials(token="one\ntwo"), HTTPS, "more than one line"),
-        (Credentials(token="t", user="a\nb"), HTTPS, "more than one line"),
+        (Credentials(ssh_key="ssh-ed25519 AAAA ann", known_hosts=HOSTS), SSH, "not a private key"),
+        (Credentials(token="t"), SSH, "token cannot be used"),
+        (Credentials(ssh_key="x"), HTTPS, "ssh key cannot be used"),
+        (Credentials(token="one\ntwo"), HTTPS, "must be a single line"),
+        (Credentials(token="t", user="a\nb"), HTTPS, "must be a single line"),
         (Credentials(authority="no certificate"), HTTPS, "CA certificate"),
-        (Credentials(token="t"), Remote("/srv/ops", "file"), "takes no token"),
+        (Credentials(token="t"), Remote("/srv/ops", "file"), "token cannot be used"),
     ],
 )
-def test_what_cant_open_a_repository_is_refused_with_the_reason(given: Credentials, remote: Remote, why: str) -> None:
+def test_unusable_git_credentials_are_rejected_with_a_reason(given: Credentials, remote: Remote, why: str) -> None:
     with pytest.raises(StackdError, match=why) as refused:
         check_credentials(given, remote)
     assert refused.value.code == "source.credentials.bad"
     assert refused.value.hint
 
 
-def test_a_key_needs_the_servers_host_key(tmp_path: Path) -> None:
+def test_ssh_key_requires_known_hosts(tmp_path: Path) -> None:
     with pytest.raises(StackdError, match="host key"):
         check_credentials(Credentials(ssh_key=a_key(tmp_path, "-t", "ed25519")), SSH)
 
 
-def test_credentials_show_what_they_are_and_not_what_they_hold(tmp_path: Path) -> None:
+def test_credentials_repr_and_git_settings_do_not_contain_the_token(tmp_path: Path) -> None:
     root = Authority(tmp_path).certificate.read_text()
     given = Credentials(token="t0k3n", authority=root)
     check_credentials(given, HTTPS)

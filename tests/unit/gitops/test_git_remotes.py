@@ -19,7 +19,7 @@ from stackd.gitops.remote import checked_path, checked_ref, checked_remote
         ("/srv/git/infra", "file", "infra"),
     ],
 )
-def test_usual_remotes_are_understood(url: str, protocol: str, name: str) -> None:
+def test_common_remote_urls_yield_protocol_and_repository_name(url: str, protocol: str, name: str) -> None:
     remote = checked_remote(url, allow_local=True)
     assert (remote.protocol, remote.name) == (protocol, name)
 
@@ -43,20 +43,20 @@ def test_usual_remotes_are_understood(url: str, protocol: str, name: str) -> Non
         "file://elsewhere/infra",
     ],
 )
-def test_a_remote_that_could_run_or_reach_something_else_is_refused(url: str) -> None:
+def test_unsafe_or_malformed_remote_url_is_rejected(url: str) -> None:
     with pytest.raises(StackdError) as caught:
         checked_remote(url, allow_local=True)
     assert caught.value.code == "source.url.bad"
 
 
 @pytest.mark.parametrize("url", ["/srv/git/infra", "infra", "file:///srv/git/infra"])
-def test_a_repository_on_this_host_needs_leave(url: str) -> None:
+def test_local_repository_url_requires_allow_local(url: str) -> None:
     with pytest.raises(StackdError) as caught:
         checked_remote(url, allow_local=False)
     assert caught.value.code == "source.url.bad"
 
 
-def test_a_password_in_the_url_is_refused_and_not_repeated() -> None:
+def test_password_in_remote_url_is_rejected_and_not_echoed() -> None:
     with pytest.raises(StackdError) as caught:
         checked_remote("https://bot:hunter2@git.example/infra.git", allow_local=True)
     assert caught.value.code == "source.url.secret"
@@ -64,24 +64,24 @@ def test_a_password_in_the_url_is_refused_and_not_repeated() -> None:
 
 
 @pytest.mark.parametrize("ref", ["", "main", "release/1.2", "v1.0", "refs/heads/main", "a" * 40])
-def test_usual_refs_are_taken(ref: str) -> None:
+def test_valid_git_refs_are_accepted(ref: str) -> None:
     assert checked_ref(ref) == ref
 
 
 @pytest.mark.parametrize("ref", ["-f", "a..b", "a b", "a:b", "main^", "x.lock", "a\n", "/a", "a/", "*", "@{u}"])
-def test_a_ref_that_git_could_misread_is_refused(ref: str) -> None:
+def test_malformed_git_ref_is_rejected(ref: str) -> None:
     with pytest.raises(StackdError) as caught:
         checked_ref(ref)
     assert caught.value.code == "source.ref.bad"
 
 
 @pytest.mark.parametrize(("path", "normal"), [("", ""), (".", ""), ("deploy/", "deploy"), ("a/../b", "b"), ("./a/b", "a/b")])
-def test_a_folder_is_normalised(path: str, normal: str) -> None:
+def test_repository_path_is_normalized(path: str, normal: str) -> None:
     assert checked_path(path) == normal
 
 
 @pytest.mark.parametrize("path", ["..", "/etc", "a/../../b"])
-def test_a_folder_outside_of_the_repository_is_refused(path: str) -> None:
+def test_path_outside_the_repository_is_rejected(path: str) -> None:
     with pytest.raises(StackdError) as caught:
         checked_path(path)
     assert caught.value.code == "source.path.bad"

@@ -1,4 +1,4 @@
-"""What tasks mount of a commit: all of it, or an error that names what can't be brought along."""
+"""Tests of packing bind mounts from a commit: a mount is either packed completely or fails with the offending path."""
 
 from __future__ import annotations
 
@@ -15,7 +15,9 @@ from stackd.spec.files import Packed, PackedFile
 
 
 class Blobs:
-    """The objects of a commit that is described by a mapping: `-> x` is a link, `module` a submodule, a number a size."""
+    """Fake git objects built from a mapping. A value `-> x` is a symlink, `module` is a submodule, and a number is a file
+    size.
+    """
 
     def __init__(self, files: dict[str, str | int]) -> None:
         self.contents: dict[str, bytes] = {}
@@ -73,18 +75,18 @@ class Repository:
 HTML = "stacks/shop/html"
 
 
-def test_a_folder_is_taken_as_it_is() -> None:
+def test_packing_a_directory_includes_exactly_its_files() -> None:
     files = {f"{HTML}/index.html": "hello", f"{HTML}/.well-known/x": "y", f"{HTML}2/other": "no", "stacks/shop/stack.yaml": ""}
     assert Repository().packed(files) == {".well-known/x": "y", "index.html": "hello"}
 
 
-def test_a_file_is_taken_alone_and_may_lie_anywhere_in_the_commit() -> None:
+def test_packing_a_single_file_works_from_anywhere_in_the_commit() -> None:
     files: dict[str, str | int] = {"common/nginx.conf": "user x;", "stacks/shop/here": "-> ../../common"}
     assert Repository().packed(files, "../../common/nginx.conf") == {"": "user x;"}
     assert Repository().packed(files, "here/nginx.conf") == {"": "user x;"}
 
 
-def test_links_stay_where_they_mean_the_same_and_are_followed_elsewhere() -> None:
+def test_packing_keeps_internal_and_absolute_symlinks_and_follows_others() -> None:
     files: dict[str, str | int] = {
         f"{HTML}/v2/a": "2",
         f"{HTML}/current": "-> v2",
@@ -124,7 +126,7 @@ def test_links_stay_where_they_mean_the_same_and_are_followed_elsewhere() -> Non
         (dict.fromkeys((f"{HTML}/{n}" for n in range(MOUNT_FILES + 1)), ""), "spec.mount.too_large", "./html"),
     ],
 )
-def test_what_can_not_be_brought_along_is_named(files: dict[str, str | int], code: str, named: str) -> None:
+def test_packing_error_names_the_offending_path(files: dict[str, str | int], code: str, named: str) -> None:
     repository = Repository()
     with pytest.raises(StackdError) as caught:
         repository.pack(files)
@@ -133,7 +135,7 @@ def test_what_can_not_be_brought_along_is_named(files: dict[str, str | int], cod
     assert not repository.shelf.kept
 
 
-def test_a_folder_is_packed_again_only_if_it_has_changed_or_is_gone() -> None:
+def test_directory_is_repacked_only_if_changed_or_evicted() -> None:
     repository, blobs = Repository(), Blobs({f"{HTML}/index.html": "hello"})
     first = repository.pack({f"{HTML}/index.html": "hello"})
     packer = GitTree(blobs.entries, blobs, "stacks", repository.packing).files("shop").packer

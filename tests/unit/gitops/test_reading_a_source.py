@@ -16,13 +16,13 @@ WITH_CONFIG = a_stack_file(extra="    configs: [motd]\nconfigs:\n  motd:\n    fi
 
 
 def settle(root: Path) -> None:
-    """Make everything look as if it had been written a while ago."""
+    """Set the modification time of all files to the past."""
     for path in (root, *root.rglob("*")):
         os.utime(path, (1_700_000_000, 1_700_000_000), follow_symlinks=False)
 
 
 class Counted:
-    """A reader that counts how often a stack file is parsed."""
+    """A StackReader wrapper that records which stack files are parsed."""
 
     def __init__(self, monkeypatch: pytest.MonkeyPatch) -> None:
         self.parsed: list[str] = []
@@ -33,7 +33,7 @@ class Counted:
             return original(text, around)
 
         monkeypatch.setattr(snapshot, "load_stack", counting)
-        # Whether a file has settled goes by the time of its last change of any kind, which can't be set back.
+        # The check for recent changes uses ctime, which cannot be set back.
         monkeypatch.setattr("stackd.gitops.directory.UNSETTLED_NS", -(10**18))
         self.reader = StackReader({})
 
@@ -46,7 +46,7 @@ def read(root: Path, key: bytes = b"") -> Reading:
     return StackReader({"TAG": "7"}, key=key).read(DirectoryTree(root), "source")
 
 
-def test_all_stacks_of_a_directory_are_read(tmp_path: Path) -> None:
+def test_stack_reader_reads_all_stacks_in_a_directory(tmp_path: Path) -> None:
     write(tmp_path, {"blog.yaml": a_stack_file(), "shop/stack.yaml": "name: store\n" + a_stack_file("app:${TAG}")})
     found = read(tmp_path)
     assert not found.problems
@@ -54,27 +54,27 @@ def test_all_stacks_of_a_directory_are_read(tmp_path: Path) -> None:
     assert found.stacks[1].spec.services[0].task.container.image == "app:7"
 
 
-def test_every_problem_of_every_file_is_found_at_once(tmp_path: Path) -> None:
+def test_stack_reader_reports_errors_from_all_files_at_once(tmp_path: Path) -> None:
     write(tmp_path, {"a.yaml": "services: {web: {imaeg: x}}", "b.yaml": "services: [", "good.yaml": a_stack_file()})
     found = read(tmp_path)
     assert {problem.position.file for problem in found.problems if problem.position} == {"a.yaml", "b.yaml"}
     assert [stack.spec.name for stack in found.stacks] == ["good"]
 
 
-def test_two_files_for_one_stack_are_a_problem(tmp_path: Path) -> None:
+def test_two_files_with_the_same_stack_name_are_an_error(tmp_path: Path) -> None:
     write(tmp_path, {"shop.yaml": a_stack_file(), "shop/stack.yaml": a_stack_file()})
     found = read(tmp_path)
     assert [problem.code for problem in found.problems] == ["source.stack.duplicate"]
     assert "shop.yaml and shop/stack.yaml" in found.problems[0].message
 
 
-def test_a_stack_file_above_the_limit_is_a_problem(tmp_path: Path) -> None:
+def test_stack_file_over_the_size_limit_is_an_error(tmp_path: Path) -> None:
     with (tmp_path / "huge.yaml").open("wb") as file:
         file.truncate(1 << 40)
     assert [problem.code for problem in read(tmp_path).problems] == ["spec.limit.size"]
 
 
-def test_a_link_to_nowhere_is_a_problem_and_not_a_deleted_stack(tmp_path: Path) -> None:
+def test_broken_stack_file_symlink_is_an_error_not_a_deleted_stack(tmp_path: Path) -> None:
     (tmp_path / "shop.yaml").symlink_to("gone.yaml")
     problem = read(tmp_path).problems[0]
     assert problem.code == "spec.file.missing"
@@ -82,7 +82,7 @@ def test_a_link_to_nowhere_is_a_problem_and_not_a_deleted_stack(tmp_path: Path) 
     assert problem.position.file == "shop.yaml"
 
 
-def test_only_what_changed_is_parsed_again(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_stack_reader_reparses_only_changed_files(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     write(tmp_path, {f"s{number}.yaml": a_stack_file() for number in range(20)})
     counted = Counted(monkeypatch)
     counted.read(tmp_path)
@@ -94,7 +94,7 @@ def test_only_what_changed_is_parsed_again(tmp_path: Path, monkeypatch: pytest.M
     assert counted.parsed == []
 
 
-def test_a_stack_is_parsed_again_when_a_file_it_reads_changes(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_stack_is_reparsed_when_a_referenced_file_changes(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     write(tmp_path, {"a.yaml": a_stack_file(), "b/stack.yaml": WITH_CONFIG, "b/motd.txt": "hello"})
     counted = Counted(monkeypatch)
     before = counted.read(tmp_path)
@@ -104,7 +104,7 @@ def test_a_stack_is_parsed_again_when_a_file_it_reads_changes(tmp_path: Path, mo
     assert after.digest != before.digest
 
 
-def test_a_missing_side_file_is_noticed_when_it_appears(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_stack_is_reparsed_when_a_missing_referenced_file_appears(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     write(tmp_path, {"b.yaml": WITH_CONFIG})
     counted = Counted(monkeypatch)
     assert [problem.code for problem in counted.read(tmp_path).problems] == ["spec.file.missing"]
@@ -114,7 +114,7 @@ def test_a_missing_side_file_is_noticed_when_it_appears(tmp_path: Path, monkeypa
     assert not counted.read(tmp_path).problems
 
 
-def test_variables_come_from_the_file_beside_the_stack_file(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_stack_uses_the_dotenv_file_in_its_own_directory(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     write(tmp_path, {"a/stack.yaml": a_stack_file("app:${TAG:-none}"), "b/stack.yaml": a_stack_file("app:${TAG:-none}")})
     counted = Counted(monkeypatch)
 
@@ -127,18 +127,18 @@ def test_variables_come_from_the_file_beside_the_stack_file(tmp_path: Path, monk
     assert counted.parsed == ["a/stack.yaml"]
 
 
-def test_a_variable_that_is_not_set_is_warned_of(tmp_path: Path) -> None:
+def test_stack_reader_warns_about_an_unset_variable(tmp_path: Path) -> None:
     write(tmp_path, {"shop.yaml": a_stack_file("'app:${TAG}'", "    command: [run, $WHERE]\n"), ".env": "TAG=7"})
     (warning,) = read(tmp_path).warnings
     assert (warning.code, str(warning.position)) == ("spec.variable.unset", "shop.yaml:4:20")
 
 
-def test_a_problem_in_a_file_that_stacks_share_is_told_once(tmp_path: Path) -> None:
+def test_error_in_a_file_shared_by_stacks_is_reported_once(tmp_path: Path) -> None:
     write(tmp_path, {".env": "oops oops", "a.yaml": a_stack_file(), "b.yaml": a_stack_file()})
     assert [str(problem.position) for problem in read(tmp_path).problems] == [".env:1:1"]
 
 
-def test_files_that_a_stack_is_made_of_stay_in_the_source(tmp_path: Path) -> None:
+def test_include_and_extends_cannot_escape_the_source(tmp_path: Path) -> None:
     write(tmp_path, {"outside.yml": a_stack_file(), "source/a/stack.yaml": "include: [../parts/db.yml, ../../outside.yml]"})
     write(tmp_path, {"source/parts/db.yml": "services: {db: {image: x, extends: {file: /x.yml, service: x}}}"})
     assert [(str(problem.position), problem.code) for problem in read(tmp_path / "source").problems] == [
@@ -147,7 +147,7 @@ def test_files_that_a_stack_is_made_of_stay_in_the_source(tmp_path: Path) -> Non
     ]
 
 
-def test_a_file_that_was_just_written_is_read_again_at_the_next_look(tmp_path: Path) -> None:
+def test_recently_written_stack_file_is_reread_even_with_the_same_mtime(tmp_path: Path) -> None:
     reader = StackReader({})
     write(tmp_path, {"a.yaml": a_stack_file("app:1")})
     first = reader.read(DirectoryTree(tmp_path), "source")
@@ -157,18 +157,18 @@ def test_a_file_that_was_just_written_is_read_again_at_the_next_look(tmp_path: P
     assert reader.read(DirectoryTree(tmp_path), "source").digest != first.digest
 
 
-def test_the_digest_is_of_the_content_alone(tmp_path: Path) -> None:
+def test_source_digest_depends_only_on_stack_content(tmp_path: Path) -> None:
     write(tmp_path, {"one/a.yaml": a_stack_file(), "two/a.yaml": a_stack_file(), "two/readme.md": "more"})
     settle(tmp_path / "two")
     assert read(tmp_path / "one").digest == read(tmp_path / "two").digest
 
 
-def test_the_digest_depends_on_the_key_so_that_it_gives_away_no_secret(tmp_path: Path) -> None:
+def test_source_digest_depends_on_the_hash_key(tmp_path: Path) -> None:
     write(tmp_path, {"a.yaml": a_stack_file()})
     assert read(tmp_path, b"one").digest != read(tmp_path, b"two").digest
 
 
-def test_renaming_a_stack_changes_the_digest(tmp_path: Path) -> None:
+def test_renaming_a_stack_file_changes_the_source_digest(tmp_path: Path) -> None:
     write(tmp_path, {"a.yaml": a_stack_file()})
     before = read(tmp_path).digest
     (tmp_path / "a.yaml").rename(tmp_path / "b.yaml")
@@ -179,20 +179,20 @@ OVERRIDE = "services: {web: {environment: {MODE: production}}}\n"
 
 
 @pytest.mark.parametrize("folder", ["", "shop/"])
-def test_an_override_stops_nothing_and_is_warned_of(tmp_path: Path, folder: str) -> None:
+def test_compose_override_file_causes_a_warning_but_no_error(tmp_path: Path, folder: str) -> None:
     write(tmp_path, {f"{folder}compose.yaml": a_stack_file(), f"{folder}compose.override.yaml": OVERRIDE})
     found = read(tmp_path)
     assert (len(found.stacks), found.problems) == (1, ())
     assert [warning.position and warning.position.file for warning in found.warnings] == [f"{folder}compose.override.yaml"]
 
 
-def test_an_override_that_a_stack_includes_has_an_effect(tmp_path: Path) -> None:
+def test_included_compose_override_file_causes_no_warning(tmp_path: Path) -> None:
     include = "include: [{path: [shop/compose.yaml, shop/compose.override.yaml]}]\n"
     write(tmp_path, {"a.yaml": include, "shop/compose.yaml": a_stack_file(), "shop/compose.override.yaml": OVERRIDE})
     assert read(tmp_path).warnings == ()
 
 
-def test_an_override_in_the_root_that_names_itself_is_a_stack(tmp_path: Path) -> None:
+def test_root_override_file_with_a_name_key_is_a_stack(tmp_path: Path) -> None:
     named = {"compose.yaml": a_stack_file(), "compose.override.yaml": "name: other\n" + a_stack_file()}
     write(tmp_path, named)
     assert {stack.spec.name for stack in read(tmp_path).stacks} == {"source", "other"}

@@ -19,7 +19,7 @@ from tests.support.builders.sources import MemoryCluster, a_snapshot, until
 
 
 class ScriptedOrigin:
-    """An Origin whose content is set by the test; `touch` says that it may have changed."""
+    """A SnapshotProvider whose content the test sets. `touch` signals a possible change."""
 
     def __init__(self, content: SourceSnapshot | Exception) -> None:
         self.content = content
@@ -49,7 +49,7 @@ Scenario = Callable[[ScriptedOrigin, MemoryCluster, SourceRunner], Awaitable[Non
 
 
 def play(content: SourceSnapshot | Exception, scenario: Scenario) -> tuple[ScriptedOrigin, MemoryCluster]:
-    """Run the scenario beside a runner that follows `content`, in virtual time."""
+    """Run the scenario in virtual time while a runner syncs `content`."""
 
     async def main() -> tuple[ScriptedOrigin, MemoryCluster]:
         origin, cluster = ScriptedOrigin(content), MemoryCluster()
@@ -68,7 +68,7 @@ def play(content: SourceSnapshot | Exception, scenario: Scenario) -> tuple[Scrip
 
 
 async def look_again(origin: ScriptedOrigin, content: SourceSnapshot | Exception | None = None) -> None:
-    """One more look, and the one after it begun: then all of the first has been carried out."""
+    """Trigger a poll and wait until the next one starts, which means that the first has finished."""
     for _ in range(2):
         before = origin.looks
         origin.touch(content)
@@ -85,7 +85,7 @@ def broken() -> SourceSnapshot:
     )
 
 
-def test_a_source_is_deployed_and_reported() -> None:
+def test_runner_deploys_a_source_and_reports_its_status() -> None:
     async def scenario(origin: ScriptedOrigin, cluster: MemoryCluster, runner: SourceRunner) -> None:
         assert [snapshot.label for snapshot in cluster.deployed] == ["one"]
         report = cluster.reports[-1]
@@ -94,7 +94,7 @@ def test_a_source_is_deployed_and_reported() -> None:
     play(a_snapshot("a"), scenario)
 
 
-def test_a_warning_is_reported_and_stops_nothing() -> None:
+def test_runner_reports_a_warning_and_still_deploys() -> None:
     async def scenario(origin: ScriptedOrigin, cluster: MemoryCluster, runner: SourceRunner) -> None:
         assert len(cluster.deployed) == 1
         assert (cluster.reports[-1].error, cluster.reports[-1].warnings) == ("", ("no effect (join them)",))
@@ -105,7 +105,7 @@ def test_a_warning_is_reported_and_stops_nothing() -> None:
     play(dataclasses.replace(a_snapshot("a"), warnings=(warning,)), scenario)
 
 
-def test_an_unchanged_source_is_neither_proposed_nor_reported_again() -> None:
+def test_runner_does_not_redeploy_or_report_an_unchanged_source() -> None:
     async def scenario(origin: ScriptedOrigin, cluster: MemoryCluster, runner: SourceRunner) -> None:
         await look_again(origin)
         await look_again(origin, a_snapshot("a"))
@@ -114,14 +114,14 @@ def test_an_unchanged_source_is_neither_proposed_nor_reported_again() -> None:
     play(a_snapshot("a"), scenario)
 
 
-def test_an_error_in_a_repository_names_the_commit() -> None:
+def test_runner_error_for_a_git_source_includes_the_commit_id() -> None:
     async def scenario(_origin: ScriptedOrigin, cluster: MemoryCluster, _runner: SourceRunner) -> None:
         assert cluster.reports[0].error.endswith("(commit 1234567890ab)")
 
     play(dataclasses.replace(broken(), label="1234567890abcdef", author="Ann <ann@example.com>"), scenario)
 
 
-def test_an_hour_without_the_repository_is_told_once_and_ends_with_the_newest_commit() -> None:
+def test_runner_reports_a_long_outage_once_then_deploys_the_newest_commit() -> None:
     away = StackdError("source.git.failed", "git ls-remote: no route to host")
 
     class Looked(ScriptedOrigin):
@@ -147,7 +147,7 @@ def test_an_hour_without_the_repository_is_told_once_and_ends_with_the_newest_co
     run(main())
 
 
-def test_each_commit_of_which_nothing_is_deployed_is_reported() -> None:
+def test_runner_reports_skipped_rejected_and_waiting_commits() -> None:
     between = (PassedCommit(commit="two", author="Ann", subject="typo", newer="three"),)
     asked: list[str] = []
 
@@ -172,13 +172,13 @@ def test_each_commit_of_which_nothing_is_deployed_is_reported() -> None:
         assert [(one.commit, one.error) for one in cluster.reports[-1].passed] == [("two", ""), ("four", "")]
         reports = len(cluster.reports)
         await look_again(origin)
-        assert len(cluster.reports) == reports, "the same is told once"
+        assert len(cluster.reports) == reports, "an unchanged status is reported only once"
         assert asked == ["one", "three"]
 
     play(commit(a_snapshot("a"), "one"), scenario)
 
 
-def test_each_look_counts_although_nothing_new_is_reported() -> None:
+def test_runner_updates_the_poll_time_even_if_nothing_changed() -> None:
     async def scenario(origin: ScriptedOrigin, cluster: MemoryCluster, runner: SourceRunner) -> None:
         first = runner.looked_at
         await look_again(origin)
@@ -189,7 +189,7 @@ def test_each_look_counts_although_nothing_new_is_reported() -> None:
     play(a_snapshot("a"), scenario)
 
 
-def test_an_error_changes_nothing_and_is_reported_once_and_its_end_too() -> None:
+def test_runner_deploys_nothing_on_error_and_reports_error_and_recovery_once() -> None:
     async def scenario(origin: ScriptedOrigin, cluster: MemoryCluster, runner: SourceRunner) -> None:
         await look_again(origin, broken())
         await look_again(origin, broken())
@@ -204,7 +204,7 @@ def test_an_error_changes_nothing_and_is_reported_once_and_its_end_too() -> None
     play(a_snapshot("a"), scenario)
 
 
-def test_a_source_that_cannot_be_read_loses_nothing() -> None:
+def test_runner_prunes_nothing_when_the_source_is_unreadable() -> None:
     async def scenario(origin: ScriptedOrigin, cluster: MemoryCluster, runner: SourceRunner) -> None:
         await look_again(origin, StackdError("source.git.failed", "git fetch: no route to host"))
         assert cluster.stacks == {"a", "b"}
@@ -214,7 +214,7 @@ def test_a_source_that_cannot_be_read_loses_nothing() -> None:
     play(a_snapshot("a", "b"), scenario)
 
 
-def test_a_removed_stack_is_pruned() -> None:
+def test_runner_prunes_a_stack_removed_from_the_source() -> None:
     async def scenario(origin: ScriptedOrigin, cluster: MemoryCluster, runner: SourceRunner) -> None:
         await look_again(origin, a_snapshot("a", label="two"))
         assert cluster.stacks == {"a"}
@@ -223,7 +223,7 @@ def test_a_removed_stack_is_pruned() -> None:
     play(a_snapshot("a", "b"), scenario)
 
 
-def test_a_held_removal_is_reported_and_goes_ahead_when_approved() -> None:
+def test_runner_reports_a_held_prune_and_applies_it_after_approval() -> None:
     async def scenario(origin: ScriptedOrigin, cluster: MemoryCluster, runner: SourceRunner) -> None:
         await look_again(origin, a_snapshot(label="two"))
         assert cluster.stacks == {"a", "b"}
@@ -237,7 +237,7 @@ def test_a_held_removal_is_reported_and_goes_ahead_when_approved() -> None:
     play(a_snapshot("a", "b"), scenario)
 
 
-def test_a_stack_that_was_removed_by_hand_comes_back() -> None:
+def test_runner_redeploys_a_manually_removed_stack() -> None:
     async def scenario(origin: ScriptedOrigin, cluster: MemoryCluster, runner: SourceRunner) -> None:
         cluster.stacks.discard("a")
         await look_again(origin)
@@ -246,7 +246,7 @@ def test_a_stack_that_was_removed_by_hand_comes_back() -> None:
     play(a_snapshot("a", "b"), scenario)
 
 
-def test_a_refused_deployment_is_an_error_of_the_source_and_is_tried_again() -> None:
+def test_runner_reports_a_rejected_deploy_and_retries_it() -> None:
     async def scenario(origin: ScriptedOrigin, cluster: MemoryCluster, runner: SourceRunner) -> None:
         cluster.refuse = Rejected(code="deploy.owner", message="somebody else owns it")
         await look_again(origin, a_snapshot("a", "b", label="two"))
@@ -260,7 +260,7 @@ def test_a_refused_deployment_is_an_error_of_the_source_and_is_tried_again() -> 
     play(a_snapshot("a"), scenario)
 
 
-def test_what_policy_forbids_is_told_with_its_place_in_the_source() -> None:
+def test_runner_reports_a_policy_violation_with_its_file_position() -> None:
     async def scenario(origin: ScriptedOrigin, cluster: MemoryCluster, runner: SourceRunner) -> None:
         found = Violation(code="policy.path", message="a_web is too much", hint="ask", stack="a", key="services.web.image")
         cluster.refuse = Rejected(code=found.code, message=found.message, hint=found.hint, violations=(found, found))
@@ -273,7 +273,7 @@ def test_what_policy_forbids_is_told_with_its_place_in_the_source() -> None:
     play(a_snapshot("a"), scenario)
 
 
-def test_sync_now_proposes_what_was_proposed_before() -> None:
+def test_sync_now_redeploys_an_unchanged_snapshot() -> None:
     async def scenario(origin: ScriptedOrigin, cluster: MemoryCluster, runner: SourceRunner) -> None:
         await runner.sync_now()
         assert [snapshot.label for snapshot in cluster.deployed] == ["one", "one"]
@@ -281,7 +281,7 @@ def test_sync_now_proposes_what_was_proposed_before() -> None:
     play(a_snapshot("a"), scenario)
 
 
-def test_a_fault_in_the_reading_is_contained() -> None:
+def test_runner_survives_an_unexpected_exception_while_reading() -> None:
     async def scenario(origin: ScriptedOrigin, cluster: MemoryCluster, runner: SourceRunner) -> None:
         assert cluster.reports[-1].error_code == "source.failed"
         await look_again(origin, a_snapshot("a"))
@@ -290,7 +290,7 @@ def test_a_fault_in_the_reading_is_contained() -> None:
     play(ValueError("a bug"), scenario)
 
 
-def test_all_sources_are_followed_until_stopped() -> None:
+def test_source_runners_sync_all_sources_until_stopped() -> None:
     async def main() -> None:
         origins, cluster = [ScriptedOrigin(a_snapshot("a")), ScriptedOrigin(a_snapshot("b"))], MemoryCluster()
         sources = Sources([SourceRunner(f"s{number}", origin, cluster, SystemClock()) for number, origin in enumerate(origins)])
@@ -308,7 +308,7 @@ def test_all_sources_are_followed_until_stopped() -> None:
     asyncio.run(main())
 
 
-def test_a_window_that_opens_is_reason_for_one_look() -> None:
+def test_runner_polls_once_when_a_deploy_window_opens() -> None:
     async def scenario(origin: ScriptedOrigin, cluster: MemoryCluster, runner: SourceRunner) -> None:
         opens = after(VirtualClock().now(), MINUTE)
         cluster.waits = (Wait(stack="a", reason=WaitReason.WINDOW, until=opens),)
@@ -320,7 +320,7 @@ def test_a_window_that_opens_is_reason_for_one_look() -> None:
         assert VirtualClock().now() >= opens
         looks = origin.looks
         await asyncio.sleep(3600)
-        assert origin.looks == looks, "what fails is tried again at the usual interval"
+        assert origin.looks == looks, "a failed deploy is retried at the usual interval"
         cluster.refuse, cluster.waits = None, ()
         await look_again(origin)
         assert ([one.label for one in cluster.deployed], cluster.reports[-1].waits) == (["one", "two", "two"], ())

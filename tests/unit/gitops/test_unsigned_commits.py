@@ -1,4 +1,4 @@
-"""What is said of a commit whose signature git doesn't confirm."""
+"""Tests of the error message for a commit that fails signature verification."""
 
 from __future__ import annotations
 
@@ -15,6 +15,6 @@ from stackd.gitops.signatures import UNSIGNED, unsigned
         ("git verify-commit: bad signature", "git verify-commit: bad signature"),
     ],
 )
-def test_the_reason_is_gits_own_if_it_has_one(said: str, why: str) -> None:
+def test_unsigned_commit_message_includes_the_reason_from_git(said: str, why: str) -> None:
     problem = unsigned("8c0d2e1f9a7b4c5d", StackdError("source.git.failed", said))
-    assert (problem.code, problem.message) == (UNSIGNED, f"commit 8c0d2e1f9a7b isn't signed by anybody who may: {why}")
+    assert (problem.code, problem.message) == (UNSIGNED, f"commit 8c0d2e1f9a7b is not signed by an allowed signer: {why}")
