@@ -1,4 +1,4 @@
-"""Stack files for what runs already without stackd: Docker's answers in, files and notes out. Pure.
+"""Generates stack files and migration notes from existing Swarm stacks and Compose projects.
 
-Nothing here asks an engine, and nothing decides what is done with the files.
+This package does no I/O. The caller queries Docker Engine and decides what to do with the files.
 """

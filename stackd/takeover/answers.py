@@ -1,7 +1,6 @@
-"""What a swarm's manager answers, as far as a stack file can say it (Docker Engine API 1.41, `ServiceSpec` and its like).
+"""Types for Swarm's API responses (Docker Engine API 1.41), limited to the fields that a stack file can express.
 
-The API leaves out what is empty, or says null; here both are the default. `| None` stands where an absent value means something
-else than an empty one.
+The API omits empty values or sends null, and both map to the default here. A field is `| None` if absent differs from empty.
 """
 
 from __future__ import annotations
@@ -16,15 +15,15 @@ T = TypeVar("T")
 
 Labels = dict[str, str]
 Told = Any
-"""JSON as it was read, before it has a type."""
+"""Decoded JSON that has not been validated yet."""
 
 
 def understood(told: Told, form: type[T]) -> T:
-    """JSON of the engine's as records. Raises StackdError("cli.import.answer") where it has another form."""
+    """Convert Docker Engine's JSON to the type `form`. Raises StackdError `cli.import.answer` if it does not match."""
     try:
         return msgspec.convert(without_null(told), form)
     except msgspec.ValidationError as error:
-        raise StackdError("cli.import.answer", f"Docker's answer has another form than expected: {error}") from error
+        raise StackdError("cli.import.answer", f"unexpected response from Docker: {error}") from error
 
 
 def without_null(told: Told) -> Told:
@@ -34,7 +33,7 @@ def without_null(told: Told) -> Told:
 
 
 class Answer(msgspec.Struct, frozen=True, kw_only=True, rename="pascal"):
-    """Part of an answer; fields that a stack file can't say are passed over."""
+    """Base class for Docker API objects. Fields that a stack file cannot express are ignored."""
 
 
 class Healthcheck(Answer, frozen=True):
@@ -80,7 +79,7 @@ class Mount(Answer, frozen=True):
 
 
 class TargetFile(Answer, frozen=True):
-    """Where a container finds a config or secret."""
+    """The path, owner and mode of a config or secret in a container."""
 
     name: str
     uid: str = msgspec.field(name="UID", default="0")
@@ -206,7 +205,7 @@ class Placement(Answer, frozen=True):
 
 
 class Attachment(Answer, frozen=True):
-    """`target` is the network's id."""
+    """A service's network attachment. `target` is the network ID."""
 
     target: str
     aliases: tuple[str, ...] = ()
@@ -214,7 +213,7 @@ class Attachment(Answer, frozen=True):
 
 
 class Task(Answer, frozen=True):
-    """`container_spec` is absent for plugins and the like."""
+    """A service's task template. `container_spec` is absent for plugins and other runtimes."""
 
     container_spec: Container | None = None
     resources: Resources = Resources()
@@ -304,7 +303,7 @@ class Network(Answer, frozen=True):
 
 
 class ObjectSpec(Answer, frozen=True):
-    """A config or a secret; the API never tells what a secret holds."""
+    """The spec of a config or secret. The API never returns a secret's data."""
 
     name: str
     labels: Labels = {}
@@ -324,8 +323,11 @@ class Cluster(Answer, frozen=True):
 
 
 class Swarm(msgspec.Struct, frozen=True, kw_only=True):
-    """All that was asked for. `places` has the hosts on which each service runs, by the service's name; `values` those of
-    secrets, by their names, None if nobody asked for them."""
+    """Everything fetched from a swarm for an import.
+
+    `places` maps service names to the hosts that run them. `values` maps secret names to their data, or is None if that was not
+    requested.
+    """
 
     services: tuple[Service, ...]
     networks: tuple[Network, ...] = ()

@@ -1,6 +1,6 @@
-"""A project of Docker Compose, written anew from its containers: what runs, whatever has become of its file.
+"""Reconstructs the stack file of a Docker Compose project from its running containers, without the original file.
 
-What a container has from its image is left out. `name:` is never said, so that `docker stack deploy` takes the file too.
+Settings inherited from the image are omitted. `name:` is never written, so that `docker stack deploy` also accepts the file.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ _USUAL_SHM_BYTES = 64 << 20
 
 
 def project_of(engine: Engine, project: str) -> FoundStack:
-    """The project's services that run, each with as many replicas as it has containers."""
+    """Return the project's running services as a stack, with one replica per container."""
     writer = _Writer(engine, project)
     services: dict[str, list[Container]] = {}
     for container in sorted(engine.containers, key=lambda one: one.name):
@@ -31,7 +31,7 @@ def project_of(engine: Engine, project: str) -> FoundStack:
 
 
 class _Writer:
-    """Writes one project's services, and gathers the networks and volumes that they use."""
+    """Converts one project's services, and collects the networks and volumes that they use."""
 
     def __init__(self, engine: Engine, project: str) -> None:
         self.networks: Body = {}
@@ -44,10 +44,10 @@ class _Writer:
         self._volume_keys, self._network_keys = Keys(project, folder), Keys(project, folder)
 
     def service(self, name: str, containers: Sequence[Container]) -> Body | None:
-        """The service as its first container that runs has it; None if none does."""
+        """Build a service definition from its first running container. Return None if none is running."""
         running = [container for container in containers if container.state.running]
         if not running:
-            self.notes.append(Note(f"service {name}", "its container has ended, and it is left out"))
+            self.notes.append(Note(f"service {name}", "skipped because its container has exited"))
             return None
         first, count = running[0], len(running)
         config, host, base = first.config, first.host_config, self._images.get(first.image, Config())
@@ -70,7 +70,7 @@ class _Writer:
         )
 
     def _mount(self, mount: MountPoint) -> Body | str:
-        """An anonymous volume is named here, because what it holds would be gone otherwise."""
+        """Convert a mount. An anonymous volume gets a name, because its data would otherwise be lost."""
         ending = "" if mount.rw else ":ro"
         if mount.type == "volume":
             key = self._volume_keys.key(mount.name)
@@ -78,14 +78,16 @@ class _Writer:
             self.volumes[key] = given(external=True if name else None, name=name if name != key else None) or None
             return f"{key}:{mount.destination}{ending}"
         if mount.type == "bind":
-            message = "a folder or file of this host, not copied"
-            self.notes.append(Note(f"bind {mount.source}", message, "the service has to run here, or needs it there too"))
+            message = "this host path was not copied"
+            self.notes.append(
+                Note(f"bind {mount.source}", message, "run the service on this host, or copy the path to the other nodes")
+            )
             if ":" not in mount.source + mount.destination:
                 return f"{mount.source}:{mount.destination}{ending}"
         return given(type=mount.type, source=mount.source, target=mount.destination, read_only=None if mount.rw else True)
 
     def _networks(self, container: Container) -> Body:
-        """The networks with the names that the container has there, beside those that every container gets."""
+        """Return the container's networks and aliases, omitting the aliases that every container gets."""
         if container.host_config.network_mode in ("host", "none"):
             return {"network_mode": container.host_config.network_mode}
         usual = {container.service, container.name.removeprefix("/"), container.id[:12]}
@@ -109,8 +111,10 @@ class _Writer:
 
 
 def _process(config: Config, base: Config) -> Body:
-    """What the container was told, and its image doesn't say by itself. An entrypoint of one's own drops the image's
-    command, so that the container's is said with it."""
+    """Return the container's process settings that differ from its image's.
+
+    Overriding the entrypoint clears the image's command, so the command is then written too.
+    """
     own_entrypoint = config.entrypoint != base.entrypoint
     is_own_command = config.cmd != base.cmd or (own_entrypoint and config.cmd)
     return given(
@@ -151,7 +155,7 @@ def _rights(host: HostConfig) -> Body:
 
 
 def _ports(host: HostConfig) -> list[str]:
-    """In the short form: an address, if one was given, and the numbers."""
+    """Return the container's published ports in short syntax, with the host IP if one was set."""
     found = []
     for port, bindings in sorted(host.port_bindings.items()):
         target, _, protocol = port.partition("/")
@@ -181,7 +185,7 @@ def _resources(host: HostConfig) -> Body:
 
 
 def _restart(host: HostConfig) -> Body:
-    """The cluster restarts what ends, as `always` does. Compose's `no` can't be told from nothing said."""
+    """Convert the restart policy. The default acts like `always`, and Compose's `no` is indistinguishable from unset."""
     policy = host.restart_policy
     if policy.name != "on-failure":
         return {}

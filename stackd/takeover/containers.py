@@ -1,4 +1,6 @@
-"""What an engine tells of containers, images and networks, as far as a stack file can say it (Docker Engine API 1.41)."""
+"""Types for Docker's container, image and network responses (Docker Engine API 1.41), limited to what a stack file can
+express.
+"""
 
 from __future__ import annotations
 
@@ -16,7 +18,7 @@ FILES = "com.docker.compose.project.config_files"
 
 
 class Config(Answer, frozen=True):
-    """Settings of a container, or those that an image gives it."""
+    """The configuration of a container, or the defaults of an image."""
 
     image: str = ""
     hostname: str = ""
@@ -102,7 +104,7 @@ class State(Answer, frozen=True):
 
 
 class Container(Answer, frozen=True):
-    """`image` is the image's id; the name that it was started with is in `config`."""
+    """An inspected container. `image` is the image ID; the image name is in `config`."""
 
     id: str
     name: str
@@ -128,7 +130,7 @@ class Image(Answer, frozen=True):
 
 
 class Engine(msgspec.Struct, frozen=True, kw_only=True):
-    """The containers of compose's projects, and their images and networks. `networks` has the labels of each, by name."""
+    """The containers of all Compose projects on a host, with their images. `networks` maps network names to labels."""
 
     containers: tuple[Container, ...]
     images: tuple[Image, ...] = ()

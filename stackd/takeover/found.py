@@ -1,4 +1,4 @@
-"""What an import gives: a stack as data for its file, the files beside it, and what could not be carried."""
+"""The result of an import: a stack file as plain data, its accompanying files, and notes on what was not imported."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ Body = dict[str, Any]
 
 @dataclass(frozen=True, slots=True)
 class Note:
-    """Something that the stack file doesn't say, and the next step. `subject` is what it is about: "secret shop_pw"."""
+    """A note about something that the stack file does not cover, with a hint. `subject` is, for example, "secret shop_pw"."""
 
     subject: str
     message: str
@@ -20,8 +20,11 @@ class Note:
 
 @dataclass(frozen=True, slots=True)
 class FoundStack:
-    """A stack that runs. `name` is that of its folder, `origin` what Docker calls it; `files` are those beside its stack file,
-    by their path from there. `text` is that of a stack file that was there already, in place of `document`."""
+    """A running stack that was imported from Docker.
+
+    `name` is its directory name and `origin` is its name in Docker. `files` holds the accompanying files by relative path.
+    `text` is an existing stack file to use instead of `document`.
+    """
 
     name: str
     origin: str
@@ -31,10 +34,10 @@ class FoundStack:
     text: bytes = b""
 
     def count(self, section: str) -> int:
-        """How many services, volumes or other objects it has of its own."""
+        """Return the number of non-external entries in a section, such as services or volumes."""
         return sum(not (body or {}).get("external") for body in self.document.get(section, {}).values())
 
 
 def given(**settings: Any) -> Body:
-    """The settings that say something. False and 0 do, where somebody passes them on purpose."""
+    """Return the settings that are not None or empty. False and 0 are kept."""
     return {name: value for name, value in settings.items() if value is not None and value not in ("", {}, [])}

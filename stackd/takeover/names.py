@@ -1,4 +1,4 @@
-"""The keys that a stack's objects get in its file, so that the file leads to the same names again."""
+"""Chooses stack file keys for imported objects, so that deploying the file produces the same object names."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ _FIRST = re.compile(r"^[^A-Za-z0-9]+")
 
 
 def folder_of(stack: str) -> str:
-    """What the folder of a stack is called that Docker calls `stack`: the same, where stackd can call a stack so."""
+    """Return the directory name for a Docker stack: its own name if stackd accepts it, else a sanitized version."""
     try:
         return stack_name(stack)
     except StackdError:
@@ -22,7 +22,9 @@ def folder_of(stack: str) -> str:
 
 
 class Keys:
-    """The keys of one section. `stack` is what Docker calls the stack, `folder` what its folder is called."""
+    """Allocates the keys of one stack file section. `stack` is the stack's name in Docker, and `folder` is its directory
+    name.
+    """
 
     def __init__(self, stack: str, folder: str) -> None:
         self._prefix = scoped(stack, "")
@@ -30,15 +32,15 @@ class Keys:
         self._names: dict[str, str] = {}
 
     def key(self, name: str) -> str:
-        """The key of what is called `name` in the cluster; no other name has it."""
+        """Return a unique key for the object that is called `name` in the cluster."""
         inner = name.removeprefix(self._prefix)
         for key in (_key(inner), _key(name), *(f"{_key(name)}_{number}" for number in range(2, 1000))):
             if self._names.setdefault(key, name) == name:
                 return key
-        raise StackdError("cli.import.names", f"too many objects are called like {name}")
+        raise StackdError("cli.import.names", f"too many objects have names similar to {name}")
 
     def own_name(self, name: str) -> str | None:
-        """What `name:` has to say, because the key alone would lead to another name."""
+        """Return the explicit `name:` that an object needs, or None if its key already produces that name."""
         return None if scoped(self._folder, self.key(name)) == name else name
 
 

@@ -1,4 +1,4 @@
-"""Networks, volumes, configs and secrets of a swarm's stack: each is written down when a service uses it."""
+"""Converts a Swarm stack's networks, volumes, configs and secrets. Each is added to the file when a service uses it."""
 
 from __future__ import annotations
 
@@ -12,19 +12,19 @@ from stackd.takeover.found import Body, Note, given
 from stackd.takeover.names import Keys
 
 SECRETS = "secrets"
-"""The folder for their values, which git leaves alone."""
+"""The directory for secret values, which is ignored by git."""
 
 _OF_THE_ENGINE = "com.docker.network.driver.overlay.vxlanid_list"
-"""An option of networks that nobody has set."""
+"""A network option that Docker Engine sets automatically."""
 
 _POOLS = ("10.0.0.0/8",)
-"""Where a swarm takes subnets from unless it was told otherwise."""
+"""Swarm's default address pool for subnets."""
 
 _READABLE = 0o444
 
 
 class Objects:
-    """The top level of one stack file, except its services. `stack` is what Docker calls the stack."""
+    """Collects the top-level sections of one stack file, except services. `stack` is the stack's name in Docker."""
 
     def __init__(self, swarm: Swarm, stack: str, folder: str) -> None:
         self.sections: dict[str, Body] = {"networks": {}, "volumes": {}, "configs": {}, "secrets": {}}
@@ -41,7 +41,7 @@ class Objects:
         return {name: value for name, value in labels.items() if name not in (NAMESPACE_LABEL, IMAGE_LABEL)}
 
     def network(self, target: str) -> str | None:
-        """The key of the network that has this id or name; None if it is gone."""
+        """Add the network with this ID or name and return its key, or None if it no longer exists."""
         found = self._networks.get(target)
         if found is None:
             return None
@@ -72,7 +72,7 @@ class Objects:
         )
 
     def volume(self, mount: Mount) -> str:
-        """The key of the volume that is mounted."""
+        """Add a mount's volume and return its key."""
         keys, section, options = self._keys["volumes"], self.sections["volumes"], mount.volume_options
         key = keys.key(mount.source)
         if self._is_own(options.labels):
@@ -87,7 +87,7 @@ class Objects:
         return key
 
     def config(self, use: ConfigUse) -> Body | str:
-        """How a service names a config that it uses."""
+        """Add a config and return the service's reference to it."""
         found = self._configs.get(use.config_id)
         key = self._keys["configs"].key(use.config_name)
         if found is not None and self._is_own(found.spec.labels):
@@ -108,7 +108,9 @@ class Objects:
         )
 
     def secret(self, use: SecretUse) -> Body | str:
-        """The same for a secret, which has to be there already: only tasks that run can read what it holds."""
+        """Add a secret and return the service's reference to it. It is external, because only running tasks can read its
+        value.
+        """
         key = self._keys["secrets"].key(use.secret_name)
         self.sections["secrets"][key] = _external(key, use.secret_name)
         self.notes.append(self._about_value(key, use.secret_name))
@@ -117,17 +119,19 @@ class Objects:
     def _about_value(self, key: str, name: str) -> Note:
         subject, create = f"secret {name}", f"stackd secret create {name} FILE"
         if self._values is None:
-            return Note(subject, "Docker never tells its value", create)
+            return Note(subject, "Docker's API does not expose its value", create)
         if name not in self._values:
-            return Note(subject, "no task on this host shows its value; try where its service runs", create)
+            return Note(subject, "no task on this host has its value; run the import on a host where its service runs", create)
         self.files[f"{SECRETS}/{key}"] = self._values[name]
         self.files[f"{SECRETS}/.gitignore"] = b"*\n"
-        hint = f"{create}, and remove the file; or keep it for git: stackd secret encrypt FILE"
-        return Note(subject, f"its value is in {SECRETS}/{key}, in clear", hint)
+        hint = f"run {create} and delete the file, or encrypt it for git: stackd secret encrypt FILE"
+        return Note(subject, f"its value is in {SECRETS}/{key}, in plain text", hint)
 
     def unused_configs(self) -> None:
-        """Configs of the stack that no service uses. One that its file names itself is an earlier version, mostly: contents are
-        changed by changing that name."""
+        """Handle the stack's configs that no service uses.
+
+        One with an explicit name is skipped. It is usually an old version, since Swarm configs are updated by renaming them.
+        """
         keys = self._keys["configs"]
         unused = (one for one in self._configs.values() if self._is_own(one.spec.labels))
         for config in sorted(unused, key=lambda one: one.spec.name):
@@ -136,12 +140,12 @@ class Objects:
                 continue
             if keys.own_name(name) is None:
                 self._write_config(config)
-                self.notes.append(Note(f"config {name}", "no service uses it", "remove it from the file if it is an old one"))
+                self.notes.append(Note(f"config {name}", "no service uses it", "remove it from the file if it is obsolete"))
             else:
-                self.notes.append(Note(f"config {name}", "no service uses it, and it is left out"))
+                self.notes.append(Note(f"config {name}", "skipped because no service uses it"))
 
     def document(self) -> Body:
-        """The sections that say something; the default network does only if it has settings."""
+        """Return the non-empty sections. The default network is included only if it has settings."""
         networks = self.sections["networks"]
         if networks.get(DEFAULT_NETWORK) == {}:
             networks = {key: body for key, body in networks.items() if key != DEFAULT_NETWORK}
@@ -156,7 +160,7 @@ def _external(key: str, name: str) -> Body:
 
 
 def _reference(key: str, file: TargetFile | None) -> Body | str:
-    """The short form where a service has an object in the usual place, with the usual rights."""
+    """Return a config or secret reference, in short syntax if it has the default target, owner and mode."""
     if file is None:
         return key
     body = given(
@@ -170,7 +174,7 @@ def _reference(key: str, file: TargetFile | None) -> Body | str:
 
 
 def _was_given_out(pool: Pool, cluster: Cluster) -> bool:
-    """Whether a subnet is one that the swarm gives out by itself. The API shows these and chosen ones alike."""
+    """Return True if a subnet looks automatically allocated by Swarm. The API does not distinguish it from a configured one."""
     if not re.fullmatch(r"[0-9.]+/[0-9]+", pool.subnet):
         return not pool.subnet
     subnet = ipaddress.IPv4Network(pool.subnet, strict=False)
@@ -179,7 +183,7 @@ def _was_given_out(pool: Pool, cluster: Cluster) -> bool:
 
 
 def _was_chosen(pool: Pool) -> bool:
-    """Whether a gateway is another one than the first address, which it would be by itself."""
+    """Return True if the pool's gateway differs from the default, which is the subnet's first address."""
     try:
         return bool(pool.gateway) and pool.gateway != str(ipaddress.ip_network(pool.subnet, strict=False)[1])
     except ValueError:

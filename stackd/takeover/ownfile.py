@@ -1,4 +1,6 @@
-"""Compose's own file, for another folder: comments and variables stay, folders of the host get their full path."""
+"""Adapts an existing Compose file for another directory. Comments and variables are kept, and bind mount paths become
+absolute.
+"""
 
 from __future__ import annotations
 
@@ -13,25 +15,27 @@ from stackd.spec.stack import MountType
 from stackd.takeover.found import Note
 
 _PLAIN = re.compile(r"[\w./@+-]+")
-"""What can stand in a YAML text of any kind as it is."""
+"""Matches text that needs no escaping in any style of YAML scalar."""
 
 
 class FixedError(Exception):
-    """The file can't be moved; says why."""
+    """Raised when a Compose file cannot be moved to another directory. The message gives the reason."""
 
 
 def moved(text: str, loaded: LoadedDocument, project: str) -> tuple[str, tuple[Note, ...]]:
-    """The file `text`, which is `loaded`, for the folder called `project`. Raises FixedError."""
+    """Rewrite the Compose file `text`, parsed as `loaded`, for the directory `project`. Raises RelocationError."""
     lines = text.splitlines(keepends=True)
     notes = []
     for said in _binds(loaded):
         source = _full_path(said, loaded)
-        notes.append(Note(f"bind {source}", "a folder or file of this host, not copied", "the service has to run here"))
+        notes.append(Note(f"bind {source}", "this host path was not copied", "run the service on this host"))
         if source != said.value.source:
             _replace(lines, _place(said, loaded), said.value.source, source)
     name = loaded.sources.key("name") if loaded.document.name else None
     if name is not None and loaded.document.name == project:
-        lines[name.line - 1] = f"# The folder gives the name, as `docker stack deploy` wants it: {lines[name.line - 1]}"
+        lines[name.line - 1] = (
+            f"# `docker stack deploy` rejects this key, so the directory name is used: {lines[name.line - 1]}"
+        )
     return "".join(lines), tuple(dict.fromkeys(notes))
 
 
@@ -50,14 +54,14 @@ def _full_path(said: Located[MountDocument], loaded: LoadedDocument) -> str:
 def _place(said: Located[MountDocument], loaded: LoadedDocument) -> Position:
     place = loaded.sources.position(f"{said.path}.source")
     if place is None or place.file != loaded.around.file:
-        raise FixedError(f"{said.path} stands in another file")
+        raise FixedError(f"{said.path} is defined in another file")
     return place
 
 
 def _replace(lines: list[str], place: Position, old: str, new: str) -> None:
-    """Put `new` in place of `old`, which begins at `place` or a little later: behind quotes, for example."""
+    """Replace `old` with `new` at the given position, or just after it, such as after an opening quote."""
     line = lines[place.line - 1]
     start = line.find(old, place.column - 1)
     if start < 0 or not _PLAIN.fullmatch(new):
-        raise FixedError(f"the path {old} in line {place.line} can't be made a full one")
+        raise FixedError(f"cannot make the path {old} on line {place.line} absolute")
     lines[place.line - 1] = line[:start] + new + line[start + len(old) :]

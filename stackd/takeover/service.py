@@ -1,6 +1,6 @@
-"""A service of a swarm in the words of a stack file: the opposite of `spec.docker.service`.
+"""Converts a Swarm service spec to a stack file service. This is the inverse of `spec.docker.service`.
 
-What a stack file says in a short form is written so, where that means the same to the official client.
+Short syntax is used wherever the Docker CLI treats it the same.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ from stackd.takeover.objects import Objects
 
 
 def service_body(key: str, spec: ServiceSpec, container: Container, objects: Objects) -> Body:
-    """The service under `key`, whose networks, volumes, configs and secrets go to `objects`, as do the notes."""
+    """Return the definition of the service `key`. Its networks, volumes, configs, secrets and notes are added to `objects`."""
     task, dns = spec.task_template, container.dns
     return given(
         image=_image(spec, container, objects),
@@ -59,7 +59,7 @@ def service_body(key: str, spec: ServiceSpec, container: Container, objects: Obj
 
 
 def environment_of(env: Sequence[str]) -> Body | list[str]:
-    """Variables by name; a list where one of them has no value, which a mapping says of something else."""
+    """Return the environment as a mapping, or as a list if a variable has no value, which means something else in a mapping."""
     if any("=" not in one for one in env):
         return list(env)
     return {name: value for name, _, value in (one.partition("=") for one in env)}
@@ -80,23 +80,23 @@ def healthcheck_body(check: Healthcheck) -> Body:
 
 
 def tagged(image: str) -> str:
-    """`redis:latest` for `redis`, without a digest."""
+    """Strip the digest from an image reference, and add `:latest` if it has no tag."""
     image = image.partition("@")[0]
     return image if ":" in image.rpartition("/")[2] else f"{image}:latest"
 
 
 def _image(spec: ServiceSpec, container: Container, objects: Objects) -> str:
-    """What the stack's file said, if that is what runs."""
+    """Return the image as written in the original stack file, or the running image if they differ."""
     written, _, digest = container.image.partition("@")
     said = spec.labels.get(IMAGE_LABEL, "")
     if said and tagged(said) != tagged(written):
-        message = f"runs {written}, and its stack file said {said}; the one that runs is written"
-        objects.notes.append(Note(f"service {spec.name}", message, "change the image in the new file if that was a mistake"))
+        message = f"runs {written}, but its stack file specified {said}; the running image was imported"
+        objects.notes.append(Note(f"service {spec.name}", message, "change the image in the new file if this is wrong"))
     elif said:
         written = said
     if digest and "@" not in written:
-        message = f"{written} runs as {digest[:19]}; its tag may mean another image by now"
-        objects.notes.append(Note(f"image {written}", message, f"to stay with this one: image: {written}@{digest}"))
+        message = f"{written} runs as {digest[:19]}; the tag may now point to a different image"
+        objects.notes.append(Note(f"image {written}", message, f"to pin this image, use image: {written}@{digest}"))
     return written
 
 
@@ -104,12 +104,12 @@ def _credentials(name: str, container: Container, objects: Objects) -> Body | No
     rights = container.privileges
     credentials = rights.credential_spec
     if rights.selinux is not None or (credentials is not None and credentials.config):
-        objects.notes.append(Note(f"service {name}", "SELinux options or credentials of a config are left out"))
+        objects.notes.append(Note(f"service {name}", "SELinux options and credential specs from a config were not imported"))
     return None if credentials is None else given(file=credentials.file, registry=credentials.registry)
 
 
 def _grace(nanoseconds: int | None) -> str | None:
-    """Ten seconds are the usual time, which `docker stack deploy` sends nothing for, and the engine tells."""
+    """Format `stop_grace_period`, or return None for the default of 10 s, which Docker Engine reports even if unset."""
     return None if nanoseconds in (None, 10 * SECOND) else duration_text(nanoseconds or 0)
 
 
@@ -140,13 +140,15 @@ def _port(port: Port) -> Body | str:
 
 
 def _networks(service: str, spec: ServiceSpec, attachments: Sequence[Attachment], objects: Objects) -> Body | list[str] | None:
-    """Names alone, where there is no more to say; None for a service in the default network. A service has its own name in
-    each network without saying so."""
+    """Return the service's networks: a list if they have no options, or None if it uses only the default network.
+
+    The service's own name is an implicit alias and is omitted.
+    """
     found: Body = {}
     for one in attachments:
         key = objects.network(one.target)
         if key is None:
-            message = f"its network {one.target} is gone, and left out"
+            message = f"its network {one.target} no longer exists and was skipped"
             objects.notes.append(Note(f"service {spec.name}", message))
             continue
         found[key] = given(aliases=[alias for alias in one.aliases if alias != service], driver_opts=one.driver_opts) or None
@@ -202,7 +204,7 @@ def cpus_text(nano_cpus: int) -> str | None:
 
 
 def size_text(size_bytes: int) -> str | None:
-    """In the largest unit that says it exactly."""
+    """Format a size in the largest unit that represents it exactly."""
     for shift, unit in ((30, "G"), (20, "M"), (10, "K")):
         if size_bytes and size_bytes % (1 << shift) == 0:
             return f"{size_bytes >> shift}{unit}"

@@ -1,7 +1,7 @@
-"""The stacks of a swarm, each as data for a file that deploys the same.
+"""Converts the stacks of a swarm to equivalent stack files.
 
-No file says `name:`, which the official client refuses; its folder gives the name. So `docker stack deploy` goes on working
-with it.
+The files have no `name:` key, which the Docker CLI rejects, so `docker stack deploy` still works with them. The directory gives
+the name.
 """
 
 from __future__ import annotations
@@ -16,11 +16,11 @@ from stackd.takeover.objects import Objects
 from stackd.takeover.service import service_body
 
 LOOSE = "loose"
-"""The folder of services that belong to no stack (`docker service create`)."""
+"""The directory for services that are not in a stack (`docker service create`)."""
 
 
 def stacks_of(swarm: Swarm, wanted: Iterable[str] = ()) -> Iterator[FoundStack]:
-    """The stacks by name, of which only those that are `wanted`, if any are named."""
+    """Yield the swarm's stacks sorted by name, limited to `wanted` if it is not empty."""
     services: dict[str, list[Service]] = {}
     for service in sorted(swarm.services, key=lambda one: one.spec.name):
         services.setdefault(service.spec.labels.get(NAMESPACE_LABEL, ""), []).append(service)
@@ -40,8 +40,10 @@ def _stack(swarm: Swarm, stack: str, services: Iterable[Service]) -> FoundStack:
     for service in services:
         container = service.spec.task_template.container_spec
         if container is None:
-            message = f"it runs no container ({service.spec.task_template.runtime or 'a network attachment'}), and is left out"
-            objects.notes.append(Note(f"service {service.spec.name}", message, "it stays with Swarm"))
+            message = (
+                f"skipped because it does not run a container ({service.spec.task_template.runtime or 'a network attachment'})"
+            )
+            objects.notes.append(Note(f"service {service.spec.name}", message, "it remains in Swarm"))
             continue
         key = keys.key(service.spec.name)
         bodies[key] = service_body(key, service.spec, container, objects)
@@ -53,17 +55,21 @@ def _stack(swarm: Swarm, stack: str, services: Iterable[Service]) -> FoundStack:
 
 def _renamed(stack: str, folder: str) -> Note:
     if not stack:
-        message = "services without a stack are in one of their own, which begins their names with it"
+        message = "services without a stack were put in this stack, whose name now prefixes theirs"
         return Note(f"stack {folder}", message, "move them to the stacks that they belong to")
-    return Note(f"stack {stack}", f"stackd can't call a stack so; it is {folder} there", "other names keep the old one")
+    return Note(
+        f"stack {stack}",
+        f"this is not a valid stack name in stackd; renamed to {folder}",
+        "its other objects keep their old names",
+    )
 
 
 def _data_places(mounts: Iterable[Mount], hosts: Iterable[str]) -> Iterator[Note]:
-    """What has to be where it is, or on each node: folders of the host, and the data of local volumes."""
+    """Yield notes about node-local data: bind mounts and local volumes."""
     where = ", ".join(sorted(set(hosts)))
     for mount in mounts:
         if mount.type == "bind":
-            message = f"a folder of the host{f' ({where})' if where else ''}, not copied"
-            yield Note(f"bind {mount.source}", message, "it has to be on each node that may run the service")
+            message = f"this host path{f' ({where})' if where else ''} was not copied"
+            yield Note(f"bind {mount.source}", message, "make sure that it exists on every node that may run the service")
         elif mount.type == "volume" and mount.source and where and not mount.volume_options.driver_config.options:
-            yield Note(f"volume {mount.source}", f"its data is on {where}", "the service has to start there")
+            yield Note(f"volume {mount.source}", f"its data is on {where}", "run the service on that host")

@@ -1,4 +1,4 @@
-"""What `stackd import compose` writes: the project's own file, or a new one from the containers that run."""
+"""Tests of `stackd import compose`, which copies the project's file or generates one from its running containers."""
 
 from __future__ import annotations
 
@@ -38,7 +38,7 @@ def dockerd() -> Iterator[PrivateDockerd]:
 
 @pytest.fixture
 def project(dockerd: PrivateDockerd, tmp_path: Path) -> Iterator[ComposeProject]:
-    """A service `web`, and the file that describes it."""
+    """Start a Compose project with one service, `web`, and its Compose file."""
     folder = tmp_path / "project"
     (folder / "html").mkdir(parents=True)
     (folder / "compose.yaml").write_text(OWN_FILE)
@@ -51,7 +51,7 @@ def project(dockerd: PrivateDockerd, tmp_path: Path) -> Iterator[ComposeProject]
 
 
 def imported(dockerd: PrivateDockerd, folder: Path, *more: str) -> dict[str, Any]:
-    """The only project that was found."""
+    """Run `stackd import compose` and return the only project in its JSON output."""
     command = [*STACKD, "import", "compose", "--docker-host", dockerd.url, "--to", str(folder), "-o", "json", *more]
     done = subprocess.run(command, capture_output=True, text=True, check=False, timeout=60)
     assert done.returncode == 0, done.stderr
@@ -63,7 +63,7 @@ def valid(folder: Path) -> bool:
     return subprocess.run([*STACKD, "validate", "-f", str(folder)], check=False, timeout=60).returncode == 0
 
 
-def test_its_own_file_is_copied_with_its_comments_and_variables(
+def test_import_compose_copies_the_original_file_with_comments_and_variables(
     dockerd: PrivateDockerd, project: ComposeProject, tmp_path: Path
 ) -> None:
     found = imported(dockerd, tmp_path / "stacks")
@@ -74,7 +74,9 @@ def test_its_own_file_is_copied_with_its_comments_and_variables(
     assert valid(folder)
 
 
-def test_without_its_file_a_new_one_says_what_runs(dockerd: PrivateDockerd, project: ComposeProject, tmp_path: Path) -> None:
+def test_import_compose_generates_a_file_from_containers_if_the_original_is_missing(
+    dockerd: PrivateDockerd, project: ComposeProject, tmp_path: Path
+) -> None:
     (project.folder / "compose.yaml").unlink()
     found = imported(dockerd, tmp_path / "stacks")
     written = read_yaml((tmp_path / "stacks/shop/stack.yaml").read_bytes())

@@ -1,4 +1,4 @@
-"""What `stackd import swarm` writes deploys the same on a real swarm, and it names what no file can hold."""
+"""Tests that the files from `stackd import swarm` deploy identically on a real swarm, and that omissions are reported."""
 
 from __future__ import annotations
 
@@ -94,7 +94,7 @@ def swarm() -> Iterator[Swarm]:
 
 @pytest.fixture
 def project(tmp_path: Path, swarm: Swarm) -> Iterator[Path]:
-    """A folder with side files; the swarm is empty afterwards."""
+    """Yield a project directory with config and secret files, and clear the swarm afterwards."""
     folder = tmp_path / "project"
     folder.mkdir()
     (folder / "settings.conf").write_bytes(b"colour = $blue\n\xff")
@@ -109,13 +109,15 @@ def imported(swarm: Swarm, folder: Path, *more: str) -> subprocess.CompletedProc
 
 
 @pytest.mark.parametrize("text", FILES.values(), ids=FILES)
-def test_an_imported_stack_deploys_the_same(swarm: Swarm, project: Path, text: str) -> None:
+def test_imported_stack_redeploys_identically_on_swarm(swarm: Swarm, project: Path, text: str) -> None:
     file = project / "stack.yml"
     file.write_text(text)
     assert compare(swarm, file) == []
 
 
-def test_what_no_file_can_hold_is_listed_with_the_next_step(swarm: Swarm, project: Path, tmp_path: Path) -> None:
+def test_import_swarm_lists_secrets_binds_and_plaintext_passwords_with_hints(
+    swarm: Swarm, project: Path, tmp_path: Path
+) -> None:
     file = project / "stack.yml"
     file.write_text(
         FILES["objects"].replace("image: postgres:16", "image: postgres:16\n    environment: {DB_PASSWORD: hunter22}")
@@ -135,7 +137,7 @@ def test_what_no_file_can_hold_is_listed_with_the_next_step(swarm: Swarm, projec
     assert {Path(path).stat().st_mode & 0o777 for path in stack["files"]} == {0o600}
 
 
-def test_files_that_are_there_are_kept_and_nothing_is_written(swarm: Swarm, project: Path, tmp_path: Path) -> None:
+def test_import_swarm_writes_nothing_if_a_target_file_exists(swarm: Swarm, project: Path, tmp_path: Path) -> None:
     file = project / "stack.yml"
     file.write_text(FILES["a small one"])
     swarm.deploy(file)
@@ -148,7 +150,7 @@ def test_files_that_are_there_are_kept_and_nothing_is_written(swarm: Swarm, proj
     assert [path.read_text() for path in theirs.parent.iterdir()] == ["mine"]
 
 
-def test_a_stack_that_is_not_there_is_named(swarm: Swarm, tmp_path: Path) -> None:
+def test_import_swarm_reports_an_unknown_stack(swarm: Swarm, tmp_path: Path) -> None:
     done = imported(swarm, tmp_path / "stacks", "shop")
     assert done.returncode == 1
     assert "error[cli.import.unknown]: no stack shop in the swarm" in done.stderr

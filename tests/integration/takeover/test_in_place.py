@@ -1,4 +1,4 @@
-"""Containers of Docker Compose become tasks without a restart, and go back; those that differ are replaced, and come back."""
+"""Tests of `apply --in-place` and `release` with Compose containers: matching ones are adopted, and others are replaced."""
 
 from __future__ import annotations
 
@@ -53,7 +53,7 @@ def port() -> int:
 
 @pytest.fixture
 def project(engine: PrivateDockerd, tmp_path: Path, port: int) -> Iterator[ComposeProject]:
-    """`web` is what the stack says, `db` lacks a variable."""
+    """Start a Compose project in which `web` matches the stack file and `db` lacks a variable."""
     project = ComposeProject(engine, tmp_path)
     project.run("web", IMAGE, *SERVE, options=("-p", f"{port}:80"))
     project.run("db", IMAGE, *SLEEP, options=("-v", "shop_data:/data"))
@@ -70,11 +70,11 @@ def file(tmp_path: Path, port: int) -> Path:
 
 
 def pid(engine: PrivateDockerd, name: str) -> int:
-    """The first process of a container; 0 if it doesn't run."""
+    """Return the PID of a container's main process, or 0 if it is not running."""
     return int(engine.inspect(name)["State"]["Pid"])
 
 
-def test_equal_containers_go_on_and_come_back(
+def test_matching_compose_containers_are_adopted_and_released_without_a_restart(
     engine: PrivateDockerd, node: RunningNode, project: ComposeProject, file: Path, port: int
 ) -> None:
     web, db = pid(engine, "shop-web-1"), pid(engine, "shop-db-1")
@@ -110,7 +110,7 @@ def test_equal_containers_go_on_and_come_back(
     assert node.containers() == []
 
 
-def test_a_container_that_was_taken_over_is_a_task_like_any_other(
+def test_adopted_container_is_restarted_updated_and_removed_like_any_task(
     engine: PrivateDockerd, node: RunningNode, project: ComposeProject, file: Path
 ) -> None:
     assert node.cli("apply", "-f", file, "--in-place", "--yes").code == 0
@@ -124,7 +124,7 @@ def test_a_container_that_was_taken_over_is_a_task_like_any_other(
     node.eventually(lambda: not node.containers(), "no containers")
 
 
-def test_nothing_is_taken_over_without_asking(
+def test_apply_without_in_place_adopts_no_containers(
     engine: PrivateDockerd, node: RunningNode, project: ComposeProject, file: Path
 ) -> None:
     file.write_text(file.read_text().replace("ports:", "x-ports:"))

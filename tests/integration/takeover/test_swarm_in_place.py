@@ -1,4 +1,4 @@
-"""A stack of a swarm of one host moves to stackd, with its data, and back."""
+"""Tests that a stack on a single-node swarm moves to stackd and back with its data."""
 
 from __future__ import annotations
 
@@ -36,7 +36,7 @@ secrets: {{shop_pw: {{external: true}}}}
 
 @pytest.fixture(scope="module")
 def engine() -> Iterator[PrivateDockerd]:
-    """An engine that is a swarm of its own."""
+    """Start a Docker Engine that is a single-node swarm."""
     with private_dockerd(isolated=True) as engine:
         engine.import_image(IMAGE, busybox_archive())
         engine.docker("swarm", "init", "--advertise-addr", "127.0.0.1", "--listen-addr", "127.0.0.1")
@@ -50,17 +50,17 @@ def node(engine: PrivateDockerd) -> Iterator[RunningNode]:
 
 
 def running(engine: PrivateDockerd, service: str) -> list[str]:
-    """The containers of a swarm's service."""
+    """Return the IDs of a Swarm service's running containers."""
     found = engine.docker("ps", "--quiet", "--filter", f"label=com.docker.swarm.service.name={service}").split()
     return [one for one in found if one not in engine.docker("ps", "--quiet", "--filter", "label=stackd.task").split()]
 
 
 def starts(engine: PrivateDockerd, container: str) -> int:
-    """How many containers have written to the data."""
+    """Return the number of container starts recorded in the data volume."""
     return len(engine.docker("exec", container, "cat", "/data/starts").split())
 
 
-def test_a_stack_moves_with_its_data_and_comes_back(engine: PrivateDockerd, node: RunningNode, tmp_path: Path) -> None:
+def test_swarm_stack_moves_to_stackd_and_back_with_its_data(engine: PrivateDockerd, node: RunningNode, tmp_path: Path) -> None:
     original = tmp_path / "shop.yaml"
     original.write_text(STACK.format(image=IMAGE))
     engine.docker("secret", "create", "shop_pw", "-", data=b"geheim\n\xff")

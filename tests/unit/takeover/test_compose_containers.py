@@ -1,4 +1,4 @@
-"""A stack file from containers says what they were told, and nothing that their image says by itself."""
+"""Tests that a stack file generated from Compose containers has their settings, without the image's defaults."""
 
 from __future__ import annotations
 
@@ -32,28 +32,28 @@ def found(*containers: dict[str, Any]) -> FoundStack:
     return project_of(understood(told, Engine), "shop")
 
 
-def test_a_plain_container_is_its_image() -> None:
+def test_imported_container_with_default_settings_has_only_an_image() -> None:
     assert found(a_container("web")).document == {"services": {"web": {"image": "shop/app:1"}}}
 
 
-def test_containers_of_one_service_are_its_replicas() -> None:
+def test_containers_of_one_compose_service_are_imported_as_replicas() -> None:
     (web,) = found(a_container("web"), a_container("web", 2)).document["services"].values()
     assert web["deploy"] == {"replicas": 2}
 
 
-def test_a_container_that_has_ended_is_named_and_left_out() -> None:
+def test_exited_container_is_skipped_with_a_note() -> None:
     stack = found(a_container("web"), a_container("migrate", running=False))
     assert list(stack.document["services"]) == ["web"]
     assert [note.subject for note in stack.notes] == ["service migrate"]
 
 
-def test_an_entrypoint_of_its_own_brings_the_command_along() -> None:
-    """Docker drops the image's command as soon as there is another entrypoint."""
+def test_imported_custom_entrypoint_also_writes_the_command() -> None:
+    """Docker clears the image's command when the entrypoint is overridden."""
     (web,) = found(a_container("web", Entrypoint=["sh", "-c"])).document["services"].values()
     assert (web["entrypoint"], web["command"]) == (["sh", "-c"], ["serve"])
 
 
-def test_ports_have_the_short_form_once_for_both_kinds_of_addresses() -> None:
+def test_imported_ports_use_short_syntax_and_merge_ipv4_and_ipv6_bindings() -> None:
     bindings = {"80/tcp": [{"HostIp": "0.0.0.0", "HostPort": "8080"}, {"HostIp": "::", "HostPort": "8080"}]}
     bindings |= {"53/udp": [{"HostIp": "127.0.0.1", "HostPort": "53"}]}
     (web,) = found(a_container("web", host={"PortBindings": bindings})).document["services"].values()

@@ -1,4 +1,4 @@
-"""Compose's own file moves to another folder with its comments; only what depends on its place changes."""
+"""Tests of relocating a Compose file: comments are kept, and only location-dependent values change."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ volumes: {data: }
 """
 
 MOVED = """\
-# The folder gives the name, as `docker stack deploy` wants it: name: shop
+# `docker stack deploy` rejects this key, so the directory name is used: name: shop
 services:
   web:   # the front
     image: "nginx:${TAG:-1}"
@@ -44,17 +44,17 @@ def move(text: str, directory: str = "/srv/shop", **environment: str) -> tuple[s
     return moved_text, [note.subject for note in notes]
 
 
-def test_relative_folders_get_their_full_path_and_all_else_stays() -> None:
+def test_relocation_makes_bind_paths_absolute_and_keeps_everything_else() -> None:
     text, notes = move(FILE)
     assert text == MOVED
     assert notes == ["bind /srv/shop/html", "bind /srv/shared/x", "bind /srv/shop/conf", "bind /etc/hosts"]
 
 
-def test_a_folder_that_a_variable_names_cannot_be_moved() -> None:
-    with pytest.raises(FixedError, match=r"\./data in line 1"):
+def test_relocation_fails_for_a_relative_bind_path_from_a_variable() -> None:
+    with pytest.raises(FixedError, match=r"\./data on line 1"):
         move("services: {web: {image: a, volumes: ['${DATA}:/data']}}", DATA="./data")
 
 
-def test_a_path_that_would_need_quotes_cannot_be_moved() -> None:
-    with pytest.raises(FixedError, match="can't be made a full one"):
+def test_relocation_fails_for_a_path_that_would_need_quoting() -> None:
+    with pytest.raises(FixedError, match=r"cannot make the path .* absolute"):
         move(FILE, directory="/srv/my: shop #1")

@@ -1,4 +1,4 @@
-"""What an import says of a swarm's stacks beside their files: each thing with its next step."""
+"""Tests of the stack files and notes generated from Swarm services."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ DIGEST = "sha256:" + "ab" * 32
 
 
 def a_service(name: str, stack: str = "shop", *, image: str = "nginx:1", said: str = "", **container: Any) -> dict[str, Any]:
-    """As `docker service inspect` tells it; `said` is the image that the stack's file names."""
+    """Return a service as `docker service inspect` shows it. `declared` is the image named in the original stack file."""
     labels = {"com.docker.stack.namespace": stack, "com.docker.stack.image": said or image.partition("@")[0]} if stack else None
     task = {"ContainerSpec": {"Image": image, "Env": None, **container}, "Placement": None}
     return {"ID": name, "Spec": {"Name": name, "Labels": labels, "TaskTemplate": task, "Mode": {"Replicated": {"Replicas": 1}}}}
@@ -28,44 +28,44 @@ def notes(stack: FoundStack) -> dict[str, str]:
     return {note.subject: note.message for note in stack.notes}
 
 
-def test_a_plain_service_is_its_image() -> None:
+def test_imported_service_with_default_settings_has_only_an_image() -> None:
     assert found(a_service("shop_web"))["shop"].document == {"services": {"web": {"image": "nginx:1"}}}
 
 
-def test_a_digest_is_named_and_the_file_keeps_the_tag() -> None:
+def test_import_keeps_the_image_tag_and_notes_the_digest() -> None:
     stack = found(a_service("shop_web", image=f"nginx:1@{DIGEST}"))["shop"]
     assert stack.document["services"]["web"]["image"] == "nginx:1"
     assert stack.notes[0].hint.endswith(f"image: nginx:1@{DIGEST}")
 
 
-def test_an_image_that_was_changed_by_hand_is_the_one_that_runs() -> None:
+def test_import_uses_the_running_image_if_it_differs_from_the_stack_label() -> None:
     stack = found(a_service("shop_web", image="nginx:2", said="nginx:1"))["shop"]
     assert stack.document["services"]["web"]["image"] == "nginx:2"
-    assert "its stack file said nginx:1" in notes(stack)["service shop_web"]
+    assert "its stack file specified nginx:1" in notes(stack)["service shop_web"]
 
 
-def test_services_without_a_stack_get_one_of_their_own() -> None:
+def test_services_without_a_stack_are_imported_into_the_loose_stack() -> None:
     stack = found(a_service("shop_web"), a_service("cron", stack=""))["loose"]
     assert list(stack.document["services"]) == ["cron"]
     assert "stack loose" in notes(stack)
 
 
-def test_the_host_that_has_the_data_is_named() -> None:
+def test_import_notes_the_host_that_has_a_volume() -> None:
     mount = {"Type": "volume", "Source": "shop_data", "Target": "/data", "VolumeOptions": {"Labels": None}}
     stack = found(a_service("shop_db", Mounts=[mount]), places={"shop_db": ["w1"]})["shop"]
     assert notes(stack)["volume shop_data"] == "its data is on w1"
 
 
-def test_a_secret_s_value_is_written_only_if_somebody_asked_for_it() -> None:
+def test_import_writes_a_secret_value_only_if_requested() -> None:
     use = {"SecretID": "1", "SecretName": "shop_pw", "File": {"Name": "pw", "UID": "0", "GID": "0", "Mode": 292}}
     swarm = understood({"services": [a_service("shop_db", Secrets=[use])]}, Swarm)
     for values, files, words in (
-        (None, {}, "Docker never tells its value"),
-        ({}, {}, "no task on this host shows its value; try where its service runs"),
+        (None, {}, "Docker's API does not expose its value"),
+        ({}, {}, "no task on this host has its value; run the import on a host where its service runs"),
         (
             {"shop_pw": b"geheim"},
             {"secrets/pw": b"geheim", "secrets/.gitignore": b"*\n"},
-            "its value is in secrets/pw, in clear",
+            "its value is in secrets/pw, in plain text",
         ),
     ):
         (stack,) = stacks_of(replace(swarm, values=values))
@@ -73,7 +73,7 @@ def test_a_secret_s_value_is_written_only_if_somebody_asked_for_it() -> None:
         assert stack.document["secrets"]["pw"] == {"external": True, "name": "shop_pw"}
 
 
-def test_a_plugin_stays_with_swarm() -> None:
+def test_import_skips_a_plugin_service_with_a_note() -> None:
     plugin = a_service("shop_driver")
     plugin["Spec"]["TaskTemplate"] = {"Runtime": "plugin", "PluginSpec": {}}
     stack = found(plugin, a_service("shop_web"))["shop"]
