@@ -1,4 +1,7 @@
-"""Text to StackSpec: pure, with every error found in one pass and a source map that keeps file, line and column."""
+"""The stack file parser: turns Compose-format text into a StackSpec, without I/O.
+
+All errors are found in one pass, and a source map gives the file, line and column of every value. Start with `load.load_stack`.
+"""
 
 from stackd import compat
 

@@ -1,9 +1,9 @@
-"""Puts the stack together that several files say: files given side by side, files that they include, services they extend.
+"""Assembles one stack from several files: override files, `include` and `extends`.
 
-Each file is read, interpolated and typed by itself, and then merged as a document (`merge.py`). Its relative paths start
-from its own folder, except those of files given side by side, which all start from the first one's. Env files are folded
-into the environment here, because each belongs to the file that names it. How much is read and built is bounded, so that
-a few lines can't make gigabytes.
+Each file is read, interpolated and typed separately, then merged as a document (`merge.py`). Relative paths are resolved
+against the file's own directory, except in override files, which use the first file's directory. Env files are merged into
+`environment` here, because each is relative to the file that names it. Limits on reading and expansion keep a small file from
+expanding to gigabytes.
 """
 
 from __future__ import annotations
@@ -36,24 +36,25 @@ from stackd.spec.taken import taken_away, without
 T = TypeVar("T")
 
 MAX_FILES = 64
-"""Stack files that one stack is made of."""
+"""Maximum number of stack files in one stack."""
 
 MAX_DEPTH = 16
-"""Files that include one another, and services that extend one another."""
+"""Maximum nesting depth of `include` and of `extends`."""
 
 MAX_EXTENDED_VALUES = 300_000
-"""What all extended services take over from their bases, as many values as one file may have: a large base that many
-services extend would fill the memory."""
+"""Maximum total number of values inherited through `extends`, the same as the limit for one file. Otherwise a large base that
+many services extend could exhaust memory.
+"""
 
 MAX_ENV_BYTES = 64 * 1024 * 1024
-"""What the env files of one stack may add up to, each counted as often as it is used."""
+"""Maximum total size of a stack's env files, counting each use separately."""
 
 Parse = Callable[[bytes, str, Problems], Node]
 
 
 @dataclass(frozen=True, slots=True)
 class Assembled:
-    """The stack as all files say it, and the paths of the files that were read for it, from the project's folder."""
+    """The merged stack document, with the paths of the files read for it, relative to the project directory."""
 
     document: StackDocument
     sources: SourceMap
@@ -61,7 +62,7 @@ class Assembled:
 
 
 def assemble(texts: Sequence[FileText], parse: Parse, around: Surroundings, problems: Problems) -> Assembled:
-    """The stack of `texts`, each put on top of those before it. Raises SpecErrors only where one of `texts` is no YAML."""
+    """Merge the files in `texts`, with later files overriding earlier ones. Raises SpecErrors only for invalid YAML."""
     assembler = _Assembler(parse, around, problems)
     document = assembler.stack(texts, _Place(around.environment))
     document = msgspec.structs.replace(document, secrets=assembler.env_secrets | document.secrets)
@@ -70,8 +71,7 @@ def assemble(texts: Sequence[FileText], parse: Parse, around: Surroundings, prob
 
 @dataclass(frozen=True, slots=True)
 class _Place:
-    """Where a file stands: what its expressions are looked up in, the folder that its paths start from, seen from the first
-    file, and the files on the way to it."""
+    """The context of one stack file: its variables, its base directory relative to the first file, and its include chain."""
 
     environment: Mapping[str, str]
     folder: str = ""
@@ -80,7 +80,7 @@ class _Place:
 
 @dataclass(frozen=True, slots=True)
 class _File:
-    """One file that was read: what it says, its tree, and its place."""
+    """A parsed stack file with its YAML tree, display path and context."""
 
     written: WrittenStack
     root: Node
@@ -89,13 +89,13 @@ class _File:
 
 
 class _Assembler:
-    """One assembly; it remembers what was read and what has been built of it."""
+    """Assembles one stack, caching the files read and the services built."""
 
     def __init__(self, parse: Parse, around: Surroundings, problems: Problems) -> None:
         self.sources = SourceMap()
         self.read_paths: set[str] = set()
         self.env_secrets: dict[str, FileObjectDocument] = {}
-        """Encrypted env files, as secrets."""
+        """Secrets created for encrypted env files."""
         self._parse = parse
         self._around = around
         self._files = around.files
@@ -113,7 +113,7 @@ class _Assembler:
     # Files
 
     def stack(self, texts: Sequence[FileText], place: _Place) -> StackDocument:
-        """The stack of files that are put on top of one another."""
+        """Load several stack files and merge them in order."""
         first, *others = [(self._parse(text.text, text.file, self._problems), text.file) for text in texts]
         stack = self._stack_of(*first, place)
         for root, shown in others:
@@ -121,7 +121,7 @@ class _Assembler:
         return with_defaults(stack)
 
     def _stack_of(self, root: Node, shown: str, place: _Place) -> StackDocument:
-        """What one file says together with all it names."""
+        """Build the document for one file, including everything that it includes or extends."""
         interpolate(root, place.environment, self._problems)
         self.sources.add_root(root)
         file = _File(read_stack(root, self._problems), root, shown, place)
@@ -146,12 +146,12 @@ class _Assembler:
         return own
 
     def _tree(self, path: str, shown: str, said: Located[object]) -> Node | None:
-        """The tree of another file, None after an error. A file is parsed once."""
+        """Return the YAML tree of a referenced file, or None after an error. Each file is parsed once."""
         if path in self._trees:
             return self._trees[path]
         self._trees[path] = None
         if len(self._trees) > MAX_FILES:
-            self._error("spec.limit.files", f"{said.path}: the stack is made of more than {MAX_FILES} files", said)
+            self._error("spec.limit.files", f"{said.path}: the stack uses more than {MAX_FILES} files", said)
             return None
         data = self._read(path, said)
         if data is not None:
@@ -159,7 +159,7 @@ class _Assembler:
         return self._trees[path]
 
     def _read(self, path: str, said: Located[object]) -> bytes | None:
-        """A file's content, None after an error. A path is remembered also when it is missing: it may come to be."""
+        """Return a file's content, or None after an error. A missing path is recorded too, since it may be created later."""
         if path not in self._contents:
             self.read_paths.add(path)
             self._contents[path] = None
@@ -172,14 +172,14 @@ class _Assembler:
     # Includes
 
     def _include(self, said: Located[Include], file: _File) -> StackDocument | None:
-        """The stack that an include names; None where it is there already, or after an error."""
+        """Load an included stack. Return None if it was already included, or after an error."""
         paths = [posixpath.join(file.place.folder, path) for path in said.value.paths]
         first = posixpath.normpath(paths[0])
         if first in file.place.way:
             self._error("spec.include.cycle", f'{said.path}: "{first}" includes itself', said)
             return None
         if len(file.place.way) >= MAX_DEPTH:
-            self._error("spec.limit.depth", f"{said.path}: more than {MAX_DEPTH} files include one another", said)
+            self._error("spec.limit.depth", f"{said.path}: includes are nested more than {MAX_DEPTH} levels deep", said)
             return None
         if first in self._included:
             return None
@@ -199,8 +199,10 @@ class _Assembler:
         return None if stack is None else with_defaults(stack)
 
     def _included_environment(self, said: Located[Include], file: _File, folder: str) -> Mapping[str, str]:
-        """The including file's environment, and what it lacks from the include's variable files, or from the file `.env` of
-        its own folder."""
+        """Return the variables for an included file.
+
+        The including file's variables take precedence over the include's `env_file`, or else the `.env` in its directory.
+        """
         outer = file.place.environment
         paths = [posixpath.join(file.place.folder, path) for path in said.value.env_files]
         contents = {path: self._read(path, said) for path in paths}
@@ -215,24 +217,24 @@ class _Assembler:
         return layered(outer, found)
 
     def _joined(self, own: StackDocument, included: StackDocument, said: Located[Include]) -> StackDocument:
-        """Both together. An include adds; what should be changed in it is said by a file given beside."""
+        """Add an included stack to the including one. An include only adds; changing a definition takes an override file."""
         sections: dict[str, dict[str, object]] = {}
         for section in ("services", "networks", "volumes", "secrets", "configs"):
             mine, theirs = getattr(own, section), getattr(included, section)
             for name in mine.keys() & theirs.keys():
                 if mine[name] != theirs[name]:
-                    message = f'{said.path}: {section}.{name} is in this file and in "{said.value.paths[0]}"'
-                    self._error("spec.include.conflict", message, said, "give one of them another name")
+                    message = f'{said.path}: {section}.{name} is defined both in this file and in "{said.value.paths[0]}"'
+                    self._error("spec.include.conflict", message, said, "rename one of them")
             sections[section] = {**theirs, **mine}
         return msgspec.structs.replace(own, **sections)
 
     # Services
 
     def _service(self, file: _File, name: str, depth: int) -> ServiceDocument | None:
-        """A service of the file on top of those it extends, with its env files read; None after an error."""
+        """Return a service with `extends` and its env files applied, or None after an error."""
         key = (file.shown, file.place.folder, name)
         if key not in self._services:
-            self._services[key] = None  # while it is being built: it can't be its own base
+            self._services[key] = None  # marks the service as in progress, to detect a cycle
             written = file.written.services[name]
             document = rebased_service(self._folded(written, file), file.place.folder)
             if written.base is not None:
@@ -243,23 +245,23 @@ class _Assembler:
 
     def _extended(self, service: ServiceDocument, said: Located[Base], file: _File, depth: int) -> ServiceDocument:
         if depth >= MAX_DEPTH:
-            self._error("spec.limit.depth", f"{said.path}: more than {MAX_DEPTH} services extend one another", said)
+            self._error("spec.limit.depth", f"{said.path}: extends is nested more than {MAX_DEPTH} levels deep", said)
             return service
         source = self._base_file(said, file)
         if source is None:
             return service
         if said.value.service not in source.written.services:
-            message = f'{said.path}: there is no service "{said.value.service}" in {source.shown}'
+            message = f'{said.path}: service "{said.value.service}" is not defined in {source.shown}'
             self._error("spec.extends.bad", message, said)
             return service
         base = self._service(source, said.value.service, depth + 1)
         if base is None:
-            message = f'{said.path}: "{said.value.service}" extends itself, or can\'t be read'
+            message = f'{said.path}: service "{said.value.service}" extends itself or cannot be loaded'
             self._error("spec.extends.cycle", message, said)
             return service
         self._values_left -= _weight(base)
         if self._values_left < 0:
-            message = f"extended services take over more than {MAX_EXTENDED_VALUES} values"
+            message = f"services inherit more than {MAX_EXTENDED_VALUES} values through extends"
             self._error("spec.limit.values", message, said, "split the stack")
             return service
         node = _service_node(source.root, said.value.service)
@@ -286,13 +288,15 @@ class _Assembler:
         self._ports_left -= len(service.ports)
         if self._ports_left < 0:
             message = f"the stack publishes more than {MAX_PORTS} ports"
-            self._problems.error("spec.limit.ports", message, self.sources.key(service.path), "publish fewer")
+            self._problems.error("spec.limit.ports", message, self.sources.key(service.path), "publish fewer ports")
 
     # Environments
 
     def _folded(self, written: WrittenService, file: _File) -> ServiceDocument:
-        """The service with one environment: the files in their order, then what it says itself. As in the official
-        client, a variable that is empty or has no value takes it from outside, if it is set there."""
+        """Merge the service's env files, in order, and then its `environment` key into one environment.
+
+        As in the Docker CLI, a variable that is empty or has no value takes its value from the outer environment, if set.
+        """
         joined: dict[str, str | None] = {}
         secrets: dict[str, Located[ReferenceDocument]] = {}
         for said in written.env_files:
@@ -305,7 +309,7 @@ class _Assembler:
         filled = {name: value or outside.get(name, value) for name, value in joined.items()}
         for name, value in filled.items():
             if value and not is_text(value):
-                message = f'{written.document.path}: the variable "{name}" holds bytes that are no UTF-8'
+                message = f'{written.document.path}: the variable "{name}" is not valid UTF-8'
                 place = self.sources.position(f"{written.document.path}.environment.{name}")
                 self._problems.error("spec.variable.encoding", message, place, SET_AGAIN)
         env_file = tuple(said.value for said in written.env_files)
@@ -313,7 +317,7 @@ class _Assembler:
         return msgspec.structs.replace(written.document, environment=filled, env_file=env_file, secrets=used)
 
     def _env_file(self, said: Located[EnvFileDocument], file: _File) -> dict[str, str]:
-        """The file's variables; a file that several services use is read once."""
+        """Return the variables of an env file. A file shared by several services is parsed once."""
         path = posixpath.join(file.place.folder, said.value.path)
         data = self._optional(path) if not said.value.required else self._read(path, said)
         if data is None or not self._has_room(data, said):
@@ -324,10 +328,10 @@ class _Assembler:
         return self._env_files[key]
 
     def _has_room(self, data: bytes, said: Located[object]) -> bool:
-        """Whether another env file may be read."""
+        """Count an env file against the total size limit, and return True if it fits."""
         self._bytes_left -= len(data)
         if self._bytes_left < 0:
-            message = f"the env files of this stack add up to more than {MAX_ENV_BYTES} bytes"
+            message = f"the total size of the stack's env files exceeds {MAX_ENV_BYTES} bytes"
             self._error("spec.limit.files", message, said)
         return self._bytes_left >= 0
 
@@ -341,7 +345,7 @@ class _Assembler:
     def _variables(
         self, path: str, data: bytes, said: Located[EnvFileDocument], environment: Mapping[str, str]
     ) -> dict[str, str]:
-        """What the file sets. One that is encrypted becomes a secret, from which the node takes the values."""
+        """Parse an env file. An encrypted file becomes a secret, from which the node reads the values."""
         shown = self._around.shown(path)
         try:
             if not encrypted.is_encrypted(data):
@@ -354,12 +358,12 @@ class _Assembler:
             return {}
 
     def _left(self, lower: T, upper: Node) -> T:
-        """What is left of a document when that of the tree `upper` is put on it."""
+        """Remove from `lower` the values that the YAML tree `upper` tags with `!reset` or `!override`."""
         for path, key in taken_away(upper):
             try:
                 lower = without(lower, path)
             except KeyError:
-                message = f'"{path[-1]}" is nothing that another file could give, so it can\'t be taken away'
+                message = f'"{path[-1]}" cannot be reset or overridden'
                 self._problems.error("spec.yaml.tag", message, key.position(), "remove the tag")
         return lower
 
@@ -373,6 +377,6 @@ def _service_node(root: Node, name: str) -> Node | None:
 
 
 def _weight(service: ServiceDocument) -> int:
-    """About how many values a service holds."""
+    """Return the approximate number of values in a service."""
     parts: Iterable[object] = (getattr(service, name) for name in service.__struct_fields__)
     return 1 + sum(len(part) for part in parts if isinstance(part, tuple | dict))

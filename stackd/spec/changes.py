@@ -1,6 +1,6 @@
-"""In which fields two specs differ, and those fields as the keys of a stack file, with values in the file's words. Pure.
+"""Compares two specs, and describes the differences with stack file keys and units. Does no I/O.
 
-What is compared are records (`container.stop_grace_ns`); a person wrote `stop_grace_period: 10s` on some line.
+Specs have fields such as `container.stop_grace_ns`, but the user wrote `stop_grace_period: 10s`.
 """
 
 from __future__ import annotations
@@ -32,19 +32,19 @@ _SECTIONS = {
     "container.mounts": "volumes",
     "container.stop_grace_ns": "stop_grace_period",
 }
-"""Where a part of the record comes from; the rest of `container` has the names of the file."""
+"""Maps spec fields to stack file keys. The other fields of `container` have the same name in both."""
 
 _STOOD_FOR = "container.digest"
 
 FIELDS_TOLD = 4
 VALUES_TOLD = 160
-"""Characters of both values; longer ones are left out of a line."""
+"""Maximum combined length of the old and new value in a summary. Longer values are omitted."""
 
 _LEAVES = {"nano_cpus": "cpus", "memory_bytes": "memory"}
 
 
 def file_key(field: str) -> str:
-    """The key under a service that decides `field`: "deploy.update_config.delay" for "update.delay_ns"."""
+    """Return the service key for a spec field, for example "deploy.update_config.delay" for "update.delay_ns"."""
     for length in range(field.count(".") + 1, 0, -1):
         parts = field.split(".")
         head, rest = ".".join(parts[:length]), parts[length:]
@@ -58,8 +58,10 @@ def _leaf(name: str) -> str:
 
 
 def changes_in_words(changes: Sequence[tuple[str, str, str]]) -> str:
-    """What `changed_fields` found, in one short line. Lists are only named: environment and command are among them, which often
-    hold secrets, and the line is kept."""
+    """Summarize the result of `changed_fields` in one short line.
+
+    List values are omitted, because the line is stored and lists such as the environment and command often contain secrets.
+    """
     told = [_told(*change) for change in changes[:FIELDS_TOLD]]
     more = len(changes) - len(told)
     return ", ".join((*told, f"{more} more") if more else told)
@@ -71,7 +73,7 @@ def _told(field: str, before: str, after: str) -> str:
 
 
 def told_change(field: str, before: str, after: str) -> tuple[str, str, str]:
-    """The key that decides `field`, and both values, if they may be kept: lists and long ones are "" (see above)."""
+    """Return the stack file key and the old and new value of a change. Lists and long values are returned as ""."""
     if any(isinstance(_value(text), list | dict) for text in (before, after)):
         return file_key(field), "", ""
     was, will = change_words(field, before, after)
@@ -79,7 +81,7 @@ def told_change(field: str, before: str, after: str) -> tuple[str, str, str]:
 
 
 def change_words(field: str, before: str, after: str) -> tuple[str, str]:
-    """Both values as a person wrote or would write them; of two lists only the elements in which they differ."""
+    """Format the old and new value in stack file notation. For two lists, only the differing elements are shown."""
     old, new = _value(before), _value(after)
     if isinstance(old, list) and isinstance(new, list):
         gone = Counter(map(_element, old)) - Counter(map(_element, new))
@@ -97,7 +99,7 @@ def _value(text: str) -> Any:
 
 
 def _element(value: Any) -> str:
-    """One element of a list: a text as it is, a config or secret by name and content, anything else as JSON."""
+    """Format a list element: a string as is, a config or secret by name and digest, and unknown types as JSON."""
     if isinstance(value, str):
         return value
     if isinstance(value, dict) and "digest" in value:
@@ -126,7 +128,7 @@ def _words(field: str, text: str) -> str:
 
 
 def as_json(value: Any) -> Any:
-    """Records as objects, also their mappings: the stored form of both is an array, which nobody wants to read."""
+    """Convert records and their mappings to JSON objects. Both are stored as arrays, which are hard to read."""
     if isinstance(value, msgspec.Struct):
         mappings = _mappings(type(value))
         return {
@@ -141,13 +143,15 @@ def as_json(value: Any) -> Any:
 
 @functools.cache
 def _mappings(kind: type[msgspec.Struct]) -> frozenset[str]:
-    """The fields that are mappings, also while they are empty."""
+    """Return the names of the record's mapping fields. This uses their types, so it also works for empty ones."""
     return frozenset(field.name for field in msgspec.structs.fields(kind) if field.type == Pairs)
 
 
 def changed_fields(before: msgspec.Struct | None, after: msgspec.Struct | None) -> list[tuple[str, str, str]]:
-    """The fields in which two records differ, as (path, before, after) with texts; contents of secrets are never in them. What
-    a tag stood for counts as a change of the image, unless that is another one anyway."""
+    """Return the differences between two records as (path, before, after) strings. Secret data is never included.
+
+    A changed image digest is reported as a change of the image, unless the image name changed too.
+    """
     found = _differences("", as_json(before) if before else {}, as_json(after) if after else {})
     if any(field == "container.image" for field, _, _ in found):
         return [one for one in found if one[0] != _STOOD_FOR]
@@ -170,4 +174,5 @@ def _differences(path: str, before: Any, after: Any) -> list[tuple[str, str, str
 def _text(value: Any) -> str:
     if value is None:
         return ""
-    return str(value) if isinstance(value, str) else msgspec.json.encode(value).decode()  # an enum's value is no plain text
+    # str() converts an enum member to a plain string
+    return str(value) if isinstance(value, str) else msgspec.json.encode(value).decode()

@@ -1,8 +1,8 @@
-"""The grammar of placement constraints: `node.labels.disk == ssd`. Text to value, nothing else.
+"""Parses placement constraints such as `node.labels.disk == ssd`.
 
-Whether a node satisfies a constraint is the scheduler's question (`engine/state/constraints.py`). A text that parses
-here can be satisfied by some node: what SwarmKit accepts but can never match (an unknown key, a malformed address, a
-role that doesn't exist) is an error, because whoever wrote it meant something else.
+The scheduler evaluates them (`engine/state/constraints.py`). Every constraint that parses can match some node. Constraints that
+SwarmKit accepts but never matches (an unknown key, a malformed address, an unknown role) are errors here, because they are
+mistakes.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ from stackd.spec.nodes import nearest
 
 
 class Attribute(enum.StrEnum):
-    """What of a node a constraint looks at; the two kinds of label take the label's name after the dot."""
+    """The node attribute that a constraint tests. The two label attributes are followed by a dot and the label's name."""
 
     NODE_ID = "node.id"
     HOSTNAME = "node.hostname"
@@ -32,14 +32,14 @@ class Attribute(enum.StrEnum):
 _LABELS = (Attribute.NODE_LABEL, Attribute.ENGINE_LABEL)
 _ROLES = ("manager", "worker")
 
-# SwarmKit's own expressions (semantics 12.4).
+# The same regular expressions as in SwarmKit (semantics 12.4).
 _KEY = re.compile(r"[A-Za-z_][A-Za-z0-9\-_.]+")
 _VALUE = re.compile(r"[A-Za-z0-9:\-_\s.*()?+\[\]\\^$|/]+")
 
 
 @dataclass(frozen=True, slots=True)
 class Constraint:
-    """One parsed constraint. `label` is the label's name for the two kinds of label, else "". `equal` is False for `!=`."""
+    """A parsed placement constraint. `label` is the label name for label attributes, else "". `equal` is False for `!=`."""
 
     attribute: Attribute
     value: str
@@ -48,16 +48,16 @@ class Constraint:
 
 
 def parse(text: str) -> Constraint:
-    """The constraint that `text` spells; raises StackdError `spec.constraint.bad` (semantics 12.4)."""
+    """Parse a placement constraint. Raises StackdError `spec.constraint.bad` (semantics 12.4)."""
     for operator in ("==", "!="):
         key, found, value = text.partition(operator)
         if found:
             return _build(text, key.strip(), operator == "==", value.strip())
-    raise _bad(text, "it has no operator", "write it as KEY == VALUE or KEY != VALUE, as in node.labels.disk == ssd")
+    raise _bad(text, "missing operator", "use KEY == VALUE or KEY != VALUE, such as node.labels.disk == ssd")
 
 
 def canonical(text: str) -> str:
-    """The constraint in one spelling, so that blanks don't replace tasks; "" if it is none."""
+    """Return the constraint in canonical form, so that whitespace changes do not replace tasks, or "" if it is invalid."""
     try:
         parsed = parse(text)
     except StackdError:
@@ -67,29 +67,29 @@ def canonical(text: str) -> str:
 
 
 def parse_spread(text: str) -> str:
-    """The label to spread over that `text` names, as written; raises StackdError `spec.placement.bad`. SwarmKit ignores
-    anything but labels without a word (semantics 12.5)."""
+    """Return `text` if it names a label to spread tasks over. Raises StackdError `spec.placement.bad`.
+
+    SwarmKit silently ignores anything that is not a label (semantics 12.5).
+    """
     if any(text.lower().startswith(f"{label}.") and len(text) > len(label) + 1 for label in _LABELS):
         return text
-    hint = "write node.labels.NAME or engine.labels.NAME"
-    raise StackdError("spec.placement.bad", f'"{text[:60]}" is not a label of nodes', hint=hint)
+    hint = "use node.labels.NAME or engine.labels.NAME"
+    raise StackdError("spec.placement.bad", f'"{text[:60]}" is not a node or engine label', hint=hint)
 
 
 def _build(text: str, key: str, equal: bool, value: str) -> Constraint:
     if not _KEY.fullmatch(key):
-        raise _bad(text, f'"{key}" is not a key', "a key is made of letters, digits and - _ . and begins with a letter or _")
+        raise _bad(text, f'"{key}" is not a valid key', "use letters, digits, - _ and ., starting with a letter or _")
     if not _VALUE.fullmatch(value):
-        reason = f'"{value}" is not a value' if value else "it has no value"
-        raise _bad(
-            text, reason, "a value is compared as a whole, without quotes or commas; several constraints are several list items"
-        )
+        reason = f'"{value}" is not a valid value' if value else "missing value"
+        raise _bad(text, reason, "write one value without quotes or commas, and put each constraint in its own list item")
     attribute, label = _attribute(text, key)
     _check_value(text, attribute, value)
     return Constraint(attribute=attribute, value=value, equal=equal, label=label)
 
 
 def _attribute(text: str, key: str) -> tuple[Attribute, str]:
-    """Keywords are case-insensitive, the name of a label is not."""
+    """Split a constraint key into attribute and label name. Attributes are case-insensitive, but label names are not."""
     lowered = key.lower()
     for attribute in _LABELS:
         prefix = f"{attribute}."
@@ -98,24 +98,24 @@ def _attribute(text: str, key: str) -> tuple[Attribute, str]:
     for attribute in Attribute:
         if lowered == attribute and attribute not in _LABELS:
             return attribute, ""
-    raise _bad(text, f'"{key}" is not something a node has', _did_you_mean(lowered))
+    raise _bad(text, f'unknown node attribute "{key}"', _did_you_mean(lowered))
 
 
 def _did_you_mean(key: str) -> str:
     spellings = [f"{attribute}.NAME" if attribute in _LABELS else str(attribute) for attribute in Attribute]
     near = nearest(key, spellings)
-    return f"did you mean {near}?" if near else f"the keys are {', '.join(spellings)}"
+    return f"did you mean {near}?" if near else f"valid keys: {', '.join(spellings)}"
 
 
 def _check_value(text: str, attribute: Attribute, value: str) -> None:
     if attribute is Attribute.ROLE and value.lower() not in _ROLES:
-        raise _bad(text, f'there is no role "{value}"', "a role is manager or worker")
+        raise _bad(text, f'unknown role "{value}"', "use manager or worker")
     if attribute is Attribute.IP:
         try:
             ipaddress.ip_network(value, strict=False)
         except ValueError as exc:
-            raise _bad(text, f'"{value}" is neither an address nor a network', "write 10.0.0.7 or 10.0.0.0/24") from exc
+            raise _bad(text, f'"{value}" is not an IP address or subnet', "write 10.0.0.7 or 10.0.0.0/24") from exc
 
 
 def _bad(text: str, reason: str, hint: str) -> StackdError:
-    return StackdError("spec.constraint.bad", f'constraint "{text}" makes no sense: {reason}', hint=hint)
+    return StackdError("spec.constraint.bad", f'invalid constraint "{text}": {reason}', hint=hint)

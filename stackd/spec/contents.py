@@ -1,4 +1,4 @@
-"""What configs and secrets hold: a file beside the stack file, text in the stack file, or a variable."""
+"""Loads the content of configs and secrets from a file, inline text or an environment variable."""
 
 from __future__ import annotations
 
@@ -11,20 +11,20 @@ from stackd.spec.files import MAX_CONFIG_BYTES, MAX_FILE_BYTES, MAX_SECRET_BYTES
 from stackd.spec.placed import PlacedProblems
 
 MAX_CARRIED_BYTES = 64 * 1024 * 1024
-"""What the configs and secrets of one stack may add up to, each counted as often as it is used."""
+"""Maximum total size of a stack's configs and secrets, counting each use separately."""
 
 _LIMITS = {"configs": MAX_CONFIG_BYTES, "secrets": MAX_SECRET_BYTES}
 
 
 class Contents:
-    """Reads the contents of one stack; a file that several objects name is read once."""
+    """Loads the configs and secrets of one stack. A file used by several of them is read once."""
 
     def __init__(
         self, files: Files, environment: Mapping[str, str], problems: PlacedProblems, *, may_be_empty: bool = False
     ) -> None:
         self.read_paths: set[str] = set()
         self.encrypted: dict[str, str] = {}
-        """The paths of the secrets that SOPS has encrypted, by the keys of the secrets."""
+        """File paths of the SOPS-encrypted secrets, by secret key."""
         self._files = files
         self._environment = environment
         self._problems = problems
@@ -33,8 +33,10 @@ class Contents:
         self._may_be_empty = may_be_empty
 
     def of(self, section: str, key: str, item: FileObjectDocument) -> bytes:
-        """The content of a config or secret (`section` is `configs` or `secrets`); b"" after an error, and for those that
-        others make."""
+        """Return the content of a config or secret. `section` is `configs` or `secrets`.
+
+        Returns b"" after an error, and for objects that are external or provided by a driver.
+        """
         if item.external or item.driver:
             return b""
         path = f"{section}.{key}"
@@ -43,27 +45,27 @@ class Contents:
             return b""
         limit = MAX_FILE_BYTES if self._note_encrypted(section, key, item, data) else _LIMITS[section]
         if not data and not self._may_be_empty:
-            self._problems.error("spec.file.empty", f"{path} is empty", path, "a config or secret holds at least one byte")
+            self._problems.error("spec.file.empty", f"{path} is empty", path, "add at least one byte of content")
         if len(data) > limit:
-            message = f"{path} has {len(data)} bytes; the limit is {limit}"
-            self._problems.error("spec.file.too_large", message, path, "mount larger data as a volume")
+            message = f"{path} is {len(data)} bytes; the limit is {limit}"
+            self._problems.error("spec.file.too_large", message, path, "use a volume for larger data")
         self._room -= len(data)
         if self._room < 0:
-            message = f"the files of this stack add up to more than {MAX_CARRIED_BYTES} bytes"
-            self._problems.error("spec.limit.files", message, path, "mount larger data as volumes")
+            message = f"the total size of the stack's configs and secrets exceeds {MAX_CARRIED_BYTES} bytes"
+            self._problems.error("spec.limit.files", message, path, "use volumes for larger data")
             return b""
         return data
 
     def _note_encrypted(self, section: str, key: str, item: FileObjectDocument, data: bytes) -> bool:
-        """Whether the content is a secret that SOPS has encrypted."""
+        """Record a SOPS-encrypted secret and return True for it. An encrypted config only causes a warning."""
         if not item.file or not is_encrypted(data):
             return False
         if section == "secrets":
             self.encrypted[key] = item.file
             return True
-        message = f"{section}.{key} is encrypted by SOPS, and programs get it so"
+        message = f"{section}.{key} is encrypted with SOPS, but configs are not decrypted"
         self._problems.warning(
-            "spec.config.encrypted", message, f"{section}.{key}.file", "make it a secret: those are decrypted"
+            "spec.config.encrypted", message, f"{section}.{key}.file", "define it as a secret to have it decrypted"
         )
         return False
 
@@ -78,14 +80,19 @@ class Contents:
         value = self._environment.get(name)
         if value is None:
             message = f'{path}: the variable "{name}" is not set'
-            self._problems.error("spec.variable.required", message, f"{path}.environment", "set it where the file is deployed")
+            self._problems.error(
+                "spec.variable.required",
+                message,
+                f"{path}.environment",
+                "set the variable in the environment that deploys the file",
+            )
             return None
         return value.encode(errors="surrogateescape")
 
     def _file(self, at: str, path: str) -> bytes | None:
-        """The file's content, None after an error. A path is remembered also when it is missing: it may come to be."""
+        """Return a file's content, or None after an error. A missing path is recorded too, since it may be created later."""
         if not path:
-            self._problems.key_error("spec.file.unnamed", f"{at} names no file", at, "write the path of the content")
+            self._problems.key_error("spec.file.unnamed", f"{at} does not specify a file", at, "set it to the path of the file")
             return None
         if path not in self._known:
             self._known[path] = None
@@ -96,7 +103,7 @@ class Contents:
         return self._known[path]
 
     def _read(self, path: str) -> bytes:
-        """The file at `path`, or the encrypted one that has the value which is named behind a number sign."""
+        """Read the file at `path`. For `FILE#KEY`, fall back to reading the encrypted FILE."""
         self.read_paths.add(path)
         file, value = parted(path)
         try:
@@ -107,6 +114,6 @@ class Contents:
         self.read_paths.add(file)
         data = self._files.read(file)
         if not is_encrypted(data):
-            hint = f"name the file alone, or encrypt it: `stackd secret encrypt {file}`"
-            raise StackdError("spec.file.missing", f'there is no file "{path}", and "{file}" isn\'t encrypted', hint=hint)
+            hint = f"remove the part after #, or encrypt the file: `stackd secret encrypt {file}`"
+            raise StackdError("spec.file.missing", f'file "{path}" not found, and "{file}" is not encrypted', hint=hint)
         return data

@@ -1,7 +1,7 @@
-"""Times that come again, as cron writes them: `30 3 * * mon-fri`, `@daily`. Pure.
+"""Parses and evaluates cron schedules such as `30 3 * * mon-fri` and `@daily`.
 
-Where the clock goes forward, a time that is skipped comes as soon as it would have been; where it goes back, one that comes
-twice counts once. As with cron, a day matches if either its number or its weekday does, should both be given.
+A time skipped by a daylight saving change fires when it would have without the change. A repeated time fires once. As in cron,
+if both the day of the month and the weekday are restricted, a day matches if either one does.
 """
 
 from __future__ import annotations
@@ -27,19 +27,19 @@ _FIELDS: tuple[tuple[str, int, int, tuple[str, ...]], ...] = (
     ("month", 1, 12, _MONTHS),
     ("weekday", 0, 7, _DAYS),
 )
-"""Of each field its name, its bounds and its words."""
+"""The name, bounds and value names of each cron field."""
 
 _SHORT = {"@hourly": "0 * * * *", "@daily": "0 0 * * *", "@weekly": "0 0 * * 0", "@monthly": "0 0 1 * *"}
 _PART = re.compile(r"(\*|\w+)(?:-(\w+))?(?:/(\d+))?")
-_FORM = 'five fields, such as "0 3 * * *" for each day at three, or one of ' + ", ".join(_SHORT)
+_FORM = 'five fields, such as "0 3 * * *" for daily at 03:00, or one of ' + ", ".join(_SHORT)
 
 YEARS = 8
-"""As far as it is looked ahead: the 29th of February comes within that."""
+"""Number of years to search for the next run, enough to always include February 29."""
 
 
 @dataclass(frozen=True, slots=True)
 class Schedule:
-    """Sets of numbers. `either`: the day's number and its weekday are both restricted."""
+    """A parsed cron schedule. `either` is True if both the day of the month and the weekday are restricted."""
 
     minutes: frozenset[int]
     hours: frozenset[int]
@@ -57,32 +57,36 @@ class Schedule:
 
 @lru_cache(256)
 def schedule_of(text: str) -> Schedule:
-    """Raises StackdError `spec.schedule.bad`."""
+    """Parse a cron expression. Raises StackdError `spec.schedule.bad`."""
     words = _SHORT.get(text.strip().lower(), text).lower().split()
     if len(words) != len(_FIELDS):
-        raise _bad(f'"{shortened(text)}" is no schedule', f"write {_FORM}")
+        raise _bad(f'"{shortened(text)}" is not a valid cron schedule', f"use {_FORM}")
     minutes, hours, days, months, weekdays = (_numbers(word, *field) for word, field in zip(words, _FIELDS, strict=True))
     either = not (words[2].startswith("*") or words[4].startswith("*"))
     found = Schedule(minutes, hours, days, months, frozenset(number % 7 for number in weekdays), either)
     if next_after(found, UTC_ZONE, Instant(0)) is None:
-        raise _bad(f'"{shortened(text)}" never comes', "no month has such a day")
+        raise _bad(f'the schedule "{shortened(text)}" never runs', "use a day that exists in that month")
     return found
 
 
 def zone_of(name: str) -> ZoneInfo:
-    """Raises StackdError `spec.schedule.zone`."""
+    """Return the time zone with this IANA name. Raises StackdError `spec.schedule.zone`."""
     try:
         return ZoneInfo(name)
-    except (ValueError, OSError, KeyError):  # the last is the parent of ZoneInfoNotFoundError
+    except (ValueError, OSError, KeyError):  # KeyError is the base class of ZoneInfoNotFoundError
         near = nearest(name, available_timezones())
-        hint = f'did you mean "{near}"?' if near else "write it as Europe/Berlin; a host without time zones needs tzdata"
-        raise StackdError("spec.schedule.zone", f'there is no time zone "{shortened(name)}"', hint=hint) from None
+        hint = (
+            f'did you mean "{near}"?'
+            if near
+            else "use an IANA name such as Europe/Berlin, and make sure that tzdata is installed"
+        )
+        raise StackdError("spec.schedule.zone", f'unknown time zone "{shortened(name)}"', hint=hint) from None
 
 
 def next_after(schedule: Schedule, zone: ZoneInfo, at: Instant) -> Instant | None:
-    """The first time after `at`, by the clock on the wall of the zone; None if it never comes."""
+    """Return the schedule's first run after `at` in the given time zone, or None if it never runs."""
     moment = datetime.fromtimestamp(at // SECOND, UTC)
-    first = moment.astimezone(zone).date() - timedelta(days=1)  # what is skipped at midnight comes on the next day
+    first = moment.astimezone(zone).date() - timedelta(days=1)  # a time skipped at midnight falls on the next day
     for offset in range(YEARS * 366):
         day = first + timedelta(days=offset)
         if schedule.has(day) and (found := min((one for one in _moments(schedule, zone, day) if one > moment), default=None)):
@@ -97,12 +101,12 @@ def _moments(schedule: Schedule, zone: ZoneInfo, day: date) -> Iterator[datetime
 
 
 def _numbers(word: str, name: str, lowest: int, highest: int, words: tuple[str, ...]) -> frozenset[int]:
-    """What one field names: `*`, `*/10`, `1-5`, `mon,wed`."""
+    """Parse one cron field, such as `*`, `*/10`, `1-5` or `mon,wed`, into its set of values."""
     found: set[int] = set()
     for part in word.split(","):
         said = _PART.fullmatch(part)
         if said is None:
-            raise _bad(f'"{shortened(part)}" is no {name}', f"write {_FORM}")
+            raise _bad(f'"{shortened(part)}" is not a valid {name}', f"use {_FORM}")
         first, last, step = said.groups()
         if first == "*":
             begin, end = lowest, highest
@@ -110,7 +114,7 @@ def _numbers(word: str, name: str, lowest: int, highest: int, words: tuple[str, 
             begin = _number(first, name, lowest, highest, words)
             end = _number(last, name, lowest, highest, words) if last else (highest if step else begin)
         if end < begin or step == "0" or (first == "*" and last):
-            raise _bad(f'"{shortened(part)}" is no range of {name}s', "the first comes before the last")
+            raise _bad(f'"{shortened(part)}" is not a valid range of {name}s', "put the lower value first")
         found.update(range(begin, end + 1, int(step or 1)))
     return frozenset(found)
 
@@ -118,7 +122,7 @@ def _numbers(word: str, name: str, lowest: int, highest: int, words: tuple[str, 
 def _number(text: str, name: str, lowest: int, highest: int, words: tuple[str, ...]) -> int:
     number = words.index(text) + (1 if words is _MONTHS else 0) if text in words else int(text) if text.isdecimal() else -1
     if not lowest <= number <= highest:
-        raise _bad(f'"{shortened(text)}" is no {name}', f"{name}s go from {lowest} to {highest}")
+        raise _bad(f'"{shortened(text)}" is not a valid {name}', f"use a value from {lowest} to {highest}")
     return number
 
 

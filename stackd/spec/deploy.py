@@ -1,4 +1,4 @@
-"""What the `deploy` section of a service means: its settings, and the part of it that belongs to each task."""
+"""Converts a service's `deploy` section to service settings and task settings."""
 
 from __future__ import annotations
 
@@ -41,7 +41,7 @@ JOB_MODES = (ServiceMode.REPLICATED_JOB, ServiceMode.GLOBAL_JOB)
 
 
 def word(kind: type[E], text: str, default: E) -> E:
-    """The member of `kind` that `text` names. Other texts were reported where they were read and mean the default."""
+    """Return the member of the enum `kind` named by `text`, or `default`. Invalid values were reported by the reader."""
     member = _members(kind).get(text, default)
     assert isinstance(member, kind)
     return member
@@ -57,7 +57,7 @@ def mode_of(service: ServiceDocument) -> ServiceMode:
 
 
 def settings_of(service: ServiceDocument) -> ServiceSettings:
-    """The settings that change in place."""
+    """Return the service's settings that can change without replacing its tasks."""
     deploy, extension = service.deploy, service.extension
     mode = mode_of(service)
     replicas = 1 if deploy.replicas is None else deploy.replicas
@@ -78,7 +78,7 @@ def settings_of(service: ServiceDocument) -> ServiceSettings:
 
 
 def _update(said: UpdateDocument | None, service: ServiceDocument) -> UpdateConfig:
-    """A monitor of 0 means the default, as in the Docker API."""
+    """Build an UpdateConfig. A `monitor` of 0 selects the default, as in the Docker API."""
     default = UpdateConfig()
     said = said or UpdateDocument()
     deadline = service.extension.progress_deadline
@@ -101,7 +101,7 @@ def _dependency(name: str, said: DependencyDocument | None) -> Dependency:
 
 
 def restart_of(service: ServiceDocument) -> RestartPolicy:
-    """The policy of `deploy`, else the short key's, else the default."""
+    """Return the restart policy from `deploy.restart_policy`, else from `restart`, else the default."""
     if service.deploy.restart_policy is not None:
         return _restart(service.deploy.restart_policy)
     return shorthand.understood(shorthand.restart, service.restart, None) or RestartPolicy()
@@ -118,7 +118,7 @@ def _restart(said: RestartDocument) -> RestartPolicy:
 
 
 def limits_of(service: ServiceDocument) -> Resources:
-    """Limits; -1 processes are as many as the node has, and `pids_limit` is the older word for the same."""
+    """Return the service's resource limits. A `pids` of -1 means unlimited, and `pids_limit` is its older name."""
     said = service.deploy.resources.limits or AmountsDocument()
     return _amounts(said, max(said.pids or service.pids_limit, 0))
 

@@ -1,7 +1,7 @@
-"""Content digests: 32 hexadecimal characters of SHA-256.
+"""Content digests: the first 32 hexadecimal characters of a SHA-256 hash.
 
-A spec's digest is taken over its fields by name, without those that have their default: a later version that knows more
-fields gives an old spec its old digest, so upgrading replaces no task.
+A spec's digest covers its fields by name and omits those with default values. A later version with more fields therefore
+computes the same digest for an old spec, and upgrading replaces no tasks.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ _LENGTH = 32
 
 
 def spec_digest(spec: TaskSpec) -> SpecDigest:
-    """The name of a task spec: two spellings of one meaning have one digest."""
+    """Return the digest that identifies a task spec. Equivalent specs have the same digest."""
     return SpecDigest(hashlib.sha256(_encode(_named(spec))).hexdigest()[:_LENGTH])
 
 
@@ -29,12 +29,12 @@ _encode = msgspec.json.Encoder().encode
 
 @cache
 def _fields(kind: type[Record]) -> tuple[tuple[str, Any], ...]:
-    """Names and defaults of a record's fields; one without a default has a value that equals nothing."""
+    """Return the names and defaults of a record's fields. A required field has a default that equals no value."""
     return tuple((field.name, field.default) for field in msgspec.structs.fields(kind))
 
 
 def _named(value: Any) -> Any:
-    """`value` with each record in it as a mapping of the fields that don't have their default."""
+    """Convert each record in `value` to a dict of its non-default fields."""
     if isinstance(value, Record):
         return {name: _named(present) for name, default in _fields(type(value)) if (present := getattr(value, name)) != default}
     if isinstance(value, tuple):
@@ -43,12 +43,14 @@ def _named(value: Any) -> Any:
 
 
 def blob_digest(data: bytes) -> BlobDigest:
-    """The name of a config's content."""
+    """Return the digest that identifies a config's content."""
     return BlobDigest(hashlib.sha256(data).hexdigest()[:_LENGTH])
 
 
 def without_placement(spec: TaskSpec) -> TaskSpec:
-    """`spec` with no placement: what is left decides whether a task on a still suitable node may stay (semantics 8.2). That a
-    port is for all of IPv4 counts from the next task on: earlier versions didn't tell it from a port without an address."""
+    """Return `spec` without its placement, to decide if a task on a still eligible node can be kept (semantics 8.2).
+
+    A host IP of 0.0.0.0 is cleared too, because earlier versions treated it as no address. It takes effect with the next task.
+    """
     ports = tuple(msgspec.structs.replace(port, host_ip="") if port.host_ip == EVERY_IPV4 else port for port in spec.ports)
     return msgspec.structs.replace(spec, placement=Placement(), ports=ports)

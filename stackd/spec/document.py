@@ -1,8 +1,8 @@
-"""What a stack file says, typed and in its long forms, before anything outside of it is looked at.
+"""The typed model of a stack file in long syntax, before any references are resolved.
 
-Records are called and spelled as the keys of the language, and hold what is written, not what is meant: None or an empty
-value is a key that isn't written. Three things are made of a document: what it means (`resolve.py`), the same file in its
-long form (`render.py`), and the requests that the official client would send (`docker_bodies.py`).
+Fields are named after the Compose keys and hold the values as written. None or an empty value means that the key is absent. A
+document can be resolved to a StackSpec (`resolve/`), rendered in canonical form (`render.py`), or converted to Docker API
+requests (`docker/`).
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ T_co = TypeVar("T_co", covariant=True)
 
 
 class Located(msgspec.Struct, Generic[T_co], frozen=True):
-    """A value, the path under which its file says it, and the node that does."""
+    """A value with its key path and YAML node in the stack file."""
 
     path: str
     value: T_co
@@ -28,7 +28,7 @@ class Located(msgspec.Struct, Generic[T_co], frozen=True):
 
 
 class PortDocument(msgspec.Struct, frozen=True, kw_only=True):
-    """One published port; a range is several. 0 and "" are what isn't written."""
+    """One published port. A range is expanded to several. Unset fields are 0 or ""."""
 
     mode: str = ""
     target: int = 0
@@ -53,7 +53,7 @@ class TmpfsDocument(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class MountDocument(msgspec.Struct, frozen=True, kw_only=True):
-    """A mount of a service. The source of a bind mount starts from the project's folder if it is relative."""
+    """A service's mount. A relative bind mount source is relative to the project directory."""
 
     type: str
     source: str = ""
@@ -66,7 +66,7 @@ class MountDocument(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class ReferenceDocument(msgspec.Struct, frozen=True, kw_only=True):
-    """A service's use of a config or secret."""
+    """A service's reference to a config or secret."""
 
     source: str
     target: str = ""
@@ -76,7 +76,7 @@ class ReferenceDocument(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class AttachmentDocument(msgspec.Struct, frozen=True, kw_only=True):
-    """A service's use of a network."""
+    """A service's attachment to a network."""
 
     aliases: tuple[str, ...] = ()
     driver_opts: dict[str, str] = field(default_factory=dict)
@@ -100,7 +100,7 @@ class LoggingDocument(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class UlimitDocument(msgspec.Struct, frozen=True, kw_only=True):
-    """`single` stands for both, where the file has a bare number."""
+    """A ulimit. `single` is both the soft and the hard limit if the file gives just one number."""
 
     single: int = 0
     soft: int = 0
@@ -114,7 +114,7 @@ class CredentialDocument(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class BuildDocument(msgspec.Struct, frozen=True, kw_only=True):
-    """How the image would be built: said by files that are also used to build, and without effect here."""
+    """The `build` section. It is accepted for files that are also used to build images, and has no effect."""
 
     context: str = ""
     dockerfile: str = ""
@@ -145,7 +145,7 @@ class GenericResourceDocument(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class AmountsDocument(msgspec.Struct, frozen=True, kw_only=True):
-    """Limits or reservations; `cpus` is kept as it is written, because no float rounds it."""
+    """Resource limits or reservations. `cpus` is kept as a string to avoid floating-point rounding."""
 
     cpus: str = ""
     memory: int = 0
@@ -193,15 +193,18 @@ class DependencyDocument(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class EnvFileDocument(msgspec.Struct, frozen=True, kw_only=True):
-    """A file of variables, and whether it has to be there."""
+    """An `env_file` entry: its path, and whether the file must exist."""
 
     path: str
     required: bool = True
 
 
 class Extension(msgspec.Struct, frozen=True, kw_only=True):
-    """What stands under `x-stackd` of a service. `when_lost` is that of its volumes, `progress_deadline`
-    that of its updates. `run` says when a job runs. `routes` are the host names that lead to it."""
+    """A service's `x-stackd` section.
+
+    `when_lost` comes from its `volumes` key and `progress_deadline` from its `update` key. `run` controls when a job runs.
+    `routes` are the host names routed to the service.
+    """
 
     executor: str = ""
     fence: bool | None = None
@@ -215,9 +218,11 @@ class Extension(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class ServiceDocument(msgspec.Struct, frozen=True, kw_only=True):
-    """One service. What its env files say has been joined to `environment`; there None stands for a KEY without a value.
+    """One service of a stack file.
 
-    `depends_on` is None in its values where a list names the service alone. `extras` are the `x-` keys as plain data."""
+    `environment` includes the env files, with None for a KEY without a value. The values of `depends_on` are None for the short
+    (list) syntax. `extras` holds the `x-` keys as plain data.
+    """
 
     name: str
     path: str
@@ -297,7 +302,7 @@ class IpamDocument(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class NetworkDocument(msgspec.Struct, frozen=True, kw_only=True):
-    """A network of the top level. An external one always has its `name`, as have external volumes, configs and secrets."""
+    """A top-level network. `name` is always set for an external network, as it is for other external objects."""
 
     name: str = ""
     driver: str = ""
@@ -312,7 +317,7 @@ class NetworkDocument(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class VolumeDocument(msgspec.Struct, frozen=True, kw_only=True):
-    """A volume of the top level. `name` is "" where the stack's name and the key make it."""
+    """A top-level volume. `name` is "" if it is derived from the stack name and the key."""
 
     name: str = ""
     driver: str = ""
@@ -323,7 +328,7 @@ class VolumeDocument(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class FileObjectDocument(msgspec.Struct, frozen=True, kw_only=True):
-    """A config or secret of the top level. `file` starts from the project's folder; `environment` names a variable."""
+    """A top-level config or secret. `file` is relative to the project directory, and `environment` is a variable name."""
 
     name: str = ""
     file: str = ""
@@ -338,8 +343,10 @@ class FileObjectDocument(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class StackDocument(msgspec.Struct, frozen=True, kw_only=True):
-    """The whole file, or several of them merged. `name` and `version` are "" where they aren't written; `inactive` are the
-    services that were left out because none of their profiles is active."""
+    """A whole stack file, or several merged files.
+
+    `name` and `version` are "" if absent. `inactive` lists the services that were dropped because they have no active profile.
+    """
 
     name: str = ""
     version: str = ""

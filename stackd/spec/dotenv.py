@@ -1,12 +1,12 @@
-"""The file `.env` and its like: variables for the expressions in a stack file, as Compose reads them.
+"""Parses `.env` files, which supply variables for interpolation, in the same way as Docker Compose.
 
-    NAME=value  # a comment        a value ends before a blank with a #
-    NAME="a ${OTHER}\\n"            double quotes know \\n \\r \\t \\\\ \\" \\$, and may hold several lines
-    NAME='as it is'                single quotes know nothing but \\'
-    export NAME: value             the same as the first
+    NAME=value  # a comment        an unquoted value ends at a space followed by #
+    NAME="a ${OTHER}\\n"            double quotes support \\n \\r \\t \\\\ \\" \\$ and multiple lines
+    NAME='as it is'                single quotes support only \\'
+    export NAME: value             the same as the first line
 
-Expressions are replaced, except in single quotes. What is set outside wins, then what stands further up. These aren't the
-files that `env_file` names, whose values are taken literally (`environment.py`).
+Values are interpolated, except in single quotes. The outer environment takes precedence over earlier lines. Files listed under
+`env_file` are different: their values are literal (`environment.py`).
 """
 
 from __future__ import annotations
@@ -33,12 +33,14 @@ _QUOTED = {
 }
 _ESCAPE = re.compile(r'\\([nrt\\"$])')
 _ESCAPED = {"n": "\n", "r": "\r", "t": "\t", "$": "$$"}
-"""`$$` because expressions are replaced afterwards."""
+"""Escape sequences in double quotes. An escaped dollar sign becomes `$$` because interpolation runs afterwards."""
 
 
 def with_variable_files(around: Surroundings, problems: Problems) -> tuple[Mapping[str, str], frozenset[str]]:
-    """The environment of `around` with what its variable files add, and the paths that were looked for in the project's
-    folder. What is wrong with a file goes to `problems`."""
+    """Return the environment extended by the `.env` files, and the paths looked up in the project directory.
+
+    Errors in the files are added to `problems`.
+    """
     found: dict[str, str] = {}
     texts, looked_for = _texts(around, problems)
     for text in texts:
@@ -47,10 +49,10 @@ def with_variable_files(around: Surroundings, problems: Problems) -> tuple[Mappi
 
 
 def parse(text: FileText, environment: Mapping[str, str], problems: Problems) -> dict[str, str]:
-    """The variables that the file sets, those in `environment` included."""
+    """Return the variables that a `.env` file sets, including those that are also in `environment`."""
     if is_encrypted(text.text):
-        hint = "what is put into a stack can be read by others: name the file under `env_file`, or use `secrets`"
-        problems.error("spec.env_file.bad", "the file is encrypted by SOPS", Position(text.file), hint)
+        hint = "interpolated values are visible to other users: list the file under `env_file`, or use `secrets`"
+        problems.error("spec.env_file.bad", "the file is encrypted with SOPS", Position(text.file), hint)
         return {}
     try:
         source = SourceText(text.file, "\n".join(lines_of(decoded(text.text, text.file))))
@@ -58,7 +60,12 @@ def parse(text: FileText, environment: Mapping[str, str], problems: Problems) ->
         problems.error("spec.env_file.bad", error.message, error.position or Position(text.file), error.hint)
         return {}
     if "\0" in source.text:
-        problems.error("spec.env_file.bad", "the file has a zero byte", Position(text.file), "no program could be given it")
+        problems.error(
+            "spec.env_file.bad",
+            "the file contains a NUL byte",
+            Position(text.file),
+            "remove it: environment variables cannot contain NUL bytes",
+        )
         return {}
     return _Reader(source, environment, problems).read()
 
@@ -77,7 +84,7 @@ def _texts(around: Surroundings, problems: Problems) -> tuple[list[FileText], fr
 
 
 class _Reader:
-    """Reads one file from its beginning to its end."""
+    """Parser for one `.env` file."""
 
     def __init__(self, source: SourceText, environment: Mapping[str, str], problems: Problems) -> None:
         self._source = source
@@ -98,10 +105,10 @@ class _Reader:
         return self._found
 
     def _assignment(self, end: int) -> int:
-        """Takes what the line says; the end of its last line. A name alone sets nothing: it is what it is outside."""
+        """Parse one assignment and return the end of its last line. A bare name sets nothing and keeps its outer value."""
         named = _NAME.match(self._text, self._line_start, end)
         if named is None:
-            return self._complain("is no NAME=VALUE", "a comment begins with #", end)
+            return self._complain("is not of the form NAME=VALUE", "start comments with #", end)
         at = named.end()
         if at == end or self._text[at] == "#":
             return end
@@ -119,12 +126,12 @@ class _Reader:
         found = _QUOTED[quote].match(self._text, at)
         if found is None:
             return self._complain(
-                f'opens a quote for "{shortened(name)}" that is never closed', f"add the missing {quote}", end
+                f'has an unterminated quote in the value of "{shortened(name)}"', f"add the missing {quote}", end
             )
         end = self._line_end(found.end())
         if not _NOTHING.fullmatch(self._text, found.end(), end):
-            hint = "put all of the value in quotes; a # begins a comment"
-            return self._complain(f'goes on after the quoted value of "{shortened(name)}"', hint, end)
+            hint = "put the whole value in quotes, or start a comment with #"
+            return self._complain(f'has unexpected text after the quoted value of "{shortened(name)}"', hint, end)
         if quote == "'":
             self._found[name] = found[1].replace("\\'", "'")
         else:
@@ -132,7 +139,7 @@ class _Reader:
         return end
 
     def _set(self, name: str, value: str, start: int, end: int) -> None:
-        """Sets the variable to `value` with its expressions replaced, which stands from `start` to `end`."""
+        """Interpolate `value`, which spans `start` to `end` in the file, and assign it to the variable."""
         column = start - self._line_start
         last = self._line + self._text.count("\n", start, end)
         scalar = Scalar(self._source, self._line, column, max(len(value), 1), value, value, plain=True, end_line=last)

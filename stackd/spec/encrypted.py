@@ -1,5 +1,4 @@
-"""Files that SOPS has encrypted, as stack files name them. They are recognised here and stay as they are: only the manager that
-leads has the key."""
+"""Detects SOPS-encrypted files that a stack file references. They are not decrypted here: only the leader has the key."""
 
 from __future__ import annotations
 
@@ -14,48 +13,54 @@ _SEALED = b"ENC[AES256_GCM,data:"
 _NAME = re.compile(r"[^\s\"\\\\{}=]+")
 _NO_NAME = re.compile(r"[^A-Za-z0-9_.-]+")
 _NAME_LENGTH = 16
-"""Names of secrets have at most 64 characters, with the stack's."""
+"""Maximum length of the path part of a generated secret name. The full name, with the stack's, is limited to 64 characters."""
 
 _SECTION = re.compile(r"^(?:[ \t]*\"sops\"|sops)[ \t]*:", re.MULTILINE)
 _SERVICES = re.compile(r"^(?:[ \t]*\"services\"|services)[ \t]*:", re.MULTILINE)
 
 
 def is_encrypted(data: bytes) -> bool:
-    """Whether a file holds values that SOPS has encrypted, or did before it was cut off."""
+    """Return True if the file contains SOPS-encrypted values, even if it is truncated."""
     return _SEALED in data
 
 
 def check_legible(text: str, file: str) -> None:
-    """Refuse to read an encrypted file as a stack. Raises StackdError `spec.yaml.no_stack` for one with secrets alone, which
-    may well lie among stack files, and `spec.yaml.encrypted` for a stack."""
+    """Refuse to load an encrypted file as a stack.
+
+    Raises StackdError `spec.yaml.no_stack` for a secrets file, which may be stored next to stack files, and
+    `spec.yaml.encrypted` for an encrypted stack file.
+    """
     if _SEALED.decode() not in text:
         return
     if _SERVICES.search(text) is None:
-        hint = "a stack names it as the file of a secret"
-        why = "the file holds encrypted secrets, no stack"
+        hint = "reference it from a stack file as the file of a secret"
+        why = "the file contains encrypted secrets, not a stack"
         raise StackdError("spec.yaml.no_stack", why, position=Position(file), hint=hint)
     if _SECTION.search(text):
-        hint = "leave the stack legible, and encrypt the files of its secrets"
-        raise StackdError("spec.yaml.encrypted", "the stack is encrypted", position=Position(file), hint=hint)
+        hint = "keep the stack file unencrypted, and encrypt only the files of its secrets"
+        raise StackdError("spec.yaml.encrypted", "the stack file is encrypted", position=Position(file), hint=hint)
 
 
 def variables(text: str, secret: str) -> dict[str, str]:
-    """The variables of an encrypted env file. Their values are templates that the node fills in, from the secret that holds the
-    decrypted file (semantics 25). Raises StackdError `spec.env_file.bad`, whose message continues "the file ..."."""
+    """Return the variables of an encrypted env file.
+
+    Each value is a template that the node renders from the secret with the decrypted file (semantics 25). Raises StackdError
+    `spec.env_file.bad`, whose message continues "the file ...".
+    """
     found: dict[str, str] = {}
     for number, line in enumerate(lines_of(text), 1):
         name, equals, _ = line.partition("=")
         if not line.strip() or line.startswith("#") or name.startswith("sops_"):
             continue
         if not equals or not _NAME.fullmatch(name):
-            hint = "encrypt a file with a line NAME=VALUE for each variable, whose name ends with .env"
-            raise StackdError("spec.env_file.bad", f"is encrypted, and line {number} is no variable", hint=hint)
+            hint = "encrypt a file that is named *.env and has one NAME=VALUE per line"
+            raise StackdError("spec.env_file.bad", f"is encrypted, but line {number} is not of the form NAME=VALUE", hint=hint)
         found[name] = f'{{{{ variable "{secret}" "{name}" }}}}'
     return found
 
 
 def secret_of(path: str) -> str:
-    """The key of the secret that holds an encrypted env file: its path, as far as a name can say it."""
+    """Return the key of the secret that holds an encrypted env file, derived from the file's path."""
     path = posixpath.normpath(path)
     name = _NO_NAME.sub("-", path).strip("-.")
     digest = hashlib.sha256(path.encode(errors="surrogateescape")).hexdigest()[:8]
@@ -63,6 +68,6 @@ def secret_of(path: str) -> str:
 
 
 def parted(path: str) -> tuple[str, str]:
-    """The file that a path names, and the one value in it that is meant ("" for all): `db.enc.yaml#password`."""
+    """Split a path such as `db.enc.yaml#password` into the file and the selected key ("" for the whole file)."""
     file, _, value = path.partition("#")
     return file, value

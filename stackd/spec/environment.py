@@ -1,8 +1,8 @@
-"""Env files: one `NAME=VALUE` per line, taken literally, as the official client reads them.
+"""Parses `env_file` files as the Docker CLI does: one literal `NAME=VALUE` per line.
 
-No quotes are removed and nothing is interpolated; a `#` begins a comment only at the start of a line. A `NAME` alone
-takes its value from the environment, or is left out where it isn't set there. Most such files are written for Compose, which
-reads quotes and comments, so whoever writes them is told what becomes of them here.
+Quotes are kept, nothing is interpolated, and `#` starts a comment only at the start of a line. A bare `NAME` takes its value
+from the environment, or is omitted if unset. Most env files are written for Docker Compose, which handles quotes and inline
+comments, so those cause a warning.
 """
 
 from __future__ import annotations
@@ -20,19 +20,21 @@ _QUOTED = re.compile(
     r"""(?:"[^"]*"|'[^']*'|[\u201c\u201e][^\u201c\u201d]*[\u201c\u201d]|[\u2018\u201a][^\u2019]*\u2019)\s*(?:\s#.*)?"""
 )
 _LITERAL = (
-    (_QUOTED, "the quotes become part of {}", "remove them: nothing needs quotes in an env file"),
-    (re.compile(r".*\s#(?:\s.*|)"), "the comment becomes part of {}", "write it on a line of its own"),
-    (re.compile(r"\s.*|.*\s"), "the blanks around it become part of {}", "remove them"),
-    (re.compile(r".*\$\{[A-Za-z_]\w*(?::?[-?+][^}]*)?\}.*"), "${{...}} stays as it is in {}", "write the value itself"),
+    (_QUOTED, "the quotes become part of {}", "remove the quotes: values are taken literally"),
+    (re.compile(r".*\s#(?:\s.*|)"), "the comment becomes part of {}", "move the comment to its own line"),
+    (re.compile(r"\s.*|.*\s"), "the surrounding spaces become part of {}", "remove them"),
+    (re.compile(r".*\$\{[A-Za-z_]\w*(?::?[-?+][^}]*)?\}.*"), "${{...}} is not interpolated in {}", "write the literal value"),
 )
-"""What other readers of such files take away or replace, with what happens to it here, and what to do."""
+"""Patterns that other env file parsers strip or expand, each with the warning and hint to show."""
 
 _NAME = re.compile(r"[\w.-]+", re.ASCII)
 
 
 def parse(text: FileText, environment: Mapping[str, str], problems: Problems) -> dict[str, str]:
-    """The variables of an env file; raises StackdError `spec.env_file.bad`, whose message continues "the file ...". What is
-    probably meant otherwise becomes a warning, which never shows a value: it may be a password."""
+    """Return the variables of an env file. Raises StackdError `spec.env_file.bad`, whose message continues "the file ...".
+
+    Likely mistakes cause warnings. These never show a value, which may be a password.
+    """
     found: dict[str, str] = {}
     for number, line in enumerate(lines_of(_text(text)), 1):
         line = line.lstrip()
@@ -49,8 +51,9 @@ def parse(text: FileText, environment: Mapping[str, str], problems: Problems) ->
 
 
 def literally(value: str) -> tuple[str, str] | None:
-    """What is probably not meant to be part of a value that is taken literally, as a sentence with a place for the value's
-    name, and what to do about it."""
+    """Return a warning and hint if a literal value looks unintended. The warning has a `{}` placeholder for the value's
+    name.
+    """
     return next(((message, hint) for pattern, message, hint in _LITERAL if pattern.fullmatch(value)), None)
 
 
@@ -62,16 +65,16 @@ def _text(text: FileText) -> str:
 
 
 def _without_equals(line: str) -> tuple[str, str] | None:
-    """A name alone is taken from outside; what is no name was meant to be something else."""
+    """Return a warning and hint for a line without `=`, unless it is a bare variable name."""
     return None if _NAME.fullmatch(line) else ("the line has no =, so it sets nothing", "write NAME=VALUE")
 
 
 def _check(number: int, name: str, value: str) -> None:
     if not name:
-        raise StackdError("spec.env_file.bad", f"has no variable's name in line {number}", hint="write NAME=VALUE")
+        raise StackdError("spec.env_file.bad", f"is missing a variable name on line {number}", hint="write NAME=VALUE")
     if any(character.isspace() for character in name):
-        reason = f'has blanks in the name "{shortened(name)}" in line {number}'
-        hint = "remove the word export" if name.startswith("export ") else "no blank stands before the equals sign"
+        reason = f'has whitespace in the variable name "{shortened(name)}" on line {number}'
+        hint = "remove the word export" if name.startswith("export ") else "remove the whitespace before the ="
         raise StackdError("spec.env_file.bad", reason, hint=hint)
     if "\0" in name + value:
-        raise StackdError("spec.env_file.bad", f"has a zero byte in line {number}")
+        raise StackdError("spec.env_file.bad", f"contains a NUL byte on line {number}")

@@ -1,8 +1,8 @@
-"""Where side files come from: env files, configs and secrets that a stack file names.
+"""Access to the files that a stack file references ("side files"): env files, configs and secrets.
 
-The loader is pure, so it reads through a `Files` capability that it is handed. Limits and escape checks live in the
-implementations: `DictFiles` here, a directory or a git tree elsewhere. What a kind of object may weigh is checked by the
-loader, because only it knows what a file is for.
+The loader does no I/O, so it reads through a `Files` object. The implementations (`DictFiles`, a directory, a git tree) enforce
+the general size limit and reject escaping paths. The loader checks the limit for each kind of object, because only it knows
+what a file is used for.
 """
 
 from __future__ import annotations
@@ -14,18 +14,20 @@ from typing import NamedTuple, Protocol
 from stackd.base.errors import StackdError
 
 MAX_CONFIG_BYTES = 1000 * 1024 - 1
-"""A config is smaller than 1000 KiB (semantics 26): it travels in log entries and agent streams."""
+"""Maximum size of a config: under 1000 KiB (semantics 26), because it is sent in Raft log entries and agent streams."""
 
 MAX_SECRET_BYTES = 500 * 1024 - 1
-"""A secret is smaller than 500 KiB (semantics 26)."""
+"""Maximum size of a secret: under 500 KiB (semantics 26)."""
 
 MAX_FILE_BYTES = MAX_CONFIG_BYTES
-"""No implementation needs to hand out more than the largest thing that may be made of a file."""
+"""Maximum size of any referenced file. It equals the limit of the largest object that can be made from a file."""
 
 
 class PackedFile(NamedTuple):
-    """One of the files that nodes are to have: its path in the folder that is mounted, "" if it is mounted itself. `link` is
-    where it leads, if it is a symbolic link."""
+    """One file in a packed mount.
+
+    `path` is relative to the mounted directory, or "" if the file itself is mounted. `link` is the target of a symlink.
+    """
 
     path: str
     data: bytes = b""
@@ -34,27 +36,27 @@ class PackedFile(NamedTuple):
 
 
 class Packed(NamedTuple):
-    """A file or folder as one content, which nodes fetch by its SHA-256."""
+    """A file or directory packed into one archive, which nodes fetch by its SHA-256 digest."""
 
     digest: str
     size_bytes: int
 
 
 class Files(Protocol):
-    """Reads side files by the path that the stack file gives, relative to the stack file's folder."""
+    """Reads the files that a stack file references, by paths relative to the stack file's directory."""
 
     @property
     def directory(self) -> str | None:
-        """The absolute folder on the host that relative bind mounts start from; None where there is none (a git tree)."""
+        """Return the absolute host directory for relative bind mounts, or None if there is none (a git tree)."""
         ...
 
     def read(self, path: str) -> bytes:
-        """The file's content; raises StackdError `spec.file.missing`, `spec.file.escapes` or `spec.file.too_large`."""
+        """Return a file's content. Raises StackdError `spec.file.missing`, `spec.file.escapes` or `spec.file.too_large`."""
         ...
 
 
 class DictFiles:
-    """Files held in memory, by normalised relative path."""
+    """An in-memory implementation of `Files`, keyed by normalized relative path."""
 
     def __init__(self, contents: Mapping[str, bytes], *, directory: str | None = None) -> None:
         self._contents = {posixpath.normpath(path): data for path, data in contents.items()}
@@ -68,25 +70,25 @@ class DictFiles:
         data = self._contents.get(path_inside(path))
         if data is None:
             raise StackdError(
-                "spec.file.missing", f'there is no file "{path}"', hint="paths start from the stack file's folder"
+                "spec.file.missing", f'file "{path}" not found', hint="use a path relative to the stack file's directory"
             )
         return checked_size(path, data)
 
 
 def path_inside(path: str) -> str:
-    """`path` normalised; raises StackdError `spec.file.escapes` if it is absolute or leads out of the folder it starts from."""
+    """Normalize `path`. Raises StackdError `spec.file.escapes` if it is absolute or escapes its base directory."""
     normal = posixpath.normpath(path)
     if posixpath.isabs(normal) or normal == ".." or normal.startswith("../") or "\0" in path:
         raise StackdError(
             "spec.file.escapes",
-            f'"{path}" lies outside of the stack\'s source',
-            hint="move the file beside the stack file and name it by a relative path",
+            f'"{path}" is outside the stack\'s source',
+            hint="move the file next to the stack file and use a relative path",
         )
     return normal
 
 
 def checked_size(path: str, data: bytes) -> bytes:
-    """`data`; raises StackdError `spec.file.too_large` above the limit of any side file."""
+    """Return `data`, or raise StackdError `spec.file.too_large` if it exceeds MAX_FILE_BYTES."""
     if len(data) > MAX_FILE_BYTES:
-        raise StackdError("spec.file.too_large", f'"{path}" has {len(data)} bytes; the limit is {MAX_FILE_BYTES}')
+        raise StackdError("spec.file.too_large", f'"{path}" is {len(data)} bytes; the limit is {MAX_FILE_BYTES}')
     return data

@@ -1,5 +1,7 @@
-"""Specs for those who may see what runs, and not the passwords in it: many stack files have one under
-`environment`, and volumes on a server take theirs as an option. Pure."""
+"""Redacts task specs for users who may see what runs but not its passwords.
+
+Many stack files have passwords under `environment`, and network volumes take them as driver options.
+"""
 
 from __future__ import annotations
 
@@ -13,8 +15,10 @@ HIDDEN = "(hidden)"
 
 
 def without_values(spec: TaskSpec, known: TaskSpec | None = None) -> TaskSpec:
-    """`spec` with names alone of the environment's variables and of the options of volumes' drivers. What `known` has as well
-    stays: whoever has that spec has read it there."""
+    """Return `spec` with the values of environment variables and volume driver options redacted.
+
+    Values that also appear in `known` are kept, because the caller already has that spec.
+    """
     container = spec.container
     known_env: Container[str] = known.container.env if known is not None else ()
     known_mounts: Container[Mount] = known.container.mounts if known is not None else ()

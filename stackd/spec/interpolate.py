@@ -1,13 +1,13 @@
-"""Replaces `$VAR` and its forms in the values of a stack file, before anything is read from them.
+"""Interpolates variables in the values of a stack file, before the values are parsed.
 
-    $VAR ${VAR}        the variable, or nothing if it isn't set (with a warning)
+    $VAR ${VAR}        the variable, or "" with a warning if it is unset
     ${VAR:-word}       word if the variable is unset or empty      ${VAR-word}    only if it is unset
     ${VAR:?message}    an error if it is unset or empty            ${VAR?message}
     ${VAR:+word}       word if it is set and not empty             ${VAR+word}
     $$                 a dollar sign
 
-Words may hold further expressions. Keys are never touched, nor what stands under `x-` keys unless an alias brings it
-into a service. Text that came from a variable is not looked at again.
+Expressions can be nested. Keys are never interpolated, and neither are `x-` sections unless a service uses them through an
+alias. Substituted text is not interpolated again.
 """
 
 from __future__ import annotations
@@ -25,16 +25,16 @@ SECTIONS = ("name", "include", "services", "networks", "volumes", "configs", "se
 """The top-level keys whose values are interpolated."""
 
 MAX_NESTING = 16
-"""Levels of `${A:-${B:-...}}`; nobody can read more."""
+"""Maximum nesting depth of expressions such as `${A:-${B:-...}}`."""
 
 MAX_GROWTH_CHARACTERS = 1024 * 1024
-"""What all variables of one file may insert: a long variable named often would fill the memory."""
+"""Maximum number of characters that interpolation may add to one file. A long variable used often could exhaust memory."""
 
 MAX_UNSET_WARNINGS = 100
-"""Variables that are told to be unset, each once."""
+"""Maximum number of unset variables to warn about. Each is reported once."""
 
 _BYTES = re.compile("[\ud800-\udfff]")
-"""How Python shows bytes that are no text."""
+"""Matches the surrogate escapes that Python uses for undecodable bytes."""
 
 _TOKEN = re.compile(
     r"\$(?:(?P<dollar>\$)|(?P<name>[A-Za-z_][A-Za-z0-9_]*)|\{(?P<braced>[A-Za-z_][A-Za-z0-9_]*)(?P<operator>:?[-?+])?|)|(?P<end>\})"
@@ -43,7 +43,7 @@ _TOKEN = re.compile(
 
 @dataclass(frozen=True, slots=True)
 class _Reference:
-    """One `${NAME operator word}`; `text` is how it is written."""
+    """One `${NAME operator word}` expression. `text` is its source text."""
 
     name: str
     operator: str
@@ -56,7 +56,7 @@ _Template = tuple[str | _Reference, ...]
 
 @dataclass(eq=False)
 class _Fault(Exception):
-    """What is wrong with `expression`, the piece of text to point at."""
+    """An interpolation error. `expression` is the text to underline."""
 
     code: str
     message: str
@@ -65,7 +65,7 @@ class _Fault(Exception):
 
 
 def interpolate(root: Node, environment: Environment[str, str], problems: Problems) -> None:
-    """Replaces the expressions in the interpolated sections of `root`, in place; reports what can't be."""
+    """Interpolate variables in the SECTIONS of `root`, in place, and add errors to `problems`."""
     if not isinstance(root, Mapping):
         return
     interpolation = Interpolation(environment, problems)
@@ -74,16 +74,16 @@ def interpolate(root: Node, environment: Environment[str, str], problems: Proble
             interpolation.visit(root.entries[section].value)
 
 
-SET_AGAIN = "set it again, in a shell whose locale uses UTF-8"
+SET_AGAIN = "set the variable again in a shell with a UTF-8 locale"
 
 
 def is_text(value: str) -> bool:
-    """Whether the value of a variable can be written down: the system allows any bytes in it."""
+    """Return True if a variable's value is valid Unicode. The operating system allows arbitrary bytes."""
     return value.isascii() or not _BYTES.search(value)
 
 
 def escaped(value: Any) -> Any:
-    """Plain data whose dollar signs stay what they are when it is interpolated."""
+    """Return plain data with each `$` doubled, so that interpolation leaves it unchanged."""
     match value:
         case str():
             return value.replace("$", "$$")
@@ -96,7 +96,7 @@ def escaped(value: Any) -> Any:
 
 
 class Interpolation:
-    """One walk over a file, a piece at a time. A node that several aliases share is visited once."""
+    """Interpolates the nodes of one file. A node shared by several aliases is visited once."""
 
     def __init__(self, environment: Environment[str, str], problems: Problems) -> None:
         self._environment = environment
@@ -120,7 +120,7 @@ class Interpolation:
                         self.visit(entry.value)
 
     def _is_new(self, node: Node) -> bool:
-        """By identity; the nodes are kept, or another one could come to have the identity of one that is gone."""
+        """Return True on the first visit to a node. Nodes are kept referenced so that their `id` cannot be reused."""
         new = id(node) not in self._seen
         self._seen[id(node)] = node
         return new
@@ -156,9 +156,9 @@ class Interpolation:
         if reference.name in self._unset or len(self._unset) >= MAX_UNSET_WARNINGS:
             return
         self._unset.add(reference.name)
-        message = f'the variable "{shortened(reference.name)}" is not set; it is taken as empty'
+        message = f'the variable "{shortened(reference.name)}" is not set; defaulting to an empty string'
         name = shortened(reference.name)
-        hint = f"give it a default: ${{{name}:-value}}; what the program itself is to read is written $${name}"
+        hint = f"add a default with ${{{name}:-value}}, or write $${name} to pass it to the container unexpanded"
         self._problems.warning("spec.variable.unset", message, _place(scalar, reference.text), hint)
 
     def _required(self, reference: _Reference, scalar: Scalar) -> None:
@@ -168,17 +168,17 @@ class Interpolation:
 
     def _inserted(self, value: str, reference: _Reference) -> str:
         if not is_text(value):
-            message = f'the variable "{shortened(reference.name)}" holds bytes that are no UTF-8'
+            message = f'the variable "{shortened(reference.name)}" is not valid UTF-8'
             raise _Fault("spec.variable.encoding", message, reference.text, SET_AGAIN)
         self._room -= len(value)
         if self._room < 0:
-            message = f"variables insert more than {MAX_GROWTH_CHARACTERS} characters into this file"
+            message = f"interpolation adds more than {MAX_GROWTH_CHARACTERS} characters to this file"
             raise _Fault("spec.limit.size", message, reference.text)
         return value
 
 
 def _parse(text: str, start: int, depth: int) -> tuple[_Template, int]:
-    """The template that begins at `start`, and where it ends: at the `}` of the expression around it, or with the text."""
+    """Parse from `start` to the enclosing expression's `}` or the end of the text. Return the template and the end offset."""
     parts: list[str | _Reference] = []
     while found := _TOKEN.search(text, start):
         if found["end"] and depth == 0:
@@ -199,33 +199,33 @@ def _parse(text: str, start: int, depth: int) -> tuple[_Template, int]:
         else:
             raise _Fault(
                 "spec.variable.syntax",
-                f'"{shortened(text[found.start() : found.start() + 12])}" is no variable',
+                f'"{shortened(text[found.start() : found.start() + 12])}" is not a valid variable reference',
                 "$",
-                "write $$ for a dollar sign",
+                "write $$ for a literal dollar sign",
             )
     if depth:
-        raise _Fault("spec.variable.syntax", 'a "${" is not closed', "${", "add the missing }")
+        raise _Fault("spec.variable.syntax", 'unterminated "${"', "${", "add the missing }")
     return (*parts, text[start:]), len(text)
 
 
 def _braced(text: str, found: re.Match[str], depth: int) -> tuple[_Reference, int]:
     opening = found[0]
     if depth >= MAX_NESTING:
-        raise _Fault("spec.variable.syntax", f"expressions are nested more than {MAX_NESTING} levels deep", opening)
+        raise _Fault("spec.variable.syntax", f"variable expressions are nested more than {MAX_NESTING} levels deep", opening)
     if not found["operator"] and text[found.end() : found.end() + 1] != "}":
-        message = f'"{shortened(text[found.start() : found.start() + 24])}" is not an expression'
+        message = f'"{shortened(text[found.start() : found.start() + 24])}" is not a valid variable expression'
         raise _Fault(
             "spec.variable.syntax",
             message,
             opening,
-            "the forms are ${NAME}, ${NAME:-default}, ${NAME:?message} and ${NAME:+value}",
+            "use ${NAME}, ${NAME:-default}, ${NAME:?message} or ${NAME:+value}",
         )
     word, end = _parse(text, found.end(), depth + 1)
     return _Reference(found["braced"], found["operator"] or "", word, text[found.start() : end]), end
 
 
 def _place(scalar: Scalar, expression: str) -> Position:
-    """Where `expression` stands within the scalar; the scalar itself where quoting hides it (an escape, a fold)."""
+    """Return the position of `expression` in the scalar, or the scalar's position if escapes or line folding hide it."""
     lines = scalar.source.lines
     for line in range(scalar.line, min(scalar.end_line + 1, len(lines))):
         column = lines[line].find(expression, scalar.column if line == scalar.line else 0)

@@ -1,7 +1,7 @@
-"""Host names in the labels of other proxies: those of Traefik, and of caddy-docker-proxy. Pure.
+"""Derives routes from Traefik and caddy-docker-proxy labels.
 
-Only what has the same meaning here is read. A name with anything else to it leads nowhere, as a middleware may ask for a
-password, and its label is named.
+Only labels with an exact equivalent in stackd are supported. A host name with any other label is not routed, because a
+middleware might require authentication. The unsupported label is reported.
 """
 
 from __future__ import annotations
@@ -16,7 +16,7 @@ from stackd.spec.stack import Route
 
 
 class Labelled(NamedTuple):
-    """The routes that labels name, and the labels for which others aren't served."""
+    """The routes defined by a service's labels, and the unsupported labels that prevent other routes."""
 
     routes: tuple[Route, ...] = ()
     unread: tuple[str, ...] = ()
@@ -27,7 +27,7 @@ _PREFIXES = ("traefik.", "caddy")
 _ROUTER = re.compile(r"traefik\.http\.routers\.([^.]+)\.(.+)")
 _SERVICE = re.compile(r"traefik\.http\.services\.([^.]+)\.loadbalancer\.(.+)")
 _OWN_WAY = re.compile(r"entrypoints|tls|tls\.certresolver|tls\.domains.*")
-"""What says how Traefik does what is done here anyway."""
+"""Traefik router options for things that stackd does automatically. They can be ignored."""
 
 _HARMLESS = re.compile(r"traefik\.(enable|docker\.network|docker\.lbswarm|swarm\.network|swarm\.lbswarm|constraint-label)")
 _HOSTS = re.compile(r"Host\(\s*(`[^`]+`(?:\s*,\s*`[^`]+`)*)\s*\)")
@@ -38,7 +38,7 @@ _UPSTREAMS = re.compile(r"\{\{\s*upstreams(?:\s+(https?|h2c))?(?:\s+(\d+))?\s*\}
 
 
 def routes_in(labels: Mapping[str, str]) -> Labelled:
-    """What the labels of a service say of host names."""
+    """Return the routes defined by a service's Traefik and Caddy labels."""
     ours = {name: value for name, value in labels.items() if name.startswith(_PREFIXES)}
     if not ours or labels.get("traefik.enable", "").lower() == "false":
         return Labelled()
@@ -74,7 +74,7 @@ def _of_traefik(labels: Mapping[str, str]) -> Iterator[Labelled]:
 
 
 def _by_rule(rule: str, server: Mapping[str, str]) -> tuple[Route, ...]:
-    """Names and at most one path for each; () for every other rule."""
+    """Parse a Traefik rule made of host names, each with at most one path prefix. Return () for any other rule."""
     routes: list[Route] = []
     try:
         for part in rule.split("||"):

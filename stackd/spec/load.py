@@ -1,11 +1,10 @@
-"""From the text of a stack file to what it means: the one entry to this package, and the only door to the YAML library.
+"""Loads a stack file. This is the package's entry point and the only module that uses the YAML library.
 
-    text -> events -> tree -> interpolated tree -> document (what is written) -> StackSpec (what is meant)
+    text -> events -> tree -> interpolated tree -> document (as written) -> StackSpec (resolved)
 
-A stack of several files is put together from their documents (`assemble.py`).
-
-Everything that is wrong is gathered on the way and raised at once as SpecErrors; only text that is no YAML ends it early.
-Nothing here touches a disk: side files come through the `Files` that the caller hands in.
+A stack with several files is merged from their documents (`assemble.py`). All errors are collected and raised together as
+SpecErrors; only invalid YAML stops loading early. There is no disk access: referenced files are read through the caller's
+`Files` object.
 """
 
 from __future__ import annotations
@@ -45,18 +44,22 @@ from stackd.spec.tree import Event, Kind, build
 T = TypeVar("T")
 
 MAX_BYTES = 2 * 1024 * 1024
-"""A larger file is refused before it is parsed: nobody writes it by hand, and a watcher would parse it at every save."""
+"""Maximum size of a stack file. Larger files are not written by hand, and a directory source parses on every save."""
 
 MAX_PURE_CHARACTERS = 128 * 1024
-"""The parser in Python takes about a second for this much; a larger file has to put the quotes."""
+"""Maximum length for the pure Python YAML parser, which takes about a second for this much. Larger files must quote colons
+inside brackets.
+"""
 
 _UNPRINTABLE = re.compile("[\x00-\x08\x0b\x0c\x0e-\x1f\x7f-\x84\x86-\x9f\ufffe\uffff]")
-"""What YAML 1.2 (section 5.1) forbids in a file, without the surrogates, which no decoder lets through."""
+"""Characters that YAML 1.2 forbids (section 5.1), except surrogates, which decoding already rejects."""
 
 
 @dataclass(frozen=True, slots=True)
 class LoadedDocument:
-    """What stack files say, whether or not it can be done. `around` has all variables; `problems` what was found so far."""
+    """A parsed stack that has not been checked semantically. `around` includes all variables, and `problems` holds the problems
+    so far.
+    """
 
     document: StackDocument
     around: Surroundings
@@ -67,8 +70,9 @@ class LoadedDocument:
 
 @dataclass(frozen=True, slots=True)
 class LoadedStack:
-    """A stack that is right. `side_files` are all paths that were looked for, as seen from its file, for a watcher to
-    know."""
+    """A valid stack. `side_files` lists every path that was looked up, relative to the stack file, so that it can be
+    watched.
+    """
 
     spec: StackSpec
     sources: SourceMap
@@ -78,8 +82,7 @@ class LoadedStack:
 
 
 def load_stack(text: bytes, around: Surroundings, overrides: Sequence[FileText] = ()) -> LoadedStack:
-    """What the stack file `text` means, with the files `overrides` put on top of it in their order; raises SpecErrors with
-    everything that is wrong."""
+    """Load the stack file `text` and apply `overrides` in order. Raises SpecErrors with all errors."""
     loaded = load_document(text, around, overrides)
     resolved = resolve(loaded.document, loaded.around, loaded.sources, loaded.problems)
     loaded.problems.raise_errors(with_warnings=True)
@@ -88,8 +91,10 @@ def load_stack(text: bytes, around: Surroundings, overrides: Sequence[FileText] 
 
 
 def load_document(text: bytes, around: Surroundings, overrides: Sequence[FileText] = ()) -> LoadedDocument:
-    """What stack files say, in their long form; raises SpecErrors only where a text is no YAML. The arguments are those of
-    `load_stack`."""
+    """Parse and merge stack files without resolving them. Takes the same arguments as `load_stack`.
+
+    Raises SpecErrors only for invalid YAML.
+    """
     problems = Problems()
     environment, looked_for = with_variable_files(around, problems)
     around = replace(around, environment=environment, variable_files=())
@@ -100,7 +105,7 @@ def load_document(text: bytes, around: Surroundings, overrides: Sequence[FileTex
 
 
 def parse(text: bytes, file: str, problems: Problems) -> Node:
-    """The tree of the file; raises SpecErrors, with what was gathered before, where the text is no YAML."""
+    """Parse a file into a YAML tree. For invalid YAML, raises SpecErrors, including the problems collected earlier."""
     try:
         source = SourceText(file, _text(text, file))
         check_legible(source.text, file)
@@ -120,8 +125,10 @@ def parse(text: bytes, file: str, problems: Problems) -> Node:
 
 
 def scan(source: SourceText, read: Callable[[Iterator[Event]], T]) -> T:
-    """What `read` makes of a file that is no stack file. It is given what the scanner finds, one after the other, and should
-    give up on deep nesting, with which the scanner gets ever slower. Raises StackdError where the file is no YAML."""
+    """Pass the YAML events of a file other than a stack file to `read`, and return its result.
+
+    `read` should stop on deep nesting, which makes the scanner very slow. Raises StackdError for invalid YAML.
+    """
     try:
         return read(_events(source, pure=False))
     except _ColonInFlowError:
@@ -130,7 +137,7 @@ def scan(source: SourceText, read: Callable[[Iterator[Event]], T]) -> T:
 
 def _text(text: bytes, file: str) -> str:
     if len(text) > MAX_BYTES:
-        message = f"the file has {len(text)} bytes; the limit is {MAX_BYTES}"
+        message = f"the file is {len(text)} bytes; the limit is {MAX_BYTES}"
         raise StackdError("spec.limit.size", message, position=Position(file), hint="split it into several stacks")
     return decoded(text, file)
 
@@ -138,22 +145,22 @@ def _text(text: bytes, file: str) -> str:
 def _check_characters(source: SourceText) -> None:
     found = _UNPRINTABLE.search(source.text)
     if found is not None:
-        message = f"the character U+{ord(found[0]):04X} can't stand in a stack file"
-        hint = 'in double quotes it can be written as an escape, like "\\x1b"'
+        message = f"the character U+{ord(found[0]):04X} is not allowed in a stack file"
+        hint = 'write it as an escape in double quotes, such as "\\x1b"'
         if found[0] == "\0":
-            hint = "the file is damaged from here on, or goes on in UTF-16 (Windows' >> does so): save it as UTF-8"
+            hint = "the file is corrupt from here on, or continues in UTF-16 (as written by >> on Windows): save it as UTF-8"
         raise StackdError("spec.yaml.character", message, position=source.place(found.start()), hint=hint)
 
 
 class _ColonInFlowError(Exception):
-    """The C parser met a text such as `http://host` without quotes inside of brackets."""
+    """Raised when the C parser finds an unquoted colon in a flow collection, as in `[http://host]`."""
 
 
 def _events(source: SourceText, *, pure: bool) -> Iterator[Event]:
-    """The scanner's events in our own form; raises StackdError where the text is no YAML.
+    """Yield the YAML parser's events as `tree.Event`. Raises StackdError for invalid YAML.
 
-    The C parser knows YAML 1.1, where a plain text inside of brackets can't hold a colon. In 1.2 it can, and stack files
-    use it (`test: [CMD, curl, http://localhost]`), so such a file is read by the parser in Python, which is slower.
+    The C parser implements YAML 1.1, where a plain scalar in a flow collection cannot contain a colon. YAML 1.2 allows it and
+    stack files use it (`test: [CMD, curl, http://localhost]`), so such files go through the slower pure Python parser.
     """
     try:
         for event in YAML(typ="safe", pure=pure).parse(source.text):
@@ -165,11 +172,11 @@ def _events(source: SourceText, *, pure: bool) -> Iterator[Event]:
             raise _ColonInFlowError from exc
         raise _syntax_error(exc, source) from exc
     except YAMLError as exc:
-        raise StackdError("spec.yaml.syntax", f"this is no YAML: {exc}", position=source.position(0, 0)) from exc
+        raise StackdError("spec.yaml.syntax", f"invalid YAML: {exc}", position=source.position(0, 0)) from exc
 
 
 def _translated(event: object) -> Event | None:
-    """Our form of one event, None for those that mean nothing to us. The most frequent kinds are asked first."""
+    """Convert a ruamel.yaml event, or return None if it is irrelevant. The most frequent kinds are matched first."""
     match event:
         case ScalarEvent():
             return Event(Kind.SCALAR, *_span(event), event.anchor or "", _tag(event), event.value, not event.style)
@@ -193,99 +200,105 @@ def _span(event: Any) -> tuple[int, int, int, int]:
 
 
 def _tag(event: Any) -> str:
-    """The tag as written, with YAML's own handle expanded; "" where there is none."""
+    """Return the event's tag with the `!!` handle expanded, or "" if it has none."""
     return str(event.tag) if event.tag else ""
 
 
-_COMPARE = "compare the indentation with the lines above"
+_COMPARE = "check the indentation against the lines above"
 _SYNTAX = (
-    ("mapping values are not allowed", 'no ": " can stand here', f"a value that holds one needs quotes; else {_COMPARE}"),
-    ("cannot start any token", "no value begins so", "a value that begins with one of @ ` % needs quotes"),
-    ("found unexpected ':'", "no colon can stand here", "a text that holds one needs quotes inside of brackets"),
-    ("did not find expected key", "this line doesn't go on with what is above", _COMPARE),
+    ("mapping values are not allowed", 'unexpected ": "', f"quote a value that contains a colon, or {_COMPARE}"),
+    ("cannot start any token", "a value cannot start with this character", "quote a value that starts with @, ` or %"),
+    ("found unexpected ':'", "unexpected colon", "inside brackets, quote a value that contains a colon"),
+    ("did not find expected key", "this line does not continue the mapping above", _COMPARE),
     (
         "did not find expected '-' indicator",
-        "this is no item of the list above",
-        f"each item begins with a dash; else {_COMPARE}",
+        "expected an item of the list above",
+        f"start each item with a dash, or {_COMPARE}",
     ),
-    ("could not find expected ':'", "a key has no colon", 'a key is followed by ": " and its value'),
-    ("did not find expected ',' or", "a bracket isn't closed, or a comma is missing", None),
-    ("unknown escape character", "there is no such escape", "write two backslashes, or use single quotes"),
+    ("could not find expected ':'", "missing colon after a key", 'separate the key and its value with ": "'),
+    ("did not find expected ',' or", "unclosed bracket or missing comma", None),
+    ("unknown escape character", "unknown escape sequence", "write two backslashes, or use single quotes"),
 )
-"""What the scanner says, in words for whoever wrote the file, and what to do about it."""
+"""Maps the YAML scanner's errors to user-friendly messages and hints."""
 
 _EQUALS = re.compile(r" *[A-Za-z_][\w.-]* *(=)(?: .*)?")
 
 _UNQUOTED = re.compile(r""""[^"]*"|'[^']*'|(?:^|(?<=\s))#.*""")
-"""What of a line may hold any character: quoted texts and comments."""
+"""Matches quoted strings and comments, which may contain any character."""
 
 _NO_BLANK = re.compile(r"( *(?:- )?)([A-Za-z_][\w.-]*:)\S[^#]*")
-"""A line that looks like a key with its value, but for the blank between them."""
+"""Matches a `key:value` line that is missing the space after the colon."""
 
 
 def _syntax_error(error: MarkedYAMLError, source: SourceText) -> StackdError:
-    """What the scanner says, at the place where a person would look for it."""
-    problem = error.problem or "this is no YAML"
+    """Convert a YAML scanner error to a user-friendly error at the position of the likely mistake."""
+    problem = error.problem or "syntax error"
     mark, context = error.problem_mark, error.context_mark
     tab = _tab_position(source, mark.line if mark else 0)
     if tab is not None and ("tab character" in problem or "cannot start any token" in problem):
-        return StackdError("spec.yaml.tab", "a tab can't indent YAML", position=tab, hint="indent with spaces")
+        return StackdError(
+            "spec.yaml.tab", "tabs are not allowed for indentation in YAML", position=tab, hint="indent with spaces"
+        )
     if context is not None and "unexpected end of stream" in problem:
-        return StackdError("spec.yaml.syntax", "the quote that opens here is never closed", position=_marked(source, context))
+        return StackdError("spec.yaml.syntax", "unterminated quoted string", position=_marked(source, context))
     if "mapping values are not allowed" in problem and (blank := _missing_blank(source, mark.line)) is not None:
         return blank
     if (cause := _copied(source, mark.line if mark else 0)) is not None:
         return cause
     said = next(((sentence, hint) for part, sentence, hint in _SYNTAX if part in problem), None)
     sentence, hint = said or (f"{error.context}: {problem}" if error.context else problem, None)
-    return StackdError("spec.yaml.syntax", f"this is no YAML: {sentence}", position=_marked(source, mark), hint=hint)
+    return StackdError("spec.yaml.syntax", f"invalid YAML: {sentence}", position=_marked(source, mark), hint=hint)
 
 
 def _copied(source: SourceText, line: int) -> StackdError | None:
-    """The fault of a text that was copied from a place where it isn't plain: a line that doesn't belong to it, or a character
-    that only looks right, in the line or the one before it."""
+    """Return an error if a syntax error looks like a copy-and-paste artifact.
+
+    This detects lines that are not part of the file, and lookalike characters on this line or the previous one.
+    """
     from stackd.spec import (
-        lookalikes,  # only a text that is no YAML needs them
-        pasted,  # only a text that is no YAML needs them
+        lookalikes,  # imported lazily: only needed for invalid YAML
+        pasted,  # imported lazily: only needed for invalid YAML
     )
 
     found = pasted.pasted(source, line)
     if found is not None:
         number, what, hint = found
         place = source.position(number, 0, len(source.lines[number]))
-        return StackdError("spec.yaml.syntax", f"this line is no YAML: it is {what}", position=place, hint=hint)
+        return StackdError("spec.yaml.syntax", f"invalid YAML: this line is {what}", position=place, hint=hint)
     written = [number for number in range(min(line, len(source.lines) - 1), -1, -1) if source.lines[number].strip()]
     for number in written[:2]:
         text = _UNQUOTED.sub(lambda part: "x" * len(part[0]), source.lines[number])
         if (at := lookalikes.stray(text)) is not None:
-            message = "this is no YAML: a character only looks like the right one"
+            message = "invalid YAML: found a lookalike or invisible Unicode character"
             hint = lookalikes.advice(source.lines[number], at)
             return StackdError("spec.yaml.syntax", message, position=source.position(number, at), hint=hint)
     return None
 
 
 def _missing_blank(source: SourceText, line: int) -> StackdError | None:
-    """The fault of a line such as `image:nginx` or `image = nginx`, which the scanner finds only in the line after it."""
+    """Return an error for a line like `image:nginx` or `image = nginx`, which the scanner only notices on the next line."""
     before = source.lines[line - 1] if 0 < line < len(source.lines) else ""
     if equals := _EQUALS.fullmatch(before):
         place = source.position(line - 1, equals.start(1))
-        return StackdError("spec.yaml.syntax", "a key is followed by a colon, not by =", position=place, hint='write ": "')
+        return StackdError("spec.yaml.syntax", "a key must be followed by a colon, not by =", position=place, hint='write ": "')
     found = _NO_BLANK.fullmatch(before)
     if found is None:
         return None
     place = source.position(line - 1, len(found[1]), len(found[2]))
-    return StackdError("spec.yaml.syntax", f'no blank follows "{found[2]}"', position=place, hint="put one before the value")
+    return StackdError(
+        "spec.yaml.syntax", f'missing space after "{found[2]}"', position=place, hint="add a space before the value"
+    )
 
 
 def _tab_position(source: SourceText, line: int) -> Position | None:
-    """The first tab in the indentation of `line`."""
+    """Return the position of the first tab in the indentation of `line`, if any."""
     text = source.lines[line] if line < len(source.lines) else ""
     column = text.find("\t", 0, len(text) - len(text.lstrip()))
     return source.position(line, column) if column >= 0 else None
 
 
 def _marked(source: SourceText, mark: Any) -> Position:
-    """The place of a scanner's mark; the end of the text is shown at its last line."""
+    """Return the position of a scanner mark. A mark past the end of the text maps to the last line."""
     if mark is None or not source.lines:
         return source.position(0, 0)
     last = len(source.lines) - 1

@@ -1,9 +1,8 @@
-"""Puts one document on top of another, as the official client does with several files.
+"""Merges an override document into a base document, as the Docker CLI does with multiple Compose files.
 
-Single values of the upper one win. Mappings are joined; of a mapping inside a mapping the same holds. Lists are put one
-after the other, except those whose items have a name of their own (ports, volumes, configs, secrets), where the upper
-item wins, and commands (also that of a health check), which are replaced. Objects of the top level are replaced as a
-whole.
+Scalars in the override win. Mappings are merged recursively. Lists are concatenated, with two exceptions: items with a unique
+key (ports, volumes, configs, secrets) are merged by that key, and commands, including the health check's, are replaced.
+Top-level networks, volumes, configs and secrets are replaced as a whole.
 """
 
 from __future__ import annotations
@@ -32,7 +31,7 @@ T = TypeVar("T")
 
 
 def merge_stacks(base: StackDocument, upper: StackDocument) -> StackDocument:
-    """The stack that both files say together."""
+    """Merge the stack `upper` into `base` and return the result."""
     services = dict(base.services)
     for name, service in upper.services.items():
         services[name] = merge_services(services[name], service) if name in services else service
@@ -50,7 +49,7 @@ def merge_stacks(base: StackDocument, upper: StackDocument) -> StackDocument:
 
 
 def with_defaults(stack: StackDocument) -> StackDocument:
-    """The stack with its own settings under `x-stackd` taken over by every service that doesn't say otherwise."""
+    """Apply the top-level `x-stackd` settings as defaults to every service."""
     if stack.extension == Extension():
         return stack
     services = {
@@ -61,13 +60,13 @@ def with_defaults(stack: StackDocument) -> StackDocument:
 
 
 def merge_services(base: ServiceDocument, upper: ServiceDocument) -> ServiceDocument:
-    """One service of both files; its name and path are the upper one's."""
+    """Merge two definitions of a service. The result has the name and path of `upper`."""
     merged: ServiceDocument = _records(base, upper, _SPECIAL)
     return replace(merged, name=upper.name, path=upper.path)
 
 
 def _records(base: T, upper: T, special: Mapping[str, Callable[[Any, Any], Any]]) -> T:
-    """Two records of a kind, field by field. A field that the upper one doesn't say stays the lower one's."""
+    """Merge two records of the same type field by field. Fields that `upper` does not set keep the value from `base`."""
     changes: dict[str, Any] = {}
     for name, unsaid in _fields(type(base)):  # type: ignore[arg-type]  # classes are hashable
         lower, above = getattr(base, name), getattr(upper, name)
@@ -77,13 +76,13 @@ def _records(base: T, upper: T, special: Mapping[str, Callable[[Any, Any], Any]]
 
 
 def unsaid(kind: type, name: str) -> Any:
-    """What a field of a record has where its key isn't written."""
+    """Return the value that a record's field has when its key is absent."""
     return dict(_fields(kind))[name]
 
 
 @cache
 def _fields(kind: type) -> tuple[tuple[str, Any], ...]:
-    """The names of a record's fields, each with the value that it has where its key isn't written."""
+    """Return the name and default value of each field of a record."""
     return tuple(
         (field.name, field.default if field.default_factory is msgspec.NODEFAULT else field.default_factory())
         for field in fields(kind)
@@ -101,7 +100,7 @@ def _values(lower: Any, above: Any) -> Any:
 
 
 def _entry(lower: Any, above: Any) -> Any:
-    """One value of a mapping. How a service is attached to a network is its aliases; of ulimits nothing is joined."""
+    """Merge one mapping value. Network attachments are merged but their aliases are replaced. Ulimits are replaced."""
     if isinstance(above, AttachmentDocument) and isinstance(lower, AttachmentDocument):
         return replace(_records(lower, above, {}), aliases=above.aliases)
     return lower if isinstance(lower, AttachmentDocument) and above is None else above
@@ -112,7 +111,7 @@ def _replaced(lower: Any, above: T) -> T:
 
 
 def _logging(lower: LoggingDocument | None, above: LoggingDocument) -> LoggingDocument:
-    """Options are joined only where both speak of the same driver."""
+    """Merge two `logging` sections. Options are merged only if the drivers do not differ."""
     if lower is None or (lower.driver and above.driver and lower.driver != above.driver):
         return above
     return LoggingDocument(driver=above.driver or lower.driver, options={**lower.options, **above.options})
@@ -123,7 +122,7 @@ def _healthcheck(lower: HealthcheckDocument | None, above: HealthcheckDocument) 
 
 
 def _by(key: Callable[[Any], Hashable]) -> Callable[[Any, Any], Any]:
-    """Merges lists whose items have a name, and sorts them by it: a later item of one name takes the earlier one's place."""
+    """Return a function that merges and sorts lists by `key`. A later item replaces an earlier one with the same key."""
 
     def merge(lower: Iterable[Located[T]], above: Iterable[Located[T]]) -> tuple[Located[T], ...]:
         named = {key(said.value): said for said in (*lower, *above)}
@@ -133,7 +132,7 @@ def _by(key: Callable[[Any], Hashable]) -> Callable[[Any, Any], Any]:
 
 
 def _port(port: PortDocument) -> Hashable:
-    """The published port and its protocol; one that is chosen for each task is named by its target."""
+    """Return a port's merge key: the published port and protocol, or the target if the published port is dynamic."""
     return port.published, port.protocol or "tcp", 0 if port.published else port.target
 
 

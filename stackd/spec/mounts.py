@@ -1,6 +1,6 @@
-"""Volumes in their short form: `data:/var/lib/data:ro`, `./html:/usr/share/nginx/html`, `/var/cache`.
+"""Parses the short volume syntax: `data:/var/lib/data:ro`, `./html:/usr/share/nginx/html`, `/var/cache`.
 
-The source stays as it is written; `resolve` makes a path or a volume of it.
+The source is kept as written. `resolve` turns it into a host path or a volume name.
 """
 
 from __future__ import annotations
@@ -14,18 +14,18 @@ from stackd.spec.document import BindDocument, MountDocument, VolumeOptionsDocum
 from stackd.spec.nodes import shortened
 from stackd.spec.stack import MountType, TaskSpec
 
-_FORM = "the form is SOURCE:TARGET[:ro], such as data:/var/lib/data or ./html:/srv/html:ro"
+_FORM = "use SOURCE:TARGET[:ro], such as data:/var/lib/data or ./html:/srv/html:ro"
 
 PROPAGATION = ("private", "rprivate", "shared", "rshared", "slave", "rslave")
 
-# Options that change nothing on the systems that stackd runs on; whoever wrote them is told.
+# Options that have no effect on the systems that stackd supports. Using one causes a warning.
 _WITHOUT_EFFECT = frozenset({"z", "Z", "cached", "delegated", "consistent"})
 _OPTIONS = frozenset({"ro", "rw", "nocopy", *PROPAGATION}) | _WITHOUT_EFFECT
 
 
 @dataclass(frozen=True, slots=True)
 class ShortMount:
-    """The mount, those of its options that have no effect, and those that don't exist."""
+    """A mount parsed from the short syntax, with its ignored and unknown options."""
 
     mount: MountDocument
     without_effect: tuple[str, ...] = ()
@@ -33,10 +33,10 @@ class ShortMount:
 
 
 def short_mount(text: str) -> ShortMount:
-    """The mount that `text` means, as the official client reads it; raises StackdError `spec.mount.bad`."""
+    """Parse a volume in short syntax, as the Docker CLI does. Raises StackdError `spec.mount.bad`."""
     parts = _parts(text)
     if not text or not all(parts) or len(parts) > 3:
-        raise _bad(text, "is not a volume", _FORM)
+        raise _bad(text, "is not a valid volume specification", _FORM)
     if len(parts) == 1:
         return ShortMount(MountDocument(type=MountType.VOLUME, target=text))
     chosen = parts[2].split(",") if len(parts) == 3 else []
@@ -55,7 +55,7 @@ def short_mount(text: str) -> ShortMount:
 
 
 def _parts(text: str) -> list[str]:
-    """The parts between colons. The colon after the letter of a Windows drive ends none."""
+    """Split a volume specification at colons, except the colon after a Windows drive letter."""
     parts: list[str] = []
     pieces = text.split(":") if len(text) > 2 else [text]
     for piece in pieces:
@@ -67,7 +67,7 @@ def _parts(text: str) -> list[str]:
 
 
 def source_type(source: str) -> MountType:
-    """A source that looks like a path is one; everything else names a volume."""
+    """Return BIND if the source looks like a path, else VOLUME."""
     is_path = source.startswith((".", "/", "~", "\\\\")) or is_windows_path(source)
     return MountType.BIND if is_path else MountType.VOLUME
 
@@ -77,29 +77,31 @@ def is_windows_path(text: str) -> bool:
 
 
 def mount_target(text: str) -> str:
-    """The normalised place of a mount inside of a task; raises StackdError `spec.mount.bad`."""
+    """Return the normalized target path of a mount. Raises StackdError `spec.mount.bad`."""
     if is_windows_path(text) or text.startswith("\\"):
-        raise _bad(text, "is a path of Windows", "tasks run on Linux; write the path as it is there")
+        raise _bad(text, "is a Windows path", "use a Linux path: tasks run on Linux")
     if not text.startswith("/") or "\0" in text:
-        raise _bad(text, "is not an absolute path inside of the task", "a target begins with /")
+        raise _bad(text, "is not an absolute path in the container", "start the target with /")
     normal = "/" + posixpath.normpath(text).lstrip("/")
     if normal == "/":
-        raise _bad(text, "would cover everything inside of the task", "mount into a folder")
+        raise _bad(text, "would replace the container's root directory", "mount it on a subdirectory")
     return normal
 
 
 LOCAL_DRIVER = "local"
-"""The driver of volumes that every node has."""
+"""The default volume driver, available on every node."""
 
 
 def stays_on_its_node(driver: str, options: Mapping[str, str]) -> bool:
-    """Whether what is written to such a volume lies on the disk of one node. Other drivers, and what the local one mounts from
-    the network, have the same data everywhere."""
+    """Return True if a volume with this driver and options stores its data on one node's disk.
+
+    Other drivers, and network mounts of the local driver, have the same data on every node.
+    """
     return driver in ("", LOCAL_DRIVER) and (not options or options.get("type", "none") in ("", "none"))
 
 
 def contents_of(spec: TaskSpec) -> Iterator[str]:
-    """The names of what the spec mounts that nodes fetch from the managers."""
+    """Return the digests of the spec's packed mounts, which nodes fetch from the managers."""
     return (mount.content for mount in spec.container.mounts if mount.content)
 
 

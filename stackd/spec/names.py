@@ -1,25 +1,25 @@
-"""What the objects of a stack are called in the cluster: by their own name, or by the stack's and their key."""
+"""Cluster-wide names of a stack's objects: an explicit `name`, or else STACK_KEY."""
 
 from __future__ import annotations
 
 from typing import Protocol
 
 PREDEFINED_NETWORKS = frozenset({"host", "none", "bridge", "default"})
-"""Networks that every engine has; they are no objects of the cluster, and tasks have no other names there."""
+"""Docker's predefined networks. They are not cluster objects and do not support aliases."""
 
 
 class Named(Protocol):
-    """An object of the top level."""
+    """A top-level object that may have an explicit name."""
 
     @property
     def name(self) -> str: ...
 
 
 def scoped(stack: str, key: str) -> str:
-    """The name of what belongs to a stack."""
+    """Return `key` prefixed with the stack name."""
     return f"{stack}_{key}"
 
 
 def name_of(stack: str, key: str, item: Named | None) -> str:
-    """The name of the object that the top level has under `key`; None is one that isn't written there."""
+    """Return the cluster-wide name of the top-level object `key`. `item` is None if the file does not define it."""
     return item.name if item is not None and item.name else scoped(stack, key)

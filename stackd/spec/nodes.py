@@ -1,7 +1,7 @@
-"""The tree that a stack file is, with the place of every key and value.
+"""The YAML tree of a stack file, with the position of every key and value.
 
-A node is what was written, not what it means: no key is special here. Aliases make the tree a graph without cycles: an
-anchored node is shared, and its place is where it was written, whatever path leads to it.
+Nodes are purely syntactic: no key has a special meaning here. Aliases turn the tree into an acyclic graph. An anchored node is
+shared, and its position is that of its definition.
 """
 
 from __future__ import annotations
@@ -17,15 +17,17 @@ from stackd.base.errors import Position
 ScalarValue = str | int | float | bool | None
 
 _SHOWN_CHARACTERS = 400
-"""An error carries its line. A file that is all one line is cut there, or fifty errors would carry it fifty times."""
+"""Maximum length of the source line stored in an error. Otherwise each error would copy all of a single-line file."""
 
 
 _LINE_END = re.compile(r"\r\n|\r|\n")
 
 
 class SourceText:
-    """One file's text, from which places are cut when an error needs them. YAML 1.1, which the C scanner knows, has more
-    line ends than 1.2 (`yaml_1_2`), which the scanner in Python knows."""
+    """The text of one file, used to build positions for errors.
+
+    YAML 1.1 (the C scanner) recognizes more line breaks than YAML 1.2 (the Python scanner, selected by `yaml_1_2`).
+    """
 
     def __init__(self, file: str, text: str, *, yaml_1_2: bool = False) -> None:
         self.file = file
@@ -34,23 +36,23 @@ class SourceText:
 
     @cached_property
     def lines(self) -> list[str]:
-        """The lines as the scanner counts them."""
+        """Return the file's lines, split in the same way as by the scanner."""
         return _LINE_END.split(self.text) if self._yaml_1_2 else self.text.splitlines()
 
     def position(self, line: int, column: int, length: int = 1) -> Position:
-        """The place at `line` and `column`, which count from 0 here as the scanner's marks do."""
+        """Return the position at `line` and `column`, which are zero-based like the scanner's marks."""
         text = self.lines[line] if line < len(self.lines) and column < _SHOWN_CHARACTERS else ""
         return Position(self.file, line + 1, column + 1, max(length, 1), text[:_SHOWN_CHARACTERS])
 
     def place(self, index: int) -> Position:
-        """Where the character at `index` of the text stands."""
+        """Return the position of the character at `index` in the text."""
         before = (self.text[:index] + "|").splitlines()
         return self.position(len(before) - 1, len(before[-1]) - 1)
 
 
 @dataclass(slots=True, eq=False)
 class Node:
-    """`line` and `column` count from 0; `length` is what of the first line belongs to the node."""
+    """A YAML node. `line` and `column` are zero-based, and `length` is the node's extent on its first line."""
 
     source: SourceText
     line: int
@@ -63,8 +65,10 @@ class Node:
 
 @dataclass(slots=True, eq=False)
 class Scalar(Node):
-    """A single value. `written` is its text before resolution and `plain` says that no quotes stood around it;
-    interpolation replaces `value` once, in place, and marks as `broken` what it could not replace."""
+    """A YAML scalar. `written` is its source text, and `plain` is True if it was unquoted.
+
+    Interpolation replaces `value` once, in place, and sets `broken` if it fails.
+    """
 
     value: ScalarValue
     written: str
@@ -87,15 +91,14 @@ class Entry:
 
 @dataclass(slots=True, eq=False)
 class Mapping(Node):
-    """`marked` are the keys whose values replace those of the files below, instead of being joined with them; a key that
-    has no entry only takes away."""
+    """A YAML mapping. `marked` holds the keys tagged `!override` or `!reset`. A `!reset` key has no entry."""
 
     entries: dict[str, Entry] = field(default_factory=dict)
     marked: dict[str, Scalar] = field(default_factory=dict)
 
 
 def plain(node: Node) -> Any:
-    """The tree as plain data: what stands under keys that nobody reads here."""
+    """Convert a YAML tree to plain Python data, for sections that stackd does not interpret."""
     match node:
         case Mapping():
             return {name: plain(entry.value) for name, entry in node.entries.items()}
@@ -108,7 +111,7 @@ def plain(node: Node) -> Any:
 
 
 def describe(node: Node) -> str:
-    """What a node is, for a sentence such as "must be a list, not the number 3"."""
+    """Describe a node for an error message such as "must be a list, not the number 3"."""
     match node:
         case Mapping():
             return "a mapping"
@@ -121,14 +124,14 @@ def describe(node: Node) -> str:
         case Scalar(value=int() | float()):
             return f"the number {shortened(node.written)}"
         case Scalar(value=str() as value):
-            return f'the text "{shortened(value)}"'
+            return f'the string "{shortened(value)}"'
         case _:
             return "something else"
 
 
 def nearest(text: str, choices: Iterable[str]) -> str | None:
-    """The one of `choices` that was probably meant, if one is near. Capitals in `text` don't count."""
-    import difflib  # only a mistake needs it
+    """Return the closest match to `text` among `choices`, if any. Upper case in `text` is ignored."""
+    import difflib  # imported lazily: only needed for errors
 
     folded = text[:80].lower()
     known = {choice if text[:80] == folded else choice.lower(): choice for choice in choices}
@@ -137,6 +140,6 @@ def nearest(text: str, choices: Iterable[str]) -> str | None:
 
 
 def shortened(text: str, limit: int = 60) -> str:
-    """`text` on one line and short enough for a message."""
+    """Collapse `text` to one line and truncate it for use in a message."""
     line = " ".join(text.split())
     return line if len(line) <= limit else line[: limit - 3] + "..."

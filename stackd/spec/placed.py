@@ -1,4 +1,4 @@
-"""Problems of things that are known by their path in the file only: shown at the place that the source map has for it."""
+"""Reports problems by key path, using the source map to find their position in the file."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from stackd.spec.sourcemap import SourceMap
 
 
 class PlacedProblems:
-    """Reports what a document means wrongly, after the tree that it was read from has been left behind."""
+    """Reports semantic problems in a stack document at the stack file position of a key path."""
 
     def __init__(self, problems: Problems, sources: SourceMap) -> None:
         self._problems = problems
@@ -22,8 +22,7 @@ class PlacedProblems:
         self._problems.meaning_error(code, message, self._sources.position(path), hint)
 
     def key_error(self, code: str, message: str, path: str, hint: str | None = None) -> None:
-        """Shown at the key: something is missing below it, or it shouldn't be there at all. Where nothing of the path is
-        written, the file is shown."""
+        """Report an error at the key, for a missing child or an unwanted key. Falls back to the start of the file."""
         self._problems.meaning_error(code, message, self._sources.key(path) or self._sources.start(), hint)
 
     def error_at(self, code: str, message: str, said: Located[object], hint: str | None = None) -> None:
@@ -36,10 +35,10 @@ class PlacedProblems:
         self._problems.warning(code, message, self._sources.key(path), hint)
 
     def place(self, path: str) -> tuple[str, int]:
-        """Where a value stands, to go through several in the order in which a person reads them."""
+        """Return the file and line of a key path, for sorting in reading order."""
         position = self._sources.key(path)
         return (position.file, position.line) if position else ("", 0)
 
     def line(self, said: Located[object]) -> int:
-        """The line of a value, to name it in another message."""
+        """Return the line number of a value, for use in another message."""
         return said.node.line + 1

@@ -1,4 +1,4 @@
-"""Where the stack file says what a service is: sent along with a stack, so that the cluster can name the line of a change."""
+"""Stack file positions of service settings. They are sent with a stack so that the cluster can cite the line of a change."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ _NO_TASK = TaskSpec(container=ContainerSpec(image=""))
 
 
 class Place(Record):
-    """Where a file decides `key` of a service, "" for the service itself. The service has its name in the cluster."""
+    """The file and line that set `key` of a service ("" for the service itself). `service` is the cluster-wide name."""
 
     service: str
     key: str
@@ -25,8 +25,10 @@ class Place(Record):
 def places_of(
     stack: StackSpec, position: Callable[[str], Position | None], is_new: Callable[[str], bool] = lambda _name: False
 ) -> Iterator[Place]:
-    """The places of all that the stack's services don't leave as it is by default; `position` finds a path in the file. Of a
-    service that `is_new` in the cluster only its own place counts, and the others, which take a while, are left out."""
+    """Yield the position of each service and each of its non-default settings. `position` looks up a key path.
+
+    For a service that `is_new` in the cluster, only the service's own position is needed, so the slow lookups are skipped.
+    """
     for service in stack.services:
         keys = () if is_new(f"{stack.name}_{service.name}") else _written_keys(service)
         for key in ("", *keys):

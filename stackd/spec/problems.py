@@ -1,7 +1,7 @@
-"""Gathers what is wrong with a stack file, so that one pass tells everything.
+"""Collects the errors and warnings of a stack file, so that one pass reports them all.
 
-Order is the file's order. A fault in an anchored node is one fault, however many aliases lead to it. Faults of form leave
-no document; faults of meaning leave one that can be shown, but not deployed.
+Problems are sorted in file order. An error in an anchored node is reported once, however many aliases use it. A structural
+error leaves no usable document. A semantic error leaves a document that can be shown but not deployed.
 """
 
 from __future__ import annotations
@@ -12,18 +12,18 @@ from dataclasses import replace
 from stackd.base.errors import Position, Problem, SpecErrors, StackdError
 
 MAX_SHOWN = 50
-"""More errors than this help nobody; the last line says how many are left out."""
+"""Maximum number of errors shown. A final line says how many were omitted."""
 
 MAX_KEPT = 2000
-"""A large file of nothing but mistakes must not fill the memory with their descriptions."""
+"""Maximum number of problems stored, so that a large file full of errors cannot exhaust memory."""
 
 
 _LOOKALIKE = "spec.text.lookalike"
-"""Located of a text that is wrong, it would say the same twice."""
+"""Code of the lookalike warning. It is dropped if an error at the same position already explains the character."""
 
 
 class Problems:
-    """A growing list of findings; errors and warnings."""
+    """A collector for the errors and warnings found while loading a stack."""
 
     def __init__(self) -> None:
         self._kept: dict[object, Problem] = {}
@@ -31,11 +31,11 @@ class Problems:
         self._left_out = 0
 
     def error(self, code: str, message: str, position: Position | None = None, hint: str | None = None) -> None:
-        """A fault of form: nobody can tell what the file says there."""
+        """Add a structural error: the value cannot be parsed."""
         self._add(Problem(code, message, position, hint))
 
     def meaning_error(self, code: str, message: str, position: Position | None = None, hint: str | None = None) -> None:
-        """What the file says is clear, and can't be done."""
+        """Add a semantic error: the value is well-formed but invalid."""
         identity = self._add(Problem(code, message, position, hint))
         if identity is not None:
             self._of_meaning.add(identity)
@@ -44,11 +44,11 @@ class Problems:
         self._add(Problem(code, message, position, hint, severity="warning"))
 
     def caught(self, error: StackdError, position: Position | None) -> None:
-        """An error that a parser of a single text raised, which knows no place."""
+        """Add an error raised by a value parser, using `position` if the error has none."""
         self.error(error.code, error.message, error.position or position, error.hint)
 
     def _add(self, problem: Problem) -> object | None:
-        """The problem's identity; None where it is known already, or there is no room for it."""
+        """Add a problem and return its deduplication key, or None if it is a duplicate or the limit is reached."""
         place = problem.position
         identity = (
             (problem.code, place.file, place.line, place.column) if place and place.line else (problem.code, problem.message)
@@ -63,12 +63,12 @@ class Problems:
 
     @property
     def codes(self) -> frozenset[str]:
-        """The codes of all errors so far."""
+        """Return the codes of all errors so far."""
         return frozenset(problem.code for problem in self._kept.values() if problem.severity == "error")
 
     @property
     def form_is_wrong(self) -> bool:
-        """Whether there is an error of form, so that something may be missing from the document that its file has."""
+        """Return True if there is a structural error, in which case the document may be incomplete."""
         form = (problem for identity, problem in self._kept.items() if identity not in self._of_meaning)
         return any(problem.severity == "error" for problem in form)
 
@@ -76,12 +76,12 @@ class Problems:
         return in_file_order(problem for problem in self._kept.values() if problem.severity == "warning")
 
     def raise_errors(self, *, with_warnings: bool = False) -> None:
-        """Raises SpecErrors with the first fifty errors, if there are any."""
+        """Raise SpecErrors with the first MAX_SHOWN errors, if there are any."""
         errors = (problem for problem in self._kept.values() if problem.severity == "error")
         self._raise(errors, self.warnings() if with_warnings else ())
 
     def raise_form_errors(self) -> None:
-        """Raises SpecErrors if the file's form is wrong, whatever it means."""
+        """Raise SpecErrors if there are structural errors. Semantic errors are ignored."""
         form = (problem for identity, problem in self._kept.items() if identity not in self._of_meaning)
         self._raise(problem for problem in form if problem.severity == "error")
 
@@ -94,17 +94,17 @@ class Problems:
         if unseen > 0:
             last = errors[-1].position
             place = last and replace(last, text="")
-            errors = (*errors, Problem("spec.more", f"{unseen} more errors are not listed", place))
+            errors = (*errors, Problem("spec.more", f"{unseen} more errors are not shown", place))
         places = {_place(problem) for problem in errors}
         raise SpecErrors(errors, (each for each in warnings if each.code != _LOOKALIKE or _place(each) not in places))
 
 
 def _with_cause(problem: Problem) -> Problem:
-    """The problem, and as its cause a character that only looks like the right one, if the marked text has such a one."""
+    """Add a hint to the problem if its underlined text contains a lookalike character."""
     place = problem.position
     if place is None or place.text.isascii():
         return problem
-    from stackd.spec import lookalikes  # most files have none
+    from stackd.spec import lookalikes  # imported lazily: most files are ASCII
 
     marked = place.text[place.column - 1 : place.column - 1 + place.length]
     at = lookalikes.stray(marked)
@@ -115,7 +115,7 @@ def _with_cause(problem: Problem) -> Problem:
 
 
 def in_file_order(problems: Iterable[Problem]) -> tuple[Problem, ...]:
-    """What is said of no place comes last."""
+    """Sort problems by file, line and column. Problems without a position come last."""
     return tuple(sorted(problems, key=_place))
 
 

@@ -1,4 +1,4 @@
-"""Profiles: services that are only there when somebody asks for them."""
+"""Compose profiles: services that are deployed only when one of their profiles is active."""
 
 from __future__ import annotations
 
@@ -9,11 +9,11 @@ from msgspec.structs import replace
 from stackd.spec.document import ServiceDocument, StackDocument
 
 ALL = "*"
-"""Makes every profile active."""
+"""The wildcard that activates all profiles."""
 
 
 def with_profiles(document: StackDocument, active: Set[str]) -> StackDocument:
-    """The stack without the services of which no profile is active. A service without profiles is always there."""
+    """Remove the services that have no active profile. Services without profiles are always kept."""
     services = {name: service for name, service in document.services.items() if _is_active(service, active)}
     inactive = frozenset(document.services.keys() - services.keys())
     return replace(document, services=services, inactive=inactive) if inactive else document

@@ -1,4 +1,4 @@
-"""Makes the relative paths of a file in another folder start from the project's folder."""
+"""Rewrites the relative paths of an included or extended file to be relative to the project directory."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from stackd.spec.stack import MountType
 
 
 def rebased_service(service: ServiceDocument, folder: str) -> ServiceDocument:
-    """The service with its bind mounts and env files seen from `folder`'s parent; "" is the project's own folder."""
+    """Prefix the service's relative bind mount and env file paths with `folder` ("" is the project directory)."""
     if not folder:
         return service
     volumes = tuple(Located(said.path, _mount(said.value, folder), said.node) for said in service.volumes)
@@ -21,7 +21,7 @@ def rebased_service(service: ServiceDocument, folder: str) -> ServiceDocument:
 
 
 def rebased_stack(stack: StackDocument, folder: str) -> StackDocument:
-    """The stack with its configs and secrets seen from there; its services have been."""
+    """Prefix the file paths of the stack's configs and secrets with `folder`. Services are rebased separately."""
     if not folder:
         return stack
     return replace(
@@ -42,5 +42,5 @@ def _file_object(item: FileObjectDocument, folder: str) -> FileObjectDocument:
 
 
 def is_fixed(path: str) -> bool:
-    """Whether the path of a bind mount doesn't depend on where its file stands."""
+    """Return True if a bind mount's source does not depend on the stack file's directory."""
     return path.startswith(("/", "~", "\\")) or is_windows_path(path) or "{{" in path[:2]

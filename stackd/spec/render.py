@@ -1,7 +1,6 @@
-"""A document as plain data, in the form that the official client's `stack config` prints: the same file in its long form.
+"""Renders a stack document as plain data in canonical form, like `docker stack config`.
 
-Paths are absolute, env files are folded in, short forms are long. What isn't written isn't shown, and neither is a value
-that says the same as nothing at all.
+Paths are made absolute, env files are merged in, and short syntax is expanded. Absent keys and empty values are omitted.
 """
 
 from __future__ import annotations
@@ -34,20 +33,20 @@ _DURATIONS = frozenset(
     {"interval", "timeout", "start_period", "start_interval", "delay", "monitor", "window", "stop_grace_period"}
 )
 _SIZES = frozenset({"memory"})
-"""Written as text, because the number has no unit there."""
+"""Fields that are rendered as a string of bytes without a unit."""
 
 _TRISTATE = frozenset({"init"})
-"""Where `false` isn't the same as nothing at all."""
+"""Fields where `false` differs from unset."""
 
 _SPENT = frozenset({"env_file", "profiles"})
-"""Of services: what is in the environment by then, and what has decided that the service is there."""
+"""Service keys that have already been applied, to the environment or to the selection of services."""
 
 _HIDDEN = frozenset({"name", "path", "extension", "extras"})
-"""Of services: what stands elsewhere."""
+"""ServiceDocument fields that are not rendered under their own name."""
 
 
 def render(document: StackDocument, directory: str | None, environment: Mapping[str, str]) -> dict[str, Any]:
-    """The document; `directory` and `environment` are what the paths of its bind mounts are made absolute with."""
+    """Render the document as plain data. `directory` and `environment` are used to make bind mount paths absolute."""
     renderer = _Renderer(directory, environment)
     shown: dict[str, Any] = {"version": document.version}
     if document.name:
@@ -66,8 +65,10 @@ def render(document: StackDocument, directory: str | None, environment: Mapping[
 
 
 def as_stack_file(shown: Mapping[str, Any]) -> dict[str, Any]:
-    """What `render` shows, so that it means the same when it is read as a stack file again, wherever that lies: dollar signs
-    are doubled, and what has had its effect is left out."""
+    """Convert the output of `render` so that it can be loaded again from any directory with the same meaning.
+
+    Dollar signs are escaped, and keys that have already been applied are removed.
+    """
     services = {name: _without(service, _SPENT) for name, service in shown["services"].items()}
     document = {**shown, "services": services}
     return {name: escaped(value) if name in SECTIONS else value for name, value in document.items()}
@@ -78,7 +79,7 @@ def _without(values: Mapping[str, Any], names: frozenset[str]) -> dict[str, Any]
 
 
 class _Renderer:
-    """Shows what depends on where the file stands."""
+    """Renders the parts of a document that depend on the project directory."""
 
     def __init__(self, directory: str | None, environment: Mapping[str, str]) -> None:
         self._directory = directory
@@ -104,7 +105,7 @@ class _Renderer:
         try:
             return host_path(source, self._directory, self._environment)
         except StackdError:
-            return source  # it means nothing here, and says so when it is deployed
+            return source  # cannot be resolved; deploying reports the error
 
     def file_object(self, item: FileObjectDocument) -> dict[str, Any]:
         shown = _object(item)
@@ -155,7 +156,7 @@ def _object(item: Any) -> dict[str, Any]:
 
 
 def _record(record: Any) -> dict[str, Any]:
-    """A record's fields under their keys, without those that say nothing."""
+    """Render a record as a dict, omitting empty and default fields."""
     shown: dict[str, Any] = {}
     for field in fields(record):
         value = getattr(record, field.name)
@@ -168,8 +169,7 @@ def _record(record: Any) -> dict[str, Any]:
 
 
 def _is_empty(value: Any) -> bool:
-    """Whether a value that was written says nothing. A section of its own kind (one that may be absent) always says that it
-    is there."""
+    """Return True if a value is empty. Not used for optional sections, whose presence alone is meaningful."""
     return value in ("", 0, (), {}) or (isinstance(value, msgspec.Struct) and not _record(value))
 
 
@@ -200,7 +200,7 @@ _SMALL_UNITS = ((MILLISECOND, "ms"), (1000, "µs"), (1, "ns"))
 
 
 def duration_text(nanoseconds: int) -> str:
-    """A duration as Go prints it: `1m30s`, `500ms`, `1h0m0s`."""
+    """Format a duration as Go does: `1m30s`, `500ms`, `1h0m0s`."""
     if not nanoseconds:
         return "0s"
     if nanoseconds < SECOND:
@@ -215,7 +215,7 @@ def duration_text(nanoseconds: int) -> str:
 
 
 def _decimal(amount: int, unit: int) -> str:
-    """`amount` in `unit`, without zeros at the end."""
+    """Format `amount` divided by `unit` as a decimal without trailing zeros."""
     whole, rest = divmod(amount, unit)
     digits = str(unit + rest)[1:].rstrip("0") if rest else ""
     return f"{whole}.{digits}" if digits else str(whole)

@@ -1,4 +1,4 @@
-"""Problems as a person reads them and as programs read them. Pure text; whether it is coloured is the terminal's affair.
+"""Formats stack file problems as plain text or JSON. Coloring is left to the caller.
 
 stacks/shop/stack.yaml:6:7: error[spec.key.unknown]: unknown key "replcas" under services.web.deploy
    6 |       replcas: 3
@@ -14,16 +14,16 @@ from stackd.base.errors import Position, Problem
 
 _NUMBER_WIDTH = 4
 _WINDOW = 120
-"""Characters of a long line that are shown around the place."""
+"""Number of characters of a long line to show around the error position."""
 
 
 def format_problems(problems: Iterable[Problem]) -> str:
-    """All problems, one after the other; no line end at the end."""
+    """Format all problems, without a trailing newline."""
     return "\n".join(format_problem(problem) for problem in problems)
 
 
 def format_problem(problem: Problem) -> str:
-    """The sentence with its place, the line with the place underlined, and the hint."""
+    """Format one problem: its position and message, the underlined source line, and the hint."""
     where = f"{problem.position}: " if problem.position else ""
     lines = [f"{where}{problem.severity}[{problem.code}]: {problem.message}"]
     position = problem.position
@@ -35,7 +35,7 @@ def format_problem(problem: Problem) -> str:
 
 
 def problem_record(problem: Problem) -> dict[str, str | int]:
-    """One problem for JSON; what it lacks is "" or 0."""
+    """Convert a problem to a dict for JSON output. Missing fields are "" or 0."""
     position = problem.position or Position(file="")
     return {
         "file": position.file,
@@ -63,7 +63,7 @@ def _excerpt(position: Position, hint: str | None) -> list[str]:
 
 
 def _window(position: Position) -> tuple[str, int]:
-    """The text to show and the column in it, counted from 1; of a long line only the part around the place."""
+    """Return the part of the source line to show, and the one-based error column in it. Long lines are cropped."""
     text, column = position.text, position.column
     if len(text) <= _WINDOW:
         return text, min(column, len(text) + 1)
@@ -72,7 +72,7 @@ def _window(position: Position) -> tuple[str, int]:
 
 
 def _blank(character: str) -> str:
-    """What stands below `character` so that the marks come under the right one: a tab for a tab, two for a wide one."""
+    """Return whitespace as wide as `character`, to align the underline: a tab for a tab, two spaces for a wide character."""
     return "\t" if character == "\t" else " " * _width(character)
 
 

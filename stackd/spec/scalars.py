@@ -1,7 +1,7 @@
-"""What a plain scalar is: text, number, truth value or nothing; resolved as yaml.v3 does, which the official client uses.
+"""Resolves plain YAML scalars to strings, numbers, booleans or null, like Go's yaml.v3, which the Docker CLI uses.
 
-That is the core schema of YAML 1.2 (so `no`, `on`, `22:22` and dates stay text), with three additions kept by that
-library: octal numbers written `0555`, binary ones, and underscores between digits.
+This is the YAML 1.2 core schema (so `no`, `on`, `22:22` and dates stay strings) with three additions from that library: octal
+numbers such as `0555`, binary numbers, and underscores between digits.
 """
 
 from __future__ import annotations
@@ -26,14 +26,14 @@ _NUMBER_STARTS = frozenset("0123456789+-.")
 _LARGEST_INTEGER = 2**64 - 1
 _SMALLEST_INTEGER = -(2**63)
 _INTEGER_DIGITS = 80
-"""A longer run of digits is no integer of 64 bits in any base; converting it would cost time for nothing."""
+"""Maximum length of an integer literal. A longer one cannot fit in 64 bits in any base, so it is not converted."""
 
 _GO_EXPONENT_FROM = 6
-"""Go prints a float with an exponent from 1e6 on, and below 1e-4."""
+"""Go prints a float with an exponent if it is at least 1e6 or below 1e-4."""
 
 
 def resolve(text: str) -> ScalarValue:
-    """The value of a plain scalar; what is nothing else is text."""
+    """Return the typed value of a plain scalar. Anything unrecognized is a string."""
     if text in _WORDS:
         return _WORDS[text]
     if text[0] not in _NUMBER_STARTS:
@@ -56,7 +56,7 @@ def _integer(text: str) -> int | None:
 
 
 def as_text(value: str | int | float | bool) -> str:
-    """A value where text is meant, as the official client prints it: `1.10` is the number 1.1, so it reads "1.1"."""
+    """Convert a scalar to a string as the Docker CLI does. For example, `1.10` is the number 1.1 and becomes "1.1"."""
     if isinstance(value, str):
         return value
     if isinstance(value, bool):
@@ -65,7 +65,7 @@ def as_text(value: str | int | float | bool) -> str:
 
 
 def _float_text(value: float) -> str:
-    """Go's %v: the shortest digits that mean this number, with an exponent only where it is very large or very small."""
+    """Format a float like Go's %v: the shortest exact digits, with an exponent only for very large or small values."""
     if value != value:
         return "NaN"
     if value in (float("inf"), float("-inf")):

@@ -1,9 +1,10 @@
-"""The JSON schemas of the stack file and of a source's settings, for editors and as the oracle of tests.
+"""The JSON schemas of the stack file and of a source's settings, for editors and as a test oracle.
 
-The loader of stack files never asks its schema: the readers in `read/` decide, because they know places, units and near misses.
-Tests prove that both accept the same documents. Settings are small, and checked by theirs (`gitops.settings`). The schemas lie
-here so that they are inside of the wheel; `schemas/` has copies, because an editor that fetches one by address would be handed
-the text of a link instead of the file, and tests keep each two equal.
+The stack file loader does not use its schema: the readers in `read/` give better errors, with positions, units and suggestions.
+Tests check that both accept the same documents. The small settings file is validated by its schema (`gitops.settings`).
+
+The schemas are in this package so that the wheel includes them. `schemas/` has copies rather than symlinks, because an editor
+that fetches a symlink by URL gets only the link text. Tests keep the copies identical.
 """
 
 from __future__ import annotations
@@ -12,5 +13,5 @@ from importlib.resources import files
 
 
 def schema_text(of: str = "stack") -> str:
-    """The schema (JSON Schema draft-07) as it is shipped, of the `stack` file or the `settings`."""
+    """Return the bundled JSON Schema (draft-07) for `stack` files or source `settings`."""
     return files("stackd.spec").joinpath(f"{of}.schema.json").read_text("utf-8")

@@ -1,7 +1,7 @@
-"""From a path such as `services.web.deploy.replicas` to the place in the file that says it.
+"""Maps a key path such as `services.web.deploy.replicas` to its position in the stack files.
 
-Nothing is copied: the map walks the trees of the files, so a place is found after merges and through aliases, and is where
-the value was really written.
+The map walks the files' YAML trees instead of copying them. It therefore finds where a value was really written, even after
+merges and through aliases.
 """
 
 from __future__ import annotations
@@ -16,46 +16,48 @@ _INDEX_DIGITS = 7
 
 @dataclass(frozen=True, slots=True)
 class _Reached:
-    """Where a walk ended: the node, the key that led to it (None at the root and in lists), characters of path not used."""
+    """The result of a path lookup: the node, its key (None at the root and in lists), and the length of the unmatched path."""
 
     node: Node
     key: Scalar | None
     unused: int
 
     def shown(self) -> Position:
-        """A value shows itself; a mapping, a list or an empty value is shown by its key."""
+        """Return the position of a non-empty scalar, or the key's position for a mapping, list or empty value."""
         if self.key is None or (isinstance(self.node, Scalar) and self.node.written):
             return self.node.position()
         return self.key.position()
 
 
 class SourceMap:
-    """The places of one loaded stack. It may be written in several files: the one that knows a path best shows it, and of
-    equals the last one, which wins when they are merged."""
+    """The source positions of one loaded stack.
+
+    With several files, the one that matches a path furthest is used. On a tie the last one is used, as it wins the merge.
+    """
 
     def __init__(self, *roots: Node) -> None:
         self._layers = [("", root) for root in roots]
 
     def add_root(self, root: Node) -> None:
-        """Another file, which is put on top of what there is."""
+        """Add a file with higher precedence than the existing ones."""
         self._layers.append(("", root))
 
     def add_base(self, path: str, node: Node) -> None:
-        """Below everything, what `path` is built on: a service that another one extends."""
+        """Add the base service that the service at `path` extends, with the lowest precedence."""
         self._layers.insert(0, (path, node))
 
     def position(self, path: str) -> Position | None:
-        """Where the value at `path` is written, or its nearest written ancestor; None where that is a whole file."""
+        """Return the position of the value at `path` or of its nearest ancestor, or None if only the root matches."""
         reached = self._reach(path)
         return None if reached is None or reached.node in self._roots() else reached.shown()
 
     def key(self, path: str) -> Position | None:
-        """Where the key that `path` ends with is written; an item of a list has none and gives its own place."""
+        """Return the position of the last key in `path`. A list item has no key, so its own position is returned."""
         reached = self._reach(path)
         return reached.key.position() if reached and reached.key and not reached.unused else self.position(path)
 
     def start(self) -> Position | None:
-        """The beginning of the first file, for what is missing in all of them."""
+        """Return the start of the first file, for errors about something that all files lack."""
         roots = self._roots()
         return roots[0].position() if roots else None
 
@@ -63,7 +65,7 @@ class SourceMap:
         return [node for prefix, node in self._layers if not prefix]
 
     def _reach(self, path: str) -> _Reached | None:
-        """The node that `path` leads to in the layer that leads furthest."""
+        """Look up `path` in every layer and return the longest match."""
         best: _Reached | None = None
         for prefix, node in self._layers:
             if path == prefix or path.startswith(f"{prefix}." if prefix else ""):
@@ -75,9 +77,9 @@ class SourceMap:
 
 
 def _walk(start: _Reached, path: str) -> _Reached:
-    """The node that `path` leads to from `start`, or the one nearest to it.
+    """Return the node at `path` under `start`, or its nearest ancestor.
 
-    Keys may hold dots (`com.example.tier`), so every prefix that is a key is tried and the one that leads furthest wins.
+    Keys may contain dots (`com.example.tier`), so every prefix that is a key is tried, and the longest match wins.
     """
     steps = [
         _walk(_Reached(node, key, len(rest)), rest) for name, rest in _splits(path) for node, key in _children(start.node, name)
@@ -104,8 +106,11 @@ def _children(node: Node, name: str) -> list[tuple[Node, Scalar | None]]:
 
 
 def _names(item: Node) -> tuple[str, ...]:
-    """What an item of a list is found by. A list of names, or of NAME=VALUE, is the short form of a mapping; mounts and devices
-    (`SOURCE:TARGET:ro`) have their targets for names."""
+    """Return the names by which a path can select a list item.
+
+    A list of NAME or NAME=VALUE is the short syntax for a mapping. Mounts and devices (`SOURCE:TARGET:ro`) are selected by
+    target.
+    """
     match item:
         case Scalar(value=str() as text):
             source, _, rest = text.partition(":")

@@ -1,8 +1,8 @@
-"""What a stack file means: the typed result of loading it, and the part of it that every later layer carries along.
+"""The typed, resolved form of a stack file, which all later layers use.
 
-A `TaskSpec` holds exactly the settings whose change replaces tasks; `ServiceSpec` adds those that change in place
-(replicas, update settings, service labels). SwarmKit draws the same line (semantics 8.2). Specs are compared by
-digest (`spec/digest.py`), never field by field.
+A `TaskSpec` holds exactly the settings whose change replaces tasks. `ServiceSpec` adds those that change in place (replicas,
+update settings, service labels). SwarmKit makes the same split (semantics 8.2). Specs are compared by digest
+(`spec/digest.py`), never field by field.
 """
 
 from __future__ import annotations
@@ -16,15 +16,14 @@ from stackd.base.records import Pairs, Record
 from stackd.base.time import MINUTE, SECOND, Duration
 
 REPLICAS_MAX = 100_000
-"""The most replicas of a service: far above what a cluster runs, far below what would fill its memory by a slip of the
-finger. Not a limit of Swarm's."""
+"""Maximum number of replicas of a service. It keeps a typo from exhausting memory. Swarm has no such limit."""
 
 
 ROUTES_LEVEL = 5
-"""The feature level with which host names came."""
+"""The feature level that introduced routes."""
 
 TLS_AUTO, TLS_OFF = "auto", "off"
-"""Where the certificate of a route comes from: the cluster sees to it; or there is none, and no https."""
+"""Values of a route's `tls`: the cluster obtains the certificate automatically, or the route has no HTTPS."""
 
 
 class PublishMode(enum.StrEnum):
@@ -36,8 +35,11 @@ EVERY_IPV4 = "0.0.0.0"
 
 
 class Port(Record):
-    """One published port. `published` 0 leaves the choice to the engine, anew for each task. `host_ip` "" leaves the addresses
-    to it as well: all of the host, or what its owner has set; EVERY_IPV4 doesn't."""
+    """One published port.
+
+    With `published` 0, the container runtime picks a port for each task. With `host_ip` "", it also picks the addresses: all of
+    the host's, or its configured default. EVERY_IPV4 overrides that default.
+    """
 
     target: int
     published: int = 0
@@ -56,11 +58,16 @@ class MountType(enum.StrEnum):
 
 
 class Mount(Record):
-    """A mount of a task. `source` is a host path (bind, npipe), a volume name (volume; "" is anonymous; cluster), an image,
-    or "" (tmpfs). `propagation` is "" or one of the kernel's words (`rprivate`, `rshared`, ...), `subpath` a folder inside
-    the volume, `tmpfs_mode` the permission bits of a tmpfs (0: the engine's default), `create_host_path` makes the missing
-    source of a bind mount. `content` names what a node fetches from the managers and mounts read-only (`stackd.content`, its
-    size is `size_bytes`); then `source` is only what the stack file calls it."""
+    """A mount of a task.
+
+    - `source`: a host path (bind, npipe), a volume name (volume, cluster; "" is an anonymous volume), an image, or "" (tmpfs).
+    - `propagation`: "" or a kernel propagation mode such as `rprivate` or `rshared`.
+    - `subpath`: a directory inside the volume.
+    - `tmpfs_mode`: the permission bits of a tmpfs (0 is the runtime's default).
+    - `create_host_path`: create the source of a bind mount if it is missing.
+    - `content`: the digest of packed files that the node fetches from the managers and mounts read-only (`stackd.content`).
+      `size_bytes` is then their size, and `source` is only the path from the stack file.
+    """
 
     type: MountType
     target: str
@@ -80,13 +87,16 @@ class Mount(Record):
 
 
 SECRETS_FOLDER = "/run/secrets"
-"""Where secrets appear whose target is no path."""
+"""The directory for secrets whose target is not an absolute path."""
 
 
 class FileRef(Record):
-    """A config or secret as a file inside the task. `source` is the object's name in the cluster. `digest` names the
-    content: sha256 for configs, for secrets an HMAC under the cluster's key; it is filled in when the stack is admitted for
-    secrets and for external objects ("" before that). `template` names the engine that fills in the content ("golang")."""
+    """A config or secret mounted as a file in the task.
+
+    `source` is the object's cluster-wide name. `digest` identifies the content: SHA-256 for configs, and an HMAC with the
+    cluster's key for secrets. For secrets and external objects it is "" until the stack is admitted. `template` is the template
+    driver ("golang").
+    """
 
     source: str
     target: str
@@ -98,7 +108,7 @@ class FileRef(Record):
 
 
 class Healthcheck(Record):
-    """`test` is Docker's form: ("CMD", ...), ("CMD-SHELL", line) or ("NONE",). Durations of 0 mean the engine's default."""
+    """A health check. `test` is ("CMD", ...), ("CMD-SHELL", line) or ("NONE",). A duration of 0 selects the default."""
 
     test: tuple[str, ...]
     interval_ns: Duration = Duration(0)
@@ -109,8 +119,9 @@ class Healthcheck(Record):
 
 
 class GenericResource(Record):
-    """An amount of a resource that only the node's operator knows (`gpu`), counted or by name (semantics 13). A spec asks
-    for an amount; a node offers an amount, or names."""
+    """A user-defined node resource such as `gpu` (semantics 13). A spec requests an amount; a node offers an amount or
+    names.
+    """
 
     kind: str
     amount: int = 0
@@ -118,7 +129,7 @@ class GenericResource(Record):
 
 
 class Resources(Record):
-    """CPU in billionths of a core, memory in bytes; 0 means none asked for."""
+    """Resource limits or reservations: CPU in billionths of a core, memory in bytes. 0 means unset."""
 
     nano_cpus: int = 0
     memory_bytes: int = 0
@@ -133,7 +144,7 @@ class RestartCondition(enum.StrEnum):
 
 
 class RestartPolicy(Record):
-    """`max_attempts` 0 is unlimited; `window_ns` 0 counts attempts over the life of the spec."""
+    """A restart policy. `max_attempts` 0 is unlimited, and `window_ns` 0 counts attempts over the spec's whole lifetime."""
 
     condition: RestartCondition = RestartCondition.ANY
     delay_ns: Duration = Duration(5 * SECOND)
@@ -142,7 +153,7 @@ class RestartPolicy(Record):
 
 
 class Ulimit(Record):
-    """A resource limit of the processes (`nofile`); -1 is unlimited."""
+    """A process resource limit such as `nofile`. -1 is unlimited."""
 
     name: str
     soft: int
@@ -150,7 +161,7 @@ class Ulimit(Record):
 
 
 class Device(Record):
-    """A device of the node made visible in the task; `permissions` are of `rwm`."""
+    """A host device exposed to the task. `permissions` is a subset of `rwm`."""
 
     source: str
     target: str
@@ -158,14 +169,14 @@ class Device(Record):
 
 
 class LogDriver(Record):
-    """Where the engine sends the output; `name` "" is the engine's default."""
+    """The logging driver of a task. An empty `name` selects Docker Engine's default."""
 
     name: str = ""
     options: Pairs = ()
 
 
 class CredentialSpec(Record):
-    """A Windows account; exactly one is set. `config` is the name of a config."""
+    """A Windows credential spec. Exactly one field is set. `config` is the name of a config."""
 
     file: str = ""
     registry: str = ""
@@ -173,8 +184,10 @@ class CredentialSpec(Record):
 
 
 class NetworkAttachment(Record):
-    """A network that the tasks join, by its name in the cluster. `aliases` are further names of the tasks there, the short
-    name of the service among them; `addresses` are those that the task has to have there, one per IP version at most."""
+    """An attachment of tasks to a network, which is given by its cluster-wide name.
+
+    `aliases` are extra DNS names, including the service's short name. `addresses` are fixed IPs, at most one per IP version.
+    """
 
     network: str
     aliases: tuple[str, ...] = ()
@@ -183,11 +196,15 @@ class NetworkAttachment(Record):
 
 
 class ContainerSpec(Record):
-    """What runs. `entrypoint` and `command` are None where the image's own are meant; `init` None leaves it to the engine.
+    """The container that a task runs.
 
-    `hosts` are lines of the hosts file, "ADDRESS NAME". `platform` is `os/arch[/variant]`, `pull_policy` one of Compose's
-    words. `shm_size_bytes` and `oom_score_adj` 0 are the engine's defaults. `digest` is what the tag of `image` stood for when
-    the service was last defined, "" if nobody could tell."""
+    - `entrypoint`, `command`: None uses the image's default.
+    - `init`: None uses the runtime's default, as does 0 for `shm_size_bytes` and `oom_score_adj`.
+    - `hosts`: /etc/hosts lines, as "ADDRESS NAME".
+    - `platform`: `os/arch[/variant]`.
+    - `pull_policy`: a Compose pull policy.
+    - `digest`: the digest that the image tag resolved to when the service was last defined, or "" if unknown.
+    """
 
     image: str
     entrypoint: tuple[str, ...] | None = None
@@ -230,8 +247,11 @@ class ContainerSpec(Record):
 
 
 class Placement(Record):
-    """`constraints` are texts of the form `node.labels.disk == ssd`, already checked. `spread` are the labels to spread over,
-    outermost first (`node.labels.zone`). `max_per_node` 0 is unlimited."""
+    """The placement rules of a task.
+
+    `constraints` are validated strings such as `node.labels.disk == ssd`. `spread` lists the labels to spread over, outermost
+    first (`node.labels.zone`). `max_per_node` 0 is unlimited.
+    """
 
     constraints: tuple[str, ...] = ()
     spread: tuple[str, ...] = ()
@@ -239,8 +259,9 @@ class Placement(Record):
 
 
 CONTAINER = "container"
-"""What a service asks for as its executor that is to run on its image, whatever kind of node that is on. One that asks for
-nothing runs on the files of the node where there is no engine."""
+"""Executor name that runs the service from its image on any kind of node. Without an executor, a service on a node without
+Docker Engine runs on the node's own file system.
+"""
 
 EXECUTORS = ("docker", "process", CONTAINER)
 
@@ -249,9 +270,12 @@ USUAL_DRAIN_TIME = Duration(SECOND)
 
 
 class TaskSpec(Record):
-    """Everything whose change replaces the task. `force` only counts forced updates. `executor` names the executor that has
-    to run it, "" leaves it to the node; `fence` stops the task on a node cut off past its lease. Before it is told to stop it
-    may finish what it does for its clients, for `drain_time_ns` at most."""
+    """All settings whose change replaces a task.
+
+    `force` is a counter of forced updates. `executor` is the required executor, or "" to let the node choose. `fence` stops the
+    task if its node is disconnected for longer than its lease. `drain_time_ns` is the maximum time for connection draining
+    before the task is stopped.
+    """
 
     container: ContainerSpec
     limits: Resources = Resources()
@@ -279,8 +303,11 @@ class FailureAction(enum.StrEnum):
 
 
 class UpdateConfig(Record):
-    """`parallelism` 0 means all at once; a ratio of failed to updated slots above `max_failure_ratio` triggers the action, and
-    so does an update that for `progress_deadline_ns` has not finished a slot (0: it may take for ever)."""
+    """The settings of a rolling update or rollback.
+
+    `parallelism` 0 updates all slots at once. `failure_action` is triggered if the ratio of failed to updated slots exceeds
+    `max_failure_ratio`, or if no slot finishes within `progress_deadline_ns` (0 means no deadline).
+    """
 
     parallelism: int = 1
     delay_ns: Duration = Duration(0)
@@ -304,7 +331,7 @@ class EndpointMode(enum.StrEnum):
 
 
 class DependencyCondition(enum.StrEnum):
-    """Compose's words for what a service waits for."""
+    """The conditions of Compose's `depends_on`."""
 
     STARTED = "service_started"
     HEALTHY = "service_healthy"
@@ -312,8 +339,10 @@ class DependencyCondition(enum.StrEnum):
 
 
 class Dependency(Record):
-    """Tasks of the service are not created before `service` (its short name) has met the condition. One that is not
-    `required` and not in the stack is no obstacle."""
+    """A `depends_on` entry: tasks are not created until `service` (a short name) meets the condition.
+
+    A dependency that is not `required` is ignored if the stack does not contain it.
+    """
 
     service: str
     condition: DependencyCondition = DependencyCondition.STARTED
@@ -321,8 +350,7 @@ class Dependency(Record):
 
 
 class WhenLost(enum.StrEnum):
-    """What becomes of a task whose data is on a node that is down: it waits for the node, or starts elsewhere without it, or
-    with its last backup."""
+    """The policy for a task whose volume is on a node that is down: wait, start elsewhere empty, or restore the last backup."""
 
     WAIT = "wait"
     EMPTY = "empty"
@@ -333,8 +361,9 @@ word_since(5, WhenLost.RESTORE)
 
 
 class Keep(Record):
-    """Which backups stay: the last ones, and the last one of each of so many days, weeks and months. All of them, if every
-    number is 0."""
+    """The retention policy for backups: the `last` N, plus the latest of each of N days, weeks and months. All zeros keeps
+    everything.
+    """
 
     last: int = 0
     daily: int = 0
@@ -343,8 +372,11 @@ class Keep(Record):
 
 
 class BackupSettings(Record):
-    """When the volumes of a service are backed up (`spec.cron`), `to` which target ("": the only one). `before` is a command
-    that runs in a task first; without it tasks are paused for a moment, or with `stops` stopped."""
+    """The backup settings for a service's volumes.
+
+    `schedule` is a cron expression (`spec.cron`). `to` is the backup target ("" if there is only one). `before` is a command to
+    run in a task first. Without it, tasks are paused briefly, or stopped if `stops` is set.
+    """
 
     schedule: str
     time_zone: str = "UTC"
@@ -355,9 +387,11 @@ class BackupSettings(Record):
 
 
 class Route(Record):
-    """Requests for a `host` (or `*.` and a domain) whose path is `path` or lies below it go to the port `port` of the tasks.
-    `tls` is `auto`, `off`, or the secret that holds the certificate. `http2`: the tasks speak HTTP/2 without TLS, as servers of
-    gRPC do."""
+    """An HTTP route: requests for `host` (or a `*.` wildcard) under the prefix `path` go to `port` of the service's tasks.
+
+    `tls` is `auto`, `off`, or the name of the secret with the certificate. `http2` means that the tasks serve cleartext HTTP/2
+    (h2c), as gRPC servers do.
+    """
 
     needs_level: ClassVar[int] = ROUTES_LEVEL
 
@@ -372,10 +406,14 @@ class Route(Record):
 
 
 class ServiceSettings(Record):
-    """The settings that change in place, without a new task. `replicas` is 0 and unused for global services and jobs; of a
-    replicated job it is the number of completions. `max_concurrent` 0 runs all completions of a job at once.
-    `drain_start_first` starts the replacement of a task before it is taken off a drained node. `each_deploy` runs a job again
-    whenever something else of its stack is deployed. `routes` are the host names under which entry nodes lead to it."""
+    """The service settings that change in place, without replacing tasks.
+
+    - `replicas`: 0 and unused in the global modes. For a replicated job, the number of completions.
+    - `max_concurrent`: 0 runs all completions of a job at once.
+    - `drain_start_first`: start a task's replacement before stopping it on a drained node.
+    - `each_deploy`: rerun a job whenever anything else in its stack is deployed.
+    - `routes`: the host names that ingress nodes route to the service.
+    """
 
     mode: ServiceMode = ServiceMode.REPLICATED
     replicas: int = 1
@@ -393,7 +431,7 @@ class ServiceSettings(Record):
 
 
 class ServiceSpec(Record):
-    """One service of a stack; `name` is the short name in the file (`web`), not the scoped one (`shop_web`)."""
+    """One service of a stack. `name` is the short name from the file (`web`), not the cluster-wide name (`shop_web`)."""
 
     name: str
     task: TaskSpec
@@ -401,7 +439,7 @@ class ServiceSpec(Record):
 
 
 class Pool(Record):
-    """A range of addresses of a network in CIDR form; "" parts are left to the allocator."""
+    """An IPAM pool of a network, in CIDR notation. The allocator chooses the fields that are ""."""
 
     subnet: str = ""
     gateway: str = ""
@@ -409,7 +447,7 @@ class Pool(Record):
 
 
 class NetworkSpec(Record):
-    """A network. `name` is its name in the cluster (`shop_front`, or what the file says)."""
+    """A network of a stack. `name` is its cluster-wide name (`shop_front`, or an explicit name from the file)."""
 
     name: str
     driver: str = "overlay"
@@ -423,7 +461,9 @@ class NetworkSpec(Record):
 
     @property
     def is_encrypted(self) -> bool:
-        """Whether its packets may go from node to node only where nobody can read them. "" means yes, as in Docker."""
+        """Return True if the network's traffic between nodes must be encrypted. An empty option value means true, as in
+        Docker.
+        """
         return dict(self.driver_options).get("encrypted", "false").lower() not in ("false", "0", "no")
 
 
@@ -434,14 +474,14 @@ class ExternalKind(enum.StrEnum):
 
 
 class External(Record):
-    """An object that services use and that has to be in the cluster already; `name` is its name there."""
+    """An external object that services use, which must already exist in the cluster under `name`."""
 
     kind: ExternalKind
     name: str
 
 
 class ConfigSpec(Record):
-    """A config of the stack with its content; `name` is its name in the cluster, `digest` the sha256 that references carry."""
+    """A config of a stack with its content. `name` is its cluster-wide name, and `digest` is the SHA-256 used in references."""
 
     name: str
     digest: BlobDigest
@@ -451,9 +491,11 @@ class ConfigSpec(Record):
 
 
 class SecretSpec(Record):
-    """A secret of the stack, in the clear only between loader and admission. Its repr never shows the content. One with a
-    `driver` has no data: the driver's plugin is asked for it. If SOPS has encrypted the content, `encrypted` is the path of its
-    file, with `#` and the name of the one value that is meant, if it is one: the manager that leads opens it."""
+    """A secret of a stack. It is in plain text only between loading and admission, and its repr never shows the content.
+
+    A secret with a `driver` has no data, because the driver's plugin supplies it. For SOPS-encrypted content, `encrypted` is
+    the file's path, with an optional `#KEY` to select one value. The leader decrypts it.
+    """
 
     name: str
     data: bytes
@@ -468,7 +510,7 @@ class SecretSpec(Record):
 
 
 class StackSpec(Record):
-    """A whole stack, resolved: names are checked, side files are read, services are sorted by name."""
+    """A fully resolved stack: names are validated, referenced files are loaded, and services are sorted by name."""
 
     name: str
     services: tuple[ServiceSpec, ...] = ()

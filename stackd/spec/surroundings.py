@@ -1,4 +1,4 @@
-"""What a stack's meaning depends on beside the text of its files: where they stand, and what is set outside of them."""
+"""The context for loading a stack: file locations, environment variables and active profiles."""
 
 from __future__ import annotations
 
@@ -12,29 +12,28 @@ from stackd.spec.files import Files, Packed
 
 @dataclass(frozen=True, slots=True)
 class FileText:
-    """One file: its text, and its path as errors shall show it."""
+    """A file's content, and the path to show in error messages."""
 
     text: bytes
     file: str
 
 
 def layered(*environments: Mapping[str, str]) -> Mapping[str, str]:
-    """Variables, of which the first environment that has them counts. Nothing is copied: whoever hands one in can see what is
-    asked for."""
-    return ChainMap(*environments)  # type: ignore[arg-type]  # nobody writes to it
+    """Chain several environments, with earlier ones taking precedence. Nothing is copied, so callers can observe lookups."""
+    return ChainMap(*environments)  # type: ignore[arg-type]  # never written to
 
 
 @dataclass(frozen=True, slots=True)
 class Surroundings:
-    """`file` is the path of the (first) stack file as errors shall show it; `name` names the stack where the file itself
-    doesn't. All relative paths start from the folder that `files` reads in, the project's, which errors show as `folder`
-    (None: the folder of `file`).
+    """Everything that loading a stack depends on, apart from the text of its files.
 
-    `environment` is what expressions and bare environment keys are looked up in, and has the active profiles in
-    COMPOSE_PROFILES, beside `profiles`. What it lacks is taken from `variable_files`, or where that is None from the file
-    `.env` of the project's folder, if there is one.
-
-    `pack` makes a content for nodes of the file or folder at a path, where the project's folder is on none of them: in git.
+    - `file`: the path of the first stack file, as shown in errors.
+    - `name`: the stack name to use if the file has none.
+    - `files`: reads from the project directory, which is the base of all relative paths.
+    - `folder`: the project directory as shown in errors (None uses the directory of `file`).
+    - `environment`: the variables for interpolation and bare `environment` keys. Its COMPOSE_PROFILES adds to `profiles`.
+    - `variable_files`: supply the variables that `environment` lacks. None uses the project's `.env` file, if there is one.
+    - `pack`: packs a file or directory for nodes to fetch, for a project that is in git and not on any node.
     """
 
     file: str
@@ -47,6 +46,6 @@ class Surroundings:
     pack: Callable[[str], Packed] | None = None
 
     def shown(self, path: str) -> str:
-        """How errors show a file that is at `path`, seen from the project's folder."""
+        """Return the path to show in errors for `path`, which is relative to the project directory."""
         folder = posixpath.dirname(self.file) if self.folder is None else self.folder
         return posixpath.normpath(posixpath.join(folder, path))

@@ -1,9 +1,9 @@
-"""What a later file takes away from what it is put on: `!reset` leaves nothing of a value, `!override` only its own.
+"""The `!reset` and `!override` tags, with which an override file removes or replaces a value instead of merging it.
 
     services: {web: {ports: !override ["81:80"], environment: {LEVEL: !reset null}}}
 
-Without these tags lists grow and mappings are joined (`merge.py`). The marked values are taken out of the lower document
-before the upper one is put on it, so nothing else has to know of them.
+Without these tags, lists are concatenated and mappings are merged (`merge.py`). Tagged values are removed from the base
+document before the merge, so the merge itself does not need to know about the tags.
 """
 
 from __future__ import annotations
@@ -22,11 +22,11 @@ from stackd.spec.read.value import EXTENSION
 T = TypeVar("T")
 
 _FOLDED = frozenset({"env_file"})
-"""Keys of a service that are part of other values by then: the variables of its files are in its environment."""
+"""Service keys that cannot be reset, because env files have already been merged into the environment."""
 
 
 def taken_away(node: Node) -> Iterator[tuple[tuple[str, ...], Scalar]]:
-    """The paths of all marked values below `node`, each with its key."""
+    """Yield the path and key of every value under `node` that is tagged `!reset` or `!override`."""
     if isinstance(node, Mapping):
         for name, key in node.marked.items():
             yield (name,), key
@@ -37,21 +37,21 @@ def taken_away(node: Node) -> Iterator[tuple[tuple[str, ...], Scalar]]:
 
 
 def without(document: T, path: tuple[str, ...]) -> T:
-    """The document, or a part of one, without the value at `path`; raises KeyError where none can be."""
+    """Return the document, or part of one, without the value at `path`. Raises KeyError if the path cannot be reset."""
     value: Any = document
     name, rest = path[0], path[1:]
     if isinstance(value, dict):
         others = {key: item for key, item in value.items() if key != name}
         return {**value, name: without(value[name], rest)} if rest and name in value else others  # type: ignore[return-value]
     if not isinstance(value, msgspec.Struct):
-        return document  # nothing is said there
+        return document  # nothing to remove here
     name, rest = _field(value, name, rest)
     unmarked = without(getattr(value, name), rest) if rest else unsaid(type(value), name)
     return replace(value, **{name: unmarked})  # type: ignore[return-value]
 
 
 def _field(record: Any, name: str, rest: tuple[str, ...]) -> tuple[str, tuple[str, ...]]:
-    """The field that a key is kept in, and the way on from there."""
+    """Return the record field that stores the key `name`, and the remaining path."""
     if isinstance(record, Extension) and name == "update":
         return "progress_deadline", ()
     if name == EXTENSION:

@@ -1,8 +1,7 @@
-"""Templates in settings, such as `{{.Task.Slot}}`: whether they can be filled in. The agent does it (semantics 25).
+"""Validates templates in service settings, such as `{{.Task.Slot}}`. The agent renders them (semantics 25).
 
-A setting is tried with made-up values, as Swarm does when a service is created: what names something that no task has is
-an error here, not on the node. Contents of configs and secrets are only looked at by the agent, since what they name
-depends on the task.
+A setting is rendered with example values, as Swarm does when a service is created, so an unknown field fails here and not on
+the node. Templates in configs and secrets are checked only by the agent, because their references depend on the task.
 """
 
 from __future__ import annotations
@@ -17,15 +16,15 @@ if TYPE_CHECKING:
     from stackd.spec.template.functions import Value
 
 DRIVER = "golang"
-"""The one template driver of configs and secrets."""
+"""The only supported template driver for configs and secrets."""
 
 
 FILE_FUNCTIONS = ("config", "secret", "variable")
-"""What gives the content of a config or secret, and one variable of an env file that is a secret."""
+"""Template functions that return a config, a secret, or one variable of an env file stored as a secret."""
 
 
 class _AnyLabel(Mapping[str, "Value"]):
-    """Labels of which nobody knows yet which there are."""
+    """A mapping that contains every key, standing in for labels that are not known yet."""
 
     def __getitem__(self, key: str) -> Value:
         return "label"
@@ -48,22 +47,26 @@ _EXAMPLE: Mapping[str, Value] = {
 
 
 def listens_where_told(spec: TaskSpec) -> bool:
-    """Whether its tasks ask for the port to listen on, so that one without a network of its own can get another than the target
-    of the port that it publishes."""
+    """Return True if the task reads its listen port from `.Task.Port`.
+
+    A task without its own network can then be given a port other than the published port's target.
+    """
     on_host = any(one.network == "host" for one in spec.networks)
     return len(spec.ports) == 1 and not on_host and any(".Task.Port" in variable for variable in spec.container.env)
 
 
 def check_setting(text: str, *, files: bool = False) -> None:
-    """Raises StackdError `spec.template.bad` where `text` holds a template that can't be filled in. With `files` it may name
-    the task's configs and secrets, as the environment may."""
+    """Raise StackdError `spec.template.bad` if `text` contains a template that cannot be rendered.
+
+    With `files`, the template may reference the task's configs and secrets, as environment values can.
+    """
     if "{{" not in text:
         return
     from stackd.spec.template import (
-        FUNCTIONS,  # few files have templates
-        TemplateError,  # few files have templates
-        parse,  # few files have templates
-        render,  # few files have templates
+        FUNCTIONS,  # imported lazily: few files have templates
+        TemplateError,
+        parse,
+        render,
     )
 
     functions = {**FUNCTIONS, **dict.fromkeys(FILE_FUNCTIONS, lambda *_: "content")} if files else FUNCTIONS
@@ -71,7 +74,7 @@ def check_setting(text: str, *, files: bool = False) -> None:
         render(parse(text, functions.keys()), _EXAMPLE, functions)
     except TemplateError as error:
         hint = (
-            "there are .Service.ID, .Service.Name, .Service.Labels, .Node.ID, .Node.Hostname, .Task.ID, .Task.Name, .Task.Slot "
-            "and, for a service that publishes a port, .Task.Port"
+            "use .Service.ID, .Service.Name, .Service.Labels, .Node.ID, .Node.Hostname, .Task.ID, .Task.Name, "
+            ".Task.Slot or, for a service that publishes a port, .Task.Port"
         )
         raise StackdError("spec.template.bad", str(error), hint=hint) from error

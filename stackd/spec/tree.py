@@ -1,8 +1,7 @@
-"""Builds the tree of a file from the scanner's events, and refuses what no stack file needs.
+"""Builds a YAML tree from parser events, and rejects YAML features that stack files do not need.
 
-Depth, aliases and the number of values are counted while the events arrive, before anything is built of them: the C
-parser's own composer recurses and crashes the process on deep nesting, and a few hundred bytes of nested aliases would
-expand to more values than fit in memory. Faults after which there is no tree raise; all others are gathered.
+Depth, aliases and the number of values are counted as the events arrive. The C parser's own composer recurses and crashes on
+deep nesting, and a few hundred bytes of nested aliases could exhaust memory. Fatal errors are raised; all others are collected.
 """
 
 from __future__ import annotations
@@ -18,16 +17,16 @@ from stackd.spec.nodes import Entry, Mapping, Node, Scalar, ScalarValue, Sequenc
 from stackd.spec.problems import Problems
 
 MAX_DEPTH = 64
-"""The language itself needs eight levels; the rest is room for what lies under `x-` keys."""
+"""Maximum nesting depth. The Compose format needs eight levels; the rest is for `x-` sections."""
 
 MAX_VALUES = 300_000
-"""Values with all aliases expanded. Two thousand services with twenty settings each have a third of it."""
+"""Maximum number of values after expanding aliases. 2,000 services with 20 settings each use a third of it."""
 
 CHARACTERS_PER_VALUE = 32
-"""A text counts as one more value for each of so many characters, or aliases of one long text would expand to gigabytes."""
+"""A string counts as one extra value per this many characters. Otherwise aliases of a long string could expand to gigabytes."""
 
 MAX_KEY_CHARACTERS = 1024
-"""YAML's own limit for keys that aren't marked by `?` (YAML 1.2 section 7.4)."""
+"""Maximum key length, which is YAML's limit for implicit keys (YAML 1.2 section 7.4)."""
 
 N = TypeVar("N", bound=Node)
 
@@ -37,11 +36,11 @@ _MERGE = "<<"
 
 _RESET, _OVERRIDE = "!reset", "!override"
 _MARKS = (_RESET, _OVERRIDE)
-"""Tags of Compose that say how a value is put on those of other files (`taken.py`)."""
+"""Compose tags that control how a value is merged with other files (`merge_tags.py`)."""
 
 
 class Kind(enum.Enum):
-    """What a scanner's event says."""
+    """The type of a YAML parser event."""
 
     SCALAR = enum.auto()
     MAPPING = enum.auto()
@@ -52,7 +51,7 @@ class Kind(enum.Enum):
 
 
 class Event(NamedTuple):
-    """One event. Lines and columns count from 0; `tag` is "" where none is written; `plain` means not quoted."""
+    """A YAML parser event. Lines and columns are zero-based, `tag` is "" if absent, and `plain` means unquoted."""
 
     kind: Kind
     line: int
@@ -67,9 +66,9 @@ class Event(NamedTuple):
 
 @dataclass(slots=True)
 class _Open:
-    """A mapping or list whose end has not come yet, with its children so far (keys and values in turn).
+    """A mapping or list that is still being parsed, with its children so far (alternating keys and values for a mapping).
 
-    `values` counts the node with all below it, `height` is how many levels it has.
+    `values` counts the node and its descendants, and `height` is its number of levels.
     """
 
     node: Mapping | Sequence
@@ -87,19 +86,19 @@ class _Anchored:
 
 
 def build(events: Iterable[Event], source: SourceText, problems: Problems) -> Node:
-    """The tree of the one document; raises StackdError at the first fault that leaves no tree."""
+    """Build the tree of a single YAML document. Raises StackdError on the first fatal error."""
     builder = _Builder(source, problems)
     for event in events:
         builder.take(event)
     builder.check_marks()
     if builder.root is None:
-        hint = "the smallest stack is: services: {web: {image: nginx}}"
-        raise StackdError("spec.yaml.empty", "the file holds nothing", position=source.position(0, 0), hint=hint)
+        hint = "add a service, such as services: {web: {image: nginx}}"
+        raise StackdError("spec.yaml.empty", "the file is empty", position=source.position(0, 0), hint=hint)
     return builder.root
 
 
 class _Builder:
-    """Takes one event after the other; `_open` is the path from the root to where the next node belongs."""
+    """Builds a YAML tree one event at a time. `_open` is the stack of unfinished collections."""
 
     def __init__(self, source: SourceText, problems: Problems) -> None:
         self.root: Node | None = None
@@ -108,7 +107,7 @@ class _Builder:
         self._open: list[_Open] = []
         self._anchors: dict[str, _Anchored | None] = {}
         self._marks: dict[int, tuple[Node, Event]] = {}
-        """By identity; the nodes are kept, or another one could come to have the identity of one that is gone."""
+        """Tagged nodes by `id`. The nodes are kept referenced so that their `id` cannot be reused."""
         self._marked: set[int] = set()
         self._documents = 0
         self._values = 0
@@ -131,7 +130,12 @@ class _Builder:
             case Kind.DOCUMENT:
                 self._documents += 1
                 if self._documents > 1:
-                    self._refuse(event, "spec.yaml.documents", "a stack file holds one document", "make it a file of its own")
+                    self._refuse(
+                        event,
+                        "spec.yaml.documents",
+                        "a stack file must contain only one YAML document",
+                        "move this document to its own file",
+                    )
             case _:
                 assert_never(event.kind)
 
@@ -141,7 +145,7 @@ class _Builder:
         if event.tag not in (*_UNTAGGED, *_MARKS, _TAG_PREFIX + ("map" if is_mapping else "seq")):
             self._unknown_tag(event)
         if event.anchor:
-            self._anchors[event.anchor] = None  # open: an alias to it inside of itself would be endless
+            self._anchors[event.anchor] = None  # still open: an alias to it from inside would be recursive
         place = (self._source, event.line, event.column, _length(event))
         node = Mapping(*place) if is_mapping else Sequence(*place)
         self._noted(node, event)
@@ -149,16 +153,23 @@ class _Builder:
 
     def _alias(self, event: Event) -> None:
         if event.anchor not in self._anchors:
-            self._refuse(event, "spec.yaml.alias", f'there is no anchor "{event.anchor}" above', "an anchor is written &NAME")
+            self._refuse(
+                event, "spec.yaml.alias", f'undefined anchor "{event.anchor}"', "define the anchor with &NAME before using it"
+            )
         anchored = self._anchors[event.anchor]
         if anchored is None:
-            self._refuse(event, "spec.yaml.alias", f'"{event.anchor}" contains itself', "use the alias outside of its anchor")
+            self._refuse(
+                event,
+                "spec.yaml.alias",
+                f'the anchor "{event.anchor}" contains an alias to itself',
+                "use the alias outside of its anchor",
+            )
         self._check_depth(anchored.height, event)
         self._count(anchored.values, event)
         self._attach(anchored.node, "", anchored.values, anchored.height)
 
     def _attach(self, node: Node, anchor: str, values: int, height: int) -> None:
-        """Hands a finished node to the mapping or list that it stands in."""
+        """Add a finished node to its parent mapping or list."""
         if anchor:
             self._anchors[anchor] = _Anchored(node, values, height)
         if not self._open:
@@ -188,13 +199,13 @@ class _Builder:
             self._merge(done.node, merge.value)
 
     def _noted(self, node: N, event: Event) -> N:
-        """The node, remembered if it has a mark."""
+        """Record the node if it is tagged `!reset` or `!override`, and return it."""
         if event.tag in _MARKS:
             self._marks[id(node)] = (node, event)
         return node
 
     def _takes_away(self, mapping: Mapping, key: Scalar, value: Node) -> bool:
-        """Whether the value says only that what is below shall go. Within lists nothing has a name to be found by."""
+        """Record a merge tag on a mapping value, and return True if it is `!reset`. Tags inside lists have no key path."""
         marked = self._marks.get(id(value)) if self._marks else None
         if marked is None or not all(isinstance(each.node, Mapping) for each in self._open):
             return False
@@ -203,45 +214,51 @@ class _Builder:
         return marked[1].tag == _RESET
 
     def check_marks(self) -> None:
-        """Reports marks at values that have no key."""
+        """Report `!reset` and `!override` tags on values that have no key path."""
         for identity, (_, event) in self._marks.items():
             if identity not in self._marked:
-                hint = "it stands before the value of a key, outside of lists"
-                self._problems.error("spec.yaml.tag", f'"{event.tag}" means nothing here', self._position(event), hint)
+                hint = "put the tag before the value of a key, outside of lists"
+                self._problems.error("spec.yaml.tag", f'the tag "{event.tag}" is not allowed here', self._position(event), hint)
 
     def _merge(self, mapping: Mapping, value: Node) -> None:
-        """Adds what `value` (a mapping or a list of them) has and `mapping` has not; earlier ones win."""
+        """Apply a `<<` merge key: add the entries of `value` (a mapping or a list of them) that `mapping` lacks. Earlier ones
+        win.
+        """
         for merged in value.items if isinstance(value, Sequence) else [value]:
             if isinstance(merged, Mapping):
                 for name, entry in merged.entries.items():
                     if name not in mapping.marked:
                         mapping.entries.setdefault(name, entry)
             else:
-                message = f"<< merges a mapping or a list of mappings, not {describe(merged)}"
+                message = f"<< requires a mapping or a list of mappings, not {describe(merged)}"
                 self._problems.error("spec.yaml.merge", message, merged.position())
 
     def _scalar(self, event: Event) -> Scalar:
         length = _length(event)
         value = self._value(event)
         if "\0" in event.text:
-            message = "a zero byte can't stand in a stack file, not as an escape either"
-            self._problems.error("spec.yaml.character", message, self._position(event), "no program could be given it")
+            message = "NUL bytes are not allowed in a stack file, even as an escape"
+            self._problems.error(
+                "spec.yaml.character", message, self._position(event), "remove it: a NUL byte cannot be passed to a program"
+            )
         if not event.text.isascii():
             self._look_closely(event)
         return Scalar(self._source, event.line, event.column, length, value, event.text, event.plain, event.end_line)
 
     def _look_closely(self, event: Event) -> None:
-        """Warns of a character that came with a copied text and that nobody sees. One that is written as an escape is meant."""
-        from stackd.spec import lookalikes  # most files have none
+        """Warn about a lookalike or invisible character in a scalar. Characters written as escapes are intentional."""
+        from stackd.spec import lookalikes  # imported lazily: most files are ASCII
 
         at = lookalikes.unmeant(event.text)
         if at is not None and event.text[at] in self._source.lines[event.line]:
-            message = "the text keeps a character that is probably not meant"
+            message = "the value contains a lookalike or invisible Unicode character"
             hint = lookalikes.advice(event.text, at)
             self._problems.warning("spec.text.lookalike", message, self._position(event), hint)
 
     def _value(self, event: Event) -> ScalarValue:
-        """A plain scalar is resolved, a quoted one is text; a tag of YAML itself may say otherwise."""
+        """Return a scalar's value. Plain scalars are resolved and quoted ones are strings, unless a standard YAML tag sets the
+        type.
+        """
         if not event.tag or event.tag in _MARKS:
             return scalars.resolve(event.text) if event.plain else event.text
         name = event.tag.removeprefix(_TAG_PREFIX)
@@ -258,35 +275,37 @@ class _Builder:
             case "float" if isinstance(value, int | float) and not isinstance(value, bool):
                 return float(value)
             case "null" | "bool" | "int" | "float":
-                self._problems.error("spec.yaml.tag", f'"{shortened(event.text)}" is no {name}', self._position(event))
+                self._problems.error("spec.yaml.tag", f'"{shortened(event.text)}" is not a valid {name}', self._position(event))
             case _:
                 self._unknown_tag(event)
         return event.text
 
     def _duplicate(self, key: Scalar, first: Scalar) -> None:
-        message = f'the key "{shortened(key.written)}" stands twice in one mapping'
-        hint = f"it was first written in line {first.line + 1}: join the two, or remove one"
+        message = f'duplicate key "{shortened(key.written)}"'
+        hint = f"first defined on line {first.line + 1}: merge the two, or remove one"
         self._problems.error("spec.yaml.duplicate", message, key.position(), hint)
 
     def _not_a_key(self, key: Node) -> None:
         if isinstance(key, Scalar) and isinstance(key.value, str):
-            message, hint = f"a key has more than {MAX_KEY_CHARACTERS} characters", None
+            message, hint = f"a key is longer than {MAX_KEY_CHARACTERS} characters", None
         else:
-            message = f"a key must be text, not {describe(key)}"
+            message = f"a key must be a string, not {describe(key)}"
             hint = f'put it in quotes: "{shortened(key.written)}"' if isinstance(key, Scalar) and key.written else None
             if isinstance(key, Mapping) and key.position().text[max(key.column - 1, 0) :].startswith("{{"):
-                hint = "a template needs quotes around it"
+                hint = "put the template in quotes"
         self._problems.error("spec.yaml.key", message, key.position(), hint)
 
     def _unknown_tag(self, event: Event) -> None:
         tag = event.tag.replace(_TAG_PREFIX, "!!")
-        message = f'the tag "{shortened(tag)}" means nothing here'
+        message = f'unsupported YAML tag "{shortened(tag)}"'
         self._problems.error("spec.yaml.tag", message, self._position(event), "remove the tag")
 
     def _count(self, values: int, event: Event) -> None:
         self._values += values
         if self._values > MAX_VALUES:
-            message = f"the file holds more than {MAX_VALUES} values, long texts counted several times and aliases at each use"
+            message = (
+                f"the file has more than {MAX_VALUES} values, counting each use of an alias and long strings several times"
+            )
             self._refuse(event, "spec.limit.values", message, "split the stack, or use fewer aliases inside of anchors")
 
     def _check_depth(self, levels: int, event: Event) -> None:
@@ -301,5 +320,5 @@ class _Builder:
 
 
 def _length(event: Event) -> int:
-    """How many characters of its first line the event covers; 1 where it goes on below (a block starts at its indicator)."""
+    """Return the event's length on its first line, or 1 if it spans several lines (a block starts at its indicator)."""
     return max(event.end_column - event.column, 1) if event.end_line == event.line else 1

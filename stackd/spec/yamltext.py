@@ -1,7 +1,7 @@
-"""Plain data as YAML, for people and other programs to read. Pure: data in, text out.
+"""Serializes plain data as YAML.
 
-Texts are quoted wherever any reader of YAML, old or new, could take them for something else; in quotes they are written
-as in JSON, which is YAML too.
+A string is quoted if any YAML parser, 1.1 or 1.2, could read it as another type. Quoted strings use JSON syntax, which is valid
+YAML.
 """
 
 from __future__ import annotations
@@ -18,11 +18,11 @@ _LIKE_A_NUMBER = re.compile(r"[-+.]?[0-9][0-9_.,:eExXoObBa-fA-F+-]*([tT ][0-9].*
 _UNPRINTABLE = re.compile("[\x7f-\x9f\u2028\u2029\ufeff\ud800-\udfff]")
 
 LONGEST_KEY = 1000
-"""A longer one has to be marked (YAML 1.2 section 7.4 says 1024)."""
+"""Maximum length of an implicit key. Longer keys need the `?` indicator (YAML 1.2 section 7.4 allows 1024)."""
 
 
 def yaml_text(value: object) -> str:
-    """`value` (mappings, lists and scalars) in block style, with a line end after each line."""
+    """Serialize mappings, lists and scalars as block-style YAML, with a trailing newline."""
     return "".join(f"{line}\n" for line in _lines(value))
 
 
@@ -52,7 +52,7 @@ def _entry(key: str, value: object) -> Iterator[str]:
 
 
 def scalar_text(value: object) -> str:
-    """A single value, on one line."""
+    """Serialize a scalar or an empty collection on one line."""
     match value:
         case None:
             return "null"
@@ -89,6 +89,6 @@ def _text(text: str) -> str:
 
 
 def quoted_text(text: str) -> str:
-    """A text in quotes, as it can stand anywhere."""
+    """Return `text` as a double-quoted string that is valid anywhere in YAML."""
     written = json.dumps(text, ensure_ascii=False)
     return _UNPRINTABLE.sub(lambda found: f"\\u{ord(found[0]):04x}", written)

@@ -1,4 +1,4 @@
-"""The corpus is looked for where the variable CORPUS says, then beside the project; without one nothing is collected here."""
+"""Finds the corpus through $CORPUS or next to the project. Without a corpus, no tests are collected here."""
 
 from __future__ import annotations
 

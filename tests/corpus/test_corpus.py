@@ -1,4 +1,4 @@
-"""Real stack files mean the same here as to the official client, or are refused for the same reason.
+"""Checks that real-world stack files give the same result as with the Docker CLI, or are rejected for the same reason.
 
 make corpus CORPUS=FOLDER
 """
@@ -56,7 +56,7 @@ CODES = {
     "yaml-duplicate-key": {"spec.yaml.duplicate"},
     "yaml-syntax": {"spec.yaml.syntax", "spec.yaml.tab", "spec.yaml.alias", "spec.yaml.key", "spec.yaml.character"},
 }
-"""Our codes for each class of refusal."""
+"""The stackd error codes that correspond to each class of Docker CLI error."""
 
 NEWER = (
     "Additional property name is not allowed",
@@ -74,12 +74,13 @@ NEWER = (
     "depends_on must be a list",
     "must be a string, number or null",
 )
-"""What the official client refuses, and the newer Compose specification allows: keys that it has gained, `depends_on` with
-conditions, truth values as the values of variables and labels, numbers in quotes, an empty command, `${NAME:+word}`."""
+"""Docker CLI errors for things that the newer Compose specification allows: new keys, `depends_on` with conditions, booleans as
+values of variables and labels, quoted numbers, an empty command, and `${NAME:+word}`.
+"""
 
 
 FAULTS_OF_FORM = frozenset({"spec.key.unknown", "spec.key.unsupported", "spec.type", "spec.list.duplicate"})
-"""Faults that a schema sees; others need units, other sections, or the grammar of a short form."""
+"""Error codes that a JSON schema can detect. The others depend on units, other sections, or a short syntax."""
 
 
 def folders() -> list[Path]:
@@ -87,7 +88,7 @@ def folders() -> list[Path]:
 
 
 def compare(kind: str, ours: Callable[[Path], Answer], accepted: str, refused: str) -> Comparison:
-    """Every folder's answer of `kind` (`config` or `deploy` in result.json) with ours."""
+    """Compare stackd's result with the Docker CLI's recorded `kind` result (`config` or `deploy`) for every corpus entry."""
     comparison = Comparison()
     for folder in folders():
         answer = ours(folder)
@@ -121,7 +122,7 @@ def _refusal(folder: Path, refused: str, kind: str, answer: Answer) -> list[str]
         return [] if any(part in text for part in NEWER) else [f"only the official client refuses: {text}"]
     result = json.loads((folder / "result.json").read_text())
     expected = CODES.get(result[kind]["class"])
-    if expected is None:  # a class that nobody has named: both refuse, and for what reason is for a person to compare
+    if expected is None:  # unknown error class: both reject the file, and the reasons need a manual comparison
         return []
     return [] if answer.codes & expected or any(part in text for part in NEWER) else [text, *answer.messages]
 
@@ -135,21 +136,21 @@ def show(title: str, comparison: Comparison) -> None:
         print("\n".join(f"    {line}" for line in lines))
 
 
-def test_every_file_reads_as_the_official_client_shows_it() -> None:
+def test_config_output_matches_docker_cli_for_every_corpus_file() -> None:
     comparison = compare("config", our_config, "config.yml", "config.error")
     show("config", comparison)
     assert not comparison.differing
     assert comparison.agreed
 
 
-def test_every_file_means_the_requests_that_the_official_client_sends() -> None:
+def test_api_requests_match_docker_cli_for_every_corpus_file() -> None:
     comparison = compare("deploy", our_bodies, "specs.json", "deploy.error")
     show("config -o docker", comparison)
     assert not comparison.differing
     assert comparison.agreed
 
 
-def test_the_schema_and_the_loader_agree_about_the_form_of_every_file() -> None:
+def test_schema_and_loader_agree_on_the_structure_of_every_corpus_file() -> None:
     validator = Draft7Validator(json.loads(schema_text()))
     disagreements = []
     for folder in folders():
@@ -157,7 +158,7 @@ def test_the_schema_and_the_loader_agree_about_the_form_of_every_file() -> None:
         try:
             root = parse((folder / "stack.yml").read_bytes(), "stack.yml", problems)
         except SpecErrors:
-            continue  # no YAML, so there is nothing that a schema could look at
+            continue  # invalid YAML cannot be validated against a schema
         interpolate(root, ENVIRONMENT, problems)
         if problems.form_is_wrong:
             continue

@@ -1,7 +1,7 @@
-"""Real stack files run on both executors with equal results, their images replaced by one that listens.
+"""Runs real-world stack files on both executors, with a stub image that listens on their ports, and compares the results.
 
-What a file says of its own program goes with its image: command, health check, user. So does what it wants of its host, such as
-devices and labels; a volume stands for each folder.
+Image-specific settings (command, health check, user) and host requirements (devices, node labels) are removed. Each bind mount
+is replaced by a volume.
 """
 
 from __future__ import annotations
@@ -40,7 +40,7 @@ trap 'exit 0' TERM INT QUIT; while :; do sleep 1000 & wait $!; done
 
 
 def fitted(service: ServiceSpec) -> ServiceSpec:
-    """The service with the small image."""
+    """Return the service adapted to run the stub image."""
     task, container = service.task, service.task.container
     ports = tuple(msgspec.structs.replace(port, published=0) for port in task.ports if port.protocol == "tcp")
     mounts = (
@@ -76,7 +76,7 @@ def fitted(service: ServiceSpec) -> ServiceSpec:
 
 
 def stacks() -> Iterator[StackSpec]:
-    """Those of the corpus that need nothing else to be there."""
+    """Yield the corpus stacks that have no external dependencies."""
     for folder in folders():
         loaded = load_folder(folder)
         spec = resolve(loaded.document, loaded.around, loaded.sources, loaded.problems).spec
@@ -87,10 +87,10 @@ def stacks() -> Iterator[StackSpec]:
 
 
 def asks_for_no_difference(stack: StackSpec, service: ServiceSpec) -> bool:
-    """Whether it has none of the keys that docs/executors.md lists as refused without an engine, such as subnets."""
+    """Return True if the service uses no key that docs/executors.md lists as requiring Docker Engine, such as subnets."""
     networks = {network.name: network for network in stack.networks}
     node = NodeDescription(hostname="node", os="linux", arch=os.uname().machine)
-    task = msgspec.structs.replace(service.task, ports=())  # which get their numbers only when it is deployed
+    task = msgspec.structs.replace(service.task, ports=())  # ports are only assigned on deploy
     try:
         check_supported(dataclasses.replace(a_task("x"), spec=task, networks=networks), node, isolated=True)
     except TaskFault:
@@ -99,7 +99,7 @@ def asks_for_no_difference(stack: StackSpec, service: ServiceSpec) -> bool:
 
 
 def outcome(node: RunningNode, stack: StackSpec) -> dict[str, tuple[int, str, list[str]]]:
-    """What becomes of each service, and what its ports answer."""
+    """Deploy the stack and return each service's state and the HTTP responses of its ports."""
     with node.client() as client:
         client.call(APPLY, ApplyRequest(stacks=(stack,), files=("stack.yml",)))
         names = {f"{stack.name}_{service.name}" for service in stack.services}
@@ -118,7 +118,7 @@ def all_settled(services: dict[str, object], names: set[str]) -> bool:
 
 
 @pytest.mark.timeout(600)
-def test_real_files_run_alike_with_and_without_an_engine(tmp_path: Path) -> None:
+def test_corpus_stacks_behave_the_same_on_docker_and_process_executors(tmp_path: Path) -> None:
     archive = tmp_path / "listen.tar"
     said = {"Entrypoint": ["/bin/sh", "-c", LISTEN], "Env": ["PATH=/bin"]}
     archive.write_bytes(busybox_image(layer(entry("www/index.html", b"here")), form=docker_archive, name="listen:1", **said))

@@ -1,6 +1,6 @@
-"""What real stack files ask of hosts, against what a new cluster allows: most pass, and each refusal has its line.
+"""Checks real-world stack files against the default host policy: most pass, and every violation has a source line.
 
-Paths are those of a project below /srv, as in `test_corpus.py`: what is relative is the project's own, and isn't counted.
+As in `test_corpus.py`, the project is under /srv. Relative paths belong to the project and are not counted.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ SOCKET = "/var/run/docker.sock"
 
 
 def asked(loaded: LoadedDocument) -> dict[str, list[Wish]]:
-    """The wishes of each service, also of files whose images or side files are missing."""
+    """Return the host access that each service requests, even if the file's images or referenced files are missing."""
     spec = resolve(loaded.document, loaded.around, loaded.sources, loaded.problems).spec
     return {service.name: list(wishes_of(service.task)) for service in spec.services}
 
@@ -26,7 +26,7 @@ def passing(files: dict[Path, dict[str, list[Wish]]], *allowed: str) -> int:
     return sum(not any(refused(wishes, allowed) for wishes in services.values()) for services in files.values())
 
 
-def test_most_files_pass_and_each_refusal_has_its_line() -> None:
+def test_default_host_policy_allows_most_corpus_files_and_locates_each_violation() -> None:
     loaded = {folder: load_folder(folder) for folder in folders()}
     files = {folder: asked(one) for folder, one in loaded.items()}
     for folder, services in files.items():

@@ -1,11 +1,11 @@
-"""Fuzzing of the stack-file loader: nothing that can be in a file may raise anything but errors with a place.
+"""Fuzzer for the stack file loader: any input must either load or raise errors that have positions.
 
     make fuzz N=200000 [SEED=1]          (or: python tests/fuzz/stack_files.py --count 200000 --seed 1)
 
-Cases are mutations of right stacks (`mutated_stacks.py`): the examples, files with every key, and the corpus where it lies
-beside the project, alone or of several files. What is accepted has a long form that means the same, and requests for the
-official API. Cases run in batches in processes of their own, so that a crash of the YAML library in C is a failure of one
-case and not the end of the run. A case that fails is kept as a folder, and its command printed.
+Cases are mutations of valid stacks (`mutated_stacks.py`), with one or several files: the examples, files with every key, and
+the corpus if present. An accepted case must have an equivalent canonical form and convert to Docker API requests. Batches run
+in subprocesses, so a crash of the C YAML parser fails one case and not the whole run. A failing case is saved to a directory,
+and the command to rerun it is printed.
 """
 
 from __future__ import annotations
@@ -46,16 +46,18 @@ DIRECTORY = "/srv/shop"
 OTHER_FILE = b"A=1\n"
 BATCH = 1000
 CASE_SECONDS = 20
-"""A case that takes longer hangs: right files of this size take some milliseconds."""
+"""Timeout for one case. Valid files of this size take a few milliseconds."""
 
 
 class Fault(AssertionError):
-    """What a case did that no case may do."""
+    """Raised when a fuzz case violates an invariant of the loader."""
 
 
 class CaseFiles(DictFiles):
-    """The files of a case, which may also be named by their absolute paths, as the long form does. All others that a stack
-    names are there too, or few would be accepted."""
+    """The files of a fuzz case, also readable by absolute path as in the canonical form.
+
+    Any other referenced file gets dummy content, or few cases would be accepted.
+    """
 
     def read(self, path: str) -> bytes:
         inside = path.removeprefix(f"{DIRECTORY}/")
@@ -68,8 +70,10 @@ class CaseFiles(DictFiles):
 
 
 def check(case: Case) -> bool:
-    """Load one case; whether it was accepted. Raises Fault for anything but a stack, which its long form means as well, or
-    errors with places."""
+    """Load one case and return True if it was accepted.
+
+    Raises FuzzFailure unless the result is a stack with an equivalent canonical form, or errors with positions.
+    """
     around = Surroundings(STACK, "s", CaseFiles(case.files, directory=DIRECTORY), ENVIRONMENT)
     overrides = [FileText(case.files[path], path) for path in case.overrides]
     try:
@@ -97,13 +101,13 @@ def _check_problem(problem: Problem, files: Mapping[str, bytes]) -> None:
     if problem.code == "spec.more":
         return
     if place is None or not place.file:
-        raise Fault(f"a problem without a place: {problem}")
+        raise Fault(f"a problem without a position: {problem}")
     if not place.line:
         return
     text = files.get(place.file, OTHER_FILE).decode("utf-8-sig", "replace")
-    # YAML 1.1 has more line ends than 1.2; which of both a file is read as depends on what is in it.
+    # YAML 1.1 has more line breaks than 1.2, and the file's content determines which parser reads it.
     if not any(_has_place(lines, place) for lines in (text.splitlines(), re.split("\r\n|\r|\n", text))):
-        raise Fault(f"a place outside of the file: {problem}")
+        raise Fault(f"a position outside the file: {problem}")
 
 
 def _has_place(lines: Sequence[str], place: Position) -> bool:
@@ -116,7 +120,7 @@ def _check_bodies(loaded: LoadedDocument) -> None:
 
 
 def _check_long_form(loaded: LoadedDocument, meant: StackSpec) -> None:
-    """The long form of what was accepted means the same, and is its own long form."""
+    """Check that the canonical form of an accepted stack is equivalent to it and renders to itself."""
     around = replace(loaded.around, variable_files=())
     shown = _shown(loaded)
     text = yaml_text(_literal(shown)).encode()
@@ -124,14 +128,14 @@ def _check_long_form(loaded: LoadedDocument, meant: StackSpec) -> None:
         again = load_stack(text, around).spec
     except SpecErrors as error:
         if {problem.code for problem in error.problems} == {"spec.list.duplicate"}:
-            return  # as with the official client, lists of two files may have an item in common
-        raise Fault(f"the long form is refused: {error}") from error
+            return  # as in the Docker CLI, merging two files can duplicate a list item
+        raise Fault(f"the canonical form is rejected: {error}") from error
     if again != meant:
-        raise Fault(f"the long form means something else: {_first_difference(meant, again)}")
+        raise Fault(f"the canonical form is not equivalent: {_first_difference(meant, again)}")
     if [spec_digest(each.task) for each in again.services] != [spec_digest(each.task) for each in meant.services]:
         raise Fault("equal specs have different digests")
     if _shown(load_document(text, around)) != shown:
-        raise Fault("the long form has another long form")
+        raise Fault("the canonical form does not render to itself")
 
 
 def _shown(loaded: LoadedDocument) -> dict[str, Any]:
@@ -139,7 +143,7 @@ def _shown(loaded: LoadedDocument) -> dict[str, Any]:
 
 
 def _literal(document: Mapping[str, Any]) -> dict[str, Any]:
-    """The document with its dollar signs doubled where variables are looked for; the long form has none."""
+    """Escape the dollar signs in the interpolated sections, since the canonical form contains no variables."""
     return {name: _doubled(value) if name in SECTIONS else value for name, value in document.items()}
 
 
@@ -163,8 +167,7 @@ def _first_difference(one: StackSpec, other: StackSpec) -> str:
 
 
 def run_batch(seed: int, first: int, count: int, folder: Path) -> int:
-    """Run cases in this process. The number of the one under way lies in `folder`, for the parent to find
-    after a crash."""
+    """Run cases in this process. The current case number is written to `folder`, so the parent can find it after a crash."""
     texts = seeds()
     signal.signal(signal.SIGALRM, _too_long)
     accepted = 0
@@ -181,7 +184,7 @@ def _too_long(number: int, frame: FrameType | None) -> None:
 
 
 def fuzz(seed: int, count: int, processes: int = 1) -> tuple[int, list[str]]:
-    """Run cases 0 to `count` of `seed`; how many were accepted as right files, and what failed."""
+    """Run the first `count` cases of `seed`. Return the number of accepted cases and the failures."""
     with ThreadPoolExecutor(processes) as pool:
         results = list(pool.map(lambda first: _batch(seed, first, min(BATCH, count - first)), range(0, count, BATCH)))
     return sum(accepted for accepted, _ in results), [failure for _, failure in results if failure]
@@ -224,7 +227,7 @@ def _arguments() -> argparse.Namespace:
     parser.add_argument("--first", type=int, default=0)
     parser.add_argument("--count", type=int, default=5000)
     parser.add_argument("--batch", type=Path, help=argparse.SUPPRESS)
-    parser.add_argument("--again", type=Path, help="run one kept case in this process")
+    parser.add_argument("--again", type=Path, help="run one saved case in this process")
     return parser.parse_args()
 
 
@@ -237,14 +240,14 @@ def _lines_of(failures: Sequence[str]) -> Iterator[str]:
 def main() -> int:
     given = _arguments()
     if given.again:
-        print("accepted" if check(kept_case(given.again)) else "refused, with places")
+        print("accepted" if check(kept_case(given.again)) else "rejected, with positions")
         return 0
     if given.batch:
         print(run_batch(given.seed, given.first, given.count, given.batch))
         return 0
     start = time.monotonic()
     accepted, failures = fuzz(given.seed, given.count, os.cpu_count() or 1)
-    print(f"{given.count} cases of seed {given.seed} in {time.monotonic() - start:.0f} s, {accepted} accepted as right files")
+    print(f"{given.count} cases of seed {given.seed} in {time.monotonic() - start:.0f} s, {accepted} accepted as valid")
     print("\n".join(_lines_of(failures)))
     return 1 if failures else 0
 

@@ -1,4 +1,4 @@
-"""Checks what services wait for: that it is there, and that they don't wait for each other."""
+"""Checks `depends_on` for undefined services and cycles."""
 
 from __future__ import annotations
 
@@ -17,21 +17,24 @@ def check_dependencies(document: StackDocument, problems: PlacedProblems) -> Non
                 _report_undefined(service, name, document, problems, is_short=said is None)
     for circle in _circles(services):
         path = f"services.{circle[0]}.depends_on"
-        message = f"services wait for each other: {' -> '.join((*circle, circle[0]))}"
+        message = f"dependency cycle between services: {' -> '.join((*circle, circle[0]))}"
         problems.key_error("spec.dependency.cycle", message, path, "remove one of these dependencies")
 
 
 def _report_undefined(
     service: ServiceDocument, name: str, document: StackDocument, problems: PlacedProblems, *, is_short: bool
 ) -> None:
-    """The short form says nothing in Swarm, so files have it wrong without anyone noticing: that is only a warning."""
+    """Report a dependency on an undefined service.
+
+    The short syntax gives only a warning: Swarm ignores it, so existing files often have unnoticed mistakes there.
+    """
     path = f"{service.path}.depends_on"
     near = nearest(name, document.services)
-    message = f'{path}: there is no service "{name}"'
+    message = f'{path}: undefined service "{name}"'
     hint = f'did you mean "{near}"?' if near else "remove it, or define the service"
     if name in document.inactive:
-        message = f'{path}: no profile of the service "{name}" is active'
-        hint = "name one in COMPOSE_PROFILES, or write required: false"
+        message = f'{path}: the service "{name}" has no active profile'
+        hint = "add one of its profiles to COMPOSE_PROFILES, or set required: false"
     if is_short:
         problems.key_warning("spec.dependency.undefined", message, f"{path}.{name}", hint)
     else:
@@ -39,7 +42,7 @@ def _report_undefined(
 
 
 def _circles(services: Mapping[str, ServiceDocument]) -> Iterator[tuple[str, ...]]:
-    """Circles of services that have no service in common, each beginning with its first in the alphabet."""
+    """Yield disjoint dependency cycles, each starting with its alphabetically first service."""
     left = {name: [other for other in service.depends_on if other in services] for name, service in services.items()}
     while left := _without_free(left):
         circle = _walk(min(left), left)
@@ -49,7 +52,7 @@ def _circles(services: Mapping[str, ServiceDocument]) -> Iterator[tuple[str, ...
 
 
 def _without_free(left: Mapping[str, list[str]]) -> dict[str, list[str]]:
-    """What is left when services that wait for nothing are taken away again and again: circles, and what waits for them."""
+    """Repeatedly remove services without dependencies. Only cycles and the services that depend on them remain."""
     dependents: dict[str, list[str]] = {}
     counts = dict.fromkeys(left, 0)
     for name, others in left.items():
@@ -67,7 +70,7 @@ def _without_free(left: Mapping[str, list[str]]) -> dict[str, list[str]]:
 
 
 def _walk(start: str, left: Mapping[str, list[str]]) -> list[str]:
-    """The circle that one ends in who always goes on to the next service that isn't free."""
+    """Follow dependencies from `start` until a service repeats, and return that cycle."""
     way = [start]
     while True:
         following = next(other for other in left[way[-1]] if other in left)

@@ -1,4 +1,4 @@
-"""Checks published ports: that no two services want the same one, and that updates leave room for the old task's."""
+"""Checks published ports for conflicts between services, and between old and new tasks during an update."""
 
 from __future__ import annotations
 
@@ -27,8 +27,10 @@ class _Checker:
         self._taken: dict[tuple[int, str, str], _Listeners] = {}
 
     def check_duplicates(self, service: ServiceDocument) -> None:
-        """No two may listen on one port. Host-mode ports of different services may be equal: their tasks then run on
-        different nodes (semantics 27)."""
+        """Report ports that are published twice.
+
+        Different services may publish the same host-mode port; their tasks then run on different nodes (semantics 27).
+        """
         for said in service.ports:
             port = said.value
             if not port.published:
@@ -40,7 +42,7 @@ class _Checker:
                 self._taken.setdefault((port.published, _protocol(port), address), _Listeners()).add(service, said)
 
     def _earlier(self, service: ServiceDocument, port: PortDocument) -> _Listener | None:
-        """Who already listens where `port` would: on its address or on all, and anywhere if it takes all itself."""
+        """Return an earlier listener that conflicts with `port`. A port on all addresses conflicts with every address."""
         wanted = _address(port)
         for address in (wanted, "") if wanted else (_ANYONE,):
             listeners = self._taken.get((port.published, _protocol(port), address))
@@ -52,45 +54,52 @@ class _Checker:
     def _duplicate(self, service: ServiceDocument, said: Located[PortDocument], earlier: _Listener) -> None:
         port = said.value
         owner = "this service" if earlier.service is service else f'the service "{earlier.service.name}"'
-        line = f" in line {self._problems.line(earlier.said)}"
+        line = f" on line {self._problems.line(earlier.said)}"
         message = f"{said.path}: port {port.published}/{_protocol(port)} is already published by {owner}{line}"
-        self._problems.error_at("spec.port.duplicate", message, said, "publish another port")
+        self._problems.error_at("spec.port.duplicate", message, said, "publish a different port")
 
     def check_endpoint_mode(self, service: ServiceDocument) -> None:
-        """Names that lead to the tasks themselves leave no address that ingress ports could lead to (semantics 27)."""
+        """Reject ingress-mode ports with `endpoint_mode: dnsrr`, which has no virtual IP to route them to (semantics 27)."""
         if service.deploy.endpoint_mode.lower() != EndpointMode.DNSRR:
             return
         for said in service.ports:
             if _is_ingress(said.value):
-                message = f"{said.path}: a port in ingress mode can't be published with endpoint_mode: dnsrr"
-                self._problems.error_at("spec.port.dnsrr", message, said, "publish it with mode: host, or use vip")
+                message = f"{said.path}: cannot publish a port in ingress mode with endpoint_mode: dnsrr"
+                self._problems.error_at(
+                    "spec.port.dnsrr", message, said, "publish the port with mode: host, or use endpoint_mode: vip"
+                )
                 return
 
     def check_order(self, service: ServiceDocument) -> None:
-        """A global service has one task on each node, so a new one never finds a node where the port is free."""
+        """Reject start-first updates for a global service with a fixed host-mode port, since no node has that port free."""
         fixed = next((said for said in service.ports if said.value.published and not _is_ingress(said.value)), None)
         if fixed is None or mode_of(service) is not ServiceMode.GLOBAL:
             return
         for path, update in _updates(service):
             if update.order is UpdateOrder.START_FIRST:
-                message = f"{path}: a new task can't start while the old one listens on port {fixed.value.published}"
+                message = f"{path}: a new task cannot start while the old one listens on port {fixed.value.published}"
                 self._problems.error("spec.port.start_first", message, path, "use order: stop-first")
 
     def check_listeners(self, service: ServiceDocument) -> None:
-        """A port in host mode belongs to one task of a node. Then further tasks need further nodes, and so does the new one
-        beside the old one; on a single node they would wait. A port of 0 is chosen anew for each task and is free."""
+        """Warn if a fixed host-mode port makes a replicated service need several nodes.
+
+        Only one task per node can use the port, so extra replicas and start-first updates would stay pending on a single node.
+        Port 0 is assigned per task and never conflicts.
+        """
         fixed = next((said for said in service.ports if said.value.published and not _is_ingress(said.value)), None)
         if fixed is None or mode_of(service) is not ServiceMode.REPLICATED:
             return
         replicas, port = settings_of(service).replicas, fixed.value.published
         if replicas > 1:
             path = f"{service.path}.deploy.replicas"
-            message = f"{service.path}: {replicas} tasks need {replicas} nodes, because each needs port {port} for itself"
-            self._problems.warning("spec.port.replicas", message, path, "without mode: host the tasks of a node share the port")
+            message = f"{service.path}: {replicas} tasks need {replicas} nodes, because each one binds host port {port}"
+            self._problems.warning(
+                "spec.port.replicas", message, path, "remove mode: host so that the tasks on a node share the port"
+            )
         for path, update in _updates(service):
             if update.order is UpdateOrder.START_FIRST:
                 message = f"{path}: a new task needs another node while the old one listens on port {port}"
-                hint = "leave out mode: host, or use order: stop-first on a single node"
+                hint = "remove mode: host, or use order: stop-first on a single node"
                 self._problems.warning("spec.port.one_listener", message, path, hint)
 
 
@@ -108,7 +117,7 @@ def _protocol(port: PortDocument) -> str:
 
 
 _ANYONE = "*"
-"""Beside the listeners on each address, all listeners on a port: a new one on all addresses excludes them."""
+"""Pseudo-address that collects all listeners on a port. A new listener on all addresses conflicts with any of them."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -119,7 +128,7 @@ class _Listener:
 
 @dataclass(slots=True)
 class _Listeners:
-    """Who listens on one port of one address: the first of all, the first in ingress mode, the first of each service."""
+    """The listeners on one port and address: the first overall, the first in ingress mode, and the first of each service."""
 
     first: _Listener | None = None
     ingress: _Listener | None = None
@@ -133,12 +142,12 @@ class _Listeners:
         self.of_service.setdefault(service.name, listener)
 
     def excluding(self, service: ServiceDocument, port: PortDocument) -> _Listener | None:
-        """One that doesn't go together with `port` of `service`."""
+        """Return a listener that conflicts with `port` of `service`, if any."""
         if _is_ingress(port):
             return self.first
         return self.of_service.get(service.name) or self.ingress
 
 
 def _address(port: PortDocument) -> str:
-    """Where a port listens; "" is everywhere."""
+    """Return the port's listen address, or "" for all addresses."""
     return "" if port.host_ip == EVERY_IPV4 else port.host_ip

@@ -1,4 +1,4 @@
-"""Checks the host names of services: each leads to one of them."""
+"""Checks that each host name and path is routed to only one service."""
 
 from __future__ import annotations
 
@@ -17,9 +17,9 @@ def check_routes(services: Iterable[ServiceDocument], problems: PlacedProblems) 
         for said in service.extension.routes:
             first, owner = taken.setdefault((said.value.host, said.value.path), (said, service))
             if first is not said:
-                message = f"{said.path}: {said.value} already leads to the service {owner.name}"
-                problems.error_at("spec.route.duplicate", message, said, "use another name, or another path")
+                message = f"{said.path}: {said.value} is already routed to the service {owner.name}"
+                problems.error_at("spec.route.duplicate", message, said, "use a different host name or path")
         if mode_of(service) in JOB_MODES:
             path = f"{service.path}.x-stackd.route"
-            message = f"{path} has no effect: a job takes no requests"
+            message = f"{path} has no effect: jobs do not receive requests"
             problems.key_warning("spec.key.ignored", message, path, "remove it")

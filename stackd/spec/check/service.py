@@ -1,4 +1,4 @@
-"""Checks one service: settings that exclude each other, and what a task could not be given."""
+"""Checks one service for conflicting settings and for settings that no task could run with."""
 
 from __future__ import annotations
 
@@ -40,30 +40,30 @@ class _Checker:
         if not self._service.image:
             is_built = self._service.build != BuildDocument()
             hint = (
-                "push what is built to a registry, and name it here"
+                "build the image, push it to a registry, and set image: to its name"
                 if is_built
-                else "each service names the image that it runs"
+                else "set image: to the image that the service should run"
             )
             self._problems.key_error("spec.image.missing", f"{self._path} has no image", self._path, hint)
 
     def check_mode(self) -> None:
         deploy, mode = self._service.deploy, mode_of(self._service)
         if mode in GLOBAL_MODES and deploy.replicas is not None:
-            hint = f"it has one task on each node; remove replicas, or mode: {mode}"
-            message = f"replicas can't be given for a {mode.replace('-', ' ')} service"
+            hint = f"a global service runs one task per node; remove replicas or mode: {mode}"
+            message = f"replicas cannot be set for a {mode.replace('-', ' ')} service"
             self._problems.key_error("spec.deploy.mode", message, f"{self._path}.deploy.replicas", hint)
         for name in ("update_config", "rollback_config"):
             if mode in JOB_MODES and getattr(deploy, name) is not None:
                 path = f"{self._path}.deploy.{name}"
-                message = f"{path} has no effect: a job isn't updated, it runs again"
+                message = f"{path} has no effect: jobs are rerun, not updated"
                 self._problems.key_warning("spec.key.ignored", message, path, "remove it")
         if self._service.extension.run and mode not in JOB_MODES:
             path = f"{self._path}.x-stackd.run"
-            message = f"{path} has no effect: the service runs all the time"
-            self._problems.key_warning("spec.key.ignored", message, path, "it is for jobs: deploy.mode: replicated-job")
+            message = f"{path} has no effect: the service is not a job"
+            self._problems.key_warning("spec.key.ignored", message, path, "remove it, or set deploy.mode: replicated-job")
 
     def check_update(self) -> None:
-        """Warns of an update that stops all tasks at once, which nobody means who asked for several."""
+        """Warn if an update would stop all replicas at once, which defeats the purpose of having several."""
         settings = settings_of(self._service)
         said = self._service.deploy.update_config
         if said is None or said.parallelism is None or settings.update.order is UpdateOrder.START_FIRST:
@@ -72,21 +72,21 @@ class _Checker:
         if 1 < settings.replicas <= at_once and mode_of(self._service) not in JOB_MODES:
             path = f"{self._path}.deploy.update_config.parallelism"
             message = f"{path}: an update stops all {settings.replicas} tasks at once"
-            hint = f"use at most {settings.replicas - 1}, or order: start-first"
+            hint = f"set parallelism to at most {settings.replicas - 1}, or use order: start-first"
             self._problems.warning("spec.update.outage", message, path, hint)
 
     def check_room(self) -> None:
-        """Warns where the one node that the constraints name is full, for whatever starts first finds no place there."""
+        """Warn if a service pinned to one node has no room there for its replicas or for a start-first update."""
         placement, settings = self._service.deploy.placement, settings_of(self._service)
         room, path = placement.max_replicas_per_node, f"{self._path}.deploy"
         if not room or mode_of(self._service) is not ServiceMode.REPLICATED or not _is_pinned(placement):
             return
         if settings.replicas > room:
-            message = f"{path}: {settings.replicas} tasks don't fit on the one node that the constraints name; it takes {room}"
-            self._problems.warning("spec.placement.room", message, f"{path}.replicas", "raise max_replicas_per_node")
+            message = f"{path}: the constraints match only one node, which can run {room} of the {settings.replicas} tasks"
+            self._problems.warning("spec.placement.room", message, f"{path}.replicas", "increase max_replicas_per_node")
         elif settings.replicas == room and settings.update.order is UpdateOrder.START_FIRST:
-            message = f"{path}: a new task doesn't fit beside the old ones on the one node that the constraints name"
-            hint = "use order: stop-first, or raise max_replicas_per_node"
+            message = f"{path}: the constraints match only one node, which has no room for a new task during an update"
+            hint = "use order: stop-first, or increase max_replicas_per_node"
             self._problems.warning("spec.placement.room", message, f"{path}.update_config.order", hint)
 
     def check_resources(self) -> None:
@@ -97,31 +97,31 @@ class _Checker:
             ("memory", limits.memory_bytes, reserved.memory_bytes),
         ):
             if limit and amount > limit:
-                message = f"{path} reserves more {name} than its limit allows to use"
+                message = f"{path}: the {name} reservation exceeds the limit"
                 self._problems.key_error("spec.resources.exceeded", message, path, "raise the limit or lower the reservation")
         said = self._service.deploy.resources.limits
         if said is not None and said.pids and self._service.pids_limit not in (0, said.pids):
-            message = f"{self._path}.pids_limit and {path}.limits.pids say different things"
-            self._problems.error("spec.resources.conflict", message, f"{self._path}.pids_limit", "keep one of them")
+            message = f"{self._path}.pids_limit conflicts with {path}.limits.pids"
+            self._problems.error("spec.resources.conflict", message, f"{self._path}.pids_limit", "remove one of them")
 
     def check_healthcheck(self, said: HealthcheckDocument) -> None:
-        """The engine takes no times of a check below a millisecond; 0 is its default (semantics 27)."""
+        """Check the health check. Docker Engine rejects durations below 1 ms, except 0 for the default (semantics 27)."""
         path = f"{self._path}.healthcheck"
         if said.disable and said.test and said.test != ("NONE",):
-            message = f"{path} has a test, and is disabled"
-            self._problems.key_error("spec.healthcheck.bad", message, f"{path}.disable", "remove one of the two")
+            message = f"{path} sets both test and disable"
+            self._problems.key_error("spec.healthcheck.bad", message, f"{path}.disable", "remove one of them")
         for name in ("interval", "timeout", "start_period", "start_interval"):
             if 0 < (getattr(said, name) or 0) < MILLISECOND:
                 at = f"{path}.{name}"
-                self._problems.error("spec.value.range", f"{at} must be at least 1ms", at, "0s means the default")
+                self._problems.error("spec.value.range", f"{at} must be at least 1ms", at, "use 0s for the default")
 
     def check_targets(self) -> None:
-        """No two mounts, configs or secrets stand at one place inside of the task."""
+        """Report mounts, configs and secrets that have the same target path in the container."""
         seen: dict[str, str] = {}
         for said, target in self._placed():
             if target in seen:
-                message = f"{said.path}: {target} is already taken by {seen[target]}"
-                self._problems.error_at("spec.mount.duplicate", message, said, "use another target")
+                message = f"{said.path}: the target {target} is already used by {seen[target]}"
+                self._problems.error_at("spec.mount.duplicate", message, said, "use a different target")
             seen.setdefault(target, said.path)
 
     def _placed(self) -> list[tuple[Located[object], str]]:
@@ -134,11 +134,13 @@ class _Checker:
         for index, text in enumerate(service.tmpfs):
             path = f"{self._path}.tmpfs.{index}"
             if (target := _normal(text.partition(":")[0])) in taken and target:
-                self._problems.error("spec.mount.duplicate", f"{path}: {target} is already taken", path, "use another target")
+                self._problems.error(
+                    "spec.mount.duplicate", f"{path}: the target {target} is already in use", path, "use a different target"
+                )
         return placed
 
     def check_templates(self) -> None:
-        """Templates may stand in values of the environment, in the host's name and in mounts (semantics 25)."""
+        """Check the templates in environment values, the hostname and mounts (semantics 25)."""
         check_template(self._service.hostname, f"{self._path}.hostname", self._problems)
         for name, value in self._service.environment.items():
             check_template(value or "", f"{self._path}.environment.{name}", self._problems, files=True)
@@ -150,7 +152,7 @@ class _Checker:
                 self._problems.error_at(error.code, f"{said.path}: {error.message}", said, error.hint)
 
     def check_words(self) -> None:
-        """A list says word by word what runs. Whoever writes a whole line as one word means the line."""
+        """Warn about a command in list form whose arguments are probably split incorrectly."""
         test = self._service.healthcheck.test if self._service.healthcheck else ()
         commands = {"entrypoint": self._service.entrypoint, "healthcheck.test": test[1:] if test[:1] == ("CMD",) else ()}
         if not self._service.entrypoint:
@@ -158,28 +160,30 @@ class _Checker:
         for name, words in commands.items():
             path = f"{self._path}.{name}"
             if words and _LINE.fullmatch(words[0]):
-                message = f'{path}: "{shortened(words[0])}" is one word, blanks included'
-                hint = "write each word as an item, or the line without a list"
+                message = f'{path}: "{shortened(words[0])}" is treated as a single argument, including its spaces'
+                hint = "make each argument a list item, or write the command as a string"
                 self._problems.warning("spec.command.word", message, path, hint)
             elif _drops_words(words):
-                message = f'{path}: the shell runs only "{shortened(words[2])}"; the words after it are dropped'
-                self._problems.warning("spec.command.word", message, path, "write the whole line as one word after -c")
+                message = f'{path}: the shell runs only "{shortened(words[2])}" and ignores the remaining arguments'
+                self._problems.warning(
+                    "spec.command.word", message, path, "pass the whole command as a single argument after -c"
+                )
 
 
 _LINE = re.compile(r"[\w./-]+\s+\S.*", re.DOTALL)
-"""A program with what it is given."""
+"""Matches a program name followed by arguments."""
 
 _SHELLS = frozenset({"sh", "bash", "ash", "dash", "zsh"})
 
 
 def _drops_words(words: tuple[str, ...]) -> bool:
-    """Whether a shell is given a command of one word, with others after it, which only a script with $1 would look at."""
+    """Return True for `sh -c WORD ARG...`, where the shell only puts the extra arguments in $0, $1 and so on."""
     is_shell = len(words) > 3 and words[0].rpartition("/")[2] in _SHELLS and words[1] == "-c"
     return is_shell and re.fullmatch(r"[\w./-]+", words[2]) is not None
 
 
 def _is_pinned(placement: PlacementDocument) -> bool:
-    """Whether the constraints leave no more than one node."""
+    """Return True if the constraints match at most one node."""
     pinning = (f"{Attribute.NODE_ID} == ", f"{Attribute.HOSTNAME} == ")
     return any(constraints.canonical(text).startswith(pinning) for text in placement.constraints)
 
@@ -189,7 +193,7 @@ def _beneath(folder: str, target: str) -> str:
 
 
 def _normal(target: str) -> str:
-    """The target in one spelling; "" where it can't be one, which was reported where it was read."""
+    """Return the normalized mount target, or "" if it is invalid, which the reader has already reported."""
     try:
         return mounts.mount_target(target)
     except StackdError:

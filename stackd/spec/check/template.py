@@ -1,4 +1,4 @@
-"""Checks a setting that may hold a template."""
+"""Checks a setting that may contain a Go template."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from stackd.spec.placed import PlacedProblems
 
 
 def check_template(text: str, path: str, problems: PlacedProblems, *, files: bool = False) -> None:
-    """Reports a template in the setting at `path` that can't be filled in."""
+    """Report an error if the setting at `path` contains a template that cannot be rendered."""
     try:
         templating.check_setting(text, files=files)
     except StackdError as error:

@@ -1,4 +1,4 @@
-"""Warns of updates that would have two tasks write to one volume: they are made stop-first, whatever the file says."""
+"""Warns about start-first updates where two tasks would write to the same volume. These always run as stop-first."""
 
 from __future__ import annotations
 
@@ -15,12 +15,12 @@ def check_volumes(document: StackDocument, problems: PlacedProblems) -> None:
             continue
         if name := _kept_volume(document, service):
             path = f"{service.path}.deploy.update_config.order"
-            message = f'{path}: the old task stops first all the same, since both would write to the volume "{name}"'
-            problems.warning("spec.update.volume", message, path, "write order: stop-first, or leave it out")
+            message = f'{path}: start-first is ignored, because the old and new task would both write to the volume "{name}"'
+            problems.warning("spec.update.volume", message, path, "use order: stop-first, or remove the key")
 
 
 def _kept_volume(document: StackDocument, service: ServiceDocument) -> str:
-    """The first volume of the service whose data lies on one node; "" if it has none."""
+    """Return the name of the service's first node-local volume, or "" if it has none."""
     for said in service.volumes:
         volume = document.volumes.get(said.value.source)
         if said.value.type is MountType.VOLUME and volume is not None and stays_on_its_node(volume.driver, volume.driver_opts):

@@ -1,4 +1,4 @@
-"""What a document means in the words of the Docker Engine's API: the requests that the official client would send.
+"""Converts a stack document to the Docker Engine API requests that `docker stack deploy` would send.
 
-Where the client only checks that something can be said at all, so does this; whether it makes sense is `check`'s to say.
+Like the Docker CLI, this package checks only that a request can be built. Semantic checks are in `spec.check`.
 """

@@ -1,4 +1,4 @@
-"""The bodies of a whole stack: networks, secrets, configs and services, in the order in which they would be created."""
+"""Builds the Docker API request bodies for a stack's networks, secrets, configs and services, in creation order."""
 
 from __future__ import annotations
 
@@ -21,8 +21,10 @@ from stackd.spec.surroundings import Surroundings
 def docker_bodies(
     document: StackDocument, around: Surroundings, sources: SourceMap, problems: Problems
 ) -> dict[str, list[Body]]:
-    """The bodies by kind (`networks`, `secrets`, `configs`, `services`), each list sorted by name. What can't be sent goes
-    to `problems`. Objects that are declared external are taken to exist; IDs of configs and secrets are their names."""
+    """Return the request bodies by kind (`networks`, `secrets`, `configs`, `services`), each list sorted by name.
+
+    Errors are added to `problems`. External objects are assumed to exist. Configs and secrets use their names as IDs.
+    """
     stack = stack_name(document, around, problems)
     placed = PlacedProblems(problems, sources)
     contents = Contents(around.files, around.environment, placed, may_be_empty=True)
@@ -37,7 +39,7 @@ def docker_bodies(
 
 
 def _own_networks(document: StackDocument) -> set[str]:
-    """The networks that services use and that the stack makes itself."""
+    """Return the keys of the non-external networks that services use."""
     used = {key for service in document.services.values() for key in networks_of(service)}
     defined = {key for key in used if key in document.networks or key == DEFAULT_NETWORK}
     return {key for key in defined if key not in document.networks or not document.networks[key].external}

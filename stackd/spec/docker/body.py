@@ -1,4 +1,4 @@
-"""Request bodies as plain data, in the form that they have in the API."""
+"""Helpers for building Docker API request bodies as plain data."""
 
 from __future__ import annotations
 
@@ -8,15 +8,17 @@ from typing import Any
 Body = dict[str, Any]
 
 NAMESPACE_LABEL = "com.docker.stack.namespace"
-"""Says on every object which stack it belongs to."""
+"""Label that holds the stack name, set on every object of a stack."""
 
 IMAGE_LABEL = "com.docker.stack.image"
-"""Says on a service which image its file names."""
+"""Label that holds a service's image as written in the stack file."""
 
 
 def said(**fields: Any) -> Body:
-    """The fields that say something. The API takes what isn't there for the same as an empty value, except where it is
-    told apart from it (`None` here, and an empty body that is there)."""
+    """Return the non-empty fields. The API treats a missing field as empty.
+
+    An empty dict is kept, because the API distinguishes it from a missing object. Pass None to omit it.
+    """
     return {name: value for name, value in fields.items() if value is not None and value not in ("", 0, [], ())}
 
 

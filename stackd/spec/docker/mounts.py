@@ -1,4 +1,4 @@
-"""The bodies of a service's mounts."""
+"""Builds the Docker API request bodies for a service's mounts."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from stackd.spec.stack import MountType
 
 
 class MountBodies:
-    """Makes the bodies of one stack's mounts."""
+    """Builds the Docker API mount objects for one stack."""
 
     def __init__(self, document: StackDocument, stack: str, links: Links, problems: PlacedProblems) -> None:
         self._document = document
@@ -32,7 +32,7 @@ class MountBodies:
         return common | self._own(said_mount)
 
     def _own(self, said_mount: Located[MountDocument]) -> Body:
-        """What a mount of its type has beside the rest, its source among it."""
+        """Return the fields specific to the mount's type, including its resolved source."""
         mount = said_mount.value
         match mount.type:
             case MountType.VOLUME if mount.source:
@@ -67,16 +67,16 @@ class MountBodies:
         return {"Source": name_of(self._stack, mount.source, volume), "VolumeOptions": options}
 
     def _check_options(self, said_mount: Located[MountDocument]) -> None:
-        """What the official client refuses: a type that there isn't, a source or options that don't go with it."""
+        """Report what the Docker CLI rejects: an unknown mount type, or a source or options that do not match the type."""
         mount = said_mount.value
         if mount.type not in list(MountType):
-            message = f'{said_mount.path}: "{mount.type}" is no type of mount'
-            self._problems.error_at("spec.value.choice", message, said_mount, f"it is one of {', '.join(MountType)}")
+            message = f'{said_mount.path}: unknown mount type "{mount.type}"'
+            self._problems.error_at("spec.value.choice", message, said_mount, f"use one of {', '.join(MountType)}")
         if mount.type == MountType.TMPFS and mount.source:
-            message = f"{said_mount.path}: a tmpfs has no source"
+            message = f"{said_mount.path}: a tmpfs mount cannot have a source"
             self._problems.error_at("spec.mount.options", message, said_mount, "remove source")
         if mount.type in (MountType.CLUSTER, MountType.NPIPE, MountType.IMAGE) and not mount.source:
-            message = f"{said_mount.path}: a mount of type {mount.type} needs a source"
+            message = f"{said_mount.path}: a mount of type {mount.type} requires a source"
             self._problems.error_at("spec.mount.bad", message, said_mount)
         own = MountType.BIND if mount.type == MountType.NPIPE else mount.type
         for section in (MountType.BIND, MountType.VOLUME, MountType.TMPFS):

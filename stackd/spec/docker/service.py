@@ -1,4 +1,4 @@
-"""The body of a service."""
+"""Builds the Docker API request body for a service."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ from stackd.spec.surroundings import Surroundings
 
 
 class ServiceBodies:
-    """Makes the bodies of one stack's services."""
+    """Builds the Docker API service specs for one stack."""
 
     def __init__(self, document: StackDocument, stack: str, around: Surroundings, problems: PlacedProblems) -> None:
         self._document = document
@@ -54,10 +54,10 @@ class ServiceBodies:
         mode, replicas = service.deploy.mode or ServiceMode.REPLICATED, service.deploy.replicas
         path = f"{service.path}.deploy.mode"
         if mode not in list(ServiceMode):
-            message = f'{path} must be one of {", ".join(ServiceMode)}; it is "{mode}"'
+            message = f'{path} must be one of {", ".join(ServiceMode)}, not "{mode}"'
             self._problems.error("spec.value.choice", message, path)
         if mode in (ServiceMode.GLOBAL, ServiceMode.GLOBAL_JOB) and replicas is not None:
-            message = f"replicas can't be given for a {mode} service"
+            message = f"replicas cannot be set for a {mode} service"
             self._problems.error("spec.deploy.mode", message, path)
         counts = None if replicas is None else replicas
         match mode:
@@ -120,7 +120,7 @@ class ServiceBodies:
             ],
             OomScoreAdj=service.oom_score_adj,
         )
-        # These two are told apart from an absent field when they are zero or false.
+        # For these two fields, the API distinguishes zero or false from unset.
         if grace is not None:
             container["StopGracePeriod"] = grace
         if service.init is not None:
@@ -128,7 +128,7 @@ class ServiceBodies:
         return container
 
     def _image(self, service: ServiceDocument) -> str:
-        """The image with the tag that one without a tag means."""
+        """Return the service's image reference, adding `:latest` if it has no tag."""
         path = f"{service.path}.image"
         if not service.image:
             self._problems.key_error("spec.image.missing", f"{service.path} has no image", service.path)
@@ -141,7 +141,7 @@ class ServiceBodies:
             return None
         if check.disable:
             if check.test:
-                message = f"{path}.healthcheck has a test, and is disabled"
+                message = f"{path}.healthcheck sets both test and disable"
                 self._problems.key_error("spec.healthcheck.bad", message, f"{path}.healthcheck.disable")
             return {"Test": ["NONE"]}
         return said(
@@ -163,7 +163,7 @@ class ServiceBodies:
         return said(Target=found.network, Aliases=aliases, DriverOpts=dict(found.driver_options) or None)
 
     def _references(self, kind: str, references: tuple[Located[ReferenceDocument], ...]) -> list[Body]:
-        """Files made of configs or secrets, sorted by the object's name."""
+        """Return the service's config or secret references, sorted by object name."""
         known = self._document.secrets if kind == "secret" else self._document.configs
         found: list[Body] = []
         targets: set[str] = set()
@@ -179,22 +179,22 @@ class ServiceBodies:
                 "Mode": 0o444 if reference.mode is None else reference.mode,
             }
             if file["Name"] in targets:
-                message = f"{item.path}: {file['Name']} is already taken"
-                self._problems.error_at("spec.mount.duplicate", message, item, "use another target")
+                message = f"{item.path}: the target {file['Name']} is already in use"
+                self._problems.error_at("spec.mount.duplicate", message, item, "use a different target")
             targets.add(str(file["Name"]))
             title = kind.capitalize()
             found.append({"File": file, f"{title}ID": name, f"{title}Name": name})
         return sorted(found, key=lambda body: str(body[f"{kind.capitalize()}Name"]))
 
     def _runtime_configs(self, service: ServiceDocument) -> list[Body]:
-        """The config of a credential spec, which is no file in the task."""
+        """Return the reference to the credential spec's config, which is not mounted as a file."""
         credentials = self._links.credentials(service)
         if credentials is None or not credentials.config:
             return []
         return [{"ConfigID": credentials.config, "ConfigName": credentials.config, "Runtime": {}}]
 
     def _privileges(self, service: ServiceDocument) -> Body:
-        """Always sent, with all of its fields."""
+        """Return the Privileges object, which is always sent with all of its fields."""
         credentials = None
         found = self._links.credentials(service) if service.credential_spec != CredentialDocument() else None
         if found is not None:
@@ -214,7 +214,7 @@ class ServiceBodies:
         return said(Limits=limits, Reservations=reserved)
 
     def _check(self, parse: Callable[[str], object], text: str, path: str) -> None:
-        """Reports a text that can't be sent, because there is no value for it."""
+        """Report an error at `path` if `parse` rejects `text`."""
         try:
             parse(text)
         except StackdError as error:
@@ -251,7 +251,7 @@ def _update(update: UpdateDocument | None) -> Body | None:
 
 
 def _number(value: float) -> float | int:
-    """A number as JSON writes it best."""
+    """Return a whole float as an int, so that its JSON has no decimal point."""
     return int(value) if value.is_integer() else value
 
 

@@ -1,1 +1,1 @@
-"""From the tree to the document: reads the keys of the stack-file language, typed, with every wrong one reported."""
+"""Readers that convert the YAML tree of a stack file to a typed document, and report every invalid key or value."""

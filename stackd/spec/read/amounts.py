@@ -1,4 +1,4 @@
-"""Reads durations, sizes and other amounts: text with a unit, or a number as it is written."""
+"""Reads durations, sizes and other quantities, given as a string with a unit or as a number."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from stackd.spec.read.value import Value
 
 
 def duration(value: Value) -> Duration:
-    """A duration; a bare number is refused, because its unit would be a guess."""
+    """Read a duration. A bare number is rejected because its unit is ambiguous."""
     if (written := _number(value)) is not None:
         value.expected("a duration", f'add a unit: "{written}s"')
         return Duration(0)
@@ -19,14 +19,14 @@ def duration(value: Value) -> Duration:
 
 
 def number_or_text(value: Value, parse: Callable[[str], int], default: int) -> int:
-    """What `parse` makes of text or of a number as it is written."""
+    """Parse a string, or the source text of a number, with `parse`."""
     if (written := _number(value)) is not None:
         return value.checked(parse, written, default)
     return value.parsed(parse, default)
 
 
 def written(value: Value, parse: Callable[[str], int]) -> str:
-    """Text or a number as it is written; what `parse` raises about it is an error of meaning."""
+    """Return a string or number as written, and report any error from `parse` as a semantic error."""
     text = _number(value) or value.text()
     if text:
         value.check_meaning(parse, text)
@@ -34,7 +34,7 @@ def written(value: Value, parse: Callable[[str], int]) -> str:
 
 
 def _number(value: Value) -> str | None:
-    """A number as text: a whole one in decimal, another one as it is written, because a float would round it."""
+    """Return a numeric value as a string, or None. Integers are in decimal; floats keep their source text to avoid rounding."""
     node = value.node
     if not isinstance(node, Scalar) or isinstance(node.value, bool):
         return None

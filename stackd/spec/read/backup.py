@@ -1,4 +1,4 @@
-"""Reads `x-stackd.backup` of a service: where its volumes are backed up, when, and what is kept."""
+"""Reads a service's `x-stackd.backup` section: the target, schedule and retention of volume backups."""
 
 from __future__ import annotations
 
@@ -15,13 +15,15 @@ def read_backup(value: Value) -> BackupSettings | None:
     fields = value.fields(keys.BACKUP)
     if "schedule" not in fields:
         value.key_error(
-            "spec.backup.schedule", f"{value.name()} doesn't say when", 'add schedule: "0 3 * * *" for each day at three'
+            "spec.backup.schedule",
+            f"{value.name()} has no schedule",
+            'add a schedule, such as schedule: "0 3 * * *" for daily at 03:00',
         )
         return None
     before = fields.read("before", Value.text, "")
     stops = fields.read("hold", lambda field: field.choice(_HOLDS), "") == "stop"
     if before and stops:
-        fields["hold"].meaning_error("spec.backup.hold", "nobody is held after `before`", "leave out one of the two")
+        fields["hold"].meaning_error("spec.backup.hold", "`hold: stop` cannot be combined with `before`", "remove one of them")
     return BackupSettings(
         schedule=fields.read("schedule", lambda field: field.sound_text(schedule_of), ""),
         time_zone=fields.read("time_zone", lambda field: field.sound_text(zone_of), "") or "UTC",

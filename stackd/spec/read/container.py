@@ -1,4 +1,4 @@
-"""Reads how a task's processes are run and kept apart: capabilities, limits, devices, name servers, logging."""
+"""Reads a service's container settings: health check, logging, ulimits, devices, extra hosts and DNS servers."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ def read_healthcheck(value: Value) -> HealthcheckDocument:
 
 
 def _test(value: Value) -> tuple[str, ...]:
-    """Docker's form: a text is a line for the shell, a list says in its first word what the others are."""
+    """Read `healthcheck.test`. A string is a shell command; a list starts with CMD, CMD-SHELL or NONE."""
     if not value.is_list():
         text = value.text()
         if value.is_text() and not text:
@@ -37,10 +37,10 @@ def _test(value: Value) -> tuple[str, ...]:
         return ("CMD-SHELL", text)
     words = value.texts()
     if words and words[0] not in _TEST_FORMS:
-        hint = f'put "CMD" before the words, or write one text for the shell: the first word is one of {", ".join(_TEST_FORMS)}'
-        value.meaning_error("spec.healthcheck.bad", f'{value.path} begins with "{words[0]}"', hint)
+        hint = f"start the list with one of {', '.join(_TEST_FORMS)}, or write a shell command as a string"
+        value.meaning_error("spec.healthcheck.bad", f'{value.path} cannot start with "{words[0]}"', hint)
     if words and words[0] != "NONE" and len(words) == 1:
-        value.meaning_error("spec.healthcheck.bad", f"{value.path} names no command after {words[0]}")
+        value.meaning_error("spec.healthcheck.bad", f"{value.path} has no command after {words[0]}")
     return words
 
 
@@ -65,8 +65,8 @@ def read_ulimits(value: Value) -> dict[str, UlimitDocument]:
     limits = value.entries()
     for name, limit in limits.items():
         if name not in shorthand.ULIMITS:
-            hint = f"the limits are {', '.join(sorted(shorthand.ULIMITS))}"
-            message = f'{limit.path}: there is no limit "{name[:40]}"'
+            hint = f"valid ulimits: {', '.join(sorted(shorthand.ULIMITS))}"
+            message = f'{limit.path}: unknown ulimit "{name[:40]}"'
             limit.key_meaning_error("spec.ulimit.bad", message, hint)
     return {name: _ulimit(limit) for name, limit in limits.items()}
 
@@ -77,7 +77,9 @@ def _ulimit(value: Value) -> UlimitDocument:
     fields = value.fields(keys.ULIMIT)
     for name in ("soft", "hard"):
         if name not in fields:
-            value.error("spec.ulimit.bad", f"{value.path} has no {name}", "write both, or one number for both")
+            value.error(
+                "spec.ulimit.bad", f"{value.path} has no {name} limit", "set both soft and hard, or use a single number"
+            )
     return UlimitDocument(
         soft=fields.read("soft", lambda field: field.integer(-1, _LARGEST_LIMIT), 0),
         hard=fields.read("hard", lambda field: field.integer(-1, _LARGEST_LIMIT), 0),
@@ -85,7 +87,7 @@ def _ulimit(value: Value) -> UlimitDocument:
 
 
 def read_hosts(value: Value) -> tuple[str, ...]:
-    """Further hosts as "NAME:ADDRESS". A mapping has no order and is sorted, a list keeps its own."""
+    """Read `extra_hosts` as "NAME:ADDRESS" strings. A mapping is sorted, and a list keeps its order."""
     if value.is_mapping():
         hosts = value.entries().items()
         return tuple(sorted(f"{name}:{address.scalar_text()}" for name, address in hosts if not address.is_empty()))
@@ -93,23 +95,25 @@ def read_hosts(value: Value) -> tuple[str, ...]:
 
 
 def _host(value: Value) -> str:
-    """`NAME:ADDRESS` or `NAME=ADDRESS`; an address of IPv6 may stand in brackets. "" is what is no host."""
+    """Read `NAME:ADDRESS` or `NAME=ADDRESS`, with optional brackets around an IPv6 address. Return "" if invalid."""
     text = value.text()
     equals = text.partition("=")
     name, separator, address = equals if equals[1] else text.partition(":")
     if text and (not separator or not name or not address):
-        value.meaning_error("spec.host.bad", f'{value.path}: "{text[:80]}" is not a host', "write NAME:ADDRESS")
+        value.meaning_error("spec.host.bad", f'{value.path}: "{text[:80]}" is not a valid host entry', "write NAME:ADDRESS")
     if address.startswith("[") and address.endswith("]"):
         address = address[1:-1]
     return f"{name}:{address}" if separator else ""
 
 
 def address(text: str) -> str:
-    """`text` if it is an address; raises StackdError `spec.address.bad`."""
+    """Return `text` if it is an IP address. Raises StackdError `spec.address.bad`."""
     try:
         ipaddress.ip_address(text)
     except ValueError as exc:
-        raise StackdError("spec.address.bad", f'"{text[:60]}" is not an address', hint="write it as 10.0.0.53") from exc
+        raise StackdError(
+            "spec.address.bad", f'"{text[:60]}" is not a valid IP address', hint="use an address such as 10.0.0.53"
+        ) from exc
     return text
 
 
@@ -121,7 +125,7 @@ def read_name_servers(value: Value) -> tuple[str, ...]:
 
 
 def read_shm_size(value: Value) -> str:
-    """The size as it is written, as the official client shows it."""
+    """Read `shm_size` and keep it as written, as the Docker CLI does."""
     text = value.scalar_text() or ""
     if text:
         value.check_meaning(shorthand.byte_size, text)
@@ -129,7 +133,7 @@ def read_shm_size(value: Value) -> str:
 
 
 def read_devices(value: Value) -> tuple[str, ...]:
-    """Devices in their short form `SOURCE[:TARGET[:rwm]]`; the long form of Compose is written so."""
+    """Read `devices` as `SOURCE[:TARGET[:rwm]]` strings. The long syntax is converted to this form."""
     return tuple(
         _long_device(item) if item.is_mapping() else item.sound_text(shorthand.device) for item in value.distinct_items()
     )
@@ -138,7 +142,7 @@ def read_devices(value: Value) -> tuple[str, ...]:
 def _long_device(value: Value) -> str:
     fields = value.fields(keys.DEVICE)
     if "source" not in fields:
-        value.error("spec.device.bad", f"{value.path} has no source", "source is the device of the node")
+        value.error("spec.device.bad", f"{value.path} has no source", "set source to the device path on the node")
     source = fields.read("source", Value.text, "")
     target = fields.read("target", Value.text, "") or source
     text = ":".join((source, target, fields.read("permissions", Value.text, "") or "rwm"))

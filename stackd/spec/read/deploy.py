@@ -1,4 +1,4 @@
-"""Reads the `deploy` section: how many tasks, where, with which resources, and how they are replaced."""
+"""Reads the `deploy` section: replicas, placement, resources, and update and restart policies."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ _MIN_MEMORY_BYTES = 4 * 1024 * 1024
 
 
 def read_deploy(value: Value) -> DeployDocument:
-    """The section; an empty one says nothing, as in the official client."""
+    """Read the `deploy` section. An empty section is allowed, as in the Docker CLI."""
     if value.is_empty():
         return DeployDocument()
     fields = value.fields(keys.DEPLOY)
@@ -42,7 +42,7 @@ def read_deploy(value: Value) -> DeployDocument:
 
 
 def _endpoint_mode(value: Value) -> str:
-    """The word in any case, as the official client takes it."""
+    """Read `endpoint_mode` case-insensitively, as the Docker CLI does."""
     text = value.text()
     if text.lower() not in ("", *EndpointMode):
         value.choice(EndpointMode)
@@ -50,7 +50,7 @@ def _endpoint_mode(value: Value) -> str:
 
 
 def _rollback(value: Value) -> UpdateDocument:
-    """A failed rollback is never rolled back itself (semantics 8.3), so that action is refused here."""
+    """Read `rollback_config`. `failure_action: rollback` is rejected, since a rollback is never rolled back (semantics 8.3)."""
     return _update(value, (FailureAction.PAUSE, FailureAction.CONTINUE))
 
 
@@ -103,17 +103,17 @@ def _reservations(value: Value) -> AmountsDocument:
 
 
 def _cpus(value: Value) -> str:
-    """The amount as it is written."""
+    """Validate a `cpus` value and return it as written."""
     text = written(value, shorthand.nano_cpus)
     if 0 < shorthand.understood(shorthand.nano_cpus, text, 0) < _MIN_NANO_CPUS:
-        value.meaning_error("spec.resources.too_small", f"{value.path} must be at least 0.001", "leave it out for no limit")
+        value.meaning_error("spec.resources.too_small", f"{value.path} must be at least 0.001", "omit it for no limit")
     return text
 
 
 def _memory(value: Value) -> int:
     amount = number_or_text(value, shorthand.byte_size, 0)
     if 0 < amount < _MIN_MEMORY_BYTES:
-        value.meaning_error("spec.resources.too_small", f"{value.path} must be at least 4M", "did you leave out the unit?")
+        value.meaning_error("spec.resources.too_small", f"{value.path} must be at least 4M", "did you forget the unit?")
     return amount
 
 
@@ -123,7 +123,7 @@ def _generic_resources(value: Value) -> tuple[GenericResourceDocument, ...]:
         fields = item.fields(keys.GENERIC_RESOURCE)
         if "discrete_resource_spec" not in fields:
             hint = "write discrete_resource_spec: {kind: gpu, value: 1}"
-            item.meaning_error("spec.resources.generic", f"{item.path} names no resource", hint)
+            item.meaning_error("spec.resources.generic", f"{item.path} does not specify a resource", hint)
         found.append(GenericResourceDocument(discrete_resource_spec=fields.read("discrete_resource_spec", _discrete, None)))
     return tuple(found)
 
@@ -131,7 +131,11 @@ def _generic_resources(value: Value) -> tuple[GenericResourceDocument, ...]:
 def _discrete(value: Value) -> DiscreteResourceDocument:
     fields = value.fields(keys.DISCRETE_RESOURCE)
     if "kind" not in fields:
-        value.meaning_error("spec.resources.generic", f"{value.path} has no kind", "kind is what the node offers, such as gpu")
+        value.meaning_error(
+            "spec.resources.generic",
+            f"{value.path} has no kind",
+            "set kind to a resource that the node advertises, such as gpu",
+        )
     return DiscreteResourceDocument(
         kind=fields.read("kind", lambda field: field.sound_text(shorthand.resource_kind), ""),
         value=fields.read("value", Value.integer, 0),
@@ -161,7 +165,7 @@ def _preferences(value: Value) -> tuple[PreferenceDocument, ...]:
         fields = item.fields(keys.PREFERENCE)
         if "spread" not in fields:
             hint = "write spread: node.labels.zone"
-            item.meaning_error("spec.placement.bad", f"{item.path} says nothing to spread over", hint)
+            item.meaning_error("spec.placement.bad", f"{item.path} has no spread label", hint)
         spread = fields.read("spread", lambda field: field.sound_text(constraints.parse_spread), "")
         found.append(PreferenceDocument(spread=spread))
     return tuple(found)

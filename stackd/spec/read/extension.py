@@ -1,7 +1,6 @@
-"""Reads `x-stackd`, where a file says to stackd what Compose has no word for.
+"""Reads `x-stackd`, the extension section for settings that the Compose specification lacks.
 
-Unlike other `x-` keys its content is checked: unknown keys are errors, and keys of features that are not there yet are
-refused by name.
+Unlike other `x-` keys, it is validated: unknown keys are errors, and keys of unimplemented features get their own message.
 """
 
 from __future__ import annotations
@@ -22,7 +21,7 @@ _DRAIN_ORDERS = ("stop-first", "start-first")
 
 
 def read_stack_extension(value: Value) -> Extension:
-    """The top level's, which holds for every service that doesn't say otherwise."""
+    """Read the top-level `x-stackd` section, which sets defaults for all services."""
     return _common(value.fields(keys.STACK_EXTENSION))
 
 
@@ -37,7 +36,7 @@ def read_service_extension(value: Value) -> Extension:
 
 
 def check_object_extension(value: Value) -> None:
-    """That of a network, volume, config or secret: so far, none of its keys is there."""
+    """Validate the `x-stackd` section of a network, volume, config or secret. No keys are supported there yet."""
     value.fields(keys.OBJECT_EXTENSION)
 
 

@@ -1,8 +1,7 @@
-"""The words of the stack-file language: what is read at each place, and what the wider Compose language has there too.
+"""The keys allowed in each section of a stack file, and the Compose keys that are unsupported or ignored.
 
-A key of the wider language that isn't read is refused by name, with what to write instead where there is something; one
-that changes nothing in a stack is taken with a warning that says what happens. The JSON schema lists the same keys; a
-test compares the two.
+An unsupported Compose key is an error, with a hint about the alternative if there is one. A key that has no effect in a stack
+is accepted with a warning. The JSON schema lists the same keys, and a test compares the two.
 """
 
 from __future__ import annotations
@@ -25,8 +24,8 @@ def _keys(
 
 
 def _within(path: str, keys: Keys) -> dict[str, str]:
-    """The keys of the mapping at `path`, which are often written one level too high."""
-    return {name: f"write it as {path}.{name}" for name in keys.known}
+    """Return a hint for each key of the mapping at `path`. These keys are often written one level too high."""
+    return {name: f"move it to {path}.{name}" for name in keys.known}
 
 
 INCLUDE = _keys("path project_directory env_file")
@@ -36,9 +35,9 @@ EXTENDS = _keys("service file")
 ENV_FILE = _keys("path required format")
 
 BUILD = frozenset(["context", "dockerfile", "args", "labels", "cache_from", "extra_hosts", "network", "target"])
-"""What is shown of `build`. It is another program's section, so every key is taken there."""
+"""The `build` keys that are kept for display. Other keys are accepted too, since the section is for other tools."""
 
-DEPENDENCY = _keys("condition required", ignored={"restart": "a service is not restarted with one that it waits for"})
+DEPENDENCY = _keys("condition required", ignored={"restart": "a service is not restarted when its dependencies are"})
 
 HEALTHCHECK = _keys("test interval timeout start_period start_interval retries disable")
 
@@ -53,8 +52,8 @@ DEVICE = _keys("source target permissions")
 PORT = _keys(
     "target published protocol mode host_ip",
     ignored={
-        "app_protocol": "it is a note for people",
-        "name": "it is a note for people",
+        "app_protocol": "it is only informational",
+        "name": "it is only informational",
     },
 )
 
@@ -64,10 +63,10 @@ SERVICE_NETWORK = _keys(
     "aliases driver_opts ipv4_address ipv6_address",
     "gw_priority interface_name link_local_ips",
     ignored={
-        "ipv4_address": "addresses are chosen by the cluster; use the name",
-        "ipv6_address": "addresses are chosen by the cluster; use the name",
-        "mac_address": "addresses are chosen by the cluster",
-        "priority": "networks are joined in the order of their names",
+        "ipv4_address": "the cluster assigns IP addresses; connect by service name",
+        "ipv6_address": "the cluster assigns IP addresses; connect by service name",
+        "mac_address": "the cluster assigns MAC addresses",
+        "priority": "networks are attached in alphabetical order",
     },
 )
 
@@ -80,7 +79,7 @@ LIMITS = _keys("cpus memory pids", "devices generic_resources")
 RESERVATIONS = _keys(
     "cpus memory generic_resources",
     "pids",
-    devices="name what the node offers: generic_resources: [{discrete_resource_spec: {kind: gpu, value: 1}}]",
+    devices="use a generic resource of the node: generic_resources: [{discrete_resource_spec: {kind: gpu, value: 1}}]",
 )
 
 GENERIC_RESOURCE = _keys("discrete_resource_spec")
@@ -103,7 +102,9 @@ _WITHIN_DEPLOY = (
 
 MOUNT = _keys("type source target read_only consistency bind volume tmpfs", "cluster image")
 
-MOUNT_BIND = _keys("propagation create_host_path", "recursive", ignored={"selinux": "label the folder on the nodes"})
+MOUNT_BIND = _keys(
+    "propagation create_host_path", "recursive", ignored={"selinux": "set the SELinux label of the directory on the nodes"}
+)
 
 MOUNT_VOLUME = _keys("nocopy subpath", "labels")
 
@@ -126,10 +127,10 @@ CONFIG = _keys(f"name file content environment external labels template_driver {
 
 SECRET = _keys(f"name file content environment external labels driver driver_opts template_driver {EXTENSION}")
 
-_APPROVAL = "write it in .stackd.yaml at the source's root: stacks: {STACK: {approval: manual}}"
-_PRUNE = "write it in .stackd.yaml at the source's root: stacks: {STACK: {prune: manual}}; volumes are never removed"
-_JOBS = "write a service with deploy.mode: replicated-job; what comes after it names it in depends_on, with its condition"
-_ORDER = "write depends_on: {SERVICE: {condition: service_healthy}} in what comes later"
+_APPROVAL = "set it in .stackd.yaml in the source's root: stacks: {STACK: {approval: manual}}"
+_PRUNE = "set it in .stackd.yaml in the source's root: stacks: {STACK: {prune: manual}}; volumes are never removed"
+_JOBS = "use a service with deploy.mode: replicated-job, and add it with a condition to the depends_on of later services"
+_ORDER = "add depends_on: {SERVICE: {condition: service_healthy}} to the services that should start later"
 
 STACK_EXTENSION = _keys(
     "executor fence drain drain_time volumes", approval=_APPROVAL, health_gate=_ORDER, hooks=_JOBS, prune=_PRUNE, wave=_ORDER
@@ -137,7 +138,7 @@ STACK_EXTENSION = _keys(
 
 SERVICE_EXTENSION = _keys(
     "executor fence drain drain_time volumes update run backup route",
-    moved_from="it isn't needed: a service with another name finds the data of its volumes",
+    moved_from="remove it: a renamed service keeps the data in its volumes",
     approval=_APPROVAL,
     health_gate=_ORDER,
     hooks=_JOBS,
@@ -149,7 +150,10 @@ UPDATE_EXTENSION = _keys("progress_deadline")
 
 ROUTE = _keys(
     "host path port tls http2",
-    elsewhere={"drain": "write it beside route, as drain_time", "websocket": "websockets need no setting"},
+    elsewhere={
+        "drain": "use drain_time, at the same level as route",
+        "websocket": "remove it: WebSockets work without configuration",
+    },
 )
 
 VOLUMES_EXTENSION = _keys("when_lost")
@@ -159,27 +163,29 @@ BACKUP = _keys("to schedule time_zone keep before hold")
 BACKUP_KEEP = _keys("last daily weekly monthly")
 
 OBJECT_EXTENSION = _keys(
-    "", moved_from="name it as before: `name: OLD_NAME`", prune="volumes are never removed, all else goes with its last use"
+    "",
+    moved_from="keep the old name with `name: OLD_NAME`",
+    prune="remove it: volumes are never pruned, and other objects are removed once unused",
 )
 
 _DEPLOY = _keys("mode replicas endpoint_mode update_config rollback_config restart_policy resources placement labels")
 
 _SERVICE_WITHOUT_EFFECT = {
-    "attach": "the output of all tasks is in `stackd service logs`",
-    "build": "the image is run as it is in the registry: build and push it before",
-    "cgroup_parent": "tasks are grouped by the engine",
-    "cgroupns_mode": "the engine's default holds",
+    "attach": "use `stackd service logs` to see the output of all tasks",
+    "build": "build and push the image before deploying",
+    "cgroup_parent": "the container runtime manages the cgroups of tasks",
+    "cgroupns_mode": "the container runtime's default is used",
     "container_name": "tasks are named after their service and slot",
-    "develop": "it is for `docker compose watch`",
-    "domainname": "write the whole name as hostname",
-    "expose": "a port inside of a network needs no declaration",
-    "external_links": "services in one network find each other by name",
-    "ipc": "each task has its own",
-    "links": "services in one network find each other by name",
-    "mac_address": "addresses are chosen by the cluster",
-    "network_mode": "write the networks under networks",
-    "pid": "each task has its own",
-    "userns_mode": "the engine's default holds",
+    "develop": "it is only used by `docker compose watch`",
+    "domainname": "set hostname to the fully qualified name",
+    "expose": "services on the same network can reach all of each other's ports",
+    "external_links": "services on the same network reach each other by name",
+    "ipc": "each task has its own IPC namespace",
+    "links": "services on the same network reach each other by name",
+    "mac_address": "the cluster assigns MAC addresses",
+    "network_mode": "use networks instead",
+    "pid": "each task has its own PID namespace",
+    "userns_mode": "the container runtime's default is used",
 }
 
 SERVICE = _keys(
@@ -193,26 +199,30 @@ SERVICE = _keys(
     " label_file mem_swappiness models oom_kill_disable provider storage_opt use_api_socket uts",
     ignored=_SERVICE_WITHOUT_EFFECT,
     elsewhere=_WITHIN_DEPLOY | _within("deploy", _DEPLOY) | _within(EXTENSION, SERVICE_EXTENSION),
-    cpu_quota="write it as deploy.resources.limits.cpus",
-    cpu_shares="write it as deploy.resources.reservations.cpus",
-    cpus="write it as deploy.resources.limits.cpus",
-    cpuset="write it as deploy.resources.limits.cpus",
-    gpus="write it as deploy.resources.reservations.generic_resources",
-    mem_limit="write it as deploy.resources.limits.memory",
-    mem_reservation="write it as deploy.resources.reservations.memory",
-    memswap_limit="write it as deploy.resources.limits.memory",
-    post_start="let the entrypoint do it",
-    pre_stop="let the program do it when it gets its stop_signal",
-    scale="write it as deploy.replicas",
+    cpu_quota="use deploy.resources.limits.cpus",
+    cpu_shares="use deploy.resources.reservations.cpus",
+    cpus="use deploy.resources.limits.cpus",
+    cpuset="use deploy.resources.limits.cpus",
+    gpus="use deploy.resources.reservations.generic_resources",
+    mem_limit="use deploy.resources.limits.memory",
+    mem_reservation="use deploy.resources.reservations.memory",
+    memswap_limit="use deploy.resources.limits.memory",
+    post_start="run the command from the entrypoint",
+    pre_stop="handle the stop_signal in the application",
+    scale="use deploy.replicas",
     volume_driver="define the volume at the top level, with its driver",
-    volumes_from="define the volume at the top level, and name it in each service",
+    volumes_from="define the volume at the top level, and mount it in each service",
 )
 
-DEPLOY = replace(_DEPLOY, elsewhere=dict.fromkeys(SERVICE.known, "it stands in the service, beside deploy") | _WITHIN_DEPLOY)
+DEPLOY = replace(
+    _DEPLOY, elsewhere=dict.fromkeys(SERVICE.known, "move it out of deploy, to the service level") | _WITHIN_DEPLOY
+)
 
 STACK = _keys(
     f"version name include services networks volumes configs secrets {EXTENSION}",
     "models",
-    elsewhere=dict.fromkeys(SERVICE.known, "it stands in a service, under services")
-    | dict.fromkeys(("apiVersion", "kind", "metadata", "spec"), "this is a file for Kubernetes; a stack has services"),
+    elsewhere=dict.fromkeys(SERVICE.known, "move it into a service, under services")
+    | dict.fromkeys(
+        ("apiVersion", "kind", "metadata", "spec"), "this looks like a Kubernetes manifest; stack files use the Compose format"
+    ),
 )

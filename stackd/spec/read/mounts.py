@@ -1,4 +1,4 @@
-"""Reads what a service has of files beside its image: volumes, configs and secrets, each in a short and a long form."""
+"""Reads a service's `volumes`, `configs` and `secrets`, in both short and long syntax."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ def _short_mount(value: Value) -> MountDocument | None:
     for option in short.without_effect:
         value.warning("spec.value.ignored", f'{value.path}: the volume option "{option}" has no effect', "remove it")
     for option in short.unknown:
-        hint = "the options are ro, rw and nocopy"
+        hint = "use ro, rw or nocopy"
         value.meaning_error("spec.mount.bad", f'{value.path} has an unknown option "{shortened(option)}"', hint)
     _check_options(value, short.mount)
     value.check_meaning(mounts.mount_target, short.mount.target)
@@ -37,14 +37,16 @@ def _short_mount(value: Value) -> MountDocument | None:
 
 
 def _long_mount(value: Value) -> MountDocument | None:
-    """The mount; None where it has no type, without which it can't be told what it is."""
+    """Read a mount in long syntax. Return None if it has no `type`."""
     fields = value.fields(keys.MOUNT)
     if "type" not in fields:
-        value.error("spec.mount.bad", f"{value.path} has no type", "a long volume has type, source and target")
+        value.error("spec.mount.bad", f"{value.path} has no type", "the long volume syntax needs type, source and target")
         return None
     kind = fields["type"].choice(MountType)
     if not kind and fields["type"].is_text():
-        value.meaning_error("spec.mount.bad", f"the type of {value.path} is empty", "a long volume has type, source and target")
+        value.meaning_error(
+            "spec.mount.bad", f"the type of {value.path} is empty", "the long volume syntax needs type, source and target"
+        )
     mount = MountDocument(
         type=kind,
         source=fields.read("source", Value.text, ""),
@@ -87,21 +89,23 @@ def _tmpfs(value: Value) -> TmpfsDocument:
 
 def _check_long(value: Value, fields: Fields, mount: MountDocument) -> None:
     if not mount.target:
-        value.meaning_error("spec.mount.bad", f"{value.path} has no target", "a long volume has type, source and target")
+        value.meaning_error(
+            "spec.mount.bad", f"{value.path} has no target", "the long volume syntax needs type, source and target"
+        )
     if mount.type == MountType.BIND and not mount.source:
-        value.error("spec.mount.bad", f"{value.path}: a bind mount needs a source", "source is a path on the host")
+        value.error("spec.mount.bad", f"{value.path}: a bind mount requires a source", "set source to a path on the host")
     if mount.type == MountType.TMPFS and mount.source:
-        value.meaning_error("spec.mount.options", f"{value.path}: a tmpfs has no source", "remove source")
+        value.meaning_error("spec.mount.options", f"{value.path}: a tmpfs mount cannot have a source", "remove source")
     if mount.type in (MountType.CLUSTER, MountType.IMAGE, MountType.NPIPE) and not mount.source:
-        value.meaning_error("spec.mount.bad", f"{value.path}: a mount of type {mount.type} needs a source", None)
+        value.meaning_error("spec.mount.bad", f"{value.path}: a mount of type {mount.type} requires a source", None)
     _check_options(value, mount)
 
 
 def _check_options(value: Value, mount: MountDocument) -> None:
-    """Options belong to one type of mount; a pipe of Windows takes those of a bind mount."""
+    """Check that a mount's options match its type. A Windows named pipe takes the options of a bind mount."""
     if mount.type == MountType.BIND and mounts.is_windows_path(mount.source):
-        hint = "tasks run on Linux; write the path as it is there"
-        value.meaning_error("spec.mount.bad", f'{value.path}: "{shortened(mount.source)}" is a path of Windows', hint)
+        hint = "use a Linux path: tasks run on Linux"
+        value.meaning_error("spec.mount.bad", f'{value.path}: "{shortened(mount.source)}" is a Windows path', hint)
     own = MountType.BIND if mount.type == MountType.NPIPE else mount.type
     for section in (MountType.BIND, MountType.VOLUME, MountType.TMPFS):
         if getattr(mount, section) is not None and section != own and mount.type:
@@ -110,17 +114,19 @@ def _check_options(value: Value, mount: MountDocument) -> None:
 
 
 def read_references(value: Value) -> tuple[Located[ReferenceDocument], ...]:
-    """Uses of configs or secrets."""
+    """Read a service's references to configs or secrets."""
     return tuple(Located(item.path, _reference(item), item.node) for item in value.items())
 
 
 def _reference(value: Value) -> ReferenceDocument:
-    """A use; its source is "" where an error was reported."""
+    """Read one config or secret reference. Its source is "" after an error."""
     if not value.is_mapping():
         return ReferenceDocument(source=value.filled_text())
     fields = value.fields(keys.FILE_REFERENCE)
     if "source" not in fields:
-        value.meaning_error("spec.reference.bad", f"{value.path} has no source", "source is the name at the top level")
+        value.meaning_error(
+            "spec.reference.bad", f"{value.path} has no source", "set source to the name of a top-level config or secret"
+        )
     return ReferenceDocument(
         source=fields.read("source", Value.filled_text, ""),
         target=fields.read("target", Value.text, ""),
@@ -133,21 +139,21 @@ def _reference(value: Value) -> ReferenceDocument:
 def _owner(value: Value) -> str:
     text = value.text()
     if text and not (text.isascii() and text.isdecimal() and len(text) <= 10):
-        value.meaning_error("spec.value.form", f'{value.path} must be the number of a user or group; it is "{text}"')
+        value.meaning_error("spec.value.form", f'{value.path} must be a numeric user or group ID, not "{text}"')
     return text
 
 
 def permissions(value: Value) -> int:
-    """File permissions. Text such as "0440" is read as YAML reads the number, so that quotes don't change the meaning."""
+    """Read a file mode. A string such as "0440" is parsed like a YAML number, so that quoting does not change the value."""
     node = value.node
     if isinstance(node, Scalar) and isinstance(node.value, str):
         number = resolve(node.value)
         if isinstance(number, int) and 0 <= number <= _LARGEST_MODE:
             return int(number)
-        value.error("spec.value.form", f'{value.path} must be permissions such as 0440; it is "{shortened(node.value)}"')
+        value.error("spec.value.form", f'{value.path} must be a file mode such as 0440, not "{shortened(node.value)}"')
         return 0
     mode = value.integer(0, _LARGEST_MODE)
     if isinstance(node, Scalar) and _LOOKS_OCTAL.fullmatch(node.written):
-        message = f"{value.path}: {node.written} is a decimal number, and means 0{mode:o}"
+        message = f"{value.path}: {node.written} is read as a decimal number, which is mode 0{mode:o}"
         value.warning("spec.mode.decimal", message, f"did you mean 0{node.written}?")
     return mode

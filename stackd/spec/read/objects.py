@@ -1,4 +1,4 @@
-"""Reads what services refer to: the networks, volumes, configs and secrets of the top level."""
+"""Reads the top-level `networks`, `volumes`, `configs` and `secrets` sections."""
 
 from __future__ import annotations
 
@@ -35,13 +35,15 @@ def read_secrets(value: Value) -> dict[str, FileObjectDocument]:
 
 
 def _file_objects(section: Value, known: Keys) -> dict[str, FileObjectDocument]:
-    """Configs or secrets. One that is no mapping is reported as such; as somebody else's, nothing more is said of it."""
+    """Read the configs or secrets. An entry that is not a mapping is reported, then treated as external to avoid more
+    errors.
+    """
     found = {name: (item, _file_object(name, item, known)) for name, item in _named(section).items()}
     return {name: document if item.is_mapping() else _UNKNOWN for name, (item, document) in found.items()}
 
 
 def _named(section: Value) -> dict[str, Value]:
-    """The entries of a section; an empty section has none."""
+    """Return the entries of a top-level section, which may be empty, and validate their names."""
     if section.is_empty():
         return {}
     entries = section.entries()
@@ -51,7 +53,7 @@ def _named(section: Value) -> dict[str, Value]:
 
 
 def check_name(value: Value, check: Check, name: str) -> None:
-    """Reports a key that can't be a name: of form, if it has characters that no name of the language has."""
+    """Report a key that is not a valid name. The error is structural if the key has characters that Compose never allows."""
     try:
         check(name)
     except StackdError as error:
@@ -102,7 +104,9 @@ def _subnet(text: str) -> str:
     try:
         ipaddress.ip_network(text, strict=False)
     except ValueError as exc:
-        raise StackdError("spec.address.bad", f'"{text[:60]}" is not a network', hint="write it as 10.1.0.0/16") from exc
+        raise StackdError(
+            "spec.address.bad", f'"{text[:60]}" is not a valid subnet', hint="use CIDR notation, such as 10.1.0.0/16"
+        ) from exc
     return text
 
 
@@ -122,13 +126,13 @@ def _volume(key: str, value: Value) -> VolumeDocument:
     )
     for setting in ("driver", "driver_opts", "labels"):
         if external and getattr(volume, setting):
-            message = f"{value.path} is external, so its {setting} can't be given"
-            fields[setting].key_error("spec.external.conflict", message, f"remove {setting}, or external")
+            message = f"{value.path} is external, so {setting} cannot be set"
+            fields[setting].key_error("spec.external.conflict", message, f"remove either {setting} or external")
     return volume
 
 
 def _file_object(key: str, value: Value, known: Keys) -> FileObjectDocument:
-    """A config or secret. Its content is in a file, in the stack file itself, or in a variable; a driver makes its own."""
+    """Read a config or secret. Its content comes from a file, inline text, a variable or a driver."""
     kind = "secret" if known is keys.SECRET else "config"
     fields = value.fields(known)
     name, external = _identity(kind, key, value, fields)
@@ -151,32 +155,32 @@ def _file_object(key: str, value: Value, known: Keys) -> FileObjectDocument:
 
 
 def _check_content(kind: str, value: Value, fields: Fields, found: FileObjectDocument) -> None:
-    """Exactly one of the keys that say what the content is."""
+    """Check that exactly one key specifies the content of a config or secret."""
     said = [name for name in ("external", "driver", "file", "content", "environment") if name in fields]
     if "external" in said and not found.external:
         said.remove("external")
     if not said:
-        message = f"{value.path} doesn't say what the {kind} holds"
-        value.key_meaning_error("spec.file.unnamed", message, "write file: and the path of its content")
+        message = f"{value.path} does not specify the content of the {kind}"
+        value.key_meaning_error("spec.file.unnamed", message, "add file: with the path of its content")
     if found.external:
         _warn_beside_external(value, fields, said[1:])
     elif len(said) > 1:
-        message = f"{value.path} has {said[0]} and {said[1]}, which say different things"
-        fields[said[1]].key_error("spec.file.conflict", message, f"keep one of {', '.join(said)}")
+        message = f"{value.path} cannot have both {said[0]} and {said[1]}"
+        fields[said[1]].key_error("spec.file.conflict", message, f"keep only one of {', '.join(said)}")
 
 
 def _identity(kind: str, key: str, value: Value, fields: Fields) -> tuple[str, bool]:
-    """The name in the cluster ("" where stack and key make it), and whether the object is somebody else's."""
+    """Return an object's cluster-wide name ("" if derived from the stack name and key) and whether it is external."""
     external, old_name = _external(fields["external"]) if "external" in fields else (False, "")
     name = fields.read("name", lambda field: field.sound_text(shorthand.object_name), "")
     if old_name and name:
-        message = f"{value.path} has name and external.name"
+        message = f"{value.path} has both name and external.name"
         fields["name"].key_error("spec.external.conflict", message, "remove external.name")
     return name or old_name or (key if external else ""), external
 
 
 def _external(value: Value) -> tuple[bool, str]:
-    """`true`, or the older mapping that holds the name."""
+    """Read `external`, either a boolean or the legacy mapping with a name."""
     if not value.is_mapping():
         return value.boolean(), ""
     fields = value.fields(keys.EXTERNAL)
@@ -186,8 +190,8 @@ def _external(value: Value) -> tuple[bool, str]:
 def _warn_beside_external(value: Value, fields: Fields, names: Iterable[str]) -> None:
     for name in names:
         if name in fields:
-            message = f"{fields[name].path} has no effect: {value.path} is external, so somebody else makes it"
-            fields[name].key_warning("spec.key.ignored", message, f"remove {name}, or external")
+            message = f"{fields[name].path} has no effect: {value.path} is external, so the stack does not create it"
+            fields[name].key_warning("spec.key.ignored", message, f"remove either {name} or external")
 
 
 def _check_extension(fields: Fields) -> None:

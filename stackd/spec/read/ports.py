@@ -1,4 +1,4 @@
-"""Reads the ports that a service publishes, in their short and long forms."""
+"""Reads a service's `ports`, in both short and long syntax."""
 
 from __future__ import annotations
 
@@ -12,14 +12,14 @@ from stackd.spec.read.value import Value
 from stackd.spec.stack import PublishMode
 
 MAX_PORTS = 20_000
-"""Ports of one stack, ranges counted in full: a few characters can name 65,535 of them."""
+"""Maximum number of ports in one stack, with ranges expanded. A short range can name 65,535 ports."""
 
 
 def read_ports(value: Value) -> tuple[Located[PortDocument], ...]:
     found: list[Located[PortDocument]] = []
     for item in value.distinct_items():
         if len(found) > MAX_PORTS:
-            break  # more than a stack may have; the reader of the stack counts and says so
+            break  # over the limit, which the stack reader reports
         ports = (_long_port(item),) if item.is_mapping() else _short_port(item)
         found.extend(Located(item.path, port, item.node) for port in ports)
     return tuple(found)
@@ -36,7 +36,7 @@ def _short_port(value: Value) -> tuple[PortDocument, ...]:
 def _long_port(value: Value) -> PortDocument:
     fields = value.fields(keys.PORT)
     if "target" not in fields:
-        value.meaning_error("spec.port.bad", f"{value.path} has no target", "target is the port inside of the task")
+        value.meaning_error("spec.port.bad", f"{value.path} has no target", "set target to the container port")
     return PortDocument(
         mode=fields.read("mode", lambda field: field.choice(PublishMode), ""),
         target=fields.read("target", lambda field: _one_port(field, 1), 0),
@@ -47,10 +47,10 @@ def _long_port(value: Value) -> PortDocument:
 
 
 def _one_port(value: Value, minimum: int) -> int:
-    """A port's number; a range is possible in the short form only."""
+    """Read a single port number. Ranges are only allowed in the short syntax."""
     text = value.scalar_text() or ""
     if re.fullmatch(r"[0-9]+-[0-9]+", text):
-        hint = 'write the port in its short form, which may have ranges: "8080-8090:80-90"'
-        value.error("spec.type", f"{value.path} must be one port; it is the range {shortened(text)}", hint)
+        hint = 'use the short syntax for ranges: "8080-8090:80-90"'
+        value.error("spec.type", f"{value.path} must be a single port, not the range {shortened(text)}", hint)
         return minimum
     return value.integer(minimum, short_ports.LARGEST_PORT)

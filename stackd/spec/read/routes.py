@@ -1,4 +1,4 @@
-"""Reads the host names that lead to a service: `HOST[/PATH]:PORT`, the long form, or a list of both."""
+"""Reads `x-stackd.route`: `HOST[/PATH]:PORT`, the long syntax, or a list of either."""
 
 from __future__ import annotations
 
@@ -18,13 +18,13 @@ _SECRET = re.compile(r"[A-Za-z0-9][A-Za-z0-9._-]{0,63}")
 _ADDRESS = re.compile(r"[0-9.]+")
 
 MAX_HOST = 253
-"""Characters of a name (RFC 1035)."""
+"""Maximum length of a host name (RFC 1035)."""
 
 MAX_PATH = 200
 
 LAST_PORT = 65_535
 
-_EXAMPLE = "write it as app.example.com:8000: the name, and the port on which the service listens"
+_EXAMPLE = "use the host name and the port that the service listens on, such as app.example.com:8000"
 
 
 def read_routes(value: Value) -> tuple[Located[Route], ...]:
@@ -51,7 +51,7 @@ def _route(value: Value) -> Route | None:
 
 
 def _tls(value: Value) -> str:
-    """YAML has two minds about `off`."""
+    """Read a route's `tls` key. Booleans are accepted too, because YAML 1.1 parses `off` as false."""
     if isinstance(value.node, Scalar) and isinstance(value.node.value, bool):
         return TLS_AUTO if value.node.value else TLS_OFF
     return value.parsed(_secret, TLS_AUTO) if value.text() else TLS_AUTO
@@ -60,35 +60,35 @@ def _tls(value: Value) -> str:
 def _secret(text: str) -> str:
     if _SECRET.fullmatch(text):
         return text
-    hint = "write auto, off, or the name of a secret that holds the certificate"
-    raise StackdError("spec.route.bad", f'"{shortened(text)}" is no name of a secret', hint=hint)
+    hint = "use auto, off, or the name of a secret that holds the certificate"
+    raise StackdError("spec.route.bad", f'"{shortened(text)}" is not a valid secret name', hint=hint)
 
 
 def short_route(text: str) -> Route:
-    """The route that `HOST[/PATH]:PORT` means. Raises StackdError("spec.route.bad")."""
+    """Parse a route of the form `HOST[/PATH]:PORT`. Raises StackdError `spec.route.bad`."""
     match = _SHORT.fullmatch(text)
     if match is None:
-        hint = "leave out http:// and https://: both work" if "://" in text else _EXAMPLE
-        raise StackdError("spec.route.bad", f'"{shortened(text)}" is not a name with a port', hint=hint)
+        hint = "remove http:// or https://; a route serves both" if "://" in text else _EXAMPLE
+        raise StackdError("spec.route.bad", f'"{shortened(text)}" is not of the form HOST[/PATH]:PORT', hint=hint)
     port = int(match["port"])
     if not 0 < port <= LAST_PORT:
-        raise StackdError("spec.route.bad", f"there is no port {port}", hint=f"ports go from 1 to {LAST_PORT}")
+        raise StackdError("spec.route.bad", f"invalid port {port}", hint=f"use a port from 1 to {LAST_PORT}")
     return Route(host=host_name(match["host"]), port=port, path=path_prefix(match["path"] or "/"))
 
 
 def host_name(text: str) -> str:
-    """A host name in its one spelling. Raises StackdError("spec.route.bad")."""
+    """Validate and normalize a host name. Raises StackdError `spec.route.bad`."""
     name = text.lower().removesuffix(".")
     if not _HOST.fullmatch(name) or len(name) > MAX_HOST or _ADDRESS.fullmatch(name):
-        hint = "use letters, digits, - and dots; *.example.com stands for all names right below example.com"
+        hint = "use letters, digits, - and dots; *.example.com matches the direct subdomains of example.com"
         if not text.isascii():
-            hint = "write it as it stands in DNS, with xn--"
-        raise StackdError("spec.route.bad", f'"{shortened(text)}" is not a host name', hint=hint)
+            hint = "use the Punycode form (xn--...)"
+        raise StackdError("spec.route.bad", f'"{shortened(text)}" is not a valid host name', hint=hint)
     return name
 
 
 def path_prefix(text: str) -> str:
-    """The path below which requests are meant, without a slash at its end. Raises StackdError("spec.route.bad")."""
+    """Validate a route's path prefix and strip its trailing slash. Raises StackdError `spec.route.bad`."""
     if not _PATH.fullmatch(text) or "//" in text or len(text) > MAX_PATH:
-        raise StackdError("spec.route.bad", f'"{shortened(text)}" is not a path', hint="it begins with /, as in /api")
+        raise StackdError("spec.route.bad", f'"{shortened(text)}" is not a valid path', hint="start it with /, as in /api")
     return text.rstrip("/") or "/"

@@ -1,4 +1,4 @@
-"""Reads one service: every key that it may have, in its long form."""
+"""Reads all keys of one service and converts them to long syntax."""
 
 from __future__ import annotations
 
@@ -46,7 +46,7 @@ _PROFILE = re.compile(r"[a-zA-Z0-9][a-zA-Z0-9_.-]*")
 
 @dataclass(frozen=True, slots=True)
 class Base:
-    """The service that another one extends; `file` "" is the file itself."""
+    """The target of `extends`. `file` is "" for a service in the same file."""
 
     service: str
     file: str = ""
@@ -54,7 +54,7 @@ class Base:
 
 @dataclass(frozen=True, slots=True)
 class WrittenService:
-    """A service as one file writes it: before its env files are read and its base is looked up."""
+    """A service as written in one file, before its env files and `extends` are applied."""
 
     document: ServiceDocument
     env_files: tuple[Located[EnvFileDocument], ...] = ()
@@ -139,7 +139,7 @@ def _service(name: str, value: Value, fields: Fields) -> ServiceDocument:
 
 
 def _command(value: Value) -> tuple[str, ...]:
-    """A command line or a list of words. An empty one means the image's own, as in the official client."""
+    """Read a command, given as a string or a list. An empty one selects the image's default, as in the Docker CLI."""
     if value.is_empty():
         return ()
     for item in value.items() if value.is_list() else (value,):
@@ -151,15 +151,15 @@ def _command(value: Value) -> tuple[str, ...]:
 
 
 def _warn_of_lookalike(value: Value) -> None:
-    """No shell knows the quotes and dashes of word processors."""
+    """Warn about typographic quotes and dashes in a command, which shells do not recognize."""
     text = value.node.written if isinstance(value.node, Scalar) else ""
     if text.isascii() or "\n" in text:
         return
-    from stackd.spec import lookalikes  # most files have none
+    from stackd.spec import lookalikes  # imported lazily: most files are ASCII
 
     at = lookalikes.stray(text)
     if at is not None:
-        message = "the text keeps a character that is probably not meant"
+        message = "the value contains a lookalike or invisible Unicode character"
         value.warning("spec.text.lookalike", message, lookalikes.advice(text, at))
 
 
@@ -174,7 +174,7 @@ def _env_file(value: Value) -> EnvFileDocument:
         return EnvFileDocument(path=value.filled_text())
     fields = value.fields(keys.ENV_FILE)
     if "path" not in fields:
-        value.error("spec.value.form", f"{value.path} has no path", "path is the file with the variables")
+        value.error("spec.value.form", f"{value.path} has no path", "set path to the env file")
     fields.read("format", lambda field: field.choice(("raw",)), "")
     return EnvFileDocument(
         path=fields.read("path", Value.filled_text, ""), required=fields.read("required", Value.boolean, True)
@@ -187,13 +187,13 @@ def _base(value: Value) -> Located[Base] | None:
         return Located(value.path, Base(name), value.node) if name else None
     fields = value.fields(keys.EXTENDS)
     if "service" not in fields:
-        value.error("spec.extends.bad", f"{value.path} names no service", "write service: NAME")
+        value.error("spec.extends.bad", f"{value.path} does not specify a service", "write service: NAME")
     base = Base(fields.read("service", Value.filled_text, ""), fields.read("file", Value.filled_text, ""))
     return Located(value.path, base, value.node) if base.service else None
 
 
 def _build(value: Value) -> BuildDocument:
-    """What is shown of the section, which is another program's; what it has besides is not looked at."""
+    """Read the `build` keys that are kept for display. The other keys are for other tools and are not validated."""
     if not value.is_mapping():
         return BuildDocument(context=value.text())
     fields = Fields({name: field for name, field in value.entries().items() if name in keys.BUILD})
@@ -214,11 +214,11 @@ def _capabilities(value: Value) -> tuple[str, ...]:
 
 
 def _scalars(value: Value) -> tuple[str, ...]:
-    """A list of texts or numbers."""
+    """Read a list of strings or numbers."""
     items = value.distinct_items()
     for item in items:
         if item.is_empty():
-            item.expected("text or a number", "give it a value, or remove the line")
+            item.expected("a string or a number", "add a value, or remove the line")
     return tuple(text for item in items if (text := item.scalar_text()) is not None)
 
 
@@ -231,7 +231,7 @@ def _dependencies(value: Value) -> dict[str, DependencyDocument | None]:
 def _dependency(value: Value) -> DependencyDocument:
     fields = value.fields(keys.DEPENDENCY)
     if "condition" not in fields:
-        hint = f"it is one of {', '.join(DependencyCondition)}"
+        hint = f"add a condition, one of {', '.join(DependencyCondition)}"
         value.meaning_error("spec.dependency.bad", f"{value.path} has no condition", hint)
     return DependencyDocument(
         condition=fields.read("condition", lambda field: field.choice(DependencyCondition), ""),
@@ -263,24 +263,24 @@ def _profile(text: str) -> str:
     if _PROFILE.fullmatch(text):
         return text
     hint = "use letters, digits, - _ and ."
-    raise StackdError("spec.name.bad", f'"{shortened(text)}" can\'t name a profile', hint=hint)
+    raise StackdError("spec.name.bad", f'"{shortened(text)}" is not a valid profile name', hint=hint)
 
 
 def _pull_policy(value: Value) -> str:
-    """One of Compose's words; `build` builds nothing here, and `daily` and the like are times at which nobody pulls."""
+    """Read `pull_policy`. Compose's `build` and periodic policies such as `daily` are not supported."""
     return value.choice(_PULL_POLICIES)
 
 
 def _restart(value: Value) -> str:
-    """The short form. The official client takes `no` for "nothing said", which restarts; whoever wrote it is told."""
+    """Read the `restart` key. Warns about `no`, which the Docker CLI treats as unset, so tasks are still restarted."""
     text = value.sound_text(shorthand.restart)
     if isinstance(value.node, Scalar) and value.node.value == "no":
-        hint = "write deploy.restart_policy.condition: none"
-        value.warning("spec.value.ignored", f'{value.path}: "no" has no effect in a stack, tasks are restarted', hint)
+        hint = "use deploy.restart_policy.condition: none"
+        value.warning("spec.value.ignored", f'{value.path}: "no" has no effect in a stack; tasks are still restarted', hint)
     return text
 
 
 def _tmpfs(value: Value) -> tuple[str, ...]:
-    """Folders in memory, as `PATH[:OPTIONS]`."""
+    """Read the `tmpfs` key: one or more `PATH[:OPTIONS]` strings."""
     items = value.distinct_items() if value.is_list() else [value]
     return tuple(item.sound_text(shorthand.tmpfs) for item in items)

@@ -1,4 +1,4 @@
-"""Reads one stack file: its sections, each in its long form."""
+"""Reads the top-level sections of one stack file and converts them to long syntax."""
 
 from __future__ import annotations
 
@@ -23,8 +23,7 @@ _VERSION = re.compile(r"3(\.([0-9]|1[0-3]))?")
 
 @dataclass(frozen=True, slots=True)
 class Include:
-    """Another stack file (with overrides on top) whose services and objects become part of this one. `env_files` have
-    variables for its expressions."""
+    """An `include` entry: a stack file, with optional overrides, to add to this stack. `env_files` supply its variables."""
 
     paths: tuple[str, ...]
     project_directory: str = ""
@@ -33,7 +32,7 @@ class Include:
 
 @dataclass(frozen=True, slots=True)
 class WrittenStack:
-    """What one file says: before bases are looked up, env files read, and other files merged in."""
+    """A stack file as written, before `extends`, env files and other files are applied."""
 
     name: str = ""
     version: str = DEFAULT_VERSION
@@ -48,7 +47,7 @@ class WrittenStack:
 
 
 def read_stack(root: Node, problems: Problems) -> WrittenStack:
-    """What the tree `root` says; what is wrong with it goes to `problems`."""
+    """Read a stack file from its YAML tree, and add errors to `problems`."""
     fields = Value(root, "", problems).fields(keys.STACK)
     return WrittenStack(
         name=fields.read("name", lambda field: field.sound_text(shorthand.stack_name), ""),
@@ -65,11 +64,11 @@ def read_stack(root: Node, problems: Problems) -> WrittenStack:
 
 
 def _version(value: Value) -> str:
-    """The key says nothing any more, but a file of another language than this one names itself by it."""
+    """Read the obsolete `version` key, which is only used to reject other Compose file formats."""
     text = value.scalar_text() or ""
     if text and not _VERSION.fullmatch(text):
-        message = f'version "{shortened(text)}" is another language than the one of stacks'
-        value.error("spec.version.unsupported", message, "remove the line; it is 3.0 to 3.13 where it is given")
+        message = f'unsupported Compose file version "{shortened(text)}"'
+        value.error("spec.version.unsupported", message, "remove the line, or use a version from 3.0 to 3.13")
     return DEFAULT_VERSION if text in ("", "3") else text
 
 
@@ -81,16 +80,18 @@ def _services(section: Value) -> dict[str, WrittenService]:
 
 
 def _read_services(services: dict[str, Value]) -> Iterator[tuple[str, WrittenService]]:
-    """The services by name, as long as they publish no more ports than a stack may have."""
+    """Yield the services sorted by name, stopping once they exceed the stack's port limit."""
     published = 0
     for name in sorted(services):
         service = read_service(name, services[name])
         if not services[name].is_mapping():
-            continue  # reported as such, and nothing more is to be said of it
+            continue  # already reported; skip it to avoid more errors
         yield name, service
         published += len(service.document.ports)
         if published > MAX_PORTS:
-            services[name].key_error("spec.limit.ports", f"the stack publishes more than {MAX_PORTS} ports", "publish fewer")
+            services[name].key_error(
+                "spec.limit.ports", f"the stack publishes more than {MAX_PORTS} ports", "publish fewer ports"
+            )
             return
 
 
@@ -106,7 +107,7 @@ def _include(value: Value) -> Include:
         return Include((path,) if path else ())
     fields: Fields = value.fields(keys.INCLUDE)
     if "path" not in fields:
-        value.error("spec.include.bad", f"{value.path} names no file", "write path: and the file to include")
+        value.error("spec.include.bad", f"{value.path} does not specify a file", "add path: with the file to include")
     return Include(
         fields.read("path", _paths, ()),
         fields.read("project_directory", Value.filled_text, ""),
@@ -115,6 +116,6 @@ def _include(value: Value) -> Include:
 
 
 def _paths(value: Value) -> tuple[str, ...]:
-    """One path or several; those that say nothing were reported."""
+    """Read one path or a list of paths. Empty ones are reported and skipped."""
     items = value.distinct_items() if value.is_list() else [value]
     return tuple(path for item in items if (path := item.filled_text()))

@@ -1,7 +1,7 @@
-"""Typed access to the tree: a `Value` knows its node and its path, and reports what is wrong with itself.
+"""Typed access to the YAML tree. A `Value` wraps a node with its key path and reports its own errors.
 
-Every reading method returns a usable value also where it reported an error, so that readers go straight on and one pass
-finds everything. Nothing is dropped in silence: a key that no reader knows is an error.
+Every read method returns a usable value even after an error, so that one pass finds all errors. Nothing is dropped silently: an
+unknown key is an error.
 """
 
 from __future__ import annotations
@@ -25,21 +25,25 @@ _DECIMAL_NUMBER = re.compile(r"[-+]?(?:\.[0-9]+|[0-9]+(?:\.[0-9]*)?)(?:[eE][-+]?
 
 _NO_BLANK = re.compile(r"([A-Za-z_][\w.-]{0,60}):([^\s/]{1,60})")
 
-# The official client's casts where a truth value is expected and a variable or quotes made it text.
+# Strings that the Docker CLI accepts as booleans, for values that were quoted or interpolated.
 _TRUTH = {**dict.fromkeys(("y", "yes", "true", "on"), True), **dict.fromkeys(("n", "no", "false", "off"), False)}
 
 MAX_LISTED = 12
-"""Keys that a hint lists; a service has five times as many."""
+"""Maximum number of valid keys to list in a hint. A service has about five times as many."""
 
 EXTENSION = "x-stackd"
-"""The one `x-` key that says something to stackd; it stands at the top level, in services and in other objects."""
+"""The only `x-` key that stackd interprets. It is allowed at the top level, in services and in other top-level objects."""
 
 
 @dataclass(frozen=True, slots=True)
 class Keys:
-    """The keys of one kind of mapping: those that are read, those of the wider language that aren't, with what to do
-    instead, and those without effect in a stack, with what happens instead. The last may also be read, to be shown.
-    `elsewhere` has the keys of mappings nearby, with where they stand."""
+    """The keys of one kind of mapping.
+
+    - `known`: the keys that are read.
+    - `later`: unsupported Compose keys, with a hint about the alternative.
+    - `ignored`: keys that have no effect in a stack, with an explanation. They may also be in `known`, for display.
+    - `elsewhere`: keys that belong in a nearby mapping, with a hint about where.
+    """
 
     known: frozenset[str]
     later: ReadOnly[str, str] = field(default_factory=dict)
@@ -48,14 +52,14 @@ class Keys:
 
 
 class Fields:
-    """The known keys that a mapping has, and its extensions (`x-` keys)."""
+    """The known keys present in a mapping, and its extensions (`x-` keys)."""
 
     def __init__(self, values: dict[str, Value], extensions: dict[str, Value] | None = None) -> None:
         self._values = values
         self._extensions = extensions or {}
 
     def extras(self) -> dict[str, Any]:
-        """The extensions as plain data."""
+        """Return the `x-` keys as plain data."""
         return {name: plain(value.node) for name, value in self._extensions.items()}
 
     def __contains__(self, name: str) -> bool:
@@ -68,39 +72,39 @@ class Fields:
         return self._values.get(name)
 
     def read(self, name: str, reader: Callable[[Value], T], default: T) -> T:
-        """What `reader` makes of the key, or `default` where it isn't written."""
+        """Read the key `name` with `reader`, or return `default` if it is absent."""
         value = self._values.get(name)
         return default if value is None else reader(value)
 
 
 @dataclass(frozen=True, slots=True)
 class Value:
-    """One value of the file. `path` is how messages name it; `key` is the key it stands under, None for items of lists."""
+    """One value in a stack file. `path` is its key path for messages, and `key` is its key node (None for list items)."""
 
     node: Node
     path: str
     problems: Problems
     key: Scalar | None = None
 
-    # What is wrong with it
+    # Error reporting
 
     def position(self) -> Position:
-        """The value's own place; an empty value has none and shows its key."""
+        """Return the value's position, or its key's position if the value is empty."""
         if self.key is not None and isinstance(self.node, Scalar) and not self.node.written:
             return self.key.position()
         return self.node.position()
 
     def error(self, code: str, message: str, hint: str | None = None) -> None:
-        """An error that is shown at the value. What couldn't be interpolated was reported then, and has no meaning."""
+        """Report a structural error at the value, unless an interpolation error was already reported for it."""
         if not (isinstance(self.node, Scalar) and self.node.broken):
             self.problems.error(code, message, self.position(), hint)
 
     def key_error(self, code: str, message: str, hint: str | None = None) -> None:
-        """An error that is shown at the key: something is missing below it, or it shouldn't be there at all."""
+        """Report a structural error at the key, for a missing child or an unwanted key."""
         self.problems.error(code, message, (self.key or self.node).position(), hint)
 
     def meaning_error(self, code: str, message: str, hint: str | None = None) -> None:
-        """An error about what the value means, where its form is right."""
+        """Report a semantic error for a well-formed value."""
         if not (isinstance(self.node, Scalar) and self.node.broken):
             self.problems.meaning_error(code, message, self.position(), hint)
 
@@ -114,12 +118,12 @@ class Value:
         self.problems.warning(code, message, (self.key or self.node).position(), hint)
 
     def expected(self, what: str, hint: str | None = None) -> None:
-        """Reports that the value has the wrong type."""
+        """Report that the value has the wrong type."""
         if hint is None and self.is_empty():
-            hint = "give it a value, or remove the key"
+            hint = "add a value, or remove the key"
         elif hint is None and "mapping" in what and (found := _NO_BLANK.match(getattr(self.node, "written", ""))):
-            hint = f"a blank follows the colon: {found[1]}: {found[2]}"
-        self.error("spec.type", f"{self.name()} must be {what}; it is {describe(self.node)}", hint)
+            hint = f"add a space after the colon: {found[1]}: {found[2]}"
+        self.error("spec.type", f"{self.name()} must be {what}, not {describe(self.node)}", hint)
 
     def name(self) -> str:
         return self.path or "the file"
@@ -127,7 +131,7 @@ class Value:
     # Scalars
 
     def is_empty(self) -> bool:
-        """Whether nothing is written (or `null`)."""
+        """Return True if the value is empty or `null`."""
         return isinstance(self.node, Scalar) and self.node.value is None
 
     def text(self) -> str:
@@ -136,37 +140,37 @@ class Value:
         hint = None
         if isinstance(self.node, Scalar) and not self.is_empty():
             hint = f'put it in quotes: "{shortened(self.node.written)}"'
-        self.expected("text", hint)
+        self.expected("a string", hint)
         return ""
 
     def filled_text(self) -> str:
-        """Text that may not be empty; "" after an error."""
+        """Read a non-empty string. Return "" after an error."""
         text = self.text()
         if not text and isinstance(self.node, Scalar) and self.node.value == "":
             self.error("spec.value.form", f"{self.name()} must not be empty")
         return text
 
     def scalar_text(self) -> str | None:
-        """Text, a number or a truth value as text; None where it is empty."""
+        """Read a string, number or boolean as a string. Return None if the value is empty."""
         if isinstance(self.node, Scalar):
             return None if self.node.value is None else scalars.as_text(self.node.value)
-        self.expected("text or a number")
+        self.expected("a string or a number")
         return None
 
     def integer(self, minimum: int = 0, maximum: int = 2**31 - 1) -> int:
-        """A whole number; text is taken where a variable or quotes made it text, as the official client does."""
+        """Read an integer. Like the Docker CLI, this accepts a numeric string that was quoted or interpolated."""
         value = self.node.value if isinstance(self.node, Scalar) else None
         if isinstance(value, str) and _WHOLE_NUMBER.fullmatch(value):
             value = int(value)
         if isinstance(value, float) and value.is_integer():
             value = int(value)
         if isinstance(value, bool) or not isinstance(value, int):
-            self.expected("a whole number")
+            self.expected("an integer")
             return minimum
         return value if self._within(value, minimum, maximum) else minimum
 
     def number(self, minimum: float, maximum: float) -> float:
-        """A number; one outside of the limits is an error of meaning, because the official client copies it unseen."""
+        """Read a number. An out-of-range value is only a semantic error, because the Docker CLI passes it on unchecked."""
         value = self.node.value if isinstance(self.node, Scalar) else None
         if isinstance(value, str) and _DECIMAL_NUMBER.fullmatch(value):
             value = float(value)
@@ -184,7 +188,7 @@ class Value:
         return False
 
     def _out_of_range(self, value: float, minimum: float, maximum: float) -> str:
-        return f"{self.name()} must be between {minimum} and {maximum}; it is {shortened(str(value))}"
+        return f"{self.name()} must be between {minimum} and {maximum}, not {shortened(str(value))}"
 
     def boolean(self) -> bool:
         value = self.node.value if isinstance(self.node, Scalar) else None
@@ -196,39 +200,41 @@ class Value:
         return False
 
     def choice(self, choices: Iterable[str], *, of_form: bool = False) -> str:
-        """The text as it is written, which should be one of `choices`: of what the official client copies unseen, anything
-        else is an error of meaning."""
+        """Read a string that must be one of `choices`, and return it as written.
+
+        Unless `of_form` is set, another value is only a semantic error, because the Docker CLI passes it on unchecked.
+        """
         text = self.text()
         allowed = list(choices)
         if text and text not in allowed:
-            message = f'{self.name()} must be one of {", ".join(allowed)}; it is "{shortened(text)}"'
+            message = f'{self.name()} must be one of {", ".join(allowed)}, not "{shortened(text)}"'
             report = self.error if of_form else self.meaning_error
             report("spec.value.choice", message, did_you_mean(text, allowed))
         return text
 
     def parsed(self, parse: Callable[[str], T], default: T) -> T:
-        """What `parse` makes of the text; the error it raises is reported at this place."""
+        """Read a string and parse it with `parse`. An error is reported at this value, and `default` is returned."""
         if not isinstance(self.node, Scalar) or not isinstance(self.node.value, str):
             self.text()
             return default
         return self.checked(parse, self.node.value, default)
 
     def sound_text(self, check: Callable[[str], object]) -> str:
-        """The text as it is written; what `check` raises about it is an error of meaning. Empty text isn't checked."""
+        """Read a string and report any error from `check` as a semantic error. An empty string is not checked."""
         text = self.text()
         if text:
             self.check_meaning(check, text)
         return text
 
     def check_meaning(self, check: Callable[[str], object], text: str) -> None:
-        """Reports what `check` raises about `text`, which is a part of this value."""
+        """Validate `text`, a part of this value, with `check`, and report any error as a semantic error."""
         try:
             check(text)
         except StackdError as error:
             self.meaning_error(error.code, f"{self.name()}: {error.message}", error.hint)
 
     def checked(self, parse: Callable[[str], T], text: str, default: T) -> T:
-        """What `parse` makes of `text`, which is a part of this value."""
+        """Parse `text`, a part of this value, with `parse`. An error is reported, and `default` is returned."""
         try:
             return parse(text)
         except StackdError as error:
@@ -244,12 +250,12 @@ class Value:
         return []
 
     def distinct_items(self) -> list[Value]:
-        """The items of a list in which nothing may stand twice."""
+        """Return the items of a list, and report duplicates."""
         items, seen = self.items(), set()
         for item in items:
             written = repr(plain(item.node))
             if written in seen:
-                item.error("spec.list.duplicate", f"{item.path} stands twice in {self.name()}", "remove one of the two")
+                item.error("spec.list.duplicate", f"{item.path} is a duplicate item in {self.name()}", "remove the duplicate")
             seen.add(written)
         return items
 
@@ -260,7 +266,7 @@ class Value:
         return tuple([item.text() for item in self.items()])
 
     def entries(self) -> dict[str, Value]:
-        """The values of a mapping whose keys the user chooses."""
+        """Return the entries of a mapping with user-defined keys."""
         if not isinstance(self.node, Mapping):
             self.expected("a mapping")
             return {}
@@ -268,7 +274,7 @@ class Value:
         return {name: Value(entry.value, prefix + name, self.problems, entry.key) for name, entry in self.node.entries.items()}
 
     def fields(self, keys: Keys) -> Fields:
-        """The known keys of a mapping; every other one is reported, except extensions (`x-`)."""
+        """Return the known keys of a mapping, and report all others except extensions (`x-`)."""
         known: dict[str, Value] = {}
         extensions: dict[str, Value] = {}
         for name, value in self.entries().items():
@@ -287,10 +293,10 @@ class Value:
         place = f"under {self.path}" if self.path else "at the top level"
         hint: str | None
         if name == EXTENSION:
-            hint = "it stands at the top level, in a service, network, volume, config or secret"
-            value.key_error("spec.key.unknown", f'the key "{name}" {place} says nothing', hint)
+            hint = "move it to the top level, or into a service, network, volume, config or secret"
+            value.key_error("spec.key.unknown", f'the key "{name}" is not allowed {place}', hint)
         elif name in keys.later:
-            hint = keys.later[name] or "remove it, or keep it under a key that begins with x-"
+            hint = keys.later[name] or "remove it, or move it under a key that starts with x-"
             value.key_error("spec.key.unsupported", f'the key "{name}" {place} is not supported yet', hint)
         else:
             near = (
@@ -312,11 +318,11 @@ class Value:
         return isinstance(self.node, Mapping)
 
     def text_pairs(self) -> dict[str, str | None]:
-        """A mapping of scalars, or a list of KEY=VALUE; None for an empty value or a KEY alone. Later ones win in a list."""
+        """Read a mapping of scalars or a list of KEY=VALUE. An empty value or bare KEY gives None. Later list items win."""
         if self.is_list():
             for item in self.items():
                 if item.is_mapping():
-                    item.expected("text", "write KEY=VALUE, or leave out the dashes")
+                    item.expected("a string", "write KEY=VALUE, or remove the dashes")
             split = [(item, item.text().partition("=")) for item in self.distinct_items()]
             found = {name: (item, value if equals else None) for item, (name, equals, value) in split if item.is_text()}
         elif self.is_mapping():
@@ -326,55 +332,54 @@ class Value:
             found = {}
         for name, (item, _) in found.items():
             if not name or "=" in name or "\0" in name or len(name) > MAX_KEY_CHARACTERS:
-                message = f'{item.path}: "{shortened(name)}" is not a name'
+                message = f'{item.path}: "{shortened(name)}" is not a valid name'
                 item.key_meaning_error("spec.pair.bad", message, "write NAME=VALUE")
         return {name: value for name, (_, value) in found.items()}
 
     def labels(self) -> dict[str, str]:
-        """Labels, where an empty value means the empty text."""
+        """Read labels. An empty value becomes an empty string."""
         return {name: value or "" for name, value in self.text_pairs().items()}
 
     def options(self) -> dict[str, str]:
-        """A mapping of scalars, such as the options of a driver."""
+        """Read a mapping of scalars, such as driver options."""
         return {name: value.kept_text() or "" for name, value in self.entries().items()}
 
     def kept_text(self) -> str | None:
-        """As `scalar_text`, for values that a program is given: where a number or truth value reads otherwise then, a warning
-        says so."""
+        """Read a scalar that is passed to a program as a string. Warns if a number or boolean changes its spelling."""
         text = self.scalar_text()
         if isinstance(self.node, Scalar) and text is not None and text != self.node.written and not self.is_text():
-            what = "truth value" if isinstance(self.node.value, bool) else "number"
+            what = "boolean" if isinstance(self.node.value, bool) else "number"
             written = shortened(self.node.written)
-            message = f'{self.path}: {written} is a {what}, and becomes "{shortened(text)}"'
+            message = f'{self.path}: {written} is parsed as a {what} and becomes "{shortened(text)}"'
             self.warning("spec.value.rewritten", message, f'put it in quotes: "{written}"')
         return text
 
     def text_or_texts(self) -> tuple[str, ...]:
-        """One text, or a list of them."""
+        """Read a string or a list of strings."""
         return self.distinct_texts() if self.is_list() else (self.text(),)
 
 
 def _without_number(value: Value) -> str | None:
-    """A hint where the key begins with the number of its line."""
-    from stackd.spec import pasted  # only a mistake needs it
+    """Return a hint if the key starts with a pasted line number."""
+    from stackd.spec import pasted  # imported lazily: only needed for errors
 
     is_numbered = value.key is not None and pasted.numbered(value.key.written, value.key.line)
-    return "copy the text without the numbers of its lines" if is_numbered else None
+    return "copy the text without line numbers" if is_numbered else None
 
 
 def _of_service(value: Value) -> str | None:
-    """A hint where what stands at the top level looks like a service."""
+    """Return a hint if an unknown top-level key looks like a service."""
     is_service = "." not in value.path and isinstance(value.node, Mapping) and "image" in value.node.entries
-    return "it looks like a service: write it under services, indented" if is_service else None
+    return "this looks like a service: indent it under services" if is_service else None
 
 
 def _listed(known: Iterable[str]) -> str | None:
-    """A hint with all keys, where there are few enough to find one's own among them."""
+    """Return a hint that lists the valid keys, if there are few enough."""
     names = sorted(known)
-    return f"the keys here are: {', '.join(names)}" if 0 < len(names) <= MAX_LISTED else None
+    return f"valid keys: {', '.join(names)}" if 0 < len(names) <= MAX_LISTED else None
 
 
 def did_you_mean(text: str, choices: Iterable[str]) -> str | None:
-    """A hint with the nearest of `choices`, if one is near."""
+    """Return a "did you mean" hint with the closest of `choices`, if any is close."""
     near = nearest(text, choices)
     return f'did you mean "{near}"?' if near else None

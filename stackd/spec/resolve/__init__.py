@@ -1,1 +1,1 @@
-"""From what a stack file says to what it means: the typed `StackSpec` that the rest of stackd works with."""
+"""Resolves a stack document to the typed `StackSpec` that the rest of stackd uses."""

@@ -1,7 +1,7 @@
-"""What runs: a service's own keys as the container spec of its tasks, in one spelling.
+"""Builds the canonical container spec of a service.
 
-Values that could not be understood were reported where they were read; here they mean nothing. Lists without an order of
-their own are sorted, so that two spellings of one meaning have one digest.
+Invalid values were already reported by the readers and are ignored here. Unordered lists are sorted, so that equivalent
+services have the same digest.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ _DEFAULT = ContainerSpec(image="")
 def container_of(
     service: ServiceDocument, mounts: Iterable[Mount], configs: tuple[FileRef, ...], secrets: tuple[FileRef, ...]
 ) -> ContainerSpec:
-    """The container spec without credentials, which name a config."""
+    """Build the service's container spec, except for the credential spec, which may reference a config."""
     cap_add, cap_drop = effective_capabilities(service.cap_add, service.cap_drop)
     grace = service.stop_grace_period
     return ContainerSpec(
@@ -65,7 +65,7 @@ def container_of(
 
 
 def environment_of(service: ServiceDocument) -> tuple[str, ...]:
-    """Sorted, as the official client sends it."""
+    """Return the service's environment as sorted NAME=VALUE strings, as the Docker CLI sends it."""
     items = service.environment.items()
     return tuple(sorted(name if value is None else f"{name}={value}" for name, value in items))
 
@@ -86,7 +86,7 @@ def _healthcheck(said: HealthcheckDocument | None) -> Healthcheck | None:
 
 
 def _tmpfs(service: ServiceDocument) -> Iterable[Mount]:
-    """The short key for folders in memory."""
+    """Yield a mount for each entry of the service's `tmpfs` key."""
     for text in service.tmpfs:
         folder = understood(shorthand.tmpfs, text, None)
         if folder is not None:
@@ -94,7 +94,7 @@ def _tmpfs(service: ServiceDocument) -> Iterable[Mount]:
 
 
 def effective_capabilities(add: tuple[str, ...], drop: tuple[str, ...]) -> tuple[tuple[str, ...], tuple[str, ...]]:
-    """What is added and what is dropped, in one spelling. ALL stands for all others, and adding wins over dropping."""
+    """Return the normalized `cap_add` and `cap_drop` lists. ALL replaces all other entries, and adding wins over dropping."""
     added = {shorthand.capability_name(text) for text in add}
     dropped = {shorthand.capability_name(text) for text in drop}
     added = {"ALL"} if "ALL" in added else added
@@ -112,7 +112,7 @@ def _ulimit(name: str, said: UlimitDocument) -> Ulimit:
 
 
 def hosts_of(extra_hosts: tuple[str, ...]) -> tuple[str, ...]:
-    """Lines of the hosts file from "NAME:ADDRESS"; their order is that of the file, where the first one counts."""
+    """Convert "NAME:ADDRESS" entries to /etc/hosts lines. The order is kept, because the first match wins."""
     split = (host.partition(":") for host in extra_hosts)
     return tuple(f"{address} {name}" for name, colon, address in split if colon)
 

@@ -1,4 +1,4 @@
-"""What a service refers to: networks, volumes, configs and secrets of the top level, found and named as in the cluster."""
+"""Resolves a service's references to top-level networks, volumes, configs and secrets to their cluster-wide names."""
 
 from __future__ import annotations
 
@@ -33,14 +33,14 @@ from stackd.spec.placed import PlacedProblems
 from stackd.spec.stack import SECRETS_FOLDER, CredentialSpec, FileRef, Mount, MountType, NetworkAttachment
 
 DEFAULT_NETWORK = "default"
-"""The network of services that name none."""
+"""The network for services that do not list any."""
 
 _GROUP = "group:"
-"""Begins the source of a cluster mount that takes any volume of a group; groups have no place in the file."""
+"""Prefix of a cluster mount source that selects any volume in a group. Groups are not defined in the stack file."""
 
 
 class Links:
-    """The objects of one stack as its services see them. It remembers which ones were used."""
+    """Resolves references to a stack's top-level objects, and records which objects are used."""
 
     def __init__(
         self,
@@ -51,7 +51,7 @@ class Links:
         problems: PlacedProblems,
         pack: Callable[[str], Packed] | None = None,
     ) -> None:
-        """`pack`: see `Surroundings`."""
+        """Create the resolver. See `LoadContext` for `pack`."""
         self.used: set[tuple[str, str]] = set()
         self._document = document
         self._stack = stack
@@ -61,31 +61,33 @@ class Links:
         self._pack = pack
 
     def is_defined(self, kind: str, key: str, known: Iterable[str], said: Located[object]) -> bool:
-        """Whether the top level has the object; reports it if not."""
+        """Return True if the object is defined at the top level. Otherwise report an error."""
         self.used.add((kind, key))
         names = list(known)
         if key in names:
             return True
         self._problems.error_at(
-            "spec.reference.undefined", f'{said.path}: there is no {kind} "{key}"', said, _near(kind, key, names)
+            "spec.reference.undefined", f'{said.path}: undefined {kind} "{key}"', said, _near(kind, key, names)
         )
         return False
 
     # Networks
 
     def attachments(self, service: ServiceDocument) -> tuple[NetworkAttachment, ...]:
-        """The networks of the service, by name; it has its short name in each that gives names."""
+        """Return the service's network attachments, sorted by name. Its short name is an alias wherever aliases are
+        supported.
+        """
         found = [self.attachment(service, key, said) for key, said in networks_of(service).items()]
         return tuple(sorted((one for one in found if one is not None), key=lambda one: one.network))
 
     def attachment(self, service: ServiceDocument, key: str, said: AttachmentDocument | None) -> NetworkAttachment | None:
-        """How the service is in the network `key`; None where there is no such network, which is reported."""
+        """Return the service's attachment to the network `key`. Reports an undefined network and returns None."""
         self.used.add(("network", key))
         network = self._document.networks.get(key)
         if network is None and key != DEFAULT_NETWORK:
             path = f"{service.path}.networks.{key}"
             hint = _near("network", key, list(self._document.networks))
-            self._problems.key_error("spec.reference.undefined", f'{path}: there is no network "{key}"', path, hint)
+            self._problems.key_error("spec.reference.undefined", f'{path}: undefined network "{key}"', path, hint)
             return None
         said = said or AttachmentDocument()
         name = name_of(self._stack, key, network)
@@ -114,7 +116,7 @@ class Links:
         return self._sourced(mount, said)
 
     def _sourced(self, mount: Mount, said: Located[MountDocument]) -> Mount:
-        """The mount with its source as it is on the node or in the cluster."""
+        """Resolve the mount's source to a host path, packed content or cluster-wide volume name."""
         match mount.type:
             case MountType.BIND if self._pack is not None and is_relative(mount.source):
                 return self._packed(mount, said, self._pack)
@@ -128,11 +130,11 @@ class Links:
                 return mount
 
     def _packed(self, mount: Mount, said: Located[MountDocument], pack: Callable[[str], Packed]) -> Mount:
-        """Files beside the stack file that nodes fetch."""
+        """Pack a relative bind mount from git, for nodes to fetch."""
         try:
             if not mount.read_only:
-                message = f'"{mount.source}" comes from git, and can only be mounted read-only'
-                hint = "add :ro (read_only: true); what the service writes belongs in a volume"
+                message = f'"{mount.source}" comes from git and can only be mounted read-only'
+                hint = "add :ro (read_only: true), and use a volume for data that the service writes"
                 raise StackdError("spec.mount.relative_in_git", message, hint=hint)
             packed = pack(mount.source)
         except StackdError as error:
@@ -141,7 +143,7 @@ class Links:
         return brought(mount, mount.source, packed)
 
     def host_path(self, said: Located[MountDocument]) -> str:
-        """The absolute path of a bind mount's source."""
+        """Return the absolute path of a bind mount's source."""
         try:
             return host_path(said.value.source, self._directory, self._environment)
         except StackdError as error:
@@ -176,7 +178,7 @@ class Links:
         known: Mapping[str, FileObjectDocument],
         digests: Mapping[str, BlobDigest],
     ) -> tuple[FileRef, ...]:
-        """References to existing objects; those to configs carry the digest of the content, which names it."""
+        """Resolve config or secret references, skipping undefined ones. Config references include the content digest."""
         found = [
             FileRef(
                 source=name_of(self._stack, reference.source, known[reference.source]),
@@ -193,7 +195,7 @@ class Links:
         return tuple(sorted(found, key=lambda reference: (reference.source, reference.target)))
 
     def _file_target(self, said: Located[ReferenceDocument], folder: str) -> str:
-        """Where the file appears; a relative target starts from `folder`."""
+        """Return the path of a config or secret in the container. A relative target is resolved against `folder`."""
         target = posixpath.join(folder, said.value.target or said.value.source)
         try:
             return mounts.mount_target(target)
@@ -202,37 +204,37 @@ class Links:
             return target
 
     def credentials(self, service: ServiceDocument) -> CredentialSpec | None:
-        """The Windows account; one that is in a config is named by it."""
+        """Resolve the service's Windows `credential_spec`. A config is referenced by its cluster-wide name."""
         said, path = service.credential_spec, f"{service.path}.credential_spec"
         if said == CredentialDocument():
             return None
         if len([one for one in (said.config, said.file, said.registry) if one]) > 1:
-            hint = "keep one of config, file and registry"
-            self._problems.error("spec.credentials.bad", f"{path} says more than one thing", path, hint)
+            hint = "keep only one of config, file and registry"
+            self._problems.error("spec.credentials.bad", f"{path} has conflicting keys", path, hint)
         if not said.config:
             return CredentialSpec(file=said.file, registry=said.registry)
         self.used.add(("config", said.config))
         if said.config not in self._document.configs:
-            message = f'{path}: there is no config "{said.config}"'
+            message = f'{path}: undefined config "{said.config}"'
             hint = _near("config", said.config, list(self._document.configs))
             self._problems.error("spec.reference.undefined", message, f"{path}.config", hint)
         return CredentialSpec(config=name_of(self._stack, said.config, self._document.configs.get(said.config)))
 
 
 def brought(mount: Mount, path: str, packed: Packed) -> Mount:
-    """A mount of what nodes fetch; `path` is where it lies, from the stack file's folder."""
+    """Return `mount` pointing to packed content. `path` is its source, relative to the stack file's directory."""
     source = posixpath.normpath(path)
     shown = source if source.startswith("..") else f"./{source}"
     return msgspec.structs.replace(mount, source=shown, content=packed.digest, size_bytes=packed.size_bytes)
 
 
 def networks_of(service: ServiceDocument) -> Mapping[str, AttachmentDocument | None]:
-    """The networks that the service joins; one that names none is in the default network."""
+    """Return the service's networks, or the default network if it lists none."""
     return service.networks or {DEFAULT_NETWORK: None}
 
 
 def _target(text: str) -> str:
-    """The place of a mount in one spelling. What can't be one was reported where it was read."""
+    """Normalize a mount target. Invalid targets were already reported by the reader."""
     return posixpath.normpath(text) if text else text
 
 

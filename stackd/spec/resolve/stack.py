@@ -1,7 +1,7 @@
-"""What a whole stack means: it gets its name, its contents are read, its services are joined with what they refer to.
+"""Resolves a whole stack: determines its name, loads configs and secrets, and resolves each service's references.
 
-The order in which things are written never shows in the result: lists without an order of their own are sorted, so two
-spellings of one meaning have one digest.
+The order of keys in the file never affects the result. Unordered lists are sorted, so that equivalent stacks have the same
+digests.
 """
 
 from __future__ import annotations
@@ -44,19 +44,19 @@ from stackd.spec.stack import (
 from stackd.spec.surroundings import Surroundings
 
 _GENERIC_NAMES = frozenset({"stack", "compose", "docker-compose"})
-"""Files that are called so say nothing about the stack; their folder does."""
+"""Generic file names. A stack with such a file name is named after its directory instead."""
 
 
 @dataclass(frozen=True, slots=True)
 class Resolved:
-    """The meaning, and the paths of all side files that were read for it."""
+    """A resolved stack spec, with the paths of all referenced files that were read for it."""
 
     spec: StackSpec
     side_files: frozenset[str]
 
 
 def resolve(document: StackDocument, around: Surroundings, sources: SourceMap, problems: Problems) -> Resolved:
-    """What `document` means. What is wrong goes to `problems`; the result is of use only if nothing did."""
+    """Resolve `document` to a StackSpec. Errors are added to `problems`, and the result is valid only if there are none."""
     stack = stack_name(document, around, problems)
     placed = PlacedProblems(problems, sources)
     resolver = _Resolver(document, stack, around, placed)
@@ -66,14 +66,14 @@ def resolve(document: StackDocument, around: Surroundings, sources: SourceMap, p
 
 
 def stack_name(document: StackDocument, around: Surroundings, problems: Problems) -> str:
-    """The file's own name for the stack, else the given one, else what its place is called; "" after an error."""
+    """Return the stack name from the file's `name`, else from the caller, else from the file's path. "" after an error."""
     if document.name:
-        return document.name  # checked where it was read
+        return document.name  # already validated by the reader
     name = around.name or _name_of_place(around)
     try:
         return shorthand.stack_name(name)
     except StackdError as error:
-        hint = f"name the stack in the file: add `name: ...` at the top; {error.hint}"
+        hint = f"set the stack name with a top-level `name: ...` key; {error.hint}"
         problems.meaning_error(error.code, error.message, Position(around.file), hint)
         return ""
 
@@ -88,7 +88,7 @@ def _name_of_place(around: Surroundings) -> str:
 
 
 class _Resolver:
-    """One resolution."""
+    """Resolves one stack document."""
 
     def __init__(self, document: StackDocument, stack: str, around: Surroundings, problems: PlacedProblems) -> None:
         self.contents = Contents(around.files, around.environment, problems)
@@ -165,7 +165,7 @@ class _Resolver:
         ]
 
     def _networks(self) -> tuple[NetworkSpec, ...]:
-        """The networks that services use; as in Swarm, others aren't made."""
+        """Return the non-external networks that services use. As in Swarm, unused networks are not created."""
         used = [key for kind, key in self._links.used if kind == "network"]
         written = {key: self._document.networks.get(key, NetworkDocument()) for key in used}
         defined = {key: item for key, item in written.items() if key in self._document.networks or key == DEFAULT_NETWORK}
@@ -173,7 +173,7 @@ class _Resolver:
         return tuple(sorted(own, key=lambda network: network.name))
 
     def _externals(self) -> Iterable[External]:
-        """What has to be there already. Networks that every engine has are no objects of the cluster."""
+        """Return the external objects that must already exist. Docker's predefined networks are not cluster objects."""
         sections: tuple[tuple[ExternalKind, Mapping[str, NetworkDocument | FileObjectDocument]], ...] = (
             (ExternalKind.NETWORK, self._document.networks),
             (ExternalKind.CONFIG, self._document.configs),
@@ -203,7 +203,7 @@ class _Resolver:
 
 
 def _own(section: Mapping[str, FileObjectDocument]) -> Iterable[tuple[str, FileObjectDocument]]:
-    """The configs or secrets that the stack itself makes."""
+    """Return the configs or secrets that are not external."""
     return ((key, item) for key, item in section.items() if not item.external)
 
 

@@ -1,9 +1,9 @@
-"""Go's template language as far as stack files use it: `{{.Service.Name}}` in a setting, `{{env "X"}}` in a config.
+"""The subset of Go's text/template that stack files use: `{{.Service.Name}}` in a setting, `{{env "X"}}` in a config.
 
-parse       text to nodes; every mistake in the form is found here
-lex         text to tokens
-evaluate    nodes and values to text
-functions   what can be called
+lex         splits text into tokens
+parse       builds the syntax tree and finds all syntax errors
+evaluate    renders the tree with values
+functions   the built-in functions
 """
 
 from stackd.spec.template.evaluate import render

@@ -1,4 +1,4 @@
-"""Fills in a parsed template. A field or key that isn't there is an error, as in Swarm (semantics 25)."""
+"""Renders a parsed template. A missing field or key is an error, as in Swarm (semantics 25)."""
 
 from __future__ import annotations
 
@@ -10,18 +10,18 @@ from stackd.spec.template.lex import TemplateError, Text
 from stackd.spec.template.parse import Block, Call, Constant, Group, Node, Operand, Output, Pipeline, Reference, Template
 
 OUTPUT_MAX = 4 * 1024 * 1024
-"""The most characters a template may produce: several times what a config may hold."""
+"""Maximum length of a template's output, several times the maximum size of a config."""
 
 
 def render(template: Template, context: Mapping[str, Value], functions: Mapping[str, Function] = FUNCTIONS) -> str:
-    """The template's text for `context`; `functions` are those it was parsed with. Raises TemplateError."""
+    """Render the template with `context`. `functions` must be those that it was parsed with. Raises TemplateError."""
     run = _Run(context, functions)
     run.write(template.nodes, context)
     return "".join(run.output)
 
 
 class _Run:
-    """One evaluation. Variables are a stack: a block forgets what it declared."""
+    """One rendering of a template. Variables are kept on a stack and go out of scope at the end of their block."""
 
     def __init__(self, context: Mapping[str, Value], functions: Mapping[str, Function]) -> None:
         self.output: list[str] = []
@@ -46,7 +46,7 @@ class _Run:
     def _put(self, text: str) -> None:
         self._size += len(text)
         if self._size > OUTPUT_MAX:
-            raise TemplateError(f"more than {OUTPUT_MAX} characters of output")
+            raise TemplateError(f"output exceeds {OUTPUT_MAX} characters")
         self.output.append(text)
 
     def _block(self, block: Block, dot: Value) -> None:
@@ -80,7 +80,7 @@ class _Run:
             del self._variables[outside:]
 
     def _pipeline(self, pipeline: Pipeline, dot: Value) -> Value:
-        """The value of a pipeline; what it declares is known from now on."""
+        """Evaluate a pipeline, and declare or assign its variables."""
         value = self._value(pipeline, dot)
         for name in pipeline.variables:
             if pipeline.assigns:
@@ -106,7 +106,7 @@ class _Run:
         return self._call(head.function, [*(self._operand(argument, dot) for argument in arguments), *piped])
 
     def _shortcut(self, name: str, arguments: list[Operand], dot: Value, piped: tuple[Value, ...]) -> Value:
-        """The first argument that decides, else the last one; what comes after it isn't evaluated."""
+        """Evaluate `and` or `or` with short-circuiting. Return the deciding argument, or else the last one."""
         value: Value = None
         for argument in arguments:
             value = self._operand(argument, dot)
@@ -119,7 +119,7 @@ class _Run:
     def _call(self, name: str, arguments: list[Value]) -> Value:
         try:
             return self._functions[name](*arguments)
-        except TypeError as error:  # of the call itself: functions check what they are given
+        except TypeError as error:  # raised by the call itself: the functions check their argument types
             raise TemplateError(f"wrong number of arguments for {name}") from error
 
     def _operand(self, operand: Operand, dot: Value) -> Value:
@@ -144,6 +144,6 @@ def _field_of(value: Value, fields: tuple[str, ...]) -> Value:
         if not isinstance(value, Mapping):
             raise TemplateError(f"can't evaluate field {field} of {kind_of(value)}")
         if field not in value:
-            raise TemplateError(f"there is no {field} here: " + (", ".join(sorted(value)) or "it is empty"))
+            raise TemplateError(f"unknown field {field}; available fields: " + (", ".join(sorted(value)) or "none"))
         value = value[field]
     return value

@@ -1,7 +1,7 @@
-"""The functions a template can call: Go's own that stack files have a use for, and `join`, which Swarm adds.
+"""Template functions: the Go built-ins that are useful in stack files, plus Swarm's `join`.
 
-Values are texts, numbers, truth values, nil (None), lists and mappings. A function raises TemplateError for arguments that
-Go's would refuse. `and` and `or` are not here: they leave arguments unevaluated, which only the evaluator can do.
+Values are strings, numbers, booleans, nil (None), lists and mappings. A function raises TemplateError for arguments that Go
+would reject. `and` and `or` short-circuit, so the evaluator implements them.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ Function = Callable[..., Value]
 
 
 def shown(value: Value) -> str:
-    """A value as Go prints it (`%v`)."""
+    """Format a value like Go's `%v`."""
     match value:
         case None:
             return "<no value>"
@@ -36,14 +36,14 @@ def shown(value: Value) -> str:
 
 
 def kind_of(value: Value) -> str:
-    """What a value is, for messages: never the value itself, which may be a secret."""
+    """Describe a value's type for an error message. The value itself is never shown, as it may be a secret."""
     match value:
         case None:
             return "nil"
         case bool():
-            return "a truth value"
+            return "a boolean"
         case str():
-            return "a text"
+            return "a string"
         case int() | float():
             return "a number"
         case Mapping():
@@ -53,7 +53,7 @@ def kind_of(value: Value) -> str:
 
 
 def is_true(value: Value) -> bool:
-    """What `if` takes for true: everything but zero, "", nil and what is empty."""
+    """Return the truth value that `if` uses: everything is true except false, zero, nil and empty values."""
     return bool(value)
 
 
@@ -75,7 +75,7 @@ def _ordered(name: str, compare: Callable[..., bool]) -> Function:
     def function(first: Value, second: Value) -> bool:
         _same_kind(name, first, second)
         if not isinstance(first, str | int | float) or isinstance(first, bool):
-            raise TemplateError(f"{name}: only texts and numbers have an order")
+            raise TemplateError(f"{name}: only strings and numbers can be compared")
         return compare(first, second)
 
     return function
@@ -88,7 +88,7 @@ def _same_kind(name: str, first: Value, second: Value) -> bool:
 
 
 def _index(value: Value, *keys: Value) -> Value:
-    """An item of lists and mappings inside one another; a key that a mapping doesn't have gives the empty text."""
+    """Index into nested lists and mappings. A missing mapping key gives an empty string."""
     for key in keys:
         match value:
             case Mapping() if isinstance(key, str):
@@ -98,7 +98,7 @@ def _index(value: Value, *keys: Value) -> Value:
                     raise TemplateError(f"index: {key} is out of range")
                 value = value[key]
             case _:
-                raise TemplateError(f"index: {kind_of(value)} has no items by {kind_of(key)}")
+                raise TemplateError(f"index: cannot index {kind_of(value)} with {kind_of(key)}")
     return value
 
 
@@ -113,7 +113,7 @@ def _len(value: Value) -> int:
 
 def _slice(value: Value, *bounds: Value) -> Value:
     if not isinstance(value, str | list | tuple) or not all(isinstance(bound, int) for bound in bounds) or len(bounds) > 2:
-        raise TemplateError(f"slice: can't cut {kind_of(value)} so")
+        raise TemplateError(f"slice: invalid arguments for slicing {kind_of(value)}")
     start, end = (*bounds, len(value))[:2] if bounds else (0, len(value))
     assert isinstance(start, int)
     assert isinstance(end, int)
@@ -123,7 +123,7 @@ def _slice(value: Value, *bounds: Value) -> Value:
 
 
 def _print(*values: Value) -> str:
-    """Spaces stand between operands when neither is a text."""
+    """Concatenate the values like Go's `print`, with a space between two operands if neither is a string."""
     parts: list[str] = []
     for number, value in enumerate(values):
         if number and not isinstance(value, str) and not isinstance(values[number - 1], str):
@@ -139,29 +139,29 @@ def _println(*values: Value) -> str:
 _VERB = re.compile(r"%(?P<flags>[-+0 #]*)(?P<width>\d*)(?P<precision>\.\d+)?(?P<verb>.)", re.DOTALL)
 
 WIDTH_MAX = 1000
-"""The widest field that `printf` fills up."""
+"""Maximum field width and precision in `printf`."""
 
 
 def _printf(form: Value, *values: Value) -> str:
     if not isinstance(form, str):
-        raise TemplateError("printf: the first argument is the format")
+        raise TemplateError("printf: the first argument must be a format string")
     left = list(values)
 
     def filled(found: re.Match[str]) -> str:
         if found["verb"] == "%":
             return "%"
         if not left:
-            raise TemplateError(f"printf: no value for {found[0]}")
+            raise TemplateError(f"printf: missing argument for {found[0]}")
         return _one_verb(found, left.pop(0))
 
     text = _VERB.sub(filled, form)
     if left:
-        raise TemplateError("printf: more values than verbs")
+        raise TemplateError("printf: too many arguments for the format string")
     return text
 
 
 def _one_verb(found: re.Match[str], value: Value) -> str:
-    """One value in the form of its verb, through Python's own formatting where that means the same."""
+    """Format one value for a `printf` verb, using Python's formatting where it matches Go's."""
     if int(found["width"] or 0) > WIDTH_MAX or int((found["precision"] or ".0")[1:]) > WIDTH_MAX:
         raise TemplateError(f"printf: {found[0]} is too wide")
     form = f"%{found['flags']}{found['width']}{found['precision'] or ''}"
@@ -177,11 +177,11 @@ def _one_verb(found: re.Match[str], value: Value) -> str:
             return (form + verb) % value
         case "x" if isinstance(value, str):
             return (form + "s") % value.encode().hex()
-    raise TemplateError(f"printf: {found[0]} can't show {kind_of(value)}")
+    raise TemplateError(f"printf: {found[0]} cannot format {kind_of(value)}")
 
 
 def _join(separator: Value, *values: Value) -> str:
-    """Swarm's: the separator comes first."""
+    """Join values like Swarm's `join`, which takes the separator first."""
     return shown(separator).join(map(shown, values))
 
 
@@ -205,4 +205,4 @@ FUNCTIONS: Mapping[str, Function] = {
     "urlquery": lambda *values: quote_plus(_print(*values)),
     "join": _join,
 }
-"""What every template can call. Of `and` and `or` only the names are used."""
+"""The functions available in every template. For `and` and `or`, only the names are used."""

@@ -1,4 +1,4 @@
-"""Cuts a template into plain text and the tokens of its actions (Go's text/template/parse/lex.go, without `define`)."""
+"""Splits a template into text and tokenized actions, like Go's text/template/parse/lex.go without `define`."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ _SPACE = " \t\r\n"
 
 
 class TemplateError(Exception):
-    """The template can't be read, or can't be filled in; the text is a sentence that begins with "template:"."""
+    """Raised when a template cannot be parsed or rendered. The message starts with "template:"."""
 
     def __init__(self, text: str) -> None:
         super().__init__("template: " + text)
@@ -19,14 +19,14 @@ class TemplateError(Exception):
 
 @dataclass(frozen=True, slots=True)
 class Text:
-    """What stands outside of actions."""
+    """Literal text outside of template actions."""
 
     text: str
 
 
 @dataclass(frozen=True, slots=True)
 class Token:
-    """One word of an action. `kind` is a group of `_TOKEN`; `glued` when no space separates it from the one before."""
+    """One token of an action. `kind` is a group name of `_TOKEN`, and `glued` is True if no space precedes it."""
 
     kind: str
     text: str
@@ -35,7 +35,7 @@ class Token:
 
 @dataclass(frozen=True, slots=True)
 class Action:
-    """What stands between the delimiters, in words; `text` is how it was written."""
+    """The tokens between `{{` and `}}`. `text` is their source text."""
 
     text: str
     tokens: tuple[Token, ...]
@@ -61,7 +61,7 @@ _TOKEN = re.compile(
 
 
 def pieces(template: str) -> Iterator[Text | Action]:
-    """The template's pieces in order; comments are left out, and the spaces that `{{-` and `-}}` take away."""
+    """Yield the template's text and actions in order, dropping comments and the whitespace trimmed by `{{-` and `-}}`."""
     position, trim = 0, False
     while True:
         start = template.find(LEFT, position)
@@ -85,7 +85,7 @@ def pieces(template: str) -> Iterator[Text | Action]:
 
 
 def _inside(template: str, start: int) -> tuple[str, int]:
-    """The inside of the action that begins at `start`, and where the text goes on. Quotes and comments may hold braces."""
+    """Return the body of the action at `start` and the offset after it. Strings and comments may contain braces."""
     comment = re.compile(r"(?:-[ \t\r\n])?[ \t\r\n]*/\*").match(template, start)
     position = start
     if comment:

@@ -1,7 +1,6 @@
-"""A template's form: nodes, and the parser that builds them (Go's text/template/parse, without `define` and `block`).
+"""The template syntax tree and parser, like Go's text/template/parse without `define` and `block`.
 
-A parsed template names only functions that exist and closes every block, so what can still go wrong when it is filled in
-depends on values alone.
+A parsed template calls only known functions and closes every block, so rendering can only fail because of values.
 """
 
 from __future__ import annotations
@@ -14,7 +13,7 @@ from stackd.spec.template.functions import FUNCTIONS
 from stackd.spec.template.lex import Action, TemplateError, Text, Token, pieces
 
 DEPTH_MAX = 50
-"""Blocks and parentheses inside one another: far more than anyone writes, and no recursion ends the program."""
+"""Maximum nesting depth of blocks and parentheses, which prevents a stack overflow."""
 
 Literal = str | int | float | bool | None
 
@@ -26,7 +25,7 @@ class Constant:
 
 @dataclass(frozen=True, slots=True)
 class Reference:
-    """The dot (`variable` "") or a variable (`$` is the whole context), and fields of it."""
+    """A reference to the dot (`variable` is "") or a variable (`$` is the root context), with optional field accesses."""
 
     variable: str
     fields: tuple[str, ...]
@@ -39,7 +38,7 @@ class Call:
 
 @dataclass(frozen=True, slots=True)
 class Group:
-    """A pipeline in parentheses, and fields of its value."""
+    """A parenthesized pipeline, with optional field accesses on its value."""
 
     pipeline: Pipeline
     fields: tuple[str, ...]
@@ -50,8 +49,10 @@ Operand = Constant | Reference | Call | Group
 
 @dataclass(frozen=True, slots=True)
 class Pipeline:
-    """Commands, each getting the value of the one before as its last argument. `variables` are what it declares or (with
-    `assigns`) sets."""
+    """A chain of commands, each of which receives the previous result as its last argument.
+
+    `variables` are the variables that it declares, or assigns if `assigns` is set.
+    """
 
     text: str
     commands: tuple[tuple[Operand, ...], ...]
@@ -61,14 +62,14 @@ class Pipeline:
 
 @dataclass(frozen=True, slots=True)
 class Output:
-    """The value of a pipeline."""
+    """An action that outputs the value of a pipeline."""
 
     pipeline: Pipeline
 
 
 @dataclass(frozen=True, slots=True)
 class Block:
-    """`kind` is if, with or range."""
+    """An `if`, `with` or `range` block, as given by `kind`."""
 
     kind: str
     pipeline: Pipeline
@@ -81,18 +82,18 @@ Node = Text | Output | Block
 
 @dataclass(frozen=True, slots=True)
 class Template:
-    """A template that can be filled in."""
+    """A parsed template, ready to render."""
 
     nodes: tuple[Node, ...]
 
 
 def parse(text: str, functions: Collection[str] = FUNCTIONS.keys()) -> Template:
-    """Read a template that may call `functions`; raises TemplateError."""
+    """Parse a template that may call `functions`. Raises TemplateError."""
     return Template(_Parser(pieces(text), functions).whole())
 
 
 class _Parser:
-    """One pass over the pieces of a template."""
+    """A single-pass parser over a template's text and actions."""
 
     def __init__(self, found: Iterator[Text | Action], functions: Collection[str]) -> None:
         self._pieces = found
@@ -106,7 +107,7 @@ class _Parser:
         return nodes
 
     def _nodes(self, known: tuple[str, ...]) -> tuple[tuple[Node, ...], Action | None]:
-        """Nodes up to `end` or `else`, which is returned too; None at the end of the template."""
+        """Parse nodes up to `end` or `else`. Also return that action, or None at the end of the template."""
         nodes: list[Node] = []
         for piece in self._pieces:
             if isinstance(piece, Text):
@@ -120,7 +121,7 @@ class _Parser:
                 case "if" | "with" | "range":
                     nodes.append(self._block(piece, piece.tokens, known))
                 case "define" | "template" | "block" | "break" | "continue" as word:
-                    raise TemplateError(f"{{{{{word}}}}} isn't supported here")
+                    raise TemplateError(f"{{{{{word}}}}} is not supported")
                 case _:
                     pipeline = _Words(piece, piece.tokens, self._functions, known).pipeline()
                     known = (*known, *pipeline.variables)
@@ -130,7 +131,7 @@ class _Parser:
     def _block(self, action: Action, tokens: tuple[Token, ...], known: tuple[str, ...]) -> Block:
         self._depth += 1
         if self._depth > DEPTH_MAX:
-            raise TemplateError("blocks are nested too deep")
+            raise TemplateError("blocks are nested too deeply")
         kind = tokens[0].text
         pipeline = _Words(action, tokens[1:], self._functions, known).pipeline(pair=kind == "range")
         known = (*known, *pipeline.variables)
@@ -151,11 +152,11 @@ class _Parser:
 
 
 _ENDED = Action("end", ())
-"""Stands for the `end` that `else if` has used up."""
+"""Placeholder for the `end` that a nested `else if` has consumed."""
 
 
 class _Words:
-    """The words of one action on their way to a pipeline."""
+    """Parses the tokens of one action into a pipeline."""
 
     def __init__(self, action: Action, tokens: tuple[Token, ...], functions: Collection[str], known: tuple[str, ...]) -> None:
         self._text = action.text
@@ -166,7 +167,7 @@ class _Words:
         self._depth = 0
 
     def pipeline(self, *, pair: bool = False) -> Pipeline:
-        """All words; `pair` allows `$key, $value :=`."""
+        """Parse all tokens as a pipeline. `pair` allows `$key, $value :=`."""
         variables, assigns = self._declared(pair=pair)
         if assigns:
             self._check_known(variables)
@@ -205,7 +206,7 @@ class _Words:
         if not operands:
             raise TemplateError(f"missing value for command in {{{{{self._text}}}}}")
         if len(operands) > 1 and not isinstance(operands[0], Call):
-            raise TemplateError(f"can't give arguments to what is no function in {{{{{self._text}}}}}")
+            raise TemplateError(f"cannot pass arguments to a non-function in {{{{{self._text}}}}}")
         return tuple(operands)
 
     def _operand(self) -> Operand:
@@ -233,7 +234,7 @@ class _Words:
     def _group(self) -> Group:
         self._depth += 1
         if self._depth > DEPTH_MAX:
-            raise TemplateError("parentheses are nested too deep")
+            raise TemplateError("parentheses are nested too deeply")
         commands = self._commands()
         if not self._next_is("close"):
             raise TemplateError(f"unclosed ( in {{{{{self._text}}}}}")
@@ -249,7 +250,7 @@ class _Words:
         return Call(name)
 
     def _fields(self) -> tuple[str, ...]:
-        """The fields that follow without a space."""
+        """Parse the field accesses that follow without a space."""
         fields: list[str] = []
         while self._next_is("field") and self._tokens[self._position].glued:
             fields.append(self._tokens[self._position].text[1:])
@@ -269,7 +270,7 @@ class _Words:
 
 
 def _unquoted(text: str) -> str:
-    """The string that a literal means; the escapes that Go and JSON share, and `\\'`, are known."""
+    """Return the value of a string literal. Supports the escapes that Go and JSON share, and `\\'`."""
     if text.startswith("`"):
         return text[1:-1]
     try:

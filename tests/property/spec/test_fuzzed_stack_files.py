@@ -1,4 +1,4 @@
-"""Whatever is in a stack file, the loader ends with a stack or with errors that have places."""
+"""Tests that the loader returns a stack or errors with positions for any fuzzed stack file."""
 
 from __future__ import annotations
 
@@ -9,13 +9,13 @@ from tests.support.stack_files.mutated_stacks import STACK, Case
 
 
 @pytest.mark.timeout(400)  # twenty seconds on an idle machine
-def test_no_mutated_file_raises_anything_but_positioned_errors() -> None:
+def test_mutated_stack_files_raise_only_errors_with_positions() -> None:
     accepted, failures = fuzz(seed=1, count=5000, processes=2)
     assert not failures, "\n".join(failures)
-    assert accepted > 500  # else the cases are too wild to say anything about what comes after the syntax
+    assert accepted > 500  # otherwise the mutations are too heavy to test anything beyond the YAML syntax
 
 
-def test_a_crash_of_the_parser_is_a_failure_of_its_case(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_fuzzer_reports_a_crashed_subprocess_as_a_failure(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("PYTHONPATH", "/nonexistent")
     monkeypatch.setattr("sys.executable", "/bin/false")
     accepted, failures = fuzz(seed=1, count=10)
@@ -23,9 +23,9 @@ def test_a_crash_of_the_parser_is_a_failure_of_its_case(monkeypatch: pytest.Monk
     assert len(failures) == 1
 
 
-def test_a_problem_without_a_place_is_a_failure(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_fuzzer_reports_a_problem_without_a_position_as_a_failure(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("tests.fuzz.stack_files.load_stack", _raise_without_place)
-    with pytest.raises(Fault, match="without a place"):
+    with pytest.raises(Fault, match="without a position"):
         check(Case({STACK: b"services: {}"}))
 
 

@@ -1,7 +1,7 @@
-"""The readers and the JSON schema take the same documents: for every place of the schema, and for whole documents.
+"""Tests that the stack file readers and the JSON schema accept the same documents, per schema location and as a whole.
 
-What the schema refuses, the readers refuse, and what they refuse for its form, the schema refuses. Only the meaning is the
-readers' alone: units, references, what fits with what.
+The readers reject everything that the schema rejects, and the schema rejects every structural error. Only the readers check
+semantics: units, references and conflicts.
 """
 
 from __future__ import annotations
@@ -26,17 +26,18 @@ ORACLE = Draft7Validator(SCHEMA)
 DOCUMENTS = Documents(SCHEMA)
 
 FINER = frozenset({"spec.port.bad", "spec.external.conflict", "spec.route.bad"})
-"""Faults of form that are finer than a pattern: an address, a range of ports that runs backwards, settings of an external
-object that say something, a host name."""
+"""Structural errors that a schema pattern cannot express: a bad address or host name, a reversed port range, or settings on an
+external object.
+"""
 
 FAULTS_OF_MEANING = frozenset({"spec.value.choice"})
-"""What the schema sees although the readers count it as meaning, since the official client copies such words unseen."""
+"""Errors that the schema detects but the readers treat as semantic, because the Docker CLI passes such values on unchecked."""
 
 TIMES = settings(max_examples=100, deadline=None, suppress_health_check=[HealthCheck.too_slow, HealthCheck.data_too_large])
 
 
 def disagreement(document: Any) -> str:
-    """What one refuses and the other takes; "" where they agree."""
+    """Describe how the readers and the schema disagree about a document, or return "" if they agree."""
     problems = Problems()
     root = parse(as_yaml(document), FILE, problems)
     interpolate(root, ENVIRONMENT, problems)
@@ -50,7 +51,7 @@ def disagreement(document: Any) -> str:
     return f"only the schema refuses: {seen}" if seen else ""
 
 
-def test_the_readers_and_the_schema_agree_at_every_place_about_every_kind_of_value() -> None:
+def test_readers_and_schema_agree_on_every_value_type_at_every_location() -> None:
     found = {}
     for place in DOCUMENTS.places():
         for value in JUNK:
@@ -61,19 +62,19 @@ def test_the_readers_and_the_schema_agree_at_every_place_about_every_kind_of_val
 
 @st.composite
 def allowed(draw: st.DrawFn) -> Any:
-    """A document that is made of what the schema allows."""
+    """Generate a document that the schema allows."""
     return draw(DOCUMENTS.values(SCHEMA))
 
 
 @TIMES
 @given(allowed())
-def test_what_the_schema_allows_is_taken(document: Any) -> None:
+def test_readers_accept_documents_that_the_schema_allows(document: Any) -> None:
     assert not disagreement(document)
 
 
 @TIMES
 @given(allowed().flatmap(lambda document: damaged(document, 2)))
-def test_the_readers_and_the_schema_agree_about_what_is_nearly_right(document: Any) -> None:
+def test_readers_and_schema_agree_on_slightly_corrupted_documents(document: Any) -> None:
     assert not disagreement(document)
 
 
@@ -85,5 +86,5 @@ def damaged_files(draw: st.DrawFn) -> Any:
 
 @TIMES
 @given(damaged_files())
-def test_the_readers_and_the_schema_agree_about_files_with_every_key(document: Any) -> None:
+def test_readers_and_schema_agree_on_corrupted_files_with_every_key(document: Any) -> None:
     assert not disagreement(document)

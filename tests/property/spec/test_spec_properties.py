@@ -1,4 +1,4 @@
-"""For any file: it means something or is refused with reasons at places in it; spelling doesn't change the meaning."""
+"""Property tests of the loader: any file loads or fails with positioned errors, and equivalent spellings give equal specs."""
 
 from __future__ import annotations
 
@@ -33,7 +33,7 @@ TIMES = settings(max_examples=150, deadline=None, suppress_health_check=[HealthC
 
 
 def check_outcome(data: bytes) -> None:
-    """The file is loaded, or refused with problems that all stand in it."""
+    """Assert that the file either loads or fails with problems whose positions are inside it."""
     lines = data.decode("utf-8", "replace").splitlines() or [""]
     found = problems_of(data)
     assert len(found) <= 51
@@ -50,7 +50,7 @@ def check_outcome(data: bytes) -> None:
 @TIMES
 @given(st.binary(max_size=200))
 @example(b"\xff\xfe\x00")
-def test_any_bytes_are_loaded_or_refused(data: bytes) -> None:
+def test_loader_accepts_or_cleanly_rejects_arbitrary_bytes(data: bytes) -> None:
     check_outcome(data)
 
 
@@ -60,7 +60,7 @@ def test_any_bytes_are_loaded_or_refused(data: bytes) -> None:
 @example("a: &b *b")
 @example("!!map []")
 @example("<<: [<<]")
-def test_any_text_is_loaded_or_refused(text: str) -> None:
+def test_loader_accepts_or_cleanly_rejects_arbitrary_text(text: str) -> None:
     check_outcome(text.encode())
 
 
@@ -105,7 +105,7 @@ def mutated(draw: st.DrawFn) -> bytes:
 
 @settings(TIMES, max_examples=300)
 @given(mutated())
-def test_a_good_file_with_damage_is_loaded_or_refused(data: bytes) -> None:
+def test_loader_accepts_or_cleanly_rejects_a_corrupted_valid_file(data: bytes) -> None:
     check_outcome(data)
 
 
@@ -121,14 +121,14 @@ def shuffled(value: Any, draw: st.DrawFn) -> Any:
 
 @st.composite
 def reordered(draw: st.DrawFn) -> tuple[str, bytes]:
-    """A file, and the same with its keys in another order."""
+    """Generate a stack file and a copy with its keys shuffled."""
     text = draw(st.sampled_from([EVERY_KEY, FURTHER_KEYS]))
     return text, as_yaml(shuffled(plain(parse(text.encode(), FILE, Problems())), draw))
 
 
 @settings(TIMES, max_examples=50)
 @given(reordered())
-def test_the_order_of_keys_never_changes_a_digest(texts: tuple[str, bytes]) -> None:
+def test_key_order_never_changes_a_spec_digest(texts: tuple[str, bytes]) -> None:
     expected, found = (load(text).spec for text in texts)
     assert found == expected
     digests = [spec_digest(service.task) for service in found.services]
@@ -140,22 +140,22 @@ def test_the_order_of_keys_never_changes_a_digest(texts: tuple[str, bytes]) -> N
 
 @st.composite
 def documents(draw: st.DrawFn) -> Any:
-    """A file with every key, some of its values replaced, some keys removed, renamed or added."""
+    """Generate a file with every key, then replace some values and remove, rename or add some keys."""
     root = parse(draw(st.sampled_from([EVERY_KEY, FURTHER_KEYS])).encode(), FILE, Problems())
     return draw(damaged(plain(root), draw(st.integers(1, 3))))
 
 
 @TIMES
 @given(documents())
-def test_any_document_is_loaded_or_refused(document: Any) -> None:
+def test_loader_accepts_or_cleanly_rejects_any_document(document: Any) -> None:
     check_outcome(as_yaml(document))
 
 
-# The long form
+# Canonical form
 
 
 class LongFormFiles(DictFiles):
-    """Side files that are named by their absolute paths, as the long form does."""
+    """Files that can be read by absolute path, as the canonical form references them."""
 
     def read(self, path: str) -> bytes:
         return super().read(path.removeprefix("/srv/shop/"))
@@ -167,7 +167,7 @@ def in_long_form(document: StackDocument) -> str:
 
 @settings(TIMES, max_examples=100)
 @given(documents())
-def test_the_long_form_of_a_file_means_the_same(document: Any) -> None:
+def test_rendered_canonical_form_loads_to_the_same_spec(document: Any) -> None:
     around = Surroundings(FILE, None, LongFormFiles(SIDE_FILES, directory="/srv/shop"), ENVIRONMENT)
     try:
         written = load_document(as_yaml(document), around)
@@ -176,7 +176,7 @@ def test_the_long_form_of_a_file_means_the_same(document: Any) -> None:
         return
     text = in_long_form(written.document)
     if "$" in text:
-        return  # the long form is not interpolated again, and doubles no dollar signs
+        return  # the canonical form does not escape dollar signs, so it would be interpolated again
     again = load_stack(text.encode(), around)
     assert again.spec == meant
     repeated = load_document(text.encode(), around)

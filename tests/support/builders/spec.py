@@ -1,4 +1,4 @@
-"""Builders for tests of the stack-file loader: a file from a few lines, and what is wrong with one."""
+"""Builders for stack file loader tests: create a file from a few lines, and load it or collect its errors."""
 
 from __future__ import annotations
 
@@ -191,13 +191,13 @@ def load(
     directory: str | None = "/srv/shop",
     environment: Mapping[str, str] = ENVIRONMENT,
 ) -> LoadedStack:
-    """The stack that `text` means; lines may be indented as the test is."""
+    """Dedent and load the stack file `text`."""
     data = text if isinstance(text, bytes) else dedent(text).encode()
     return load_stack(data, Surroundings(file, name, DictFiles(files, directory=directory), environment))
 
 
 def problems_of(text: str | bytes, **options: object) -> tuple[Problem, ...]:
-    """Everything that is wrong with the file; () if it is right."""
+    """Return all errors in the stack file, or () if it is valid."""
     try:
         load(text, **options)  # type: ignore[arg-type]
     except SpecErrors as error:
@@ -206,32 +206,32 @@ def problems_of(text: str | bytes, **options: object) -> tuple[Problem, ...]:
 
 
 def problem_of(text: str | bytes, **options: object) -> Problem:
-    """The only thing that is wrong with the file."""
+    """Return the stack file's error, asserting that there is exactly one."""
     found = problems_of(text, **options)
     assert len(found) == 1, [f"{problem.position}: {problem.code}: {problem.message}" for problem in found]
     return found[0]
 
 
 def a_service(settings: str = "", **options: object) -> ServiceSpec:
-    """The service `web` of a file where it has an image and `settings`."""
+    """Load and return a service `web` that has an image and `settings`."""
     loaded = load(service_file(settings), **options)  # type: ignore[arg-type]
     return next(service for service in loaded.spec.services if service.name == "web")
 
 
 def service_file(settings: str = "", rest: str = "") -> str:
-    """A file with one service, `web`, that has an image and `settings`, and further sections `rest`."""
+    """Return a stack file with one service, `web`, that has an image and `settings`, followed by the sections in `rest`."""
     lines = ["services:", "  web:", "    image: nginx"]
     lines += [f"    {line}" for line in dedent(settings).strip("\n").splitlines()]
     return "\n".join([*lines, dedent(rest)]) + "\n"
 
 
 def as_yaml(document: object) -> bytes:
-    """A document as YAML: JSON is a part of it."""
+    """Serialize a document as JSON, which is valid YAML."""
     return json.dumps(document, ensure_ascii=False).encode()
 
 
 def plain(node: Node) -> object:
-    """A tree as plain data, for a validator that knows no places."""
+    """Convert a YAML tree to plain data for a JSON Schema validator."""
     match node:
         case MappingNode():
             return {name: plain(entry.value) for name, entry in node.entries.items()}

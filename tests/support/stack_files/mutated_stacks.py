@@ -1,7 +1,7 @@
-"""Cases for fuzzing the stack-file loader: right stacks with damage, of one file or of several that belong together.
+"""Generates fuzz cases for the stack file loader by mutating valid single-file and multi-file stacks.
 
-Case k of seed s is always the same. Most changes are small: a case that is refused at its first line says little about
-the rest.
+A seed and case number always give the same case. Most mutations are small, because a case rejected at its first line tests
+little.
 """
 
 from __future__ import annotations
@@ -46,7 +46,7 @@ VARIABLES = (
 
 @dataclass(frozen=True, slots=True)
 class Case:
-    """A stack file with the files beside it, by path; `overrides` are those that are put on top."""
+    """A fuzz case: a stack file and its related files, by path. `overrides` lists the override files."""
 
     files: Mapping[str, bytes]
     overrides: tuple[str, ...] = ()
@@ -58,13 +58,13 @@ class Case:
 
 
 def kept_case(folder: Path) -> Case:
-    """A case that was written to a folder."""
+    """Load a fuzz case that was saved to a directory."""
     files = {str(path.relative_to(folder)): path.read_bytes() for path in folder.rglob("*") if path.is_file()}
     return Case(files, (OVERRIDE,) if OVERRIDE in files else ())
 
 
 def seeds() -> list[str]:
-    """The right files that cases are made of, in an order that doesn't depend on the machine."""
+    """Return the valid stack files that cases are derived from, in a machine-independent order."""
     found = [EVERY_KEY, FURTHER_KEYS, *(path.read_text() for path in sorted((ROOT / "examples").glob("**/*.yaml")))]
     if CORPUS.is_dir():
         found += [path.read_text("utf-8", "replace") for path in sorted(CORPUS.glob("*/stack.yml"))]
@@ -93,7 +93,7 @@ def case(texts: Sequence[str], seed: int, number: int) -> Case:
 
 
 def _extending(text: str, rng: random.Random) -> str:
-    """A stack whose services extend those of `text` (which is the part), and each other."""
+    """Return a stack whose services extend each other and those of `text`, which is stored as PART."""
     services = re.findall(r"^  ([a-z][a-z0-9_-]*):", text, re.MULTILINE) or ["web"]
     lines = [f"  {name}: {{extends: {{file: {PART}, service: {name}}}, user: u}}" for name in services]
     lines.append(f"  more: {{extends: {rng.choice(services)}, labels: [a=b]}}")
@@ -108,7 +108,7 @@ def _mutated(text: str, rng: random.Random, texts: Sequence[str]) -> bytes:
 
 
 def _value(text: str, rng: random.Random, texts: Sequence[str]) -> str:
-    """Another value behind one of the keys or dashes."""
+    """Replace the value after a random key or list dash."""
     lines = text.split("\n")
     at = rng.randrange(len(lines))
     head, separator, _ = lines[at].partition(rng.choice((": ", "- ", ":")))
@@ -117,7 +117,7 @@ def _value(text: str, rng: random.Random, texts: Sequence[str]) -> str:
 
 
 def _key(text: str, rng: random.Random, texts: Sequence[str]) -> str:
-    """One key renamed, or put where it has no place."""
+    """Replace a random key with another one, which may be invalid at that position."""
     lines = text.split("\n")
     at = rng.randrange(len(lines))
     indent = len(lines[at]) - len(lines[at].lstrip())
@@ -127,7 +127,7 @@ def _key(text: str, rng: random.Random, texts: Sequence[str]) -> str:
 
 
 def _lines(text: str, rng: random.Random, texts: Sequence[str]) -> str:
-    """Lines removed, repeated or put elsewhere."""
+    """Remove, repeat or move a few lines."""
     lines = text.split("\n")
     start = rng.randrange(len(lines))
     taken = lines[start : start + rng.randint(1, 6)]
@@ -151,7 +151,7 @@ def _indent(text: str, rng: random.Random, texts: Sequence[str]) -> str:
 
 
 def _nest(text: str, rng: random.Random, texts: Sequence[str]) -> str:
-    """Nesting, deep enough now and then to exhaust a parser that recurses."""
+    """Insert nesting, sometimes deep enough to overflow a recursive parser."""
     depth = rng.choice((3, 20, 200, 20_000))
     opening, closing = rng.choice((("[", "]"), ("{a: ", "}"), ("- ", ""), ("${X:-", "}"), ("? ", "")))
     at = rng.randint(0, len(text))
@@ -159,7 +159,7 @@ def _nest(text: str, rng: random.Random, texts: Sequence[str]) -> str:
 
 
 def _splice(text: str, rng: random.Random, texts: Sequence[str]) -> str:
-    """The beginning of one file and the end of another."""
+    """Join the start of one file to the end of another."""
     other = rng.choice(texts)
     return text[: rng.randint(0, len(text))] + other[rng.randint(0, len(other)) :]
 

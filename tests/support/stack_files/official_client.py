@@ -1,8 +1,8 @@
-"""Folders with a stack file and the official client's answers, and how they are compared with ours.
+"""Helpers to compare stackd's output with recorded Docker CLI output.
 
-A folder holds `stack.yml` with its side files; `config.yml` or `config.error` (what `docker stack config` says),
-`specs.json` or `deploy.error` (what `docker stack deploy` sends), and `result.json` with the class of each refusal. The
-client ran in `/srv/stack`, with PATH and HOME as its only variables, and the stack is called `s`.
+Each directory holds `stack.yml` and its referenced files, `config.yml` or `config.error` (from `docker stack config`),
+`specs.json` or `deploy.error` (from `docker stack deploy`), and `result.json` with the class of each error. The CLI ran in
+`/srv/stack` with only PATH and HOME set, and the stack was named `s`.
 """
 
 from __future__ import annotations
@@ -32,29 +32,29 @@ UNORDERED = frozenset(
         "Networks", "Ports", "Secrets", "Ulimits",
     }
 )  # fmt: skip
-"""Lists in a request that are sets."""
+"""Lists in an API request whose order does not matter."""
 
 DELIBERATE = (
-    # The address of a published port counts here, so it is shown.
+    # stackd honors the host IP of a published port, so it shows it.
     (".host_ip: only ours", "config"),
-    # The official client forgets the `x-` keys of networks and volumes, unless these are external.
+    # The Docker CLI drops the `x-` keys of networks and volumes that are not external.
     (".x-", "config"),
-    # It shows limits of 0 as an empty mapping, which it couldn't read again.
+    # The Docker CLI shows ulimits of 0 as an empty mapping, which it cannot read back.
     (".soft: only ours", "config"),
     (".hard: only ours", "config"),
-    # It reads oom_score_adj and neither shows nor sends it to an engine of that version.
+    # The Docker CLI reads oom_score_adj, but neither shows it nor sends it to that version of Docker Engine.
     (".oom_score_adj: only ours", "config"),
     (".OomScoreAdj: only ours", "specs"),
-    # What looks like a date is one to it, and gets a time of day.
+    # The Docker CLI parses a string that looks like a date and adds a time of day.
     (" 00:00:00 +0000 UTC'", "config"),
     (" 00:00:00 +0000 UTC'", "specs"),
 )
-"""Differences that are meant, by the end of their path (docs/differences.md)."""
+"""Intentional differences from the Docker CLI, by path suffix (docs/differences.md)."""
 
 
 @dataclass(frozen=True)
 class Answer:
-    """What came of a file: a result, or the codes of what is wrong with it."""
+    """The outcome of loading a file: a result, or error codes and messages."""
 
     result: Any = None
     codes: frozenset[str] = frozenset()
@@ -67,7 +67,7 @@ class Answer:
 
 @dataclass
 class Comparison:
-    """What was compared, by what came of it."""
+    """The names of the compared files, grouped by outcome."""
 
     agreed: list[str] = field(default_factory=list)
     newer: list[str] = field(default_factory=list)
@@ -76,7 +76,7 @@ class Comparison:
 
 
 class StackFiles:
-    """The side files of a folder, as if it lay where the official client ran."""
+    """Reads a directory's files as if it were the directory in which the Docker CLI ran."""
 
     directory = DIRECTORY
 
@@ -88,7 +88,7 @@ class StackFiles:
 
 
 def our_config(folder: Path) -> Answer:
-    """What `stackd config` prints, read as YAML again."""
+    """Return the output of `stackd config`, parsed as YAML."""
     try:
         text = yaml_text(render(_loaded(folder).document, DIRECTORY, ENVIRONMENT))
     except SpecErrors as error:
@@ -97,7 +97,7 @@ def our_config(folder: Path) -> Answer:
 
 
 def our_bodies(folder: Path) -> Answer:
-    """What `stackd config -o docker` prints."""
+    """Return the output of `stackd config -o docker`."""
     try:
         loaded = _loaded(folder)
         problems = Problems()
@@ -109,9 +109,9 @@ def our_bodies(folder: Path) -> Answer:
 
 
 def load_folder(folder: Path) -> LoadedDocument:
-    """What the folder's stack file says, whatever is wrong with it."""
+    """Load the directory's stack file as a document, even if it has errors."""
     text = (folder / "stack.yml").read_bytes()
-    # The official client knows no `.env`.
+    # `docker stack` does not read `.env`.
     return load_document(text, Surroundings("stack.yml", STACK, StackFiles(folder), ENVIRONMENT, variable_files=()))
 
 
@@ -131,7 +131,7 @@ def read_yaml(text: bytes) -> Any:
 
 
 def differences(ours: Any, theirs: Any, path: str = "") -> list[str]:
-    """Where two documents differ, as paths with both values."""
+    """Return the paths at which two documents differ, with both values."""
     if isinstance(ours, dict) and isinstance(theirs, dict):
         found = [f"{path}.{name}: missing" for name in theirs.keys() - ours.keys()]
         found += [f"{path}.{name}: only ours" for name in ours.keys() - theirs.keys()]
@@ -145,7 +145,7 @@ def differences(ours: Any, theirs: Any, path: str = "") -> list[str]:
 
 
 def comparable(value: Any, name: str = "") -> Any:
-    """A request without what says nothing, and with its sets in one order."""
+    """Normalize an API request by dropping empty values and sorting unordered lists."""
     if isinstance(value, dict):
         parts = {key: comparable(item, key) for key, item in value.items()}
         return {key: item for key, item in parts.items() if item not in (None, "", 0, {}, [])}

@@ -1,6 +1,6 @@
-"""Documents made from the JSON schema itself: every place that it describes, whole documents that it allows, and damage.
+"""Generates test documents from the JSON schema: one for each location, whole valid documents, and corrupted ones.
 
-It knows the words of draft-07 that the stack file's schema uses; a word that it doesn't know makes it say so.
+Only the draft-07 keywords that the stack file schema uses are supported. Any other keyword fails an assertion.
 """
 
 from __future__ import annotations
@@ -17,18 +17,18 @@ Schema = dict[str, Any]
 Wrap = Callable[[Any], Any]
 
 OWN_KEY = "own"
-"""A key where the user chooses the names."""
+"""The key to use in mappings with user-defined keys."""
 
 TEXTS = (
     "x", "", "yes", "3", "-1", "0440", "1.5", "10s", "64M", "/srv/a", "a=b", "8080:80", "3.8", "tcp", "DNSRR", "${TAG}", "é",
 )  # fmt: skip
-"""Texts that mean something somewhere, and nothing elsewhere."""
+"""Strings that are valid for some keys and invalid for others."""
 
 JUNK: tuple[Any, ...] = (
     "x", "", "3", "10s", "a=b", "${TAG}", None, True, 0, 1.5, 70_000, [], ["x"], ["x", "x"], [None], [{}], {}, {OWN_KEY: None},
     {OWN_KEY: []}, {"": "x"}, {"x-stackd": None},
 )  # fmt: skip
-"""One value of each kind, and some that are nearly right."""
+"""One value of each type, and some that are almost valid."""
 
 _KNOWN = frozenset(
     {
@@ -41,7 +41,7 @@ _KNOWN = frozenset(
 
 @dataclass(frozen=True, slots=True)
 class Place:
-    """One place of a document: what it may hold, and how the smallest document with a value there is made."""
+    """A location in a document: its schema, and a function that builds the smallest document with a given value there."""
 
     path: str
     schema: Schema
@@ -49,13 +49,13 @@ class Place:
 
 
 class Documents:
-    """What can be made from one schema."""
+    """A generator of documents for one JSON schema."""
 
     def __init__(self, schema: Schema) -> None:
         self._root = schema
 
     def places(self) -> list[Place]:
-        """Every place that the schema describes, from the outside in."""
+        """Return every location that the schema describes, outermost first."""
         return list(self._places(Place("", self._root, lambda value: value)))
 
     def _places(self, at: Place) -> Iterator[Place]:
@@ -69,7 +69,7 @@ class Documents:
                 yield from self._places(_item(at, branch["items"]))
 
     def _required(self, branch: Schema) -> dict[str, Any]:
-        """The smallest mapping that the branch allows."""
+        """Return the smallest mapping that a schema branch allows."""
         return {name: self._smallest(branch["properties"][name]) for name in branch.get("required", ())}
 
     def _smallest(self, schema: Schema) -> Any:
@@ -77,7 +77,7 @@ class Documents:
         return next(text for text in branch.get("enum", TEXTS) if _allows(branch, text))
 
     def _branches(self, schema: Schema) -> Iterator[Schema]:
-        """What a value may be, one after the other, without references and choices."""
+        """Yield the alternatives of a schema, with `$ref` and `anyOf` expanded."""
         if "$ref" in schema:
             name = schema["$ref"].removeprefix("#/definitions/")
             yield from self._branches(self._root["definitions"][name])
@@ -85,13 +85,13 @@ class Documents:
             for part in schema["anyOf"]:
                 yield from self._branches(part)
         else:
-            assert schema.keys() <= _KNOWN, f"words of schemas that aren't known here: {schema.keys() - _KNOWN}"
+            assert schema.keys() <= _KNOWN, f"unsupported schema keywords: {schema.keys() - _KNOWN}"
             yield schema
 
     # Whole documents
 
     def values(self, schema: Schema) -> st.SearchStrategy[Any]:
-        """Values that the schema allows, but for `if` and `then`."""
+        """Return a Hypothesis strategy for values that the schema allows, ignoring `if` and `then`."""
         return st.one_of([self._of(branch, kind) for branch in self._branches(schema) for kind in _types(branch)])
 
     def _of(self, branch: Schema, kind: str) -> st.SearchStrategy[Any]:
@@ -115,7 +115,7 @@ class Documents:
 
     @st.composite
     def _mapping(draw: st.DrawFn, self: Documents, branch: Schema) -> dict[str, Any]:
-        """A mapping with a few of its keys: with all of them, documents would grow without end."""
+        """Generate a mapping with only a few of its keys, to keep documents small."""
         properties, own = branch.get("properties", {}), branch.get("additionalProperties")
         chosen = draw(st.lists(st.sampled_from(sorted(properties)), max_size=6, unique=True)) if properties else []
         names = dict.fromkeys((*branch.get("required", ()), *chosen))
@@ -127,7 +127,7 @@ class Documents:
 
 @st.composite
 def damaged(draw: st.DrawFn, document: Any, changes: int) -> Any:
-    """The document with some of its values replaced, keys removed, renamed or added. It is changed in place."""
+    """Corrupt a document in place by replacing values and removing, renaming or adding keys."""
     for _ in range(changes):
         where = document
         while isinstance(where, dict | list) and where:
@@ -162,7 +162,7 @@ def _item(at: Place, schema: Schema) -> Place:
 
 
 def _types(branch: Schema) -> list[str]:
-    """The types that the branch allows; where it doesn't say, those of its words, or any."""
+    """Return the types that a schema branch allows: string for an enum, and any scalar type if unspecified."""
     if "enum" in branch:
         return ["string"]
     kinds = branch.get("type", ["string", "integer", "boolean", "null"])

@@ -1,4 +1,4 @@
-"""Fields of stored records, as the stack file writes them."""
+"""Tests of describing spec changes with stack file keys and units."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ from stackd.spec.changes import change_words, file_key
         ("ports", "ports"),
     ],
 )
-def test_each_field_leads_to_the_key_that_decides_it(field: str, key: str) -> None:
+def test_spec_field_maps_to_its_stack_file_key(field: str, key: str) -> None:
     assert file_key(field) == key
 
 
@@ -56,5 +56,7 @@ def test_each_field_leads_to_the_key_that_decides_it(field: str, key: str) -> No
         ("container.mounts", "[]", '[{"type":"volume","target":"/data","source":"db"}]', ("(nothing)", "db:/data")),
     ],
 )
-def test_values_are_said_in_the_files_words(field: str, before: str, after: str, words: tuple[str, str]) -> None:
+def test_changed_values_are_formatted_in_stack_file_notation(
+    field: str, before: str, after: str, words: tuple[str, str]
+) -> None:
     assert change_words(field, before, after) == words

@@ -19,34 +19,34 @@ from stackd.spec.constraints import Attribute, Constraint, parse
         ("node.platform.arch == arm64", Constraint(Attribute.PLATFORM_ARCH, "arm64")),
     ],
 )
-def test_a_constraint_is_read(text: str, constraint: Constraint) -> None:
+def test_valid_placement_constraint_is_parsed(text: str, constraint: Constraint) -> None:
     assert parse(text) == constraint
 
 
 @pytest.mark.parametrize(
     ("text", "part"),
     [
-        ("", "no operator"),
-        ("node.role = manager", "no operator"),
-        ("node.role ==", "no value"),
-        ("== manager", "not a key"),
-        ("node role == manager", "not a key"),
-        ("node.role == manager == worker", "not a value"),
-        ('node.labels.disk == "ssd"', "not a value"),
-        ("node.color == red", "not something a node has"),
-        ("node.labels. == red", "not something a node has"),
-        ("node.role == boss", 'no role "boss"'),
-        ("node.ip == 10.0.0", "neither an address nor a network"),
+        ("", "missing operator"),
+        ("node.role = manager", "missing operator"),
+        ("node.role ==", "missing value"),
+        ("== manager", "not a valid key"),
+        ("node role == manager", "not a valid key"),
+        ("node.role == manager == worker", "not a valid value"),
+        ('node.labels.disk == "ssd"', "not a valid value"),
+        ("node.color == red", "unknown node attribute"),
+        ("node.labels. == red", "unknown node attribute"),
+        ("node.role == boss", 'unknown role "boss"'),
+        ("node.ip == 10.0.0", "not an IP address or subnet"),
     ],
 )
-def test_a_constraint_that_no_node_could_ever_match_is_an_error(text: str, part: str) -> None:
+def test_malformed_or_unsatisfiable_constraint_is_an_error(text: str, part: str) -> None:
     with pytest.raises(StackdError) as caught:
         parse(text)
     assert caught.value.code == "spec.constraint.bad"
     assert part in caught.value.message
 
 
-def test_a_misspelt_key_is_answered_with_the_right_one() -> None:
+def test_misspelled_constraint_key_gets_a_suggestion() -> None:
     with pytest.raises(StackdError) as caught:
         parse("node.hostnam == w1")
     assert caught.value.hint == "did you mean node.hostname?"

@@ -1,4 +1,4 @@
-"""When a schedule is due next: by the clock on the wall of its zone, whatever that clock does."""
+"""Tests of the next run time of cron schedules, including daylight saving changes."""
 
 from __future__ import annotations
 
@@ -31,7 +31,7 @@ def following(text: str, after: str, zone: str = "UTC") -> str:
         ("@monthly", "2026-05-01T00:00:00+00:00", "2026-06-01T00:00+00:00"),
     ],
 )
-def test_the_next_time_comes_after_the_last_one(text: str, after: str, next: str) -> None:
+def test_cron_next_run_is_strictly_after_the_given_time(text: str, after: str, next: str) -> None:
     assert following(text, after) == next
 
 
@@ -40,24 +40,24 @@ def test_the_next_time_comes_after_the_last_one(text: str, after: str, next: str
     [
         ("2026-03-28T12:00:00+01:00", "2026-03-29T03:30+02:00"),  # there is no 2:30 on that day
         ("2026-03-29T03:30:00+02:00", "2026-03-30T02:30+02:00"),
-        ("2026-10-24T12:00:00+02:00", "2026-10-25T02:30+02:00"),  # 2:30 comes twice
+        ("2026-10-24T12:00:00+02:00", "2026-10-25T02:30+02:00"),  # 2:30 occurs twice
         ("2026-10-25T02:30:00+02:00", "2026-10-26T02:30+01:00"),
     ],
 )
-def test_a_clock_that_is_put_forward_or_back_costs_no_time_and_repeats_none(after: str, next: str) -> None:
+def test_cron_neither_skips_nor_repeats_a_run_on_daylight_saving_changes(after: str, next: str) -> None:
     assert following("30 2 * * *", after, "Europe/Berlin") == next
 
 
 @pytest.mark.parametrize(
     "text", ["", "3", "0 25 * * *", "0 3 * * lun", "*/0 * * * *", "5-1 * * * *", "0 0 31 feb *", "a b c d e"]
 )
-def test_what_is_no_schedule_is_refused(text: str) -> None:
+def test_invalid_cron_expression_is_rejected(text: str) -> None:
     with pytest.raises(StackdError) as refused:
         schedule_of(text)
     assert refused.value.code == "spec.schedule.bad"
 
 
-def test_a_zone_that_does_not_exist_is_refused_with_the_one_that_was_meant() -> None:
+def test_unknown_time_zone_is_rejected_with_a_suggestion() -> None:
     with pytest.raises(StackdError) as refused:
         zone_of("Europe/Berln")
     assert refused.value.hint == 'did you mean "Europe/Berlin"?'

@@ -1,4 +1,4 @@
-"""Files as editors and shells of all systems save them: the same text, or a message that names the byte and the cause."""
+"""Tests of file encodings and line endings: the text is decoded identically, or the error names the byte and the cause."""
 
 from __future__ import annotations
 
@@ -16,16 +16,16 @@ TEXT = service_file("environment: {GREETING: Grüße}")
 @pytest.mark.parametrize(
     "encoding", ["utf-8", "utf-8-sig", "utf-16", "utf-16-le", "utf-16-be", "utf-32", "utf-32-le", "utf-32-be"]
 )
-def test_a_stack_file_may_be_in_any_encoding_of_unicode(encoding: str) -> None:
+def test_stack_file_loads_from_utf8_utf16_and_utf32(encoding: str) -> None:
     assert load(TEXT.encode(encoding)).spec == load(TEXT).spec
 
 
-def test_marks_of_files_that_were_joined_are_no_text() -> None:
+def test_repeated_byte_order_marks_are_stripped() -> None:
     assert decoded(codecs.BOM_UTF8 * 2 + b"a", "file") == "a"
 
 
 @pytest.mark.parametrize("end", ["\n", "\r\n", "\r", "\r\r\n"])
-def test_lines_may_end_as_on_any_system(end: str) -> None:
+def test_stack_file_accepts_all_line_ending_styles(end: str) -> None:
     assert load(TEXT.replace("\n", end)).spec == load(TEXT).spec
     assert lines_of(f"a{end}b") == ["a", "b"]
 
@@ -33,16 +33,26 @@ def test_lines_may_end_as_on_any_system(end: str) -> None:
 @pytest.mark.parametrize(
     ("data", "where", "message", "hint"),
     [
-        ("a\nfür".encode("cp1252"), (2, 2), "is not UTF-8: line 2 has the byte 0xFC", 'in Windows-1252 the byte is "ü"'),
-        ("für".encode("cp437"), (1, 2), "is not UTF-8: line 1 has the byte 0x81", "an old code page: save it as UTF-8"),
-        ("für".encode()[:2], (1, 2), "ends in the middle of a character of UTF-8", "it was cut off"),
-        ("ab\n".encode("utf-16") + b"c", (2, 1), "ends in the middle of a character of UTF-16", "it was cut off"),
-        ("ab\n".encode("utf-16-le") + b"\0\xdc\0\0", (2, 1), "begins as UTF-16 and goes on as something else", "UTF-8"),
+        (
+            "a\nfür".encode("cp1252"),
+            (2, 2),
+            "is not valid UTF-8: line 2 contains the byte 0xFC",
+            'in Windows-1252 this byte is "ü"',
+        ),
+        (
+            "für".encode("cp437"),
+            (1, 2),
+            "is not valid UTF-8: line 1 contains the byte 0x81",
+            "a legacy encoding: save it as UTF-8",
+        ),
+        ("für".encode()[:2], (1, 2), "ends in the middle of a UTF-8 character", "is truncated"),
+        ("ab\n".encode("utf-16") + b"c", (2, 1), "ends in the middle of a UTF-16 character", "is truncated"),
+        ("ab\n".encode("utf-16-le") + b"\0\xdc\0\0", (2, 1), "starts as UTF-16 but continues in another encoding", "UTF-8"),
         (b"PK\x03\x04...", None, "the file is a zip archive", "a plain text"),
-        (b"{\\rtf1 a}", None, "the file is a document with formatting", "a plain text"),
+        (b"{\\rtf1 a}", None, "the file is a rich text (RTF) document", "a plain text"),
     ],
 )
-def test_what_is_no_text_is_refused_with_its_place_and_cause(
+def test_undecodable_file_is_rejected_with_position_and_cause(
     data: bytes, where: tuple[int, int] | None, message: str, hint: str
 ) -> None:
     with pytest.raises(StackdError) as caught:
@@ -53,30 +63,30 @@ def test_what_is_no_text_is_refused_with_its_place_and_cause(
     assert hint in (caught.value.hint or "")
 
 
-def test_a_file_that_goes_on_in_utf_16_is_refused_where_it_does() -> None:
+def test_stack_file_that_switches_to_utf16_is_rejected_with_a_hint() -> None:
     problem = problem_of(TEXT.encode() + "volumes: {}".encode("utf-16-le"))
     assert problem.code == "spec.yaml.character"
-    assert "goes on in UTF-16" in (problem.hint or "")
+    assert "continues in UTF-16" in (problem.hint or "")
 
 
 @pytest.mark.parametrize("encoding", ["utf-8-sig", "utf-16", "utf-16-le"])
 @pytest.mark.parametrize("end", ["\n", "\r\n", "\r"])
-def test_env_files_and_variable_files_are_read_in_the_same_way(encoding: str, end: str) -> None:
+def test_env_and_dotenv_files_accept_all_encodings_and_line_endings(encoding: str, end: str) -> None:
     files = {"app.env": f"A=ä{end}B=2".encode(encoding), ".env": f"FIVE=5{end}C=3".encode(encoding)}
     container = a_service("env_file: app.env\nhostname: h$FIVE$C", files=files).task.container
     assert (container.env, container.hostname) == (("A=ä", "B=2"), "h53")
 
 
 @pytest.mark.parametrize("name", ["app.env", ".env"])
-def test_an_env_file_in_an_old_code_page_is_refused_with_the_byte(name: str) -> None:
+def test_env_file_in_a_legacy_encoding_is_rejected_with_the_bad_byte(name: str) -> None:
     problem = problem_of(service_file("env_file: app.env"), files={"app.env": b"A=1", name: b"A=1\nB=\xfc"})
     assert problem.code == "spec.env_file.bad"
-    assert "is not UTF-8: line 2 has the byte 0xFC" in problem.message
+    assert "is not valid UTF-8: line 2 contains the byte 0xFC" in problem.message
 
 
 @pytest.mark.parametrize("settings", ["user: $NAME", "environment: {NAME: }", "environment: [NAME]"])
-def test_a_variable_of_the_shell_that_is_no_utf_8_is_named(settings: str) -> None:
+def test_non_utf8_environment_variable_is_reported_by_name(settings: str) -> None:
     problem = problem_of(service_file(settings), environment={"NAME": b"f\xfcr".decode(errors="surrogateescape")})
     assert problem.code == "spec.variable.encoding"
-    assert '"NAME" holds bytes that are no UTF-8' in problem.message
+    assert '"NAME" is not valid UTF-8' in problem.message
     assert problem.position is not None

@@ -1,4 +1,4 @@
-"""Stack files that name files which SOPS has encrypted."""
+"""Tests of stack files that reference SOPS-encrypted files."""
 
 from __future__ import annotations
 
@@ -18,52 +18,52 @@ def loaded(top: str, service: str = "secrets: [db]", **files: bytes) -> LoadedSt
     return load_stack(text.encode(), Surroundings("shop/stack.yaml", "shop", side, {}))
 
 
-def test_an_encrypted_secret_stays_as_it_is_and_says_where_it_came_from() -> None:
+def test_sops_secret_stays_encrypted_and_records_its_file() -> None:
     stack = loaded("secrets: {db: {file: ./db.yaml}}", db_yaml=SEALED)
     (secret,) = stack.spec.secrets
     assert (secret.data, secret.encrypted) == (SEALED, "shop/db.yaml")
     assert "./db.yaml" in stack.side_files
 
 
-def test_a_plain_secret_is_none() -> None:
+def test_plaintext_secret_is_not_marked_as_encrypted() -> None:
     (secret,) = loaded("secrets: {db: {file: db.yaml}}", db_yaml=b"password: x\n").spec.secrets
     assert secret.encrypted == ""
 
 
-def test_one_value_of_an_encrypted_file_is_named_behind_a_number_sign() -> None:
+def test_hash_suffix_selects_one_key_of_a_sops_file() -> None:
     stack = loaded("secrets: {db: {file: 'db.yaml#password'}}", db_yaml=SEALED)
     assert stack.spec.secrets[0].encrypted == "shop/db.yaml#password"
     assert "db.yaml" in stack.side_files
 
 
-def test_a_file_with_a_number_sign_in_its_name_is_that_file() -> None:
+def test_existing_file_with_a_hash_in_its_name_takes_precedence() -> None:
     files = DictFiles({"db.yaml#1": b"x", "db.yaml": SEALED})
     text = b"services: {web: {image: x, secrets: [db]}}\nsecrets: {db: {file: 'db.yaml#1'}}\n"
     (secret,) = load_stack(text, Surroundings("shop.yaml", "shop", files, {})).spec.secrets
     assert (secret.data, secret.encrypted) == (b"x", "")
 
 
-def test_a_value_of_a_plain_file_is_an_error_with_its_place() -> None:
-    with pytest.raises(SpecErrors, match="isn't encrypted") as caught:
+def test_key_selector_on_an_unencrypted_file_is_an_error() -> None:
+    with pytest.raises(SpecErrors, match="is not encrypted") as caught:
         loaded("secrets: {db: {file: 'db.yaml#password'}}", db_yaml=b"password: x\n")
     assert str(caught.value.position) == "shop/stack.yaml:2:22"
 
 
-def test_an_encrypted_file_may_be_larger_than_what_it_holds() -> None:
+def test_sops_file_may_exceed_the_secret_size_limit() -> None:
     data = SEALED + b"#" * (MAX_SECRET_BYTES + 1)
     assert loaded("secrets: {db: {file: db.yaml}}", db_yaml=data).spec.secrets[0].data == data
     with pytest.raises(SpecErrors, match="limit"):
         loaded("secrets: {db: {file: db.yaml}}", db_yaml=SEALED + b"#" * MAX_FILE_BYTES)
 
 
-def test_an_encrypted_config_goes_to_the_program_as_it_is_with_a_warning() -> None:
+def test_sops_config_is_passed_through_encrypted_with_a_warning() -> None:
     stack = loaded("configs: {db: {file: db.yaml}}", "configs: [db]", db_yaml=SEALED)
     assert stack.spec.configs[0].data == SEALED
     assert [warning.code for warning in stack.warnings] == ["spec.config.encrypted"]
 
 
-def test_encrypted_variables_are_refused() -> None:
-    with pytest.raises(SpecErrors, match="encrypted by SOPS") as caught:
+def test_sops_encrypted_dotenv_file_is_rejected() -> None:
+    with pytest.raises(SpecErrors, match="encrypted with SOPS") as caught:
         loaded("", "command: $A", _env=b"A=ENC[AES256_GCM,data:eA==,iv:eA==,tag:eA==,type:str]\nsops_mac=x\n")
     assert str(caught.value.position) == "shop/.env"
 
@@ -71,7 +71,7 @@ def test_encrypted_variables_are_refused() -> None:
 ENV = b"#ENC[x]\nA=ENC[AES256_GCM,data:eA==,iv:eA==,tag:eA==,type:str]\nB_unencrypted=1\nsops_mac=x\n"
 
 
-def test_an_encrypted_env_file_becomes_a_secret_that_the_variables_are_taken_from() -> None:
+def test_sops_env_file_becomes_a_secret_with_templated_variables() -> None:
     stack = loaded("", "env_file: prod.env, environment: {B_unencrypted: mine}", prod_env=ENV).spec
     (secret,) = stack.secrets
     assert (secret.name, secret.data, secret.encrypted) == ("shop_env-prod.env", ENV, "shop/prod.env")
@@ -80,7 +80,7 @@ def test_an_encrypted_env_file_becomes_a_secret_that_the_variables_are_taken_fro
     assert [(ref.source, ref.target) for ref in container.secrets] == [("shop_env-prod.env", "/run/secrets/env-prod.env")]
 
 
-def test_services_share_an_encrypted_env_file() -> None:
+def test_services_share_one_secret_for_a_sops_env_file() -> None:
     text = b"""services:
   a: {image: x, env_file: [a.env, ./a.env]}
   b: {image: x, env_file: a.env, secrets: [db]}
@@ -91,8 +91,8 @@ secrets: {db: {file: a.env}}
     assert [len(service.task.container.secrets) for service in stack.services] == [1, 2]
 
 
-def test_an_encrypted_env_file_without_variables_is_refused() -> None:
-    with pytest.raises(SpecErrors, match="encrypted, and line 1 is no variable") as caught:
+def test_sops_env_file_without_variables_is_rejected() -> None:
+    with pytest.raises(SpecErrors, match="encrypted, but line 1 is not of the form NAME=VALUE") as caught:
         loaded("", "env_file: a.env", a_env=SEALED)
     assert caught.value.code == "spec.env_file.bad"
 
@@ -100,7 +100,7 @@ def test_an_encrypted_env_file_without_variables_is_refused() -> None:
 @pytest.mark.parametrize(
     ("text", "code"), [(SEALED, "spec.yaml.no_stack"), (b"services: {a: {}}\n" + SEALED, "spec.yaml.encrypted")]
 )
-def test_an_encrypted_file_is_no_stack(text: bytes, code: str) -> None:
+def test_sops_file_is_rejected_as_a_stack_file(text: bytes, code: str) -> None:
     with pytest.raises(SpecErrors) as caught:
         load_stack(text, Surroundings("shop.yaml", "shop", DictFiles({}), {}))
     assert [problem.code for problem in caught.value.problems] == [code]

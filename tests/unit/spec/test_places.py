@@ -1,4 +1,4 @@
-"""The lines that a stack's services are written in."""
+"""Tests of the stack file positions recorded for service settings."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ services:
 """
 
 
-def test_everything_that_is_written_has_its_line_and_the_service_its_own() -> None:
+def test_key_positions_cover_the_service_and_each_of_its_settings() -> None:
     stack = load(TEXT)
     places = {(place.service, place.key): (place.file, place.line) for place in places_of(stack.spec, stack.sources.position)}
     file = stack.file

@@ -1,9 +1,9 @@
-"""Mistakes as people make them, and all that `stackd validate` says about each, as it was reviewed.
+"""Golden tests of the output of `stackd validate` for typical mistakes.
 
-    python tests/unit/spec/test_reviewed_mistakes.py --rewrite
+    python -m tests.unit.spec.test_reviewed_mistakes --rewrite
 
-writes down what is said now; then the difference is to be reviewed. A mistake is a file in `fixtures/mistakes`, or a
-folder of files that are put on top of one another; beside it is what is said, in one form or in several.
+regenerates the expected output; review the diff afterwards. Each mistake in `fixtures/mistakes` is a file, or a directory with
+a stack file and an override. Its expected output is stored next to it, in one or more formats.
 """
 
 from __future__ import annotations
@@ -25,24 +25,24 @@ from stackd.cli.main import run
 MISTAKES = Path(__file__).parents[2] / "fixtures" / "mistakes"
 FORMS = {".txt": "table", ".json": "json", ".github": "github", ".sarif": "sarif"}
 IN_EVERY_FORM = "old-compose-file"
-"""The mistake with errors and warnings, which is told in every form; the others only as a person reads them."""
+"""The fixture with both errors and warnings, which is tested in every output format. The others are tested only as text."""
 
 ALL = sorted(path.stem for path in MISTAKES.iterdir() if path.is_dir() or path.suffix == ".yaml")
 TOLD = [(name, suffix) for name in ALL for suffix in FORMS if suffix == ".txt" or name == IN_EVERY_FORM]
 
 
 @pytest.mark.parametrize(("name", "suffix"), TOLD)
-def test_a_mistake_is_told_as_it_was_reviewed(name: str, suffix: str) -> None:
+def test_validate_output_matches_the_golden_file(name: str, suffix: str) -> None:
     assert said(name, FORMS[suffix]) == (MISTAKES / f"{name}{suffix}").read_text()
 
 
-def test_nothing_is_told_of_a_mistake_that_is_gone() -> None:
+def test_every_golden_file_has_a_mistake_fixture() -> None:
     known = {f"{name}{suffix}" for name, suffix in TOLD}
     assert {path.name for path in MISTAKES.iterdir() if path.suffix in FORMS} == known
 
 
 def said(name: str, form: str) -> str:
-    """What `stackd validate` prints about a mistake."""
+    """Return the output of `stackd validate` for a mistake fixture."""
     printed = io.StringIO()
     invocation = Invocation(now=lambda: Instant(0), environment={"HOME": "/home/ann"})
     with _inside(MISTAKES), contextlib.redirect_stdout(printed), contextlib.redirect_stderr(printed):

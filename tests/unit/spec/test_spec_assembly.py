@@ -1,4 +1,4 @@
-"""Stacks of several files: put on top of one another, included, extended; and services that a profile leaves out."""
+"""Tests of multi-file stacks (override files, `include`, `extends`) and of profiles."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ MERGED = Path(__file__).parents[2] / "fixtures" / "merged"
 def load(
     *texts: str, files: Mapping[str, str] = {}, environment: Mapping[str, str] = {}, profiles: tuple[str, ...] = ()
 ) -> LoadedStack:
-    """The stack of `texts`, each put on top of those before it; `files` lie beside the first one."""
+    """Load a stack from `texts`, with later ones overriding earlier ones. `files` are next to the first one."""
     first, *others = [dedent(text).encode() for text in texts]
     side_files = DictFiles({path: dedent(text).encode() for path, text in files.items()}, directory="/srv/shop")
     around = Surroundings("shop/stack.yaml", "shop", side_files, environment, profiles=frozenset(profiles))
@@ -47,10 +47,10 @@ def problem_of(*texts: str, **options: object) -> Problem:
     return found[0]
 
 
-# Files on top of one another
+# Override files
 
 
-def test_two_files_are_merged_as_by_the_official_client() -> None:
+def test_override_file_is_merged_like_the_docker_cli_does() -> None:
     loaded = load_document(
         (MERGED / "base.yml").read_bytes(),
         Surroundings("base.yml", None, DictFiles({}, directory=DIRECTORY), ENVIRONMENT),
@@ -58,7 +58,7 @@ def test_two_files_are_merged_as_by_the_official_client() -> None:
     )
     ours = read_yaml(render_text(render(loaded.document, DIRECTORY, ENVIRONMENT)))
     assert differences(ours, read_yaml((MERGED / "config.yml").read_bytes())) == [
-        # Written values win here also where they are false or zero, which the official client takes for not written.
+        # In stackd, false and zero also override. The Docker CLI treats them as unset.
         ".services.web.init: False is not True",
         ".services.web.stop_grace_period: '0s' is not '5s'",
         ".services.web.tty: missing",
@@ -71,7 +71,7 @@ def render_text(document: object) -> bytes:
     return yaml_text(document).encode()
 
 
-def test_a_later_file_changes_and_adds_services() -> None:
+def test_override_file_changes_and_adds_services() -> None:
     spec = load(
         "services: {web: {image: a, user: x}}",
         "services: {web: {image: b}, db: {image: c}}",
@@ -82,7 +82,7 @@ def test_a_later_file_changes_and_adds_services() -> None:
     assert spec.services[1].settings.replicas == 3
 
 
-def test_commands_are_replaced_and_other_lists_go_on() -> None:
+def test_override_replaces_commands_and_appends_to_other_lists() -> None:
     container = service(
         "web",
         "services: {web: {image: a, command: [x, y], dns: [1.1.1.1, 1.1.1.2], healthcheck: {test: [CMD, a], retries: 5}}}",
@@ -94,16 +94,16 @@ def test_commands_are_replaced_and_other_lists_go_on() -> None:
     assert (container.healthcheck.test, container.healthcheck.retries) == (("CMD", "b"), 5)
 
 
-def test_a_file_that_only_changes_something_needs_no_image() -> None:
+def test_service_in_an_override_file_needs_no_image() -> None:
     assert service("web", "services: {web: {image: a}}", "services: {web: {tty: true}}").task.container.tty
 
 
-def test_ports_of_one_number_and_two_protocols_stay_two() -> None:
+def test_override_merges_ports_by_number_and_protocol() -> None:
     ports = service("web", "services: {web: {image: a, ports: ['53:53', '53:53/udp']}}", "services: {web: {ports: ['53:54']}}")
     assert [(port.target, port.protocol) for port in ports.task.ports] == [(53, "udp"), (54, "tcp")]
 
 
-def test_a_fault_is_shown_in_the_file_that_has_it() -> None:
+def test_error_in_an_override_file_points_to_that_file() -> None:
     first = """
         services:
           web:
@@ -124,7 +124,7 @@ def test_a_fault_is_shown_in_the_file_that_has_it() -> None:
     ]
 
 
-def test_the_source_map_knows_all_files() -> None:
+def test_source_map_covers_base_and_override_files() -> None:
     sources = load("services: {web: {image: a, user: x}}", "services:\n  web:\n    image: b\n").sources
     assert str(sources.position("services.web.image")) == "more/override0.yaml:3:12"
     assert str(sources.position("services.web.user")) == "shop/stack.yaml:1:34"
@@ -133,7 +133,7 @@ def test_the_source_map_knows_all_files() -> None:
 # extends
 
 
-def test_a_service_starts_from_the_one_that_it_extends() -> None:
+def test_service_inherits_from_the_service_it_extends() -> None:
     web = service(
         "web",
         """
@@ -150,7 +150,7 @@ def test_a_service_starts_from_the_one_that_it_extends() -> None:
     assert web.task.container.labels == (("a", "b"),)
 
 
-def test_a_service_of_another_file_keeps_its_own_paths() -> None:
+def test_extends_resolves_paths_relative_to_the_base_file() -> None:
     files = {
         "common/base.yaml": """
             services:
@@ -171,13 +171,13 @@ def test_a_service_of_another_file_keeps_its_own_paths() -> None:
     assert [mount.source for mount in web.task.container.mounts] == ["/abs", "/srv/shop/common/html", "/home/ann/x"]
 
 
-def test_all_files_are_known_to_a_watcher() -> None:
+def test_side_files_include_extended_files_and_their_env_files() -> None:
     files = {"base.yaml": "services: {app: {image: a, env_file: app.env}}", "app.env": "A=1"}
     loaded = load("services: {web: {extends: {file: base.yaml, service: app}}}", files=files)
     assert loaded.side_files == (".env", "app.env", "base.yaml")
 
 
-def test_a_fault_in_an_extended_service_is_shown_where_it_is_written() -> None:
+def test_error_in_an_extended_service_points_to_the_base_file() -> None:
     files = {"base.yaml": "services:\n  app:\n    image: a\n    stop_signal: SIGFOO\n    volumes: [data:/data]\n"}
     found = problems_of("services: {web: {extends: {file: base.yaml, service: app}}}", files=files)
     assert [str(problem.position) for problem in found] == ["shop/base.yaml:4:18", "shop/base.yaml:5:15"]
@@ -193,31 +193,31 @@ def test_a_fault_in_an_extended_service_is_shown_where_it_is_written() -> None:
         ("services: {a: {image: x, extends: {file: ../../x.yaml, service: b}}}", "spec.file.escapes"),
     ],
 )
-def test_a_service_that_cannot_be_extended_is_refused(text: str, code: str) -> None:
+def test_invalid_extends_is_rejected(text: str, code: str) -> None:
     assert problem_of(text).code == code
 
 
-def test_services_of_two_files_cannot_extend_each_other() -> None:
+def test_extends_cycle_across_files_is_rejected() -> None:
     files = {"b.yaml": "services: {b: {image: x, extends: {file: c.yaml, service: c}}}"}
     files["c.yaml"] = "services: {c: {image: x, extends: {file: b.yaml, service: b}}}"
     found = problems_of("services: {a: {image: x, extends: {file: b.yaml, service: b}}}", files=files)
     assert "spec.extends.cycle" in {problem.code for problem in found}
 
 
-def test_a_chain_of_extended_services_has_a_limit() -> None:
+def test_extends_depth_is_limited() -> None:
     services = ", ".join(f"s{n}: {{image: x, extends: s{n + 1}}}" for n in range(MAX_DEPTH + 5))
     found = problems_of(f"services: {{{services}, s{MAX_DEPTH + 5}: {{image: x}}}}")
     assert {problem.code for problem in found} == {"spec.limit.depth"}
 
 
-def test_a_large_base_that_many_services_extend_is_refused() -> None:
+def test_total_values_inherited_through_extends_are_limited() -> None:
     base = ", ".join(f"V{n}: x" for n in range(2000))
     services = ", ".join(f"s{n}: {{extends: base}}" for n in range(400))
     found = problems_of(f"services: {{base: {{image: x, environment: {{{base}}}}}, {services}}}")
     assert "spec.limit.values" in {problem.code for problem in found}
 
 
-# What a later file takes away
+# !reset and !override
 
 TAGGED = """
     services:
@@ -237,7 +237,7 @@ TAGGED = """
     """
 
 
-def test_a_marked_value_is_all_that_is_left() -> None:
+def test_reset_and_override_tags_discard_base_values() -> None:
     upper = """
         services:
           web:
@@ -262,7 +262,7 @@ def test_a_marked_value_is_all_that_is_left() -> None:
     assert web.settings.update == ServiceSettings().update
 
 
-def test_marks_hold_for_what_a_service_extends_and_for_what_is_included() -> None:
+def test_merge_tags_apply_to_extends_and_include() -> None:
     files = {"a.yaml": "services: {db: {image: x, user: u}}", "b.yaml": "services: {db: {user: !reset null}}"}
     text = """
         include: [{path: [a.yaml, b.yaml]}]
@@ -275,12 +275,12 @@ def test_marks_hold_for_what_a_service_extends_and_for_what_is_included() -> Non
     assert (web.labels, web.command) == ((("b", "2"),), None)
 
 
-def test_a_mark_holds_for_what_an_anchor_brings() -> None:
+def test_reset_tag_removes_a_value_merged_from_an_anchor() -> None:
     text = "x-base: &base {image: x, user: u}\nservices: {web: {<<: *base, user: !reset null}}"
     assert service("web", text).task.container.user == ""
 
 
-def test_marks_mean_nothing_where_nothing_lies_below() -> None:
+def test_merge_tags_are_allowed_without_a_base_value() -> None:
     assert service("web", "services: {web: {image: a, ports: !override ['80:80'], user: !reset null}}").task.ports
 
 
@@ -297,14 +297,14 @@ def test_marks_mean_nothing_where_nothing_lies_below() -> None:
         "services: {web: {!reset user: a}}",
     ],
 )
-def test_marks_that_cannot_be_followed_are_refused(upper: str) -> None:
+def test_misplaced_merge_tags_are_rejected(upper: str) -> None:
     assert "spec.yaml.tag" in {problem.code for problem in problems_of(TAGGED, upper, files={"more.env": "M=1"})}
 
 
 # include
 
 
-def test_an_included_file_adds_its_services_and_objects() -> None:
+def test_include_adds_services_and_top_level_objects() -> None:
     files = {
         "db/stack.yaml": """
             services: {db: {image: postgres, volumes: [data:/data, ./init:/init], secrets: [pw]}}
@@ -320,20 +320,20 @@ def test_an_included_file_adds_its_services_and_objects() -> None:
     assert web.settings.depends_on[0].service == "db"
 
 
-def test_an_included_file_may_be_changed_on_its_way_in() -> None:
+def test_include_applies_its_override_files() -> None:
     files = {"a.yaml": "services: {db: {image: x, user: u}}", "b.yaml": "services: {db: {image: y}}"}
     text = "include: [{path: [a.yaml, b.yaml]}]\nservices: {web: {image: a}}"
     db = service("db", text, files=files)
     assert (db.task.container.image, db.task.container.user) == ("y", "u")
 
 
-def test_paths_of_an_included_file_may_start_elsewhere() -> None:
+def test_include_project_directory_sets_the_base_of_relative_paths() -> None:
     files = {"sub/a.yaml": "services: {db: {image: x, volumes: ['./d:/d']}}"}
     db = service("db", "include: [{path: sub/a.yaml, project_directory: .}]\nservices: {web: {image: a}}", files=files)
     assert db.task.container.mounts[0].source == "/srv/shop/d"
 
 
-def test_an_included_file_has_variables_of_its_own_that_give_way_to_those_of_the_project() -> None:
+def test_project_variables_take_precedence_over_those_of_an_included_file() -> None:
     files = {
         "db/stack.yaml": "services: {db: {image: 'x:${TAG}-${COLOUR}-${SIZE:-s}', environment: [SHADE]}}",
         "db/.env": "TAG=9\nCOLOUR=blue\nSHADE=dark\n",
@@ -349,13 +349,13 @@ def test_an_included_file_has_variables_of_its_own_that_give_way_to_those_of_the
     assert set(loaded.side_files) == {".env", "db/stack.yaml", "more.env"}
 
 
-def test_a_variable_file_of_an_include_has_to_be_there() -> None:
+def test_missing_env_file_of_an_include_is_an_error() -> None:
     files = {"a.yaml": "services: {db: {image: x}}"}
     problem = problem_of("include: [{path: a.yaml, env_file: gone.env}]\nservices: {web: {image: a}}", files=files)
-    assert (problem.code, problem.message) == ("spec.file.missing", 'include.0: there is no file "gone.env"')
+    assert (problem.code, problem.message) == ("spec.file.missing", 'include.0: file "gone.env" not found')
 
 
-def test_what_is_included_may_be_chosen_by_a_variable() -> None:
+def test_include_path_is_interpolated() -> None:
     files = {"1.4.yaml": "services: {db: {image: x}}"}
     assert (
         service("db", "include: ['${TAG}.yaml']\nservices: {web: {image: a}}", files=files, environment={"TAG": "1.4"}).name
@@ -363,7 +363,7 @@ def test_what_is_included_may_be_chosen_by_a_variable() -> None:
     )
 
 
-def test_a_file_that_is_included_twice_is_there_once() -> None:
+def test_file_included_twice_is_loaded_once() -> None:
     files = {"a.yaml": "include: [c.yaml]", "b.yaml": "include: [c.yaml]", "c.yaml": "services: {c: {image: x}}"}
     assert [service.name for service in load("include: [a.yaml, b.yaml]", files=files).spec.services] == ["c"]
 
@@ -376,17 +376,17 @@ def test_a_file_that_is_included_twice_is_there_once() -> None:
         ({}, "spec.file.missing"),
     ],
 )
-def test_what_cannot_be_included_is_refused(files: Mapping[str, str], code: str) -> None:
+def test_conflicting_cyclic_or_missing_include_is_rejected(files: Mapping[str, str], code: str) -> None:
     assert problem_of("include: a.yaml\nservices: {web: {image: a}}", files=files).code == code
 
 
-def test_a_stack_is_made_of_a_limited_number_of_files() -> None:
+def test_number_of_files_in_a_stack_is_limited() -> None:
     files = {f"f{n}.yaml": f"services: {{s{n}: {{image: x}}}}" for n in range(MAX_FILES + 1)}
     found = problems_of(f"include: [{', '.join(files)}]", files=files)
     assert {problem.code for problem in found} == {"spec.limit.files"}
 
 
-def test_a_syntax_error_in_an_included_file_is_shown_there() -> None:
+def test_syntax_error_in_an_included_file_points_to_that_file() -> None:
     problem = problem_of("include: a.yaml\nservices: {web: {image: a}}", files={"a.yaml": "services:\n  web: [\n"})
     assert (problem.code, problem.position and problem.position.file) == ("spec.yaml.syntax", "shop/a.yaml")
 
@@ -394,13 +394,13 @@ def test_a_syntax_error_in_an_included_file_is_shown_there() -> None:
 # Env files
 
 
-def test_an_env_file_that_is_not_required_may_be_missing() -> None:
+def test_optional_env_file_may_be_missing() -> None:
     loaded = load("services: {web: {image: a, env_file: [{path: no.env, required: false}]}}")
     assert loaded.spec.services[0].task.container.env == ()
     assert loaded.side_files == (".env", "no.env")
 
 
-def test_the_env_file_of_a_later_file_wins_over_what_an_earlier_file_says() -> None:
+def test_env_file_of_an_override_wins_over_the_base_environment() -> None:
     texts = ("services: {web: {image: a, environment: {A: one}}}", "services: {web: {env_file: a.env}}")
     assert service("web", *texts, files={"a.env": "A=two"}).task.container.env == ("A=two",)
 
@@ -425,27 +425,27 @@ PROFILED = """
         (("*",), {}, ["debug", "web"]),
     ],
 )
-def test_a_service_with_profiles_is_there_if_one_of_them_is_active(
+def test_service_with_profiles_is_included_only_if_one_is_active(
     profiles: tuple[str, ...], environment: Mapping[str, str], expected: list[str]
 ) -> None:
     spec = load(PROFILED, profiles=profiles, environment=environment).spec
     assert [service.name for service in spec.services] == expected
 
 
-def test_what_waits_for_a_service_that_is_left_out_is_told_so() -> None:
+def test_dependency_on_a_service_without_an_active_profile_causes_a_warning() -> None:
     (warning,) = load(PROFILED).warnings
-    assert warning.message == 'services.web.depends_on: no profile of the service "debug" is active'
+    assert warning.message == 'services.web.depends_on: the service "debug" has no active profile'
 
 
-def test_a_stack_of_which_every_service_is_left_out_is_refused() -> None:
+def test_stack_without_any_active_service_is_rejected() -> None:
     problem = problem_of("services: {web: {image: a, profiles: [x]}}")
-    assert (problem.code, problem.message) == ("spec.services.missing", "no profile of any service is active")
+    assert (problem.code, problem.message) == ("spec.services.missing", "no service has an active profile")
 
 
 # Dependencies
 
 
-def test_services_that_wait_for_each_other_are_refused_once() -> None:
+def test_dependency_cycle_is_reported_once() -> None:
     problem = problem_of(
         """
         services:
@@ -455,13 +455,13 @@ def test_services_that_wait_for_each_other_are_refused_once() -> None:
           d: {image: x, depends_on: [a, c]}
         """
     )
-    assert problem.message == "services wait for each other: b -> c -> b"
+    assert problem.message == "dependency cycle between services: b -> c -> b"
 
 
 # x-stackd
 
 
-def test_services_take_over_what_the_top_level_says() -> None:
+def test_services_inherit_top_level_x_stackd_settings() -> None:
     text = """
         x-stackd: {executor: docker, fence: true, drain: start-first}
         services:
@@ -473,7 +473,7 @@ def test_services_take_over_what_the_top_level_says() -> None:
     assert (b.task.executor, b.task.fence, b.settings.drain_start_first) == ("process", False, False)
 
 
-def test_what_the_top_level_of_a_later_file_says_holds_for_the_services_of_all() -> None:
+def test_top_level_x_stackd_of_an_override_applies_to_all_services() -> None:
     files = {"part.yaml": "x-stackd: {executor: docker}\nservices: {c: {image: x}}"}
     texts = (
         "include: part.yaml\nservices: {a: {image: x}, b: {image: x, x-stackd: {fence: false}}}",
@@ -483,7 +483,7 @@ def test_what_the_top_level_of_a_later_file_says_holds_for_the_services_of_all()
     assert [(each.task.executor, each.task.fence) for each in (a, b, c)] == [("", True), ("", False), ("docker", True)]
 
 
-def test_an_extended_service_keeps_what_only_its_base_says() -> None:
+def test_extends_merges_x_stackd_and_keeps_base_only_settings() -> None:
     text = """
         services:
           a: {image: x, restart: on-failure, tmpfs: /t, x-stackd: {fence: true}}

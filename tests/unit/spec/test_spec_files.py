@@ -1,4 +1,4 @@
-"""Side files held in memory keep the rules that every kind of `Files` keeps."""
+"""Tests that DictFiles follows the rules of the `Files` protocol."""
 
 from __future__ import annotations
 
@@ -9,23 +9,23 @@ from stackd.spec.files import MAX_FILE_BYTES, DictFiles, path_inside
 
 
 @pytest.mark.parametrize("path", ["site.conf", "./site.conf", "a/../site.conf"])
-def test_a_file_is_found_however_its_path_is_written(path: str) -> None:
+def test_dict_files_finds_a_file_by_any_equivalent_path(path: str) -> None:
     assert DictFiles({"./site.conf": b"x"}).read(path) == b"x"
 
 
 @pytest.mark.parametrize("path", ["/etc/passwd", "../x", "a/../../x", "..", "a\0b"])
-def test_a_path_that_leads_out_of_the_folder_is_refused(path: str) -> None:
+def test_dict_files_rejects_a_path_outside_its_directory(path: str) -> None:
     with pytest.raises(StackdError) as caught:
         DictFiles({}).read(path)
     assert caught.value.code == "spec.file.escapes"
 
 
-def test_a_path_inside_is_normalised() -> None:
+def test_path_inside_normalizes_a_relative_path() -> None:
     assert path_inside("./a//b/../c") == "a/c"
 
 
 @pytest.mark.parametrize(("size", "code"), [(None, "spec.file.missing"), (MAX_FILE_BYTES + 1, "spec.file.too_large")])
-def test_a_missing_or_too_large_file_is_refused(size: int | None, code: str) -> None:
+def test_dict_files_rejects_a_missing_or_oversized_file(size: int | None, code: str) -> None:
     files = DictFiles({} if size is None else {"a": b"x" * size})
     with pytest.raises(StackdError) as caught:
         files.read("a")

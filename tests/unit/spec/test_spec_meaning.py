@@ -1,4 +1,4 @@
-"""What a right file means: every key that is read, and what is taken where one is left out."""
+"""Tests of how valid stack files resolve to specs: every supported key, and the defaults for omitted keys."""
 
 from __future__ import annotations
 
@@ -47,7 +47,7 @@ from tests.support.builders.spec import EVERY_KEY, FURTHER_KEYS, a_service, load
 SITE = blob_digest(b"listen 80;\n")
 
 
-def test_every_supported_key_has_its_meaning() -> None:
+def test_file_with_all_common_keys_resolves_to_the_expected_spec() -> None:
     web = ServiceSpec(
         name="web",
         task=TaskSpec(
@@ -133,7 +133,7 @@ def test_every_supported_key_has_its_meaning() -> None:
     assert loaded.side_files == ("./password", ".env", "app.env", "site.conf")
 
 
-def test_a_service_with_nothing_but_an_image_takes_all_defaults() -> None:
+def test_service_with_only_an_image_gets_all_defaults() -> None:
     task = TaskSpec(
         container=ContainerSpec(image="nginx"), networks=(NetworkAttachment(network="shop_default", aliases=("web",)),)
     )
@@ -151,7 +151,7 @@ def test_a_service_with_nothing_but_an_image_takes_all_defaults() -> None:
         ("", "stack.yaml", None, "folder"),
     ],
 )
-def test_a_stack_is_named_by_its_file_then_by_the_caller_then_by_its_place(
+def test_stack_name_comes_from_the_name_key_then_the_caller_then_the_path(
     text: str, file: str, given: str | None, expected: str
 ) -> None:
     assert load(text + service_file(), file=file, name=given, directory="/home/folder").spec.name == expected
@@ -171,19 +171,19 @@ def test_environment_wins_over_env_files_and_later_files_over_earlier_ones() -> 
     assert service.task.container.env == ("A=1", "B=2", "C=3")
 
 
-def test_a_name_without_a_value_takes_it_from_the_environment_or_stays_bare() -> None:
+def test_variable_without_a_value_is_taken_from_the_environment_or_stays_bare() -> None:
     assert a_service("environment: [HOME, NOWHERE, EMPTY]").task.container.env == ("EMPTY=", "HOME=/home/ann", "NOWHERE")
     assert a_service("environment: {HOME: , NOWHERE: }").task.container.env == ("HOME=/home/ann", "NOWHERE")
 
 
-def test_numbers_and_truth_values_in_the_environment_are_printed_as_the_official_client_does() -> None:
+def test_numbers_and_booleans_in_environment_are_formatted_like_the_docker_cli() -> None:
     settings = "environment: {A: 1.10, B: 0x10, C: true, D: 1e30, E: no, F: 0010, G: 1_000, H: 0.00001, I: .5, J: 1e6}"
     assert a_service(settings).task.container.env == (
         "A=1.1", "B=16", "C=true", "D=1e+30", "E=no", "F=8", "G=1000", "H=1e-05", "I=0.5", "J=1e+06",
     )  # fmt: skip
 
 
-def test_an_equals_sign_in_a_value_is_kept() -> None:
+def test_equals_sign_in_an_environment_value_is_kept() -> None:
     assert a_service("environment: ['A=b=c', 'D=']").task.container.env == ("A=b=c", "D=")
 
 
@@ -196,32 +196,32 @@ def test_env_files_are_taken_literally() -> None:
 
 
 @pytest.mark.parametrize("command", ["", '""', "[]", "null"])
-def test_an_empty_command_means_the_images_own(command: str) -> None:
+def test_empty_command_selects_the_image_default(command: str) -> None:
     assert a_service(f"command: {command}").task.container.command is None
 
 
-def test_a_text_as_health_check_is_a_line_for_the_shell() -> None:
+def test_string_healthcheck_is_a_shell_command() -> None:
     healthcheck = a_service("healthcheck: {test: curl localhost}").task.container.healthcheck
     assert healthcheck == Healthcheck(test=("CMD-SHELL", "curl localhost"))
 
 
-def test_a_disabled_health_check_is_none() -> None:
+def test_disabled_healthcheck_becomes_test_none() -> None:
     assert a_service("healthcheck: {disable: true}").task.container.healthcheck == Healthcheck(test=("NONE",))
 
 
-def test_a_health_check_without_a_test_changes_the_times_of_the_images_own() -> None:
+def test_healthcheck_without_a_test_overrides_only_the_timing() -> None:
     assert a_service("healthcheck: {interval: 5s}").task.container.healthcheck == Healthcheck(test=(), interval_ns=5 * SECOND)
 
 
 # Mounts
 
 
-def test_a_home_folder_comes_from_the_environment() -> None:
+def test_tilde_in_a_bind_mount_expands_to_home() -> None:
     mounts = a_service("volumes: ['~/site:/srv', '~:/home']").task.container.mounts
     assert [mount.source for mount in mounts] == ["/home/ann", "/home/ann/site"]
 
 
-def test_relative_bind_mounts_start_from_the_stack_files_folder() -> None:
+def test_relative_bind_mounts_resolve_against_the_stack_file_directory() -> None:
     mounts = a_service("volumes: ['./a:/a', '../b:/b', {type: bind, source: c/d, target: /c}]").task.container.mounts
     assert [mount.source for mount in mounts] == ["/srv/shop/a", "/srv/b", "/srv/shop/c/d"]
 
@@ -230,13 +230,13 @@ def test_relative_bind_mounts_start_from_the_stack_files_folder() -> None:
     ("definition", "source"),
     [("", "shop_data"), ("{name: own}", "own"), ("{external: true}", "data"), ("{external: {name: old}}", "old")],
 )
-def test_a_volume_is_called_by_its_stack_unless_it_has_a_name_or_is_external(definition: str, source: str) -> None:
+def test_volume_name_is_prefixed_with_the_stack_unless_named_or_external(definition: str, source: str) -> None:
     text = service_file("volumes: ['data:/data:nocopy']", f"volumes: {{data: {definition}}}")
     (mount,) = load(text).spec.services[0].task.container.mounts
     assert mount == Mount(type=MountType.VOLUME, target="/data", source=source, no_copy=True)
 
 
-def test_options_without_effect_are_warned_of() -> None:
+def test_ignored_mount_options_cause_warnings() -> None:
     loaded = load(service_file("volumes: ['./a:/a:ro,Z', {type: tmpfs, target: /b, consistency: cached}]"))
     assert [warning.code for warning in loaded.warnings] == ["spec.value.ignored"] * 2
 
@@ -244,26 +244,26 @@ def test_options_without_effect_are_warned_of() -> None:
 # Configs and secrets
 
 
-def test_relative_targets_of_secrets_are_in_the_folder_of_secrets() -> None:
+def test_relative_secret_target_is_under_run_secrets() -> None:
     text = service_file("secrets: [{source: password, target: db/pw}]", "secrets: {password: {file: password}}")
     (secret,) = load(text).spec.services[0].task.container.secrets
     assert secret.target == "/run/secrets/db/pw"
 
 
 @pytest.mark.parametrize(("written", "mode"), [("0440", 0o440), ('"0440"', 0o440), ("0o440", 0o440), ("288", 0o440)])
-def test_permissions_are_octal_however_they_are_quoted(written: str, mode: int) -> None:
+def test_file_mode_is_the_same_whether_quoted_or_not(written: str, mode: int) -> None:
     text = service_file(f"configs: [{{source: site, mode: {written}}}]", "configs: {site: {file: site.conf}}")
     (config,) = load(text).spec.services[0].task.container.configs
     assert config.mode == mode
 
 
-def test_permissions_that_look_octal_and_are_decimal_are_warned_of() -> None:
+def test_decimal_file_mode_that_looks_octal_causes_a_warning() -> None:
     text = service_file("configs: [{source: site, mode: 440}]", "configs: {site: {file: site.conf}}")
     (warning,) = load(text).warnings
     assert (warning.code, warning.hint) == ("spec.mode.decimal", "did you mean 0440?")
 
 
-def test_what_no_service_uses_is_warned_of_and_kept() -> None:
+def test_unused_volume_and_config_cause_warnings_and_the_config_is_kept() -> None:
     loaded = load(service_file("", "volumes: {data: }\nconfigs: {site: {file: site.conf}}"))
     assert [warning.message for warning in loaded.warnings] == [
         'no service uses the volume "data"',
@@ -284,30 +284,30 @@ def test_what_no_service_uses_is_warned_of_and_kept() -> None:
         ("on-failure:4", RestartPolicy(condition=RestartCondition.ON_FAILURE, max_attempts=4)),
     ],
 )
-def test_the_short_restart_key_is_a_restart_policy(restart: str, expected: RestartPolicy) -> None:
+def test_restart_key_maps_to_a_restart_policy(restart: str, expected: RestartPolicy) -> None:
     assert a_service(f"restart: {restart}").task.restart == expected
 
 
-def test_the_restart_policy_of_deploy_wins_over_the_short_key() -> None:
+def test_deploy_restart_policy_overrides_the_restart_key() -> None:
     service = a_service("restart: always\ndeploy: {restart_policy: {condition: none}}")
     assert service.task.restart.condition is RestartCondition.NONE
 
 
-def test_restart_no_restarts_as_in_the_official_client_and_says_so() -> None:
+def test_restart_no_still_restarts_like_the_docker_cli_and_warns() -> None:
     loaded = load(service_file("restart: no"))
     assert loaded.spec.services[0].task.restart == RestartPolicy()
     assert [warning.code for warning in loaded.warnings] == ["spec.value.ignored"]
 
 
-def test_a_monitor_of_zero_is_the_default() -> None:
+def test_update_monitor_of_zero_selects_the_default() -> None:
     assert a_service("deploy: {update_config: {monitor: 0s}}").settings.update.monitor_ns == 5 * SECOND
 
 
-def test_an_empty_deploy_section_says_nothing() -> None:
+def test_empty_deploy_section_is_the_same_as_none() -> None:
     assert a_service("deploy:") == a_service()
 
 
-def test_texts_are_taken_as_numbers_and_truth_values_where_those_are_expected() -> None:
+def test_quoted_numbers_and_booleans_are_coerced_where_expected() -> None:
     settings = "deploy: {replicas: '3', update_config: {max_failure_ratio: '0.5'}}\nhealthcheck: {disable: 'yes'}"
     service = a_service(settings)
     assert (service.settings.replicas, service.settings.update.max_failure_ratio) == (3, 0.5)
@@ -337,14 +337,14 @@ def test_texts_are_taken_as_numbers_and_truth_values_where_those_are_expected() 
         ),
     ],
 )
-def test_two_spellings_of_one_meaning_have_one_digest(one: str, other: str) -> None:
+def test_equivalent_spellings_have_the_same_spec_digest(one: str, other: str) -> None:
     assert spec_digest(a_service(one).task) == spec_digest(a_service(other).task)
 
 
-# The further keys
+# Less common keys
 
 
-def test_every_further_key_has_its_meaning() -> None:
+def test_less_common_service_keys_resolve_to_the_expected_spec() -> None:
     loaded = load(FURTHER_KEYS)
     base, db, web = loaded.spec.services
     container = web.task.container
@@ -415,7 +415,7 @@ def test_every_further_key_has_its_meaning() -> None:
     assert db.task.container.credentials == CredentialSpec(config="shop_text")
 
 
-def test_networks_configs_and_secrets_of_the_top_level_have_their_meaning() -> None:
+def test_top_level_networks_configs_and_secrets_resolve_to_the_expected_specs() -> None:
     spec = load(FURTHER_KEYS).spec
     front = NetworkSpec(
         name="shop_front",
@@ -440,7 +440,7 @@ def test_networks_configs_and_secrets_of_the_top_level_have_their_meaning() -> N
     assert spec.secrets == (SecretSpec(name="shop_vault", data=b"", driver="vault", driver_options=(("path", "a"),)),)
 
 
-def test_a_network_that_no_service_uses_is_not_made() -> None:
+def test_unused_network_is_not_created() -> None:
     loaded = load(service_file("", "networks: {front: {driver: overlay}}"))
     assert [network.name for network in loaded.spec.networks] == ["shop_default"]
     assert [warning.message for warning in loaded.warnings] == ['no service uses the network "front"']
@@ -455,9 +455,7 @@ def test_a_network_that_no_service_uses_is_not_made() -> None:
         ("[NET_ADMIN]", "[all]", ("CAP_NET_ADMIN",), ("ALL",)),
     ],
 )
-def test_adding_a_capability_wins_over_dropping_it(
-    add: str, drop: str, added: tuple[str, ...], dropped: tuple[str, ...]
-) -> None:
+def test_cap_add_wins_over_cap_drop(add: str, drop: str, added: tuple[str, ...], dropped: tuple[str, ...]) -> None:
     container = a_service(f"cap_add: {add}\ncap_drop: {drop}").task.container
     assert (container.cap_add, container.cap_drop) == (added, dropped)
 
@@ -472,10 +470,10 @@ HOST_PORT = "ports: [{target: 80, published: 80, mode: host}]"
     ("settings", "code", "hint"),
     [
         ("container_name: x", "spec.key.ignored", "named after their service and slot"),
-        ("links: [a]", "spec.key.ignored", "find each other by name"),
-        ("build: {context: ., whatever: 1}", "spec.key.ignored", "as it is in the registry"),
+        ("links: [a]", "spec.key.ignored", "reach each other by name"),
+        ("build: {context: ., whatever: 1}", "spec.key.ignored", "build and push the image"),
         ("develop: {watch: []}", "spec.key.ignored", "docker compose watch"),
-        ("networks: {default: {ipv4_address: 10.0.0.7}}", "spec.key.ignored", "chosen by the cluster"),
+        ("networks: {default: {ipv4_address: 10.0.0.7}}", "spec.key.ignored", "the cluster assigns IP addresses"),
         ("deploy: {mode: replicated-job, update_config: {}}", "spec.key.ignored", "remove it"),
         ("environment: {DB_PASSWORD: hunter22}", "spec.environment.secret", "DB_PASSWORD_FILE"),
         ("environment: [API_KEY=abcdef]", "spec.environment.secret", "use secrets"),
@@ -485,7 +483,7 @@ HOST_PORT = "ports: [{target: 80, published: 80, mode: host}]"
         ("depends_on: [db]", "spec.dependency.undefined", "define the service"),
     ],
 )
-def test_what_has_no_effect_or_looks_like_a_mistake_is_warned_of(settings: str, code: str, hint: str) -> None:
+def test_ignored_or_suspicious_setting_causes_a_warning(settings: str, code: str, hint: str) -> None:
     (warning,) = load(service_file(settings)).warnings
     assert warning.code == code
     assert hint in (warning.hint or "")
@@ -496,11 +494,11 @@ def test_what_has_no_effect_or_looks_like_a_mistake_is_warned_of(settings: str, 
     "environment",
     ["{DB_PASSWORD: '${HOME}'}", "{DB_PASSWORD: }", "{DB_PASSWORD_FILE: /run/x}", "{TOKEN: /run/secrets/t}", "{PASSWORD: ''}"],
 )
-def test_a_secret_from_elsewhere_is_not_warned_of(environment: str) -> None:
+def test_secret_from_a_variable_or_file_causes_no_plaintext_warning(environment: str) -> None:
     assert load(service_file(f"environment: {environment}")).warnings == ()
 
 
-def test_several_tasks_behind_one_port_in_ingress_mode_are_nothing_to_warn_of() -> None:
+def test_replicas_sharing_an_ingress_port_cause_no_warning() -> None:
     assert load(service_file("ports: ['80:80']\ndeploy: {replicas: 3, update_config: {order: start-first}}")).warnings == ()
 
 
@@ -515,17 +513,17 @@ volumes:
 """
 
 
-def test_start_first_with_data_on_a_node_is_warned_of():
+def test_start_first_with_a_node_local_volume_causes_a_warning():
     (warning,) = load(DATABASE.replace("DEFINITION", "{}")).warnings
     assert warning.code == "spec.update.volume"
     assert 'the volume "data"' in warning.message
 
 
-def test_start_first_with_data_that_is_the_same_everywhere_is_not():
+def test_start_first_with_an_nfs_volume_causes_no_warning():
     assert load(DATABASE.replace("DEFINITION", '{driver_opts: {type: nfs, o: "addr=10.0.0.1", device: ":/x"}}')).warnings == ()
 
 
-def test_an_external_network_with_settings_is_warned_of() -> None:
+def test_settings_on_an_external_network_cause_a_warning() -> None:
     loaded = load(service_file("networks: [n]", "networks: {n: {external: true, driver: overlay}}"))
     assert [warning.code for warning in loaded.warnings] == ["spec.key.ignored"]
     assert loaded.spec.externals == (External(kind=ExternalKind.NETWORK, name="n"),)

@@ -1,4 +1,4 @@
-"""Files that use what few real ones do, with the official client's answers (tests/fixtures/oracle)."""
+"""Compares stackd with recorded Docker CLI output for rarely used Compose features (tests/fixtures/oracle)."""
 
 from __future__ import annotations
 
@@ -22,14 +22,14 @@ def meant(found: list[str], form: str) -> list[str]:
 
 
 @pytest.mark.parametrize("folder", folders_with("config.yml"))
-def test_a_file_is_shown_as_by_the_official_client(folder: Path) -> None:
+def test_config_output_matches_docker_stack_config(folder: Path) -> None:
     answer = our_config(folder)
     assert answer.messages == ()
     assert meant(differences(answer.result, read_yaml((folder / "config.yml").read_bytes())), "config") == []
 
 
 @pytest.mark.parametrize("folder", folders_with("specs.json"))
-def test_a_file_means_the_requests_of_the_official_client(folder: Path) -> None:
+def test_api_requests_match_docker_stack_deploy(folder: Path) -> None:
     answer = our_bodies(folder)
     assert answer.messages == ()
     expected = json.loads((folder / "specs.json").read_text())
@@ -37,22 +37,22 @@ def test_a_file_means_the_requests_of_the_official_client(folder: Path) -> None:
 
 
 @pytest.mark.parametrize("folder", folders_with("config.error"))
-def test_what_the_official_client_cannot_read_is_refused(folder: Path) -> None:
+def test_file_rejected_by_docker_stack_config_is_rejected(folder: Path) -> None:
     assert not our_config(folder).accepted
 
 
 @pytest.mark.parametrize("folder", folders_with("deploy.error"))
-def test_what_the_official_client_cannot_send_is_refused(folder: Path) -> None:
+def test_file_rejected_by_docker_stack_deploy_is_rejected(folder: Path) -> None:
     assert not our_bodies(folder).accepted
 
 
-# Single settings of a service, in every form that it may have
+# Individual service settings, in every supported syntax
 
 SETTINGS: list[dict[str, Any]] = json.loads((Path(__file__).parents[2] / "fixtures" / "oracle" / "settings.json").read_text())
 
 
 def a_folder(path: Path, setting: str) -> Path:
-    """The folder in which the official client was given the setting."""
+    """Recreate the directory in which the Docker CLI's output for the setting was recorded."""
     image = "" if setting.startswith("image") else "    image: nginx\n"
     objects = "networks: {net: }\nvolumes: {vol: }\nconfigs: {conf: {file: c.txt}}\nsecrets: {sec: {file: c.txt}}\n"
     (path / "stack.yml").write_text(f'version: "3.13"\nservices:\n  s:\n{image}    {setting}\n{objects}')
@@ -63,8 +63,10 @@ def a_folder(path: Path, setting: str) -> Path:
 
 
 @pytest.mark.parametrize("row", SETTINGS, ids=lambda row: row["setting"])
-def test_a_setting_means_what_it_means_to_the_official_client(row: dict[str, Any], tmp_path: Path) -> None:
-    """It is refused where the client can't read or send it, except (`newer`) where the newer specification allows it."""
+def test_service_setting_is_interpreted_like_the_docker_cli(row: dict[str, Any], tmp_path: Path) -> None:
+    """A setting that the Docker CLI rejects must be rejected too, unless the newer Compose specification allows it
+    (`newer`).
+    """
     folder = a_folder(tmp_path, row["setting"])
     config, bodies = our_config(folder), our_bodies(folder)
     assert config.accepted == (row["config"] is not None or row.get("newer", False)), config.messages

@@ -1,4 +1,4 @@
-"""Where things are written: the source map, and problems as people and programs read them."""
+"""Tests of the source map and of problem formatting."""
 
 from __future__ import annotations
 
@@ -44,13 +44,15 @@ def sources() -> SourceMap:
         ("services.web.ports.7", (11, 5)),
     ],
 )
-def test_a_path_leads_to_its_value_or_to_the_nearest_ancestor(sources: SourceMap, path: str, place: tuple[int, int]) -> None:
+def test_source_map_resolves_a_path_to_its_value_or_nearest_ancestor(
+    sources: SourceMap, path: str, place: tuple[int, int]
+) -> None:
     position = sources.position(path)
     assert position is not None
     assert (position.file, position.line, position.column) == ("shop/stack.yaml", *place)
 
 
-def test_mounts_and_devices_are_found_by_their_targets() -> None:
+def test_source_map_finds_mounts_and_devices_by_target() -> None:
     sources = load("""\
 services:
   web:
@@ -70,7 +72,7 @@ volumes:
     assert devices == [15, 31]
 
 
-def test_a_path_that_is_nowhere_in_the_file_has_no_place(sources: SourceMap) -> None:
+def test_source_map_returns_none_for_a_path_not_in_the_file(sources: SourceMap) -> None:
     assert sources.position("volumes.data") is None
     assert sources.position("") is None
 
@@ -85,18 +87,18 @@ def test_a_path_that_is_nowhere_in_the_file_has_no_place(sources: SourceMap) -> 
         ("services.web.user", (4, 3)),
     ],
 )
-def test_a_key_has_a_place_of_its_own(sources: SourceMap, path: str, place: tuple[int, int]) -> None:
+def test_source_map_returns_the_position_of_a_key(sources: SourceMap, path: str, place: tuple[int, int]) -> None:
     position = sources.key(path)
     assert position is not None
     assert (position.line, position.column) == place
 
 
-def test_a_place_carries_its_line_and_what_to_underline(sources: SourceMap) -> None:
+def test_position_includes_the_source_line_and_underline_length(sources: SourceMap) -> None:
     position = sources.position("services.web.labels.com.example.tier")
     assert position == Position("shop/stack.yaml", 7, 25, 5, "      com.example.tier: front")
 
 
-def test_every_path_of_a_whole_file_has_a_place() -> None:
+def test_source_map_finds_anchored_and_top_level_values_in_a_large_file() -> None:
     sources = load(EVERY_KEY).sources
     assert str(sources.position("services.web.stop_grace_period")) == "shop/stack.yaml:4:22"
     assert str(sources.position("configs.site.file")) == "shop/stack.yaml:71:16"
@@ -105,7 +107,7 @@ def test_every_path_of_a_whole_file_has_a_place() -> None:
 # Reports
 
 
-def test_a_problem_shows_its_line_and_its_hint() -> None:
+def test_formatted_problem_shows_the_source_line_and_hint() -> None:
     problem = problem_of("services:\n  web:\n    image: nginx\n    deploy:\n      replcas: 3\n")
     assert format_problem(problem) == (
         'shop/stack.yaml:5:7: error[spec.key.unknown]: unknown key "replcas" under services.web.deploy\n'
@@ -114,29 +116,29 @@ def test_a_problem_shows_its_line_and_its_hint() -> None:
     )
 
 
-def test_problems_stand_one_after_the_other() -> None:
+def test_format_problems_includes_every_problem() -> None:
     found = problems_of("services: {a: {}, b: {}}")
     assert format_problems(found).count("spec.image.missing") == 2
     assert format_problems([]) == ""
 
 
-def test_a_problem_of_a_whole_file_shows_no_line() -> None:
+def test_file_level_problem_is_formatted_without_a_source_line() -> None:
     problem = Problem("spec.limit.size", "too large", Position("a.yaml"), "split it")
     assert format_problem(problem) == "a.yaml: error[spec.limit.size]: too large\n     = split it"
 
 
-def test_a_problem_without_a_place_and_hint_is_one_line() -> None:
+def test_problem_without_position_or_hint_is_formatted_as_one_line() -> None:
     assert format_problem(Problem("spec.more", "3 more", severity="warning")) == "warning[spec.more]: 3 more"
 
 
-def test_tabs_and_wide_characters_do_not_shift_the_marks() -> None:
+def test_underline_stays_aligned_with_tabs_and_wide_characters() -> None:
     tabbed = Problem("c", "m", Position("f", 1, 4, 2, "\ta\tbc"))
     assert format_problem(tabbed).splitlines()[-1] == "     | \t \t^^"
     wide = Problem("c", "m", Position("f", 1, 3, 1, "日本x"))
     assert format_problem(wide).splitlines()[-1] == "     |     ^"
 
 
-def test_of_a_long_line_only_the_part_around_the_place_is_shown() -> None:
+def test_long_source_line_is_cropped_around_the_error() -> None:
     text = "a" * 200 + "XYZ" + "b" * 200
     lines = format_problem(Problem("c", "m", Position("f", 9, 201, 3, text))).splitlines()
     assert len(lines[1]) < 140
@@ -144,7 +146,7 @@ def test_of_a_long_line_only_the_part_around_the_place_is_shown() -> None:
     assert marked == "XYZ"
 
 
-def test_a_record_has_every_field_also_where_there_is_nothing() -> None:
+def test_problem_record_includes_all_fields_even_if_empty() -> None:
     assert problem_record(Problem("c", "m")) == {
         "file": "",
         "line": 0,

@@ -1,4 +1,4 @@
-"""Host names in stack files: the short form, the long one, and what is wrong with them, with its place."""
+"""Tests of `x-stackd.route` in short and long syntax, its errors, and routes from Traefik and Caddy labels."""
 
 from __future__ import annotations
 
@@ -28,34 +28,34 @@ GRPC = Route(host="a.test", port=9000, http2=True)
         ("[app.example.com:8000, {host: a.test, port: 1}]", [Route(host="a.test", port=1), SHOP]),
     ],
 )
-def test_a_route_has_one_meaning_however_it_is_written(written: str, meant: list[Route]) -> None:
+def test_route_is_parsed_from_short_long_and_list_syntax(written: str, meant: list[Route]) -> None:
     assert list(a_service(f"x-stackd: {{route: {written}}}").settings.routes) == meant
 
 
-def test_a_service_without_a_route_is_what_it_was() -> None:
+def test_service_has_no_routes_by_default() -> None:
     assert a_service().settings.routes == ()
 
 
 @pytest.mark.parametrize(
     ("written", "said"),
     [
-        ("app.example.com", "port on which the service listens"),
-        ("https://app.example.com:80", "leave out http://"),
+        ("app.example.com", "port that the service listens on"),
+        ("https://app.example.com:80", "remove http://"),
         ("app.example.com:70000", "65535"),
         ("192.0.2.1:80", "letters, digits"),
         ("münchen.example.com:80", "xn--"),
         ("{host: a.test}", "app.example.com:8000"),
-        ("{host: a.test, port: 80, path: api}", "begins with /"),
+        ("{host: a.test, port: 80, path: api}", "start it with /"),
         ("{host: a.test, port: 80, drain: 30s}", "drain_time"),
     ],
 )
-def test_what_is_no_route_is_refused_at_its_place_with_a_hint(written: str, said: str) -> None:
+def test_invalid_route_is_rejected_with_position_and_hint(written: str, said: str) -> None:
     problem = problem_of(service_file(f"x-stackd: {{route: {written}}}"))
     assert problem.position.line == 4
     assert said in (problem.hint or "")
 
 
-def test_one_name_leads_to_one_service() -> None:
+def test_two_services_cannot_have_the_same_route() -> None:
     other = "  api: {image: nginx, x-stackd: {route: app.example.com:1}}"
     problem = problem_of(service_file("x-stackd: {route: app.example.com:8000}") + other)
     assert problem.code == "spec.route.duplicate"
@@ -84,7 +84,7 @@ RULE = "traefik.http.routers.shop.rule"
         ({**TRAEFIK, "traefik.enable": "false"}, []),
     ],
 )
-def test_plain_labels_of_other_proxies_are_read(labels: dict[str, str], meant: list[Route]) -> None:
+def test_simple_traefik_and_caddy_labels_become_routes(labels: dict[str, str], meant: list[Route]) -> None:
     found = routes_in(labels)
     assert (list(found.routes), found.unread) == (meant, ())
 
@@ -99,7 +99,7 @@ def test_plain_labels_of_other_proxies_are_read(labels: dict[str, str], meant: l
         ({"caddy": "a.test", "caddy.reverse_proxy": "{{upstreams 80}}", "caddy.basic_auth": "x"}, "caddy.basic_auth"),
     ],
 )
-def test_a_name_with_more_to_it_leads_nowhere_since_that_may_be_a_password(labels: dict[str, str], named: str) -> None:
+def test_host_with_an_unsupported_proxy_label_is_not_routed(labels: dict[str, str], named: str) -> None:
     found = routes_in(labels)
     assert found.routes == ()
     assert named in found.unread

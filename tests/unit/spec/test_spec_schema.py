@@ -1,4 +1,4 @@
-"""The JSON schema: it is one, it says the same as the readers, and editors get all they show from it."""
+"""Tests that the stack file's JSON schema is valid, matches the readers, and describes every key for editors."""
 
 from __future__ import annotations
 
@@ -28,11 +28,11 @@ GENERIC = DEPLOY["resources"]["properties"]["reservations"]["properties"]["gener
 COPY = Path(__file__).parents[3] / "schemas" / "stack.schema.json"
 
 
-def test_the_copy_for_editors_is_the_schema_that_is_shipped() -> None:
+def test_published_stack_schema_equals_the_bundled_one() -> None:
     assert COPY.read_text("utf-8") == schema_text()
 
 
-def test_the_schema_is_draft_7() -> None:
+def test_stack_schema_is_valid_draft_7() -> None:
     Draft7Validator.check_schema(SCHEMA)
     assert SCHEMA["$schema"] == "http://json-schema.org/draft-07/schema#"
 
@@ -48,14 +48,14 @@ def mappings(schema: Any, path: str = "$") -> Iterator[tuple[str, dict[str, Any]
             yield from mappings(part, f"{path}.{index}")
 
 
-def test_every_property_is_described_and_has_a_default() -> None:
+def test_every_schema_property_has_a_description_and_default() -> None:
     for path, schema in mappings(SCHEMA):
         for name, part in schema["properties"].items():
             assert part.get("description"), f"{path}.{name}"
             assert "default" in part, f"{path}.{name}"
 
 
-def test_no_mapping_takes_unknown_keys() -> None:
+def test_schema_rejects_unknown_keys_in_every_mapping() -> None:
     for path, schema in mappings(SCHEMA):
         assert schema["additionalProperties"] is False, path
 
@@ -105,11 +105,11 @@ def test_no_mapping_takes_unknown_keys() -> None:
         (keys.OBJECT_EXTENSION, DEFINITIONS["object_extension"]),
     ],
 )
-def test_the_schema_knows_the_keys_that_are_taken(known: Keys, schema: dict[str, Any]) -> None:
+def test_schema_lists_exactly_the_keys_that_the_readers_accept(known: Keys, schema: dict[str, Any]) -> None:
     assert set(schema["properties"]) == known.known | set(known.ignored)
 
 
-def test_the_schema_has_the_limits_of_the_engine() -> None:
+def test_schema_replica_limits_match_replicas_max() -> None:
     for section in (
         DEPLOY["replicas"],
         *(DEPLOY[name]["properties"]["parallelism"] for name in ("update_config", "rollback_config")),
@@ -117,7 +117,7 @@ def test_the_schema_has_the_limits_of_the_engine() -> None:
         assert section["anyOf"][0]["maximum"] == REPLICAS_MAX
 
 
-def test_no_key_is_both_read_and_refused() -> None:
+def test_no_stack_file_key_is_both_supported_and_unsupported() -> None:
     for places in vars(keys).values():
         if isinstance(places, Keys):
             assert not places.known & set(places.later)
@@ -125,7 +125,7 @@ def test_no_key_is_both_read_and_refused() -> None:
 
 @pytest.mark.parametrize("interpolated", [False, True])
 @pytest.mark.parametrize("written", [EVERY_KEY, FURTHER_KEYS])
-def test_a_file_with_every_key_is_valid_before_and_after_interpolation(interpolated: bool, written: str) -> None:
+def test_schema_accepts_a_file_with_every_key_before_and_after_interpolation(interpolated: bool, written: str) -> None:
     problems = Problems()
     text = written + "\n  extra: {file: '${FILE:-x}'}\n"
     root = parse(text.encode(), "file", problems)
@@ -147,6 +147,6 @@ def test_a_file_with_every_key_is_valid_before_and_after_interpolation(interpola
         "restart: ${RESTART}",
     ],
 )
-def test_variables_may_stand_wherever_a_number_or_a_word_is_expected(settings: str) -> None:
+def test_schema_allows_variables_in_place_of_numbers_and_enums(settings: str) -> None:
     root = parse(service_file(settings).encode(), "file", Problems())
     assert not list(Draft7Validator(SCHEMA).iter_errors(plain(root)))

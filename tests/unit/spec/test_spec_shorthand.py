@@ -1,4 +1,4 @@
-"""The short forms: durations, sizes, CPUs, commands, ports, images, names."""
+"""Tests of the value parsers for durations, sizes, CPUs, commands, ports, images and names."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ from stackd.spec.mounts import mount_target, short_mount
         ("1.5h", 5400 * 10**9), (".5s", 5 * 10**8), ("1.s", 10**9), ("+3s", 3 * 10**9), ("1h1m1s", 3661 * 10**9), ("0.1ns", 0),
     ],
 )  # fmt: skip
-def test_a_duration_is_a_sum_of_numbers_with_units(text: str, nanoseconds: int) -> None:
+def test_duration_parses_go_syntax_to_nanoseconds(text: str, nanoseconds: int) -> None:
     assert shorthand.duration(text) == nanoseconds
 
 
@@ -32,7 +32,7 @@ def test_a_duration_is_a_sum_of_numbers_with_units(text: str, nanoseconds: int) 
         (".5g", 2**29), ("5.", 5), ("5.m", 5 * 2**20), ("1e3", 1000),
     ],
 )  # fmt: skip
-def test_a_size_is_in_powers_of_1024(text: str, size: int) -> None:
+def test_byte_size_units_are_powers_of_1024(text: str, size: int) -> None:
     assert shorthand.byte_size(text) == size
 
 
@@ -43,7 +43,7 @@ def test_a_size_is_in_powers_of_1024(text: str, size: int) -> None:
         ("1e-1", 10**8),
     ],
 )  # fmt: skip
-def test_cpus_are_exact(text: str, nanos: int) -> None:
+def test_cpu_count_is_parsed_without_rounding(text: str, nanos: int) -> None:
     assert shorthand.nano_cpus(text) == nanos
 
 
@@ -57,7 +57,7 @@ def test_cpus_are_exact(text: str, nanos: int) -> None:
         ("--x='1 2'", ("--x=1 2",)),
     ],
 )  # fmt: skip
-def test_a_command_is_split_as_the_official_client_does(text: str, words: tuple[str, ...]) -> None:
+def test_command_is_split_like_the_docker_cli(text: str, words: tuple[str, ...]) -> None:
     assert shorthand.command(text) == words
 
 
@@ -84,7 +84,7 @@ def a_port(target: int, published: int = 0, protocol: str = "tcp", host_ip: str 
         ("9000-9001:80", [a_port(80, 9000), a_port(80, 9001)]),
     ],
 )
-def test_a_short_port_is_one_port_or_a_range(text: str, expected: list[PortDocument]) -> None:
+def test_short_port_syntax_parses_single_ports_and_ranges(text: str, expected: list[PortDocument]) -> None:
     assert list(ports.ports(text)) == expected
 
 
@@ -95,7 +95,7 @@ def test_a_short_port_is_one_port_or_a_range(text: str, expected: list[PortDocum
         "app@sha256:" + "0" * 64, "app:1@sha256:" + "a" * 64, "sha256:" + "0" * 64, "Registry.example.com/app",
     ],
 )  # fmt: skip
-def test_image_references_are_recognised(text: str) -> None:
+def test_valid_image_references_are_accepted(text: str) -> None:
     assert shorthand.image(text) == text
 
 
@@ -117,7 +117,7 @@ def test_image_references_are_recognised(text: str) -> None:
         (mount_target, ["", "a", "a:b", "/", "/..", "C:\\a", "\\\\x"]),
     ],
 )  # fmt: skip
-def test_everything_else_is_refused_with_a_sentence(parse: Callable[[str], object], texts: list[str]) -> None:
+def test_value_parsers_reject_invalid_input_with_a_code_and_message(parse: Callable[[str], object], texts: list[str]) -> None:
     for text in texts:
         with pytest.raises(StackdError) as caught:
             parse(text)
@@ -133,7 +133,7 @@ def test_everything_else_is_refused_with_a_sentence(parse: Callable[[str], objec
     ],
 )  # fmt: skip
 @pytest.mark.parametrize("text", ["a" * 60_000 + "!", "1" * 60_000 + "!", "a-" * 30_000 + "!", "1.1." * 15_000, "a:" * 30_000])
-def test_a_long_text_is_refused_without_much_thought(parse: Callable[[str], object], text: str) -> None:
+def test_value_parsers_reject_very_long_input_quickly(parse: Callable[[str], object], text: str) -> None:
     start = time.process_time()
     with pytest.raises(StackdError):
         parse(text)
@@ -141,5 +141,5 @@ def test_a_long_text_is_refused_without_much_thought(parse: Callable[[str], obje
 
 
 @pytest.mark.parametrize("text", ["SIGTERM", "TERM", "sigterm", "15", "SIGRTMIN+3", "RTMAX-1", "SIGRTMIN"])
-def test_signals_have_names_and_numbers(text: str) -> None:
+def test_signal_accepts_names_and_numbers(text: str) -> None:
     assert shorthand.signal(text) == text

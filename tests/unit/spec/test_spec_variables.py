@@ -1,4 +1,4 @@
-"""Interpolation: every form of an expression, where it is looked for, and what is said when it can't be replaced."""
+"""Tests of variable interpolation: expression forms, where it applies, and its errors."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ def expanded(expression: str) -> str:
         ("{}", "{}"), ("}${SET}}", "}value}"), ("${NONE:-{a}", "{a"), ("$DOLLAR", "$SET"), ("${SET:-${NONE:?e}}", "value"),
     ],
 )  # fmt: skip
-def test_every_form_is_replaced(expression: str, result: str) -> None:
+def test_every_interpolation_form_is_expanded(expression: str, result: str) -> None:
     assert expanded(expression) == result
 
 
@@ -37,82 +37,82 @@ def test_every_form_is_replaced(expression: str, result: str) -> None:
     ("expression", "code", "message"),
     [
         ("$", "spec.variable.syntax", '"$'),
-        ("$1", "spec.variable.syntax", '"$1" is no variable'),
-        ("cost: 5$ each", "spec.variable.syntax", "is no variable"),
-        ("${}", "spec.variable.syntax", "is no variable"),
-        ("${A B}", "spec.variable.syntax", '"${A B}" is not an expression'),
-        ("${A", "spec.variable.syntax", "is not an expression"),
-        ("${A:-b", "spec.variable.syntax", "is not closed"),
-        ("${A:=b}", "spec.variable.syntax", "is not an expression"),
+        ("$1", "spec.variable.syntax", '"$1" is not a valid variable reference'),
+        ("cost: 5$ each", "spec.variable.syntax", "is not a valid variable reference"),
+        ("${}", "spec.variable.syntax", "is not a valid variable reference"),
+        ("${A B}", "spec.variable.syntax", '"${A B}" is not a valid variable expression'),
+        ("${A", "spec.variable.syntax", "is not a valid variable expression"),
+        ("${A:-b", "spec.variable.syntax", "unterminated"),
+        ("${A:=b}", "spec.variable.syntax", "is not a valid variable expression"),
         ("${NONE:?}", "spec.variable.required", 'the variable "NONE" must be set'),
         ("${EMPTY:?say ${SET}}", "spec.variable.required", 'the variable "EMPTY" must be set: say value'),
         ("${NONE?why}", "spec.variable.required", 'the variable "NONE" must be set: why'),
         ("${A:-" * 40 + "}" * 40, "spec.variable.syntax", "nested more than 16 levels"),
     ],
 )
-def test_what_cannot_be_replaced_is_refused(expression: str, code: str, message: str) -> None:
+def test_invalid_or_required_variable_expression_is_an_error(expression: str, code: str, message: str) -> None:
     problem = problem_of(service_file(f"labels: ['X={expression}']"), environment=ENVIRONMENT)
     assert problem.code == code
     assert message in problem.message
 
 
-def test_deep_nesting_does_not_recurse_without_end() -> None:
+def test_deeply_nested_interpolation_does_not_overflow_the_stack() -> None:
     text = service_file(f"user: '{'${A:-' * 100_000}'")
     assert problem_of(text).code == "spec.variable.syntax"
 
 
-def test_a_fault_is_shown_at_its_expression() -> None:
+def test_interpolation_error_points_to_the_expression() -> None:
     problem = problem_of(service_file("command: [run, 'a ${SET} ${NONE:?x}']"), environment=ENVIRONMENT)
     assert problem.position is not None
     assert (problem.position.line, problem.position.column, problem.position.length) == (4, 30, len("${NONE:?x}"))
 
 
-def test_a_fault_in_a_block_of_text_is_shown_in_its_line() -> None:
+def test_interpolation_error_in_a_block_scalar_points_to_its_line() -> None:
     problem = problem_of(service_file("command: |\n  one\n  two ${NONE:?x}\n"), environment=ENVIRONMENT)
     assert problem.position is not None
     assert (problem.position.line, problem.position.column) == (6, 11)
 
 
-def test_an_unset_variable_is_empty_and_warned_of() -> None:
+def test_unset_variable_expands_to_empty_with_a_warning() -> None:
     loaded = load(service_file("user: 'a${NONE}'"), environment=ENVIRONMENT)
     assert loaded.spec.services[0].task.container.user == "a"
     (warning,) = loaded.warnings
-    hint = "give it a default: ${NONE:-value}; what the program itself is to read is written $$NONE"
+    hint = "add a default with ${NONE:-value}, or write $$NONE to pass it to the container unexpanded"
     assert (warning.code, warning.hint) == ("spec.variable.unset", hint)
 
 
-def test_an_unset_variable_is_warned_of_once() -> None:
+def test_unset_variable_causes_only_one_warning() -> None:
     loaded = load(service_file("command: [" + ", ".join(["'$NONE'"] * 50) + "]"))
     assert [warning.code for warning in loaded.warnings] == ["spec.variable.unset"]
 
 
-def test_keys_and_extensions_are_left_alone() -> None:
+def test_keys_and_x_sections_are_not_interpolated() -> None:
     text = service_file("labels: {$1: a}", "x-notes: costs $5\n")
     assert load(text).spec.services[0].task.container.labels == (("$1", "a"),)
 
 
-def test_an_extension_is_interpolated_where_an_alias_brings_it_into_a_service() -> None:
+def test_x_section_is_interpolated_when_aliased_into_a_service() -> None:
     text = "x-a: &a {image: 'nginx:${SET}'}\nservices: {one: *a, two: {<<: *a}}"
     spec = load(text, environment=ENVIRONMENT).spec
     assert {service.task.container.image for service in spec.services} == {"nginx:value"}
 
 
-def test_numbers_may_come_from_variables() -> None:
+def test_numeric_values_can_be_interpolated() -> None:
     service = a_service("deploy: {replicas: '${N}'}\nports: ['${P:-80}']", environment={"N": "3"})
     assert service.settings.replicas == 3
     assert service.task.ports[0].target == 80
 
 
-def test_the_name_of_the_stack_may_come_from_a_variable() -> None:
+def test_stack_name_can_be_interpolated() -> None:
     assert load("name: ${SET}-${OTHER}\n" + service_file(), environment=ENVIRONMENT).spec.name == "value-other"
 
 
-def test_variables_cannot_blow_the_file_up() -> None:
+def test_text_added_by_interpolation_is_limited() -> None:
     with pytest.raises(SpecErrors) as caught:
         load(service_file("command: [" + ", ".join(["'$BIG'"] * 100) + "]"), environment={"BIG": "x" * 100_000})
     assert caught.value.code == "spec.limit.size"
 
 
-def test_one_fault_does_not_hide_the_next() -> None:
+def test_all_interpolation_errors_are_reported() -> None:
     found = problems_of(service_file("user: $1\nhostname: ${A:?a}\nworking_dir: ${B:?b}"))
     assert [problem.code for problem in found] == ["spec.variable.syntax", "spec.variable.required", "spec.variable.required"]

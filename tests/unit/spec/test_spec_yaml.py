@@ -1,4 +1,4 @@
-"""Text to tree: what is YAML here, where its faults are shown, and what is refused before it can do harm."""
+"""Tests of YAML parsing: supported features, error positions and resource limits."""
 
 from __future__ import annotations
 
@@ -38,19 +38,19 @@ def place(problem: Problem) -> tuple[int, int]:
         ("-.Inf", float("-inf")), ("9" * 5000, float("inf")),
     ],
 )  # fmt: skip
-def test_plain_scalars_are_resolved_as_the_official_client_does(text: str, value: object) -> None:
+def test_plain_yaml_scalars_are_resolved_like_the_docker_cli(text: str, value: object) -> None:
     resolved = resolve(text)
     assert resolved == value
     assert type(resolved) is type(value)
 
 
-def test_quoted_scalars_are_text_and_tags_of_yaml_are_followed() -> None:
+def test_quoted_scalars_are_strings_and_standard_yaml_tags_apply() -> None:
     text = "a: '1'\nb: \"true\"\nc: !!str 2\nd: !!int '3'\ne: !!float 4\nf: ! 5\ng: |\n  6\nh: !!bool 'true'\ni: !!null ''\n"
     assert tree_of(text) == {"a": "1", "b": "true", "c": "2", "d": 3, "e": 4.0, "f": "5", "g": "6\n", "h": True, "i": None}
 
 
-def test_a_mark_belongs_to_its_value_alone_also_when_that_is_forgotten() -> None:
-    """What is taken away is let go by the reader; nothing that comes later may be taken for it."""
+def test_reset_tag_does_not_leak_to_later_nodes_through_id_reuse() -> None:
+    """The parser drops nodes tagged `!reset`. A later node that reuses the same `id` must not be treated as tagged."""
     taken = "{gone: !reset {a: {b: 1}, c: [1, 2]}, a: !reset [1], b: !reset 1}"
     tree = tree_of(
         "".join(f"m{number}: {taken}\nkept{number}: {{a: {{b: word}}, c: 4, d: [a, b], e: 1}}\n" for number in range(2000))
@@ -60,7 +60,7 @@ def test_a_mark_belongs_to_its_value_alone_also_when_that_is_forgotten() -> None
     assert [name for name, value in tree.items() if name.startswith("kept") and value != kept] == []
 
 
-def test_merges_take_what_is_not_written_and_earlier_ones_win() -> None:
+def test_yaml_merge_key_fills_missing_keys_and_earlier_mappings_win() -> None:
     text = """
 x-a: &a {one: 1, two: 1}
 x-b: &b {two: 2, three: 2}
@@ -75,18 +75,18 @@ x-d:
     assert tree["x-d"] == {"one": 4, "two": 2, "three": 2}
 
 
-def test_a_quoted_merge_sign_is_a_key() -> None:
+def test_quoted_yaml_merge_key_is_an_ordinary_key() -> None:
     assert tree_of('a: {"<<": 1}') == {"a": {"<<": 1}}
 
 
-def test_colons_in_plain_text_inside_of_brackets_are_text() -> None:
+def test_unquoted_colons_are_allowed_in_flow_collections() -> None:
     service = a_service("healthcheck: {test: [CMD, curl, http://localhost:80/x]}\nports: [8080:80, 53:53/udp]")
     assert service.task.container.healthcheck is not None
     assert service.task.container.healthcheck.test == ("CMD", "curl", "http://localhost:80/x")
     assert [port.published for port in service.task.ports] == [53, 8080]
 
 
-def test_a_file_may_be_json_and_may_begin_with_a_byte_order_mark_and_end_lines_as_windows_does() -> None:
+def test_stack_file_may_be_json_with_a_bom_or_use_crlf() -> None:
     assert load(b'\xef\xbb\xbf{"services":{"web":{"image":"nginx"}}}').spec.services[0].name == "web"
     assert load(EVERY_KEY.replace("\n", "\r\n")).spec == load(EVERY_KEY).spec
 
@@ -94,23 +94,25 @@ def test_a_file_may_be_json_and_may_begin_with_a_byte_order_mark_and_end_lines_a
 @pytest.mark.parametrize(
     ("text", "code", "where", "message"),
     [
-        ("services:\n\tweb: 1\n", "spec.yaml.tab", (2, 1), "a tab can't indent YAML"),
-        ("services:\n  web:\n  \timage: x\n", "spec.yaml.tab", (3, 3), "a tab can't indent YAML"),
-        ("services: {a: 1\n", "spec.yaml.syntax", (1, 16), "a bracket isn't closed, or a comma is missing"),
-        ("name: a: b\n", "spec.yaml.syntax", (1, 8), 'no ": " can stand here'),
-        ("name: 'a\n", "spec.yaml.syntax", (1, 7), "the quote that opens here is never closed"),
-        ("name: @a\n", "spec.yaml.syntax", (1, 7), "no value begins so"),
-        ("a:\n  image:x\n  b: 1\n", "spec.yaml.syntax", (2, 3), 'no blank follows "image:"'),
-        ("a: {b: 1\n} c: {d: 1}\n", "spec.yaml.syntax", (2, 3), "this line doesn't go on with what is above"),
-        ("- a\nb: 1\n", "spec.yaml.syntax", (2, 1), "this is no item of the list above"),
-        ("", "spec.yaml.empty", (1, 1), "the file holds nothing"),
-        ("# nothing\n", "spec.yaml.empty", (1, 1), "the file holds nothing"),
-        ("a: 1\n---\nb: 1\n", "spec.yaml.documents", (2, 1), "a stack file holds one document"),
-        ("a: *b\n", "spec.yaml.alias", (1, 4), 'there is no anchor "b" above'),
-        ("a: &a\n  b: *a\n", "spec.yaml.alias", (2, 6), '"a" contains itself'),
+        ("services:\n\tweb: 1\n", "spec.yaml.tab", (2, 1), "tabs are not allowed for indentation"),
+        ("services:\n  web:\n  \timage: x\n", "spec.yaml.tab", (3, 3), "tabs are not allowed for indentation"),
+        ("services: {a: 1\n", "spec.yaml.syntax", (1, 16), "unclosed bracket or missing comma"),
+        ("name: a: b\n", "spec.yaml.syntax", (1, 8), 'unexpected ": "'),
+        ("name: 'a\n", "spec.yaml.syntax", (1, 7), "unterminated quoted string"),
+        ("name: @a\n", "spec.yaml.syntax", (1, 7), "a value cannot start with this character"),
+        ("a:\n  image:x\n  b: 1\n", "spec.yaml.syntax", (2, 3), 'missing space after "image:"'),
+        ("a: {b: 1\n} c: {d: 1}\n", "spec.yaml.syntax", (2, 3), "this line does not continue the mapping above"),
+        ("- a\nb: 1\n", "spec.yaml.syntax", (2, 1), "expected an item of the list above"),
+        ("", "spec.yaml.empty", (1, 1), "the file is empty"),
+        ("# nothing\n", "spec.yaml.empty", (1, 1), "the file is empty"),
+        ("a: 1\n---\nb: 1\n", "spec.yaml.documents", (2, 1), "must contain only one YAML document"),
+        ("a: *b\n", "spec.yaml.alias", (1, 4), 'undefined anchor "b"'),
+        ("a: &a\n  b: *a\n", "spec.yaml.alias", (2, 6), '"a" contains an alias to itself'),
     ],
 )  # fmt: skip
-def test_text_that_is_no_tree_ends_the_pass_at_its_place(text: str, code: str, where: tuple[int, int], message: str) -> None:
+def test_fatal_yaml_error_stops_parsing_and_reports_its_position(
+    text: str, code: str, where: tuple[int, int], message: str
+) -> None:
     problem = problem_of(text)
     assert (problem.code, place(problem)) == (code, where)
     assert message in problem.message
@@ -119,18 +121,20 @@ def test_text_that_is_no_tree_ends_the_pass_at_its_place(text: str, code: str, w
 @pytest.mark.parametrize(
     ("settings", "code", "where", "message"),
     [
-        ("user: a\nuser: b", "spec.yaml.duplicate", (5, 5), 'the key "user" stands twice in one mapping'),
-        ("labels: {1: a}", "spec.yaml.key", (4, 14), "a key must be text, not the number 1"),
-        ("labels: {true: a}", "spec.yaml.key", (4, 14), "a key must be text, not true"),
-        ("labels: {[a]: b}", "spec.yaml.key", (4, 14), "a key must be text, not a list"),
-        ("user: !name a", "spec.yaml.tag", (4, 11), 'the tag "!name" means nothing here'),
-        ("user: !!binary a", "spec.yaml.tag", (4, 11), 'the tag "!!binary" means nothing here'),
-        ("dns_search: [!reset a]", "spec.yaml.tag", (4, 18), '"!reset" means nothing here'),
-        ("labels: {<<: a}", "spec.yaml.merge", (4, 18), '<< merges a mapping or a list of mappings, not the text "a"'),
-        ('user: "a\\0b"', "spec.yaml.character", (4, 11), "a zero byte can't stand in a stack file"),
+        ("user: a\nuser: b", "spec.yaml.duplicate", (5, 5), 'duplicate key "user"'),
+        ("labels: {1: a}", "spec.yaml.key", (4, 14), "a key must be a string, not the number 1"),
+        ("labels: {true: a}", "spec.yaml.key", (4, 14), "a key must be a string, not true"),
+        ("labels: {[a]: b}", "spec.yaml.key", (4, 14), "a key must be a string, not a list"),
+        ("user: !name a", "spec.yaml.tag", (4, 11), 'unsupported YAML tag "!name"'),
+        ("user: !!binary a", "spec.yaml.tag", (4, 11), 'unsupported YAML tag "!!binary"'),
+        ("dns_search: [!reset a]", "spec.yaml.tag", (4, 18), '"!reset" is not allowed here'),
+        ("labels: {<<: a}", "spec.yaml.merge", (4, 18), '<< requires a mapping or a list of mappings, not the string "a"'),
+        ('user: "a\\0b"', "spec.yaml.character", (4, 11), "NUL bytes are not allowed in a stack file"),
     ],
 )
-def test_faults_that_leave_a_tree_are_gathered(settings: str, code: str, where: tuple[int, int], message: str) -> None:
+def test_recoverable_yaml_errors_are_collected_with_other_errors(
+    settings: str, code: str, where: tuple[int, int], message: str
+) -> None:
     found = problems_of(service_file(settings + "\nimagine: x"))
     assert [problem.code for problem in found if problem.code != code] == ["spec.key.unknown"]
     problem = next(problem for problem in found if problem.code == code)
@@ -147,7 +151,9 @@ def test_faults_that_leave_a_tree_are_gathered(settings: str, code: str, where: 
         ("é: \x7f\n".encode(), "spec.yaml.character", (1, 4)),
     ],
 )
-def test_bytes_that_are_no_text_are_refused_at_their_place(data: bytes, code: str, where: tuple[int, int]) -> None:
+def test_invalid_bytes_and_control_characters_are_rejected_with_position(
+    data: bytes, code: str, where: tuple[int, int]
+) -> None:
     problem = problem_of(data)
     assert (problem.code, place(problem)) == (code, where)
 
@@ -155,7 +161,7 @@ def test_bytes_that_are_no_text_are_refused_at_their_place(data: bytes, code: st
 # Limits
 
 
-def test_a_large_file_is_refused_before_it_is_parsed() -> None:
+def test_oversized_stack_file_is_rejected_before_parsing() -> None:
     data = b"a: [" + b"b, " * MAX_BYTES
     start = time.process_time()
     problem = problem_of(data)
@@ -164,36 +170,36 @@ def test_a_large_file_is_refused_before_it_is_parsed() -> None:
 
 
 @pytest.mark.parametrize("opening", ["[", "{a: ", "[{a: ", "? ", "- "])
-def test_deep_nesting_is_refused_without_recursion(opening: str) -> None:
+def test_deeply_nested_yaml_is_rejected_without_recursion(opening: str) -> None:
     assert problem_of(opening * 50_000).code == "spec.limit.depth"
 
 
-def test_nesting_through_aliases_counts() -> None:
+def test_nesting_through_aliases_counts_toward_the_depth_limit() -> None:
     text = "a0: &a0 []\n" + "".join(f"a{n}: &a{n} [*a{n - 1}]\n" for n in range(1, 100))
     assert problem_of(text).code == "spec.limit.depth"
 
 
-def test_an_alias_bomb_is_refused_before_it_goes_off() -> None:
+def test_yaml_alias_bomb_is_rejected_before_expansion() -> None:
     text = "x-a0: &a0 [x]\n" + "".join(f"x-a{n}: &a{n} [{', '.join([f'*a{n - 1}'] * 9)}]\n" for n in range(1, 20))
     assert problem_of(text).code == "spec.limit.values"
 
 
-def test_a_bomb_of_merges_is_refused() -> None:
+def test_yaml_merge_key_bomb_is_rejected() -> None:
     text = "x-a0: &a0 {k: x}\n" + "".join(f"x-a{n}: &a{n} {{<<: [{', '.join([f'*a{n - 1}'] * 9)}]}}\n" for n in range(1, 20))
     assert problem_of(text).code == "spec.limit.values"
 
 
-def test_aliases_of_a_long_text_count_by_its_length() -> None:
+def test_aliases_of_a_long_string_count_by_length_toward_the_value_limit() -> None:
     services = "\n".join(f"  s{n}: {{image: x, command: *a}}" for n in range(1000))
     assert problem_of(f"x-a: &a {'a' * 100_000}\nservices:\n{services}\n").code == "spec.limit.values"
 
 
-def test_a_very_long_key_is_refused() -> None:
+def test_very_long_yaml_key_is_rejected() -> None:
     problem = problem_of(service_file(f"labels:\n  ? {'k' * 5000}\n  : x"))
-    assert (problem.code, problem.message) == ("spec.yaml.key", "a key has more than 1024 characters")
+    assert (problem.code, problem.message) == ("spec.yaml.key", "a key is longer than 1024 characters")
 
 
-def test_loading_is_fast_enough_to_happen_at_every_save() -> None:
+def test_stack_file_loads_fast_enough_to_run_on_every_save() -> None:
     services = "".join(
         f"  s{n}:\n    image: nginx:1.{n}\n    environment: {{A: '{n}', B: x}}\n    deploy: {{replicas: 2}}\n"
         for n in range(300)

@@ -1,4 +1,4 @@
-"""Go's template language, as far as stack files use it."""
+"""Tests of the subset of Go's text/template that stack files use."""
 
 from __future__ import annotations
 
@@ -42,16 +42,16 @@ def filled(text: str) -> str:
         ('{{"tab\\there"}}', "tab\there"),
     ],
 )
-def test_templates_say_what_go_says(text: str, told: str) -> None:
+def test_templates_render_like_go(text: str, told: str) -> None:
     assert filled(text) == told
 
 
 @pytest.mark.parametrize(
     ("text", "reason"),
     [
-        ("{{.Foo}}", "there is no Foo here: Service, Task"),
-        ("{{.Service.Labels.absent}}", "there is no absent here: a, b"),
-        ("{{.Task.Slot.x}}", "can't evaluate field x of a text"),
+        ("{{.Foo}}", "unknown field Foo; available fields: Service, Task"),
+        ("{{.Service.Labels.absent}}", "unknown field absent; available fields: a, b"),
+        ("{{.Task.Slot.x}}", "can't evaluate field x of a string"),
         ("{{.Task.Slot", "unclosed action"),
         ("{{/* comment", "unclosed comment"),
         ("{{}}", "missing value for command"),
@@ -60,26 +60,26 @@ def test_templates_say_what_go_says(text: str, told: str) -> None:
         ("{{foo}}", 'function "foo" not defined'),
         ("{{$y}}", "undefined variable $y"),
         ("{{with $y := 1}}{{end}}{{$y}}", "undefined variable $y"),
-        ("{{1 2}}", "can't give arguments to what is no function in {{1 2}}"),
+        ("{{1 2}}", "cannot pass arguments to a non-function in {{1 2}}"),
         ("{{1 | 2}}", "only a function can follow | in {{1 | 2}}"),
-        ('{{define "x"}}{{end}}', "{{define}} isn't supported here"),
+        ('{{define "x"}}{{end}}', "{{define}} is not supported"),
         ("{{len}}", "wrong number of arguments for len"),
         ("{{len 5}}", "len: a number has no length"),
         ("{{eq 1 `1`}}", "eq: incompatible types for comparison"),
-        ('{{printf "%d" `x`}}', "printf: %d can't show a text"),
+        ('{{printf "%d" `x`}}', "printf: %d cannot format a string"),
         ('{{printf "%9999s" `x`}}', "printf: %9999s is too wide"),
-        ("{{range .Task.Slot}}{{end}}", "range can't iterate over a text"),
-        ("{{" + "(" * 60 + "1" + ")" * 60 + "}}", "parentheses are nested too deep"),
-        ("{{if 1}}" * 60 + "{{end}}" * 60, "blocks are nested too deep"),
+        ("{{range .Task.Slot}}{{end}}", "range can't iterate over a string"),
+        ("{{" + "(" * 60 + "1" + ")" * 60 + "}}", "parentheses are nested too deeply"),
+        ("{{if 1}}" * 60 + "{{end}}" * 60, "blocks are nested too deeply"),
     ],
 )
-def test_a_mistake_is_named(text: str, reason: str) -> None:
+def test_invalid_template_reports_the_reason(text: str, reason: str) -> None:
     with pytest.raises(TemplateError) as error:
         filled(text)
     assert str(error.value) == f"template: {reason}"
 
 
-def test_a_value_is_never_quoted_in_a_message() -> None:
+def test_template_errors_never_include_values() -> None:
     for text in (
         "{{.Secret.x}}",
         "{{len 1 .Secret}}",
@@ -93,7 +93,7 @@ def test_a_value_is_never_quoted_in_a_message() -> None:
 
 
 @given(st.text(alphabet='{}().$|:=-/* "`abN1,if end range with else\n', max_size=60))
-def test_whatever_is_written_is_filled_in_or_refused(text: str) -> None:
+def test_arbitrary_template_text_renders_or_raises_template_error(text: str) -> None:
     try:
         result = filled(text)
     except TemplateError:
@@ -102,6 +102,6 @@ def test_whatever_is_written_is_filled_in_or_refused(text: str) -> None:
 
 
 @given(st.text())
-def test_a_text_without_actions_stays_as_it_is(text: str) -> None:
+def test_template_without_actions_renders_unchanged(text: str) -> None:
     if "{{" not in text:
         assert filled(text) == text

@@ -1,4 +1,4 @@
-"""Variables from `.env` and from files that are named in its place: how they are written, and what wins."""
+"""Tests of `.env` files and explicit variable files: syntax and precedence."""
 
 from __future__ import annotations
 
@@ -35,41 +35,41 @@ def read(text: str) -> dict[str, str]:
         ("\ufeffA=b", "b"), ("A=b\r\nB=c", "b"), ("# A=c\n\n  # more\nA=b", "b"), ("A.b-c=1\nA=b", "b"),
     ],
 )  # fmt: skip
-def test_a_value_is_read_as_compose_reads_it(text: str, value: str) -> None:
+def test_dotenv_value_is_parsed_like_docker_compose(text: str, value: str) -> None:
     assert read(text)["A"] == value
 
 
-def test_a_name_alone_sets_nothing() -> None:
+def test_bare_name_in_dotenv_sets_nothing() -> None:
     assert read("HOME\nA # only a note\nexport B") == {}
 
 
 @pytest.mark.parametrize(
     ("text", "place", "message"),
     [
-        ("A=1\n =2", "shop/.env:2:2", "the line is no NAME=VALUE"),
+        ("A=1\n =2", "shop/.env:2:2", "the line is not of the form NAME=VALUE"),
         ("A=1\nno value here", "shop/.env:2:1", 'the line has no = after the name "no"'),
-        ("A='1\nB=2", "shop/.env:1:1", 'the line opens a quote for "A" that is never closed'),
-        ("B='1\n2'\nA='1' 2", "shop/.env:3:1", 'the line goes on after the quoted value of "A"'),
-        ("A=1\nB=${A", "shop/.env:2:3", '"${A" is not an expression'),
+        ("A='1\nB=2", "shop/.env:1:1", 'the line has an unterminated quote in the value of "A"'),
+        ("B='1\n2'\nA='1' 2", "shop/.env:3:1", 'the line has unexpected text after the quoted value of "A"'),
+        ("A=1\nB=${A", "shop/.env:2:3", '"${A" is not a valid variable expression'),
         ("A='\n'\nB=x${NO:?say it}", "shop/.env:3:4", 'the variable "NO" must be set: say it'),
         ('A="\n\n  ${NO:?say it}"', "shop/.env:3:3", 'the variable "NO" must be set: say it'),
-        ("A=\0", "shop/.env", "the file has a zero byte"),
+        ("A=\0", "shop/.env", "the file contains a NUL byte"),
     ],
 )
-def test_a_mistake_is_shown_at_its_place(text: str, place: str, message: str) -> None:
+def test_dotenv_error_has_position_and_message(text: str, place: str, message: str) -> None:
     with pytest.raises(SpecErrors) as caught:
         read(text)
     (problem,) = caught.value.problems
     assert (str(problem.position), problem.message) == (place, message)
 
 
-def test_a_file_that_is_no_text_is_refused() -> None:
+def test_undecodable_dotenv_file_is_rejected() -> None:
     problems = Problems()
     assert parse(FileText(b"A=\xff", ".env"), {}, problems) == {}
     assert problems.codes == {"spec.env_file.bad"}
 
 
-# What it is for
+# Use in stacks
 
 STACK = """\
 services:
@@ -88,7 +88,7 @@ def load(
     return load_stack(STACK.encode(), Surroundings("shop/stack.yaml", None, read, environment, variable_files))
 
 
-def test_the_file_beside_the_stack_file_sets_what_is_not_set_outside() -> None:
+def test_dotenv_supplies_variables_that_the_environment_lacks() -> None:
     spec = load({".env": "TAG=1.4\nCOLOUR=blue\nSET=inside"}).spec
     (web,) = spec.services
     assert web.task.container.image == "nginx:1.4"
@@ -96,23 +96,23 @@ def test_the_file_beside_the_stack_file_sets_what_is_not_set_outside() -> None:
     assert spec.secrets[0].data == b"blue"
 
 
-def test_profiles_may_be_active_by_it() -> None:
+def test_dotenv_can_activate_profiles() -> None:
     services = load({".env": "COLOUR=x\nCOMPOSE_PROFILES=other,debug"}).spec.services
     assert [service.name for service in services] == ["debug", "web"]
 
 
-def test_files_that_are_named_take_its_place_and_later_ones_win() -> None:
+def test_explicit_variable_files_replace_dotenv_and_later_ones_win() -> None:
     named = (FileText(b"TAG=1\nCOLOUR=red", "one.env"), FileText(b"TAG=$TAG.2", "two.env"))
     container = load({".env": "TAG=9\nSET=9"}, named).spec.services[0].task.container
     assert (container.image, container.env) == ("nginx:1.2", ("COLOUR=red", "SET=outside"))
 
 
-def test_it_is_known_to_a_watcher_whether_or_not_it_is_there() -> None:
+def test_dotenv_is_listed_in_side_files_even_if_missing() -> None:
     assert ".env" in load({}, environment={"COLOUR": "x"}).side_files
     assert ".env" in load({".env": "COLOUR=x"}).side_files
 
 
-def test_what_is_wrong_in_it_is_told_with_everything_else() -> None:
+def test_dotenv_errors_are_reported_with_stack_file_errors() -> None:
     with pytest.raises(SpecErrors) as caught:
         load({".env": "oops oops"})
     assert [(str(problem.position), problem.code) for problem in caught.value.problems] == [
@@ -121,12 +121,12 @@ def test_what_is_wrong_in_it_is_told_with_everything_else() -> None:
     ]
 
 
-def test_one_that_cannot_be_read_is_an_error() -> None:
+def test_oversized_dotenv_file_is_an_error() -> None:
     with pytest.raises(SpecErrors) as caught:
         load({".env": "A=1\n" * 300_000})
     assert caught.value.problems[0].code == "spec.file.too_large"
     assert str(caught.value.problems[0].position) == "shop/.env"
 
 
-def test_a_large_file_is_read_in_one_pass() -> None:
+def test_large_dotenv_file_is_parsed_in_one_pass() -> None:
     assert len(read("".join(f"V{number}='a\nb'\n" for number in range(40_000)))) == 40_000

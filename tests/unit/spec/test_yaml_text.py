@@ -1,4 +1,4 @@
-"""YAML that is printed is read back as the same data, by readers of YAML old and new."""
+"""Tests that serialized YAML round-trips through both YAML 1.1 and 1.2 parsers."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ def old_reader() -> YAML:
 
 
 @given(DOCUMENTS)
-def test_what_is_printed_is_read_back(document: dict[str, Any]) -> None:
+def test_serialized_yaml_round_trips(document: dict[str, Any]) -> None:
     assert plain(parse(yaml_text(document).encode(), "printed", Problems())) == document
 
 
@@ -40,13 +40,13 @@ def test_what_is_printed_is_read_back(document: dict[str, Any]) -> None:
      ":", "a: b", "a #b", "#", "@a", "`", "%a", "&a", "*a", "!a", "{a", "[a", "|", ">", "'a", '"a', "a\nb", " a", "a ", "=",
      "<<", ".inf", "\x85", "\u2028", "\ufeff", "é", "😀", "---", "...", "True"],
 )  # fmt: skip
-def test_texts_that_look_like_something_else_stay_texts(text: str) -> None:
+def test_ambiguous_strings_stay_strings_in_serialized_yaml(text: str) -> None:
     written = yaml_text({"a": text, "b": [text]})
     assert old_reader().load(written) == {"a": text, "b": [text]}
     assert plain(parse(written.encode(), "printed", Problems())) == {"a": text, "b": [text]}
 
 
-def test_it_is_written_as_people_write_it() -> None:
+def test_yaml_is_serialized_in_conventional_block_style() -> None:
     document = {"services": {"web": {"command": ["a b", "--x=1"], "ports": [{"target": 80}, {"target": 81}], "none": {}}}}
     assert yaml_text(document) == (
         "services:\n  web:\n    command:\n      - a b\n      - --x=1\n    ports:\n      - target: 80\n      - target: 81\n"
