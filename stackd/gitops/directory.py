@@ -21,7 +21,7 @@ from stackd.gitops.snapshot import Packer
 from stackd.spec.files import MAX_FILE_BYTES
 from stackd.spec.load import MAX_BYTES
 
-UNSETTLED_NS = 100_000_000
+RECENT_CHANGE_NS = 100_000_000
 """Files modified more recently than this (0.1 s) are read again at the next poll. A second change within one tick of the file
 system's clock (up to 10 ms) would not show in the timestamps.
 """
@@ -62,7 +62,7 @@ class DirectoryFiles:
             found = os.stat(os.path.join(self._folder, path))
         except (OSError, ValueError) as exc:
             return f"error {type(exc).__name__}"
-        if time.time_ns() - max(found.st_mtime_ns, found.st_ctime_ns) < UNSETTLED_NS:
+        if time.time_ns() - max(found.st_mtime_ns, found.st_ctime_ns) < RECENT_CHANGE_NS:
             return None
         return f"{found.st_dev}:{found.st_ino}:{found.st_size}:{found.st_mtime_ns}:{found.st_ctime_ns}"
 

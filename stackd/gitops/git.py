@@ -27,7 +27,7 @@ OLDEST_GIT = (2, 30)
 TIMEOUT_SECONDS = 300.0
 """Timeout for one fetch. The fetch is aborted earlier if the server sends less than 1 KiB/s for 30 seconds."""
 
-FETCHES_PER_CLEANING = 100
+FETCHES_PER_GC = 100
 """Number of fetches between runs of `git gc`. Each shallow fetch leaves a small pack and an old commit behind."""
 
 TIP = "refs/stackd/tip"
@@ -36,7 +36,7 @@ TIP = "refs/stackd/tip"
 MOST_COMMITS = 50
 """Maximum history depth that is searched for commits skipped between two polls."""
 
-LARGEST_FILE_BYTES = 32 * 1024 * 1024
+MAX_BLOB_BYTES = 32 * 1024 * 1024
 """Maximum size of a fetched blob, if the server supports filters. Larger files are never read and cannot be mounted."""
 
 FILES = ("100644", "100755")
@@ -142,13 +142,19 @@ class Git:
         self._clear()
         try:
             await self._run(
-                "fetch", *_FETCHED, "--depth=1", "origin", f"+{wanted}:{TIP}", partial=True, file_limit_bytes=self._room()
+                "fetch",
+                *_FETCHED,
+                "--depth=1",
+                "origin",
+                f"+{wanted}:{TIP}",
+                partial=True,
+                file_limit_bytes=self._max_pack_bytes(),
             )
         except BaseException:
             self._clear()
             raise
         self._fetches += 1
-        if self._fetches % FETCHES_PER_CLEANING == 0:
+        if self._fetches % FETCHES_PER_GC == 0:
             await self._run("gc", "--quiet", "--prune=now", partial=True)
         (commit,) = _commits(await self._run("log", "-1", *_LOGGED, TIP))
         return commit
@@ -213,7 +219,7 @@ class Git:
 
         With `partial`, the remote is configured as a promisor for missing objects. Other commands must never fetch them.
         """
-        options = (*self._there(), *(self._origin(f"blob:limit={LARGEST_FILE_BYTES + 1}") if partial else ()))
+        options = (*self._there(), *(self._origin(f"blob:limit={MAX_BLOB_BYTES + 1}") if partial else ()))
         return await self._git.run(*arguments, options=options, file_limit_bytes=file_limit_bytes)
 
     def _origin(self, without: str) -> Iterator[str]:
@@ -224,7 +230,7 @@ class Git:
     def _there(self) -> tuple[str, ...]:
         return "--git-dir", str(self._mirror)
 
-    def _room(self) -> int:
+    def _max_pack_bytes(self) -> int:
         """Return the maximum pack size: half of the free space, because the Raft log is on the same disk."""
         return shutil.disk_usage(self._home).free // 2
 

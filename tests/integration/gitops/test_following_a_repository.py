@@ -271,7 +271,7 @@ def test_git_mirror_is_reused_after_restart_and_stale_locks_are_removed(reposito
 
 
 def test_git_mirror_is_garbage_collected_periodically(repository: Repository, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("stackd.gitops.git.FETCHES_PER_CLEANING", 4)
+    monkeypatch.setattr("stackd.gitops.git.FETCHES_PER_GC", 4)
     source = a_source(repository)
     steps = [lambda number=number: repository.commit({"shop.yaml": a_stack_file(f"app:{number}")}) for number in range(8)]
     steps[0]()

@@ -15,7 +15,7 @@ from stackd.base.errors import SpecErrors, StackdError
 from stackd.content.store import ContentStore
 from stackd.daemon.clock import SystemClock
 from stackd.daemon.roles.sources import ContentShelf
-from stackd.gitops.git import LARGEST_FILE_BYTES, BlobReader, Git
+from stackd.gitops.git import MAX_BLOB_BYTES, BlobReader, Git
 from stackd.gitops.remote import checked_remote
 from stackd.gitops.runner import SourceRunner
 from stackd.gitops.source_git import GitLocation, GitSource
@@ -184,7 +184,7 @@ def size_of(folder: Path) -> int:
 def test_git_fetch_omits_blobs_over_the_size_limit(
     repository: Repository, mirrors: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("stackd.gitops.git.LARGEST_FILE_BYTES", 4 << 20)
+    monkeypatch.setattr("stackd.gitops.git.MAX_BLOB_BYTES", 4 << 20)
     (repository.path / "video.bin").write_bytes(os.urandom(5 << 20))
     repository.commit({"web.yaml": WITH_CONFIG, "site.conf": "x"})
     source = a_source(repository, mirrors)
@@ -193,7 +193,7 @@ def test_git_fetch_omits_blobs_over_the_size_limit(
 
 
 def test_oversized_file_in_git_becomes_readable_once_it_shrinks(repository: Repository, mirrors: Path) -> None:
-    data = os.urandom((LARGEST_FILE_BYTES >> 1) + 1).hex()
+    data = os.urandom((MAX_BLOB_BYTES >> 1) + 1).hex()
     repository.commit({"web.yaml": a_stack_file(), "site.conf": data})
     cluster = synced(
         a_source(repository, mirrors), lambda: repository.commit({"web.yaml": WITH_CONFIG, "site.conf": data[: 900 * 1024]})
@@ -227,7 +227,7 @@ def test_git_fetch_removes_the_partial_pack_of_a_killed_fetch(repository: Reposi
 def test_git_fetch_that_would_fill_the_disk_is_aborted_and_cleaned_up(
     repository: Repository, mirrors: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(Git, "_room", lambda _self: 1 << 20)
+    monkeypatch.setattr(Git, "_max_pack_bytes", lambda _self: 1 << 20)
     for number in range(3):
         (repository.path / f"{number}.bin").write_bytes(os.urandom(1 << 20))
     repository.commit({"one.yaml": a_stack_file()})

@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from stackd.base.errors import StackdError
-from stackd.gitops.directory import UNSETTLED_NS, DirectoryFiles, DirectoryTree
+from stackd.gitops.directory import RECENT_CHANGE_NS, DirectoryFiles, DirectoryTree
 from stackd.spec.files import MAX_FILE_BYTES
 
 
@@ -91,9 +91,9 @@ def test_directory_files_stops_reading_at_the_size_limit(root: Path) -> None:
 def test_recently_modified_file_has_no_fingerprint(root: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     files = DirectoryFiles(root)
     written = (root / "common.env").stat().st_ctime_ns
-    monkeypatch.setattr(time, "time_ns", lambda: written + UNSETTLED_NS - 1)
+    monkeypatch.setattr(time, "time_ns", lambda: written + RECENT_CHANGE_NS - 1)
     assert files.fingerprint("common.env") is None
-    monkeypatch.setattr(time, "time_ns", lambda: written + UNSETTLED_NS)
+    monkeypatch.setattr(time, "time_ns", lambda: written + RECENT_CHANGE_NS)
     settled = files.fingerprint("common.env")
     assert settled is not None
     assert files.fingerprint("common.env") == settled

@@ -8,7 +8,7 @@ from collections.abc import Iterator
 import pytest
 
 from stackd.base.errors import StackdError
-from stackd.gitops.git import LARGEST_FILE_BYTES, LINK, SUBMODULE, TreeEntry
+from stackd.gitops.git import LINK, MAX_BLOB_BYTES, SUBMODULE, TreeEntry
 from stackd.gitops.git_tree import GitTree
 from stackd.gitops.mounted import MOUNT_BYTES, MOUNT_FILES, Packing
 from stackd.spec.files import Packed, PackedFile
@@ -117,9 +117,9 @@ def test_packing_keeps_internal_and_absolute_symlinks_and_follows_others() -> No
         ({f"{HTML}/x": "-> ../../../../out"}, "spec.file.escapes", f"{HTML}/x"),
         ({f"{HTML}/x/y": "-> ../../../../stacks/shop"}, "spec.file.escapes", f"{HTML}/x/y"),
         ({f"{HTML}/x": "version https://git-lfs.github.com/spec/v1\noid"}, "spec.file.placeholder", f"{HTML}/x"),
-        ({f"{HTML}/film": LARGEST_FILE_BYTES + 1}, "spec.mount.too_large", f"{HTML}/film"),
+        ({f"{HTML}/film": MAX_BLOB_BYTES + 1}, "spec.mount.too_large", f"{HTML}/film"),
         (
-            {f"{HTML}/{n}": LARGEST_FILE_BYTES for n in range(MOUNT_BYTES // LARGEST_FILE_BYTES + 1)},
+            {f"{HTML}/{n}": MAX_BLOB_BYTES for n in range(MOUNT_BYTES // MAX_BLOB_BYTES + 1)},
             "spec.mount.too_large",
             "288MiB",
         ),

@@ -34,7 +34,7 @@ class Counted:
 
         monkeypatch.setattr(snapshot, "load_stack", counting)
         # The check for recent changes uses ctime, which cannot be set back.
-        monkeypatch.setattr("stackd.gitops.directory.UNSETTLED_NS", -(10**18))
+        monkeypatch.setattr("stackd.gitops.directory.RECENT_CHANGE_NS", -(10**18))
         self.reader = StackReader({})
 
     def read(self, root: Path) -> Reading:

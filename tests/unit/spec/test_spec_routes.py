@@ -15,7 +15,7 @@ GRPC = Route(host="a.test", port=9000, http2=True)
 
 
 @pytest.mark.parametrize(
-    ("written", "meant"),
+    ("written", "expected"),
     [
         ("app.example.com:8000", [SHOP]),
         ("App.Example.com/api/:8000", [Route(host="app.example.com", path="/api", port=8000)]),
@@ -28,8 +28,8 @@ GRPC = Route(host="a.test", port=9000, http2=True)
         ("[app.example.com:8000, {host: a.test, port: 1}]", [Route(host="a.test", port=1), SHOP]),
     ],
 )
-def test_route_is_parsed_from_short_long_and_list_syntax(written: str, meant: list[Route]) -> None:
-    assert list(a_service(f"x-stackd: {{route: {written}}}").settings.routes) == meant
+def test_route_is_parsed_from_short_long_and_list_syntax(written: str, expected: list[Route]) -> None:
+    assert list(a_service(f"x-stackd: {{route: {written}}}").settings.routes) == expected
 
 
 def test_service_has_no_routes_by_default() -> None:
@@ -37,7 +37,7 @@ def test_service_has_no_routes_by_default() -> None:
 
 
 @pytest.mark.parametrize(
-    ("written", "said"),
+    ("written", "hint"),
     [
         ("app.example.com", "port that the service listens on"),
         ("https://app.example.com:80", "remove http://"),
@@ -49,10 +49,10 @@ def test_service_has_no_routes_by_default() -> None:
         ("{host: a.test, port: 80, drain: 30s}", "drain_time"),
     ],
 )
-def test_invalid_route_is_rejected_with_position_and_hint(written: str, said: str) -> None:
+def test_invalid_route_is_rejected_with_position_and_hint(written: str, hint: str) -> None:
     problem = problem_of(service_file(f"x-stackd: {{route: {written}}}"))
     assert problem.position.line == 4
-    assert said in (problem.hint or "")
+    assert hint in (problem.hint or "")
 
 
 def test_two_services_cannot_have_the_same_route() -> None:
@@ -73,7 +73,7 @@ RULE = "traefik.http.routers.shop.rule"
 
 
 @pytest.mark.parametrize(
-    ("labels", "meant"),
+    ("labels", "expected"),
     [
         (TRAEFIK, [SHOP]),
         ({**TRAEFIK, RULE: "Host(`app.example.com`) && PathPrefix(`/api`)"}, [API]),
@@ -84,9 +84,9 @@ RULE = "traefik.http.routers.shop.rule"
         ({**TRAEFIK, "traefik.enable": "false"}, []),
     ],
 )
-def test_simple_traefik_and_caddy_labels_become_routes(labels: dict[str, str], meant: list[Route]) -> None:
+def test_simple_traefik_and_caddy_labels_become_routes(labels: dict[str, str], expected: list[Route]) -> None:
     found = routes_in(labels)
-    assert (list(found.routes), found.unread) == (meant, ())
+    assert (list(found.routes), found.unread) == (expected, ())
 
 
 @pytest.mark.parametrize(

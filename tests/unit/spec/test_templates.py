@@ -16,7 +16,7 @@ def filled(text: str) -> str:
 
 
 @pytest.mark.parametrize(
-    ("text", "told"),
+    ("text", "expected"),
     [
         ("plain { text }", "plain { text }"),
         ("{{.Service.Name}}-{{.Task.Slot}}", "shop_web-3"),
@@ -42,8 +42,8 @@ def filled(text: str) -> str:
         ('{{"tab\\there"}}', "tab\there"),
     ],
 )
-def test_templates_render_like_go(text: str, told: str) -> None:
-    assert filled(text) == told
+def test_templates_render_like_go(text: str, expected: str) -> None:
+    assert filled(text) == expected
 
 
 @pytest.mark.parametrize(
