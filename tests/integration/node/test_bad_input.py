@@ -65,7 +65,7 @@ def test_a_source_that_can_never_work_ends_the_daemon_with_one_clear_line() -> N
         node.follows = ("--git", "https://ann:hunter2@git.example.org/ops.git")
         assert node.launch().wait(WAIT_SECONDS) == 1
         said = (node.home / "daemon.log").read_text()
-    assert "error[source.url.secret]: the URL of the source" in said
+    assert "error[source.url.secret]: the source URL for" in said
     assert "Traceback" not in said
     assert "hunter2" not in said
 

@@ -43,7 +43,7 @@ def test_a_commit_is_deployed_a_push_rolls_and_a_bad_commit_changes_nothing(idle
     repository.commit({"stacks/hello.yaml": relative})
     done = node.cli("sync")
     assert done.code == 1
-    assert '"./data" comes from git, and can only be mounted read-only' in done.err
+    assert '"./data" comes from git and can only be mounted read-only' in done.err
     assert node.tasks("hello_web") == before
     assert node.eventually(lambda: http(port), "it answers") == "second"
 
@@ -104,5 +104,5 @@ def test_a_commit_that_waits_is_told_and_deployed_once_somebody_approves(idle_no
 
     (node.home / "signers").write_text("ann@example.com ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAA\n")
     done = node.cli("source", "update", "main", "--signers", str(node.home / "signers"))
-    assert "isn't signed by anybody who may" in done.err
+    assert "is not signed by an allowed signer" in done.err
     assert node.cli("source", "update", "main", "--no-signers").code == 0

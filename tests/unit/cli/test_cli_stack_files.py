@@ -48,7 +48,7 @@ def test_named_files_with_variables_take_its_place(stackd: Stackd, files: Path) 
     missing = stackd("validate", "-f", "shop", "--env-file", "three.env")
     assert (missing.code, missing.err) == (
         1,
-        'error[spec.file.missing]: there is no file "three.env"\n  hint: --env-file starts from the current directory\n',
+        'error[spec.file.missing]: file "three.env" not found\n  hint: --env-file starts from the current directory\n',
     )
 
 
@@ -148,7 +148,7 @@ def test_an_override_found_in_a_directory_is_warned_of_and_one_that_is_named_is_
     write(files, {"compose.yaml": WEB, "compose.override.yaml": "services: {web: {user: u}}\n"})
     found = stackd("validate", "-f", ".")
     assert found.code == 0
-    assert "warning[source.override.ignored]: compose.override.yaml has no effect" in found.out
+    assert "warning[source.override.ignored]: compose.override.yaml is ignored" in found.out
     both = ("-f", "compose.yaml", "-f", "compose.override.yaml")
     assert "with -n NAME the files become one stack" in stackd("validate", *both).out
     assert long_form(stackd("config", *both, "-o", "json"))["services"]["web"]["user"] == "u"

@@ -145,7 +145,7 @@ FAULTS: dict[str, tuple[Fault, str, str, str, str]] = {
         "source main can't be followed",
         "git ls-remote: Permission denied (publickey)",
         "what runs stays as it is",
-        "add the public key to the repository as a deploy key, or give another one:"
+        "add the public key to the repository as a deploy key, or use another key:"
         " `stackd source update main --ssh-key KEY --known-hosts FILE`",
     ),
     "removal held back": (
