@@ -1,1 +1,1 @@
-"""Types that every layer shares. No clock, no logging, no I/O."""
+"""Basic types shared by every layer. Nothing in this package reads a clock, logs or does I/O."""

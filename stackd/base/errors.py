@@ -1,15 +1,15 @@
-"""The one error hierarchy.
+"""The stackd exception hierarchy.
 
     StackdError            code, message, position, hint, retry
-    ├── SpecErrors         all errors of a stack file at once
+    ├── SpecErrors         all errors found in a set of stack files
     ├── Refused            policy, stale version, needs --yes, does not fit     (exit 3)
-    ├── Forbidden          everything in stack files that policy forbids        (exit 3)
+    ├── Forbidden          all policy violations in a set of stack files        (exit 3)
     ├── NotFound           the named object doesn't exist
-    ├── Unavailable        not now: no daemon, no leader, engine away           (retry later)
-    └── TaskFault          what an executor says of one task
+    ├── Unavailable        no daemon, no leader, Docker Engine unreachable      (retry later)
+    └── TaskFault          an executor failed on a single task
 
-`code` is for machines: dotted, stable, listed in cli/errors.md. `message` is one sentence for a person, `hint` says
-what to do next. `retry` is the whole contract with loops.
+`code` is a stable, dotted identifier for programs, listed in cli/errors.md. `message` is one sentence for the user, and `hint`
+says what to do next. Retry loops look only at `retry`.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ from dataclasses import dataclass
 
 
 class Retry(enum.Enum):
-    """What a loop may do after an error."""
+    """Retry policy of an error: never, immediately, or after a delay."""
 
     NEVER = "never"
     NOW = "now"
@@ -29,7 +29,7 @@ class Retry(enum.Enum):
 
 @dataclass(frozen=True, slots=True)
 class Position:
-    """A place in a file a person can open: line and column count from 1; `length` is what to underline."""
+    """A position in a source file. `line` and `column` start at 1; `length` is the number of characters to underline."""
 
     file: str
     line: int = 0
@@ -42,7 +42,7 @@ class Position:
 
 
 class StackdError(Exception):
-    """Base of all errors that stackd raises on purpose."""
+    """Base class of all errors that stackd raises deliberately."""
 
     def __init__(
         self,
@@ -67,7 +67,7 @@ class StackdError(Exception):
 
 @dataclass(frozen=True, slots=True)
 class Problem:
-    """One finding about a stack file. `severity` is "error" or "warning"."""
+    """An error or warning about a stack file. `severity` is "error" or "warning"."""
 
     code: str
     message: str
@@ -77,7 +77,7 @@ class Problem:
 
 
 class SpecErrors(StackdError):
-    """Every error found in one pass over a set of stack files, ordered by position, and what is to be warned of as well."""
+    """All errors found in one pass over a set of stack files, ordered by position, together with any warnings."""
 
     def __init__(self, problems: Iterable[Problem], warnings: Iterable[Problem] = ()) -> None:
         self.problems = tuple(problems)
@@ -88,11 +88,11 @@ class SpecErrors(StackdError):
 
 
 class Refused(StackdError):
-    """The request is understood and not done; nothing has changed."""
+    """The request was understood but rejected. Nothing has changed."""
 
 
 class Forbidden(SpecErrors, Refused):
-    """Stack files are right, and ask for what their author may not have."""
+    """The stack files are valid, but request something that policy forbids for their author."""
 
 
 class NotFound(StackdError):
@@ -100,11 +100,11 @@ class NotFound(StackdError):
 
 
 class Unavailable(StackdError):
-    """Not possible at the moment; nothing has changed and the same request may succeed later."""
+    """A temporary failure. Nothing has changed, and the same request may succeed later."""
 
     def __init__(self, code: str, message: str, *, hint: str | None = None) -> None:
         super().__init__(code, message, hint=hint, retry=Retry.LATER)
 
 
 class TaskFault(StackdError):
-    """An executor could not do a step of one task. With Retry.LATER the worker repeats the same step."""
+    """An executor failed to perform a step of a task. With Retry.LATER, the agent repeats the step."""

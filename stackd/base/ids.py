@@ -1,6 +1,6 @@
-"""Identifiers: 25 characters of base 36, as SwarmKit makes them.
+"""Object IDs in SwarmKit's format: 25 base-36 characters.
 
-Randomness is handed in as an `Entropy`, so decisions stay reproducible from a seed.
+The caller passes the random source as an `Entropy`, so engine decisions are reproducible from a seed.
 """
 
 from __future__ import annotations
@@ -22,14 +22,14 @@ _LOWER = len(_PAIRS) ** 6
 
 
 class Entropy(Protocol):
-    """A source of random bits: `random.Random`, `random.SystemRandom` and a recorded list all fit."""
+    """A source of random bits, such as `random.Random`, `random.SystemRandom` or a recorded sequence."""
 
     def getrandbits(self, k: int, /) -> int: ...
 
 
 def new_id(entropy: Entropy) -> str:
-    """A fresh identifier: 17 random bytes with the top bit set, which are 27 digits, without the first and the last one."""
-    upper, lower = divmod((entropy.getrandbits(136) | (1 << 135)) // 36, _LOWER)  # short numbers are divided faster
+    """Return a new ID: 17 random bytes with the top bit set, as 27 base-36 digits with the first and last dropped."""
+    upper, lower = divmod((entropy.getrandbits(136) | (1 << 135)) // 36, _LOWER)  # two smaller numbers divide faster
     digits = ""
     for number, pairs in ((lower, 6), (upper, 7)):
         for _ in range(pairs):

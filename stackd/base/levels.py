@@ -1,8 +1,8 @@
-"""Feature levels: managers of several versions share one state, and none may be given what it can't read.
+"""Feature levels, which keep managers of different versions from receiving state that they cannot decode.
 
-An older manager drops a field that it doesn't know, and a whole entry that holds a record or word it doesn't know; its state
-would be another one from then on. So the cluster has a level, which rises once every manager can read what comes with it, and
-nothing newer is written before. What belongs to a level is said where it is defined, with `since`:
+An older manager drops an unknown field, and skips a whole entry that contains an unknown record type or enum member. Its state
+would then diverge. So the cluster has a feature level, which is raised once every manager supports it, and newer data is not
+written until then. Each addition declares its level where it is defined:
 
     class NodeDescription(Record):
         version: Annotated[str, since(2)] = ""
@@ -10,10 +10,10 @@ nothing newer is written before. What belongs to a level is said where it is def
     class Volume(Record, tag="volume"):
         needs_level: ClassVar[int] = 2
 
-    word_since(2, RevisionState.STRANDED)        # a new word of an enumeration
+    members_since(2, RevisionState.STRANDED)     # a new enum member
 
-A word can't be left out of a record: who writes one asks first what the cluster's level is. A level is closed as soon as
-anybody may have run it: what is added later takes the next one.
+Unlike a field, an enum member cannot be omitted from a record, so code that writes a new member must check the cluster's level
+first. A level is frozen as soon as any installation may have run it; later additions take the next level.
 """
 
 from __future__ import annotations
@@ -28,7 +28,7 @@ import msgspec
 from stackd.base.records import Record
 
 FEATURE_LEVEL = 5
-"""The highest level that this version reads. 1 is that of the first release."""
+"""Highest feature level that this version can read. The first release has level 1."""
 
 R = TypeVar("R", bound=Record)
 
@@ -36,7 +36,7 @@ _KEY = "level"
 
 
 def since(level: int) -> msgspec.Meta:
-    """Marks a field of a record, within `Annotated`, as one that came with `level`."""
+    """Return `Annotated` metadata that marks a record field as introduced at feature level `level`."""
     return msgspec.Meta(extra={_KEY: level})
 
 
@@ -44,19 +44,19 @@ _WORDS: dict[enum.Enum, int] = {}
 
 
 def word_since(level: int, *words: enum.Enum) -> None:
-    """These words of an enumeration came with `level`."""
+    """Register enum members as introduced at feature level `level`."""
     _WORDS.update(dict.fromkeys(words, level))
 
 
 class Need(NamedTuple):
-    """The level that a record needs, and the field or word that needs it ("" for none)."""
+    """The feature level that a record requires, and the field or enum member that requires it ("" if none does)."""
 
     level: int
     field: str = ""
 
 
 def need_of(record: Record) -> Need:
-    """What must be able to read `record`, with everything in it."""
+    """Return the feature level required to read `record`, including its nested values."""
     highest = Need(record.needs_level)
     for field in _newer_fields(type(record)):
         value = getattr(record, field.name)
@@ -69,7 +69,7 @@ def need_of(record: Record) -> Need:
 
 
 def lowered(record: R, level: int) -> R:
-    """`record` as those who read no more than `level` know it: what is newer has its default."""
+    """Return `record` with every field that is newer than feature level `level` reset to its default."""
     changes: dict[str, Any] = {}
     for field in _newer_fields(type(record)):
         value = getattr(record, field.name)
@@ -80,7 +80,7 @@ def lowered(record: R, level: int) -> R:
 
 
 class _Field(NamedTuple):
-    """A field that came after the first level, or that may hold something newer."""
+    """A record field that was added after feature level 1, or whose type can contain newer values."""
 
     name: str
     level: int
@@ -111,7 +111,7 @@ def _metas_of(annotation: Any) -> list[msgspec.Meta]:
 
 
 def _kinds_in(annotation: Any) -> set[type[Record] | type[enum.Enum]]:
-    """The records and enumerations that a value of this type may hold, at any depth of tuples and unions."""
+    """Return the record and enum types that `annotation` can contain, at any depth of tuples and unions."""
     if isinstance(annotation, type) and issubclass(annotation, Record | enum.Enum):
         return {annotation}
     return {kind for part in typing.get_args(annotation) for kind in _kinds_in(part)}

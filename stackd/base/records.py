@@ -1,7 +1,7 @@
-"""The base of every stored record: frozen, keyword-only, encoded as an array so that fields are only ever added at the end.
+"""Base class and encoding of stored records. Records are encoded as arrays, so new fields must be added at the end.
 
-The same form lies in the store, in a Raft entry and on an agent's stream. Mappings inside a record are tuples of pairs
-sorted by key (`Pairs`), so equal meaning is equal bytes and a digest of the bytes is a digest of the meaning.
+Records are frozen and keyword-only. The store, Raft entries and agent streams all use the same encoding. Mappings in a record
+are tuples of pairs sorted by key (`Pairs`), so equal records have equal bytes and equal digests.
 """
 
 from __future__ import annotations
@@ -12,20 +12,22 @@ from typing import Any, ClassVar, dataclass_transform
 import msgspec
 
 Pairs = tuple[tuple[str, str], ...]
-"""A mapping of strings, sorted by key."""
+"""A string-to-string mapping, stored as (key, value) pairs sorted by key."""
 
 
 @dataclass_transform(frozen_default=True, kw_only_default=True, field_specifiers=(msgspec.field,))
 class _RecordMeta(msgspec.StructMeta):
-    """Gives every subclass of Record the same settings, in a form that type checkers understand."""
+    """Metaclass that gives every Record subclass the same msgspec options, in a way that type checkers understand."""
 
     def __new__(cls, name: str, bases: tuple[type, ...], namespace: dict[str, Any], **options: Any) -> Any:
         return super().__new__(cls, name, bases, namespace, frozen=True, kw_only=True, array_like=True, gc=False, **options)
 
 
 class Record(msgspec.Struct, metaclass=_RecordMeta):
-    """Base class of records. Members of a union are told apart by `tag=`. `needs_level` says who can read such a record
-    at all (`levels`)."""
+    """Base class of stored records.
+
+    Members of a union are distinguished by `tag=`. `needs_level` is the lowest feature level that can read the record type.
+    """
 
     needs_level: ClassVar[int] = 1
 
@@ -34,15 +36,15 @@ _encode = msgspec.msgpack.Encoder().encode
 
 
 def encode(record: Any) -> bytes:
-    """The one binary form of a record."""
+    """Encode a record in its canonical MessagePack form."""
     return _encode(record)
 
 
 def decoder(kind: Any) -> msgspec.msgpack.Decoder[Any]:
-    """A reusable decoder for `kind`; raises msgspec.DecodeError on anything else."""
+    """Return a reusable MessagePack decoder for a type. The decoder raises msgspec.DecodeError for any other input."""
     return msgspec.msgpack.Decoder(kind)
 
 
 def pairs(mapping: Mapping[str, str]) -> Pairs:
-    """`mapping` as sorted pairs."""
+    """Return the items of `mapping` as a tuple sorted by key."""
     return tuple(sorted(mapping.items()))

@@ -1,10 +1,10 @@
-"""Amounts of bytes and of time in words."""
+"""Human-readable formatting of byte counts and durations."""
 
 from __future__ import annotations
 
 
 def binary_size(size: int) -> str:
-    """Bytes as people read them: "7.8GiB"; "" for 0, which is unknown."""
+    """Format a byte count with a binary unit, such as "7.8GiB". Return "" for 0, which means unknown."""
     if not size:
         return ""
     value = float(size)
@@ -16,7 +16,7 @@ def binary_size(size: int) -> str:
 
 
 def clock_time(seconds: float) -> str:
-    """A forecast or measured duration, short: "0.4s", "12s", "1m40s", "2h5m"."""
+    """Format a duration compactly: "0.4s", "12s", "1m40s", "2h5m"."""
     if seconds < 10:
         return f"{seconds:.1f}s"
     whole = round(seconds)

@@ -1,10 +1,12 @@
-"""Texts that are too long for their place."""
+"""Truncation of long strings."""
 
 from __future__ import annotations
 
 
 def both_ends(text: str, limit: int) -> str:
-    """`text` in at most `limit` characters, cut in the middle: an error begins with where it happened and ends with what was
-    wrong."""
+    """Truncate `text` to `limit` characters by replacing its middle with an ellipsis.
+
+    Both ends are kept because an error message starts with the location and ends with the cause.
+    """
     head = limit // 3
     return text if len(text) <= limit else f"{text[:head]}…{text[head + 1 - limit :]}"

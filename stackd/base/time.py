@@ -1,4 +1,4 @@
-"""Time as a value. Instants and durations are integers of nanoseconds, as in the Docker API: exact and comparable."""
+"""Time types. Instants and durations are integer nanoseconds, as in the Docker API, so they compare exactly."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ Instant = NewType("Instant", int)
 """Nanoseconds since the Unix epoch, in cluster time."""
 
 Duration = NewType("Duration", int)
-"""Nanoseconds."""
+"""A duration in nanoseconds."""
 
 NANOSECOND = Duration(1)
 MILLISECOND = Duration(1_000_000)
@@ -19,29 +19,29 @@ DAY = Duration(24 * HOUR)
 
 
 class Clock(Protocol):
-    """Where a shell gets the time; decisions get an Instant as an argument."""
+    """A source of the current time for code that does I/O. The decision engine takes an Instant as an argument instead."""
 
     def now(self) -> Instant: ...
 
 
 class SteadyClock(Clock, Protocol):
-    """A clock that also counts, evenly, whatever anybody sets: with this, spans are measured."""
+    """A clock that also has a monotonic counter, for measuring intervals regardless of changes to the system time."""
 
     @property
     def boot(self) -> str:
-        """Names the machine's present run, from its start to its end; `elapsed` begins anew with each. "" if unknown."""
+        """Return the ID of the current boot, or "" if it is unknown. `elapsed` restarts with each boot."""
         ...
 
     def elapsed(self) -> Duration:
-        """Since some moment of the machine's present run. Goes on while the machine sleeps, and through a program's end."""
+        """Return the monotonic time since a fixed point in this boot. It counts through suspend and process restarts."""
         ...
 
 
 def after(instant: Instant, duration: int) -> Instant:
-    """The instant `duration` nanoseconds later."""
+    """Return the instant `duration` nanoseconds after `instant`."""
     return Instant(instant + duration)
 
 
 def seconds(value: float) -> Duration:
-    """`value` seconds as a Duration."""
+    """Convert a number of seconds to a Duration."""
     return Duration(round(value * SECOND))

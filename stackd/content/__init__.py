@@ -1,1 +1,1 @@
-"""Contents that nodes need and that no log entry could hold: files beside stack files, images. Each is named by its SHA-256."""
+"""Content-addressed storage (by SHA-256) for data too large for the Raft log: files referenced by stack files, and images."""

@@ -1,7 +1,7 @@
-"""A file or a folder as one content, and back. The same files give the same bytes, and so the same name.
+"""Reproducible tar archives of a file or directory. The same files always produce the same bytes and the same digest.
 
-The form is a tar archive with one entry `root`, and for a folder all that is in it below `root/`, in order. It has neither
-times nor owners: files are root's on each node, and as old as their being there.
+An archive has one top-level entry, `root`. A directory's contents follow under `root/`, in sorted order. Timestamps and owners
+are not stored: on each node, the files belong to root and carry the time of extraction.
 """
 
 from __future__ import annotations
@@ -17,13 +17,13 @@ from stackd.base.errors import StackdError
 from stackd.spec.files import PackedFile
 
 ROOT = "root"
-"""What the file or folder is called in the archive, and where it is unpacked."""
+"""Name of the top-level file or directory, both in the archive and after extraction."""
 
 _FILE, _PROGRAM, _FOLDER = 0o644, 0o755, 0o755
 
 
 def pack(files: Iterable[PackedFile], into: IO[bytes]) -> None:
-    """Write these files, which come by path in order. A single one without a path is no folder but that file."""
+    """Write `files`, which must be sorted by path, as a tar archive. A single file with an empty path becomes `root` itself."""
     known: set[str] = set()
     with tarfile.open(fileobj=into, mode="w|", format=tarfile.PAX_FORMAT) as archive:
         for file in files:
@@ -40,8 +40,10 @@ def pack(files: Iterable[PackedFile], into: IO[bytes]) -> None:
 
 
 def unpack(archive: Path, into: Path) -> None:
-    """Lay out the file or folder as `into`/root; `into` appears by one rename, or not at all. Raises OSError, and
-    StackdError("content.archive") for what isn't such an archive."""
+    """Extract `archive` to `into`/root. The directory `into` is created atomically, by a rename.
+
+    Raises OSError, or StackdError("content.archive") if the archive is invalid.
+    """
     draft = into.with_name(f"{into.name}.new")
     shutil.rmtree(draft, ignore_errors=True)
     draft.mkdir(mode=0o755, parents=True)
@@ -51,17 +53,17 @@ def unpack(archive: Path, into: Path) -> None:
                 _lay_out(entries, entry, draft)
         draft.rename(into)
     except tarfile.TarError as error:
-        raise StackdError("content.archive", f"{archive.name[:12]} is no archive of files: {error}") from error
+        raise StackdError("content.archive", f"content {archive.name[:12]} is not a valid tar archive: {error}") from error
     finally:
         shutil.rmtree(draft, ignore_errors=True)
 
 
 def _lay_out(entries: tarfile.TarFile, entry: tarfile.TarInfo, draft: Path) -> None:
-    """One entry. Folders come before what is in them, so nothing is ever made through a link."""
+    """Extract one tar entry. Its parent must already be a real directory, so nothing is written through a symlink."""
     parts = entry.name.split("/")
     place = draft.joinpath(*parts)
     if parts[0] != ROOT or {"", ".", ".."} & set(parts) or not _is_folder(place.parent):
-        raise StackdError("content.archive", f"an archive of files can't hold {entry.name[:200]!a}")
+        raise StackdError("content.archive", f"invalid path in archive: {entry.name[:200]!a}")
     if entry.isdir():
         place.mkdir()
     elif entry.issym():
@@ -71,7 +73,7 @@ def _lay_out(entries: tarfile.TarFile, entry: tarfile.TarInfo, draft: Path) -> N
         with open(place, "xb") as file:
             shutil.copyfileobj(data, file)
     else:
-        raise StackdError("content.archive", f"{entry.name[:200]!a} is neither file, folder nor link")
+        raise StackdError("content.archive", f"archive entry {entry.name[:200]!a} is not a file, directory or symlink")
     place.chmod(entry.mode & 0o777)
 
 
@@ -80,7 +82,7 @@ def _is_folder(path: Path) -> bool:
 
 
 def _above(name: str) -> list[str]:
-    """The folders that a path lies in, outermost first."""
+    """Return the parent directories of a path, outermost first."""
     parts = name.split("/")[:-1]
     return ["/".join(parts[: number + 1]) for number in range(len(parts))]
 

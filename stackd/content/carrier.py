@@ -1,4 +1,4 @@
-"""Brings contents to this node, each once however many wait for it. What has come stays, and is gone on from."""
+"""Downloads content to this node. Concurrent requests share one download, and interrupted downloads are resumed."""
 
 from __future__ import annotations
 
@@ -16,21 +16,21 @@ log = logging.getLogger(__name__)
 
 
 class Piece(NamedTuple):
-    """Bytes of a content, and the size of all of it."""
+    """A chunk of downloaded content, with the total size of the content."""
 
     data: bytes
     size_bytes: int
 
 
 AT_ONCE = 8
-"""Contents that come to a node at the same time; a first commit may have hundreds, and each has a connection."""
+"""Maximum concurrent downloads per node. Each uses a connection, and a first commit can reference hundreds of files."""
 
 Fetch = Callable[[str, int], AsyncGenerator[Piece]]
-"""The pieces of a content from an offset on, from whoever has it. Raises StackdError if nobody does, or can be asked."""
+"""A function that streams content by digest from an offset. Raises StackdError if no reachable node has the content."""
 
 
 class Carrier:
-    """The way of contents into `store`."""
+    """Downloads missing content into `store`."""
 
     def __init__(self, store: ContentStore, fetch: Fetch) -> None:
         self.store = store
@@ -39,8 +39,10 @@ class Carrier:
         self._turns = asyncio.Semaphore(AT_ONCE)
 
     async def bring(self, digest: str) -> Path:
-        """Return where the content lies, once it is here. Whoever gives up waiting doesn't stop it. Raises what `Fetch` and
-        `ContentStore.append` raise."""
+        """Download the content if it is missing, and return its path.
+
+        Cancelling the caller does not cancel the download. Propagates errors from `Fetch` and `ContentStore.append`.
+        """
         if not await asyncio.to_thread(self.store.has, digest):
             task = self._under_way.get(digest)
             if task is None:
@@ -50,7 +52,7 @@ class Carrier:
         return await asyncio.to_thread(self.store.path, digest)
 
     async def close(self) -> None:
-        """Bring nothing more."""
+        """Cancel all downloads in progress."""
         tasks = tuple(self._under_way.values())
         for task in tasks:
             task.cancel()
@@ -61,7 +63,7 @@ class Carrier:
             await self._take_all(digest)
 
     async def _take_all(self, digest: str) -> None:
-        """Where it breaks off, go on from there as long as more comes."""
+        """Download the content, resuming after each interruption as long as the last attempt made progress."""
         arrived = self.store.arrived(digest)
         while True:
             before = arrived
@@ -71,15 +73,17 @@ class Carrier:
                         begin = arrived
                         arrived = await asyncio.to_thread(self.store.append, digest, begin, piece.data, piece.size_bytes)
                         if arrived != begin + len(piece.data):
-                            break  # somebody sends it here as well: go on after that
+                            break  # the same content is also being uploaded here; resume from the new offset
                     else:
                         return
             except Unavailable as error:
                 if arrived == before:
                     raise
-                log.info("a content broke off: digest=%s bytes=%d reason=%s", digest[:12], arrived, error.message)
+                log.info(
+                    "content download interrupted, resuming: digest=%s bytes=%d reason=%s", digest[:12], arrived, error.message
+                )
 
     def _done(self, digest: str, task: asyncio.Task[None]) -> None:
         self._under_way.pop(digest, None)
         if not task.cancelled():
-            task.exception()  # those who wait are told; if none does, nobody has to be
+            task.exception()  # mark the exception as retrieved; any waiting callers still receive it

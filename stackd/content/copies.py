@@ -1,7 +1,7 @@
-"""Copies of files out of a tree and into one, as the tar streams of `docker cp`.
+"""Creates and extracts the tar streams used by `docker cp`.
 
-It also runs as root in the file tree of a task, which may be full of traps (`agent.executor.monitor.archive`). So it looks up
-no names of users, nothing is written through a link, and no name in an archive leads out of the folder that it is for.
+This code also runs as root inside a task's untrusted file system (`agent.executor.monitor.archive`). It therefore never looks
+up user names, never writes through a symlink, and rejects archive paths that escape the target directory.
 """
 
 from __future__ import annotations
@@ -28,19 +28,21 @@ _KINDS = {
 
 
 class Unfit(Exception):
-    """The archive holds what can't be laid out here."""
+    """The archive contains an entry that cannot be extracted to the target directory."""
 
 
 def base_of(path: str) -> str:
-    """The name under which a path's files are in its archive: that of the last part; "." for `folder/.`, what is in it."""
+    """Return the top-level archive name for `path`: its last component, or "." for `dir/.` (the directory's contents)."""
     if path.endswith("/.") or path == ".":
         return "."
     return os.path.basename(path.rstrip("/")) or "/"
 
 
 def pack(path: str, name: str, into: BinaryIO, *, owner: tuple[int, int] | None = None) -> None:
-    """Write the file or folder as `name`, as if it were the `owner`'s. What vanishes meanwhile is left out, and so are sockets.
-    Raises OSError."""
+    """Write the file or directory at `path` to a tar stream under `name`, optionally overriding its owner.
+
+    Sockets, and files that are deleted during the walk, are skipped. Raises OSError.
+    """
     inodes: dict[tuple[int, int], str] = {}
     with tarfile.open(fileobj=into, mode="w|", format=tarfile.PAX_FORMAT, bufsize=_CHUNK) as archive:
         for place, called, found in _below(path, name):
@@ -52,11 +54,11 @@ def pack(path: str, name: str, into: BinaryIO, *, owner: tuple[int, int] | None 
             if first != called and not entry.isdir():
                 entry.type, entry.linkname, entry.size = tarfile.LNKTYPE, first, 0
             _add(archive, entry, place)
-            archive.members = []  # type: ignore[attr-defined]  # else it would keep all of them in memory
+            archive.members = []  # type: ignore[attr-defined]  # otherwise tarfile keeps every entry in memory
 
 
 def _below(path: str, name: str) -> Iterator[tuple[str, str, os.stat_result]]:
-    """The file itself, and all below it; folders come before what is in them."""
+    """Yield (path, archive name, stat) for `path` and everything under it, each directory before its contents."""
     left = [(path, name, os.lstat(path))]
     while left:
         place, called, found = left.pop()
@@ -69,7 +71,7 @@ def _below(path: str, name: str) -> Iterator[tuple[str, str, os.stat_result]]:
                 below = os.path.join(place, inner)
                 left.append((below, f"{above}/{inner}", os.lstat(below)))
             except FileNotFoundError:
-                pass  # it has just been removed
+                pass  # deleted since it was listed
 
 
 def _entry(place: str, name: str, found: os.stat_result) -> tarfile.TarInfo | None:
@@ -92,11 +94,11 @@ def _add(archive: tarfile.TarFile, entry: tarfile.TarInfo, place: str) -> None:
         archive.addfile(entry)
         return
     with open(place, "rb") as file:
-        archive.addfile(entry, _Steady(file))  # type: ignore[arg-type]  # all that is asked of it is to read
+        archive.addfile(entry, _Steady(file))  # type: ignore[arg-type]  # tarfile only calls read()
 
 
 class _Steady:
-    """A file that is always as long as its entry says: one that gets shorter meanwhile ends with zeros."""
+    """A file reader that pads with zeros, so the tar entry keeps its declared size if the file shrinks while being read."""
 
     def __init__(self, file: BinaryIO) -> None:
         self._file = file
@@ -114,9 +116,13 @@ def unpack(
     keeps_owners: bool = False,
     keeps_kinds: bool = True,
 ) -> int:
-    """Lay out an archive in a folder; how many entries it had. `renamed`: what is called the first in it gets the second name.
-    All files are given to the `owner`, or with `keeps_owners` to those that the archive names. `keeps_kinds`: never put a file
-    in the place of a folder, nor the other way round. Raises Unfit, OSError and tarfile.TarError."""
+    """Extract a tar stream into a directory and return the number of entries.
+
+    `renamed` is an (old, new) pair that renames the top-level entry. Files are owned by `owner` or, with `keeps_owners`, by the
+    owners recorded in the archive. With `keeps_kinds`, a file never replaces a directory, nor a directory a file.
+
+    Raises InvalidArchive, OSError or tarfile.TarError.
+    """
     count, times = 0, []
     with tarfile.open(fileobj=source, mode="r|*", bufsize=_CHUNK) as archive:
         for member in archive:
@@ -124,48 +130,51 @@ def unpack(
             parts = _parts(member.name, renamed)
             count += 1
             if not parts:
-                continue  # the folder itself, which is there
+                continue  # the target directory itself, which already exists
             place = os.path.join(_folder(folder, parts[:-1]), parts[-1])
             _make_room(member, place, keeps_kinds=keeps_kinds)
             if member.islnk():
                 linked = _parts(member.linkname, renamed)
                 os.link(os.path.join(_folder(folder, linked[:-1]), linked[-1]), place, follow_symlinks=False)
-                continue  # owner and mode are those of the other name
+                continue  # a hard link shares the owner and mode of its target
             _make(archive, member, place)
             if owner is not None or keeps_owners:
                 os.chown(place, *(owner or (member.uid, member.gid)), follow_symlinks=False)
             if not member.issym():
                 os.chmod(place, member.mode & 0o7777)
             times.append((place, member.mtime))
-    for place, time in reversed(times):  # folders last: what is made in them changes theirs
+    for place, time in reversed(times):  # directories last: creating a child changes the parent's mtime
         os.utime(place, (time, time), follow_symlinks=False)
     return count
 
 
 def _parts(name: str, renamed: tuple[str, str] | None) -> list[str]:
-    """The names on the way from the folder. Raises Unfit for one that leads out."""
+    """Split an archive path into components and apply `renamed`. Raises InvalidArchive if the path escapes the directory."""
     parts = [part for part in name.split("/") if part not in ("", ".")]
     if ".." in parts or "\0" in name:
-        raise Unfit(f"{name} leads out of the folder")
+        raise Unfit(f"archive entry {name} escapes the target directory")
     if renamed is None:
         return parts
     old, new = renamed
     if old in (".", "/"):
         return [new, *parts]
     if parts[:1] != [old]:
-        raise Unfit(f"{name} is not {old}")
+        raise Unfit(f"archive entry {name} is not under {old}")
     return [new, *parts[1:]]
 
 
 def _folder(folder: str, parts: list[str]) -> str:
-    """The folder at the end of the way, made if it's missing. Raises Unfit if something else is on it: a link, too."""
+    """Create any missing directories along `parts`, and return the last one.
+
+    Raises InvalidArchive if a component exists and is a symlink or not a directory.
+    """
     place = folder
     for part in parts:
         place = os.path.join(place, part)
         if not os.path.lexists(place):
             os.mkdir(place, 0o755)
         elif os.path.islink(place) or not os.path.isdir(place):
-            raise Unfit(f"{place} is no folder")
+            raise Unfit(f"{place} is not a directory")
     return place
 
 
@@ -176,9 +185,9 @@ def _make_room(member: tarfile.TarInfo, place: str, *, keeps_kinds: bool) -> Non
     if is_folder and member.isdir():
         return
     if keeps_kinds and is_folder:
-        raise Unfit(f"{place} is a folder, and {member.name} isn't")
+        raise Unfit(f"cannot overwrite directory {place} with non-directory {member.name}")
     if keeps_kinds and member.isdir():
-        raise Unfit(f"{place} is no folder, and {member.name} is")
+        raise Unfit(f"cannot overwrite non-directory {place} with directory {member.name}")
     shutil.rmtree(place) if is_folder else os.unlink(place)
 
 
@@ -197,4 +206,4 @@ def _make(archive: tarfile.TarFile, member: tarfile.TarInfo, place: str) -> None
             while data := content.read(_CHUNK):
                 file.write(data)
     else:
-        raise Unfit(f"{member.name} is neither file, folder nor link")
+        raise Unfit(f"archive entry {member.name} is not a file, directory or link")

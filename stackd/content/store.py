@@ -1,12 +1,12 @@
-"""Contents on this node's disk, by their SHA-256: each is there whole, or as far as it has come.
+"""The node's on-disk content store, keyed by SHA-256 digest.
 
     DIRECTORY/
-      SHA256         a content; never changed
-      SHA256.part    one that is on its way: its first bytes
-      new-*.part     one that is being made here
+      SHA256         complete content; immutable
+      SHA256.part    a partial download
+      new-*.part     content that is being created locally
 
-A content appears by one rename, after all of it was checked and is on the disk. The time of its file says when it was last
-asked for. Blocking, for use in threads; several may use one store.
+Content is verified and synced, then renamed into place. A file's mtime records its last use. All methods block, and several
+threads may share one store.
 """
 
 from __future__ import annotations
@@ -27,27 +27,27 @@ from stackd.base.errors import NotFound, Refused, Retry, StackdError
 from stackd.base.sizes import binary_size
 
 FREE_SHARE = 20
-"""A content may leave no less than this part of the disk (a twentieth) to others: the cluster's log is on the same one."""
+"""New content must leave 1/20 of the disk free, because the Raft log is on the same disk."""
 
 _DIGEST = re.compile(r"[0-9a-f]{64}")
 _PART = ".part"
 
 
 class Content(NamedTuple):
-    """A content that is there."""
+    """The digest and size of an item in the content store."""
 
     digest: str
     size_bytes: int
 
 
 class ContentStore:
-    """The contents in `directory`, which is made when it is first needed."""
+    """A content-addressed store in `directory`, which is created on first write."""
 
     def __init__(self, directory: Path) -> None:
         self._directory = directory
 
     def has(self, digest: str) -> bool:
-        """Whether all of it is here; it then counts as asked for."""
+        """Return True if the content is completely stored, and update its time of last use."""
         try:
             os.utime(self._whole(digest))
         except FileNotFoundError:
@@ -59,13 +59,15 @@ class ContentStore:
         return not any(self._files())
 
     def path(self, digest: str) -> Path:
-        """Where the content lies. Raises NotFound("content.missing")."""
+        """Return the path of the content's file. Raises NotFound("content.missing")."""
         if not self.has(digest):
-            raise NotFound("content.missing", f"this node doesn't have the content {digest[:12]}")
+            raise NotFound("content.missing", f"content {digest[:12]} not found on this node")
         return self._whole(digest)
 
     def add(self, write: Callable[[IO[bytes]], object]) -> Content:
-        """Keep what `write` writes. Raises what it raises; Refused("content.room")."""
+        """Store the bytes that `write` produces. Propagates errors from `write`; raises Refused("content.room") on a full
+        disk.
+        """
         self._directory.mkdir(mode=0o700, parents=True, exist_ok=True)
         with tempfile.NamedTemporaryFile(dir=self._directory, prefix="new-", suffix=_PART, delete=False) as file:
             draft = Path(file.name)
@@ -80,16 +82,19 @@ class ContentStore:
         return Content(digest, self._whole(digest).stat().st_size)
 
     def append(self, digest: str, offset: int, data: bytes, size_bytes: int) -> int:
-        """Take bytes of a content of this size; how many are here now. Bytes that don't follow those are passed over: whoever
-        sends them goes on from what is here. Raises Refused("content.room"); StackdError("content.damaged") if it has come
-        whole and is another one: then none of it is here."""
+        """Append `data` to a partial download of `size_bytes` in total, and return the number of bytes now stored.
+
+        Data at any other offset than the current end is ignored; the sender resumes from the returned offset. Raises
+        Refused("content.room") on a full disk. If the complete data does not match `digest`, deletes it and raises
+        StackdError("content.damaged").
+        """
         if self.has(digest):
             return size_bytes
         self._directory.mkdir(mode=0o700, parents=True, exist_ok=True)
         part = self._part(digest)
         with _room_in(self._directory), open(part, "ab") as file:
             fcntl.flock(file, fcntl.LOCK_EX)
-            if self.has(digest):  # somebody else has brought the last piece
+            if self.has(digest):  # another writer completed the download while we waited for the lock
                 return size_bytes
             arrived = file.seek(0, os.SEEK_END)
             if offset != arrived:
@@ -102,23 +107,25 @@ class ContentStore:
             if arrived >= size_bytes:
                 if _digest_of(part) != digest:
                     part.unlink()
-                    raise StackdError("content.damaged", f"what came as the content {digest[:12]} is something else")
+                    raise StackdError("content.damaged", f"received content does not match its digest {digest[:12]}")
                 self._keep(part, digest, file.fileno())
         return arrived
 
     def arrived(self, digest: str) -> int:
-        """How many bytes are here of a content that is on its way."""
+        """Return the number of bytes received so far for a partial download."""
         try:
             return self._part(digest).stat().st_size
         except FileNotFoundError:
             return 0
 
     def remove(self, digest: str) -> None:
-        """Keep it no longer."""
+        """Delete the content from the store, if it exists."""
         self._whole(digest).unlink(missing_ok=True)
 
     def sweep(self, needed: Container[str], unused_seconds: float) -> list[str]:
-        """Remove what isn't needed and wasn't asked for in this time, also what has stopped half-way; the names of those."""
+        """Delete files, including partial downloads, that are not in `needed` and unused for `unused_seconds`. Return their
+        names.
+        """
         before = time.time() - unused_seconds
         removed: list[str] = []
         for path in self._files():
@@ -132,7 +139,7 @@ class ContentStore:
 
     def _whole(self, digest: str) -> Path:
         if not _DIGEST.fullmatch(digest):
-            raise StackdError("content.name", f"{digest[:80]!a} is no SHA-256")
+            raise StackdError("content.name", f"{digest[:80]!a} is not a SHA-256 digest")
         return self._directory / digest
 
     def _part(self, digest: str) -> Path:
@@ -155,7 +162,7 @@ class ContentStore:
 
 @contextmanager
 def _room_in(directory: Path) -> Iterator[None]:
-    """Says in our words that the disk has got full."""
+    """Translate ENOSPC and EDQUOT into Refused("content.room")."""
     try:
         yield
     except OSError as error:
@@ -165,8 +172,8 @@ def _room_in(directory: Path) -> Iterator[None]:
 
 
 def _no_room(directory: Path, size_bytes: int = 0) -> Refused:
-    message = f"there is no room for {binary_size(size_bytes) or 'more'} below {directory}"
-    return Refused("content.room", message, hint="make room on that disk", retry=Retry.LATER)
+    message = f"not enough disk space for {binary_size(size_bytes) or 'more data'} in {directory}"
+    return Refused("content.room", message, hint="free some space on that disk", retry=Retry.LATER)
 
 
 def _digest_of(path: Path) -> str:

@@ -1,4 +1,4 @@
-"""Identifiers."""
+"""Tests of ID generation."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ import re
 from stackd.base.ids import new_id
 
 
-def test_ids_are_25_characters_of_base_36_and_never_the_same() -> None:
+def test_new_id_returns_unique_25_character_base_36_ids() -> None:
     entropy = random.Random(1)
     made = {new_id(entropy) for _ in range(100_000)}
     assert len(made) == 100_000

@@ -1,4 +1,4 @@
-"""What older managers can't read is known field by field, at any depth, and can be left out."""
+"""Tests of feature levels: finding the level that a record requires, and downgrading records for older managers."""
 
 import enum
 from typing import Annotated, ClassVar
@@ -47,13 +47,13 @@ PLAIN = Part(name="plain")
 RED = Part(name="red", colour="red")
 
 
-def test_a_record_that_uses_nothing_new_needs_the_first_level():
+def test_record_without_newer_fields_requires_feature_level_1():
     whole = Whole(first=PLAIN, others=(PLAIN,), size=7)
     assert need_of(whole) == Need(1)
     assert lowered(whole, 1) is whole
 
 
-def test_what_is_new_is_found_at_any_depth():
+def test_required_level_finds_newer_fields_in_nested_records():
     assert need_of(Whole(first=RED)) == Need(2, "colour")
     assert need_of(Whole(first=PLAIN, others=(PLAIN, RED))) == Need(2, "colour")
     assert need_of(Whole(first=PLAIN, spare=RED)) == Need(2, "colour")
@@ -63,7 +63,7 @@ def test_what_is_new_is_found_at_any_depth():
     assert need_of(Keeper(kept=Novelty())) == Need(3)
 
 
-def test_a_lowered_record_is_what_older_readers_know_of_it():
+def test_downgrade_resets_fields_above_the_target_feature_level():
     whole = Whole(first=RED, others=(PLAIN, RED), spare=RED, named=(("a", RED),), size=7, weight=9)
     bare = Part(name="red")
     assert lowered(whole, 1) == Whole(first=bare, others=(PLAIN, bare), spare=bare, named=(("a", bare),), size=7)
@@ -71,7 +71,7 @@ def test_a_lowered_record_is_what_older_readers_know_of_it():
     assert lowered(whole, 3) is whole
 
 
-def test_a_new_word_is_found_and_can_not_be_left_out():
+def test_newer_enum_member_raises_the_required_level_and_survives_downgrade():
     spiky = Shaped(shapes=(Shape.ROUND, Shape.SPIKY))
     assert need_of(spiky) == Need(3, "spiky")
     assert need_of(Shaped(shapes=(Shape.ROUND,))) == Need(1)

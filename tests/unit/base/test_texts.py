@@ -1,4 +1,4 @@
-"""Texts that are too long for their place."""
+"""Tests of string truncation."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ from stackd.base.texts import both_ends
 LONG = f"driver failed on endpoint {'e' * 5000}: bind: address already in use"
 
 
-def test_what_is_cut_keeps_where_it_happened_and_what_was_wrong() -> None:
+def test_truncate_middle_keeps_both_ends_of_a_long_message() -> None:
     for limit in (50, 60, 1000):
         cut = both_ends(LONG, limit)
         assert len(cut) == limit

@@ -1,4 +1,4 @@
-"""Contents on their way to a node."""
+"""Tests of `ContentFetcher`, which downloads content to a node."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ NAME = hashlib.sha256(DATA).hexdigest()
 
 
 class Line:
-    """Gives 30 bytes at a time and breaks off after so many of them."""
+    """A fake content source that yields 30-byte chunks and fails after `breaks_after` chunks."""
 
     def __init__(self, breaks_after: int) -> None:
         self.asked: list[int] = []
@@ -34,14 +34,14 @@ class Line:
         raise Unavailable("content.nowhere", "the line is down")
 
 
-def test_what_breaks_off_is_gone_on_with_as_long_as_something_comes(tmp_path: Path) -> None:
+def test_content_fetcher_resumes_an_interrupted_download(tmp_path: Path) -> None:
     line = Line(breaks_after=2)
     path = asyncio.run(Carrier(ContentStore(tmp_path), line.fetch).bring(NAME))
     assert path.read_bytes() == DATA
     assert line.asked == [0, 60]
 
 
-def test_what_somebody_else_sends_meanwhile_is_not_taken_twice(tmp_path: Path) -> None:
+def test_content_fetcher_skips_bytes_stored_by_a_concurrent_upload(tmp_path: Path) -> None:
     store, line = ContentStore(tmp_path), Line(breaks_after=9)
 
     async def fetch(digest: str, offset: int) -> AsyncGenerator[Piece]:
@@ -54,14 +54,14 @@ def test_what_somebody_else_sends_meanwhile_is_not_taken_twice(tmp_path: Path) -
     assert line.asked == [0, 45]
 
 
-def test_nobody_to_ask_is_an_error_that_passes(tmp_path: Path) -> None:
+def test_content_fetcher_raises_unavailable_when_a_download_makes_no_progress(tmp_path: Path) -> None:
     line = Line(breaks_after=0)
     with pytest.raises(Unavailable):
         asyncio.run(Carrier(ContentStore(tmp_path), line.fetch).bring(NAME))
     assert line.asked == [0]
 
 
-def test_many_that_wait_for_one_content_get_it_once_even_if_the_first_gives_up(tmp_path: Path) -> None:
+def test_content_fetcher_shares_one_download_even_if_the_first_caller_is_cancelled(tmp_path: Path) -> None:
     line = Line(breaks_after=9)
 
     async def story() -> None:

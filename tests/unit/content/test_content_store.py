@@ -1,4 +1,4 @@
-"""Contents on a node's disk: whole and checked, or gone on with."""
+"""Tests of the on-disk content store: digest verification, resumable writes and garbage collection."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ DATA = b"0123456789" * 5
 NAME = hashlib.sha256(DATA).hexdigest()
 
 
-def test_what_is_added_is_found_by_its_sha256(tmp_path: Path) -> None:
+def test_content_store_finds_added_content_by_its_sha256(tmp_path: Path) -> None:
     store = ContentStore(tmp_path / "content")
     assert not store.has(NAME)
     assert store.add(lambda file: file.write(DATA)) == Content(NAME, 50)
@@ -24,7 +24,7 @@ def test_what_is_added_is_found_by_its_sha256(tmp_path: Path) -> None:
     assert [path.name for path in (tmp_path / "content").iterdir()] == [NAME]
 
 
-def test_what_can_not_be_made_leaves_nothing_behind(tmp_path: Path) -> None:
+def test_content_store_add_leaves_no_file_when_the_writer_fails(tmp_path: Path) -> None:
     def write(file: object) -> None:
         raise StackdError("spec.file.missing", "gone")
 
@@ -33,26 +33,26 @@ def test_what_can_not_be_made_leaves_nothing_behind(tmp_path: Path) -> None:
     assert not list(tmp_path.iterdir())
 
 
-def test_a_content_comes_in_pieces_and_is_there_once_it_is_whole(tmp_path: Path) -> None:
+def test_content_store_exposes_appended_content_only_when_it_is_complete(tmp_path: Path) -> None:
     store = ContentStore(tmp_path)
     assert store.append(NAME, 0, DATA[:20], 50) == 20
     with pytest.raises(NotFound):
         store.path(NAME)
-    assert ContentStore(tmp_path).arrived(NAME) == 20  # also after a restart
+    assert ContentStore(tmp_path).arrived(NAME) == 20  # partial content survives a restart
     assert store.append(NAME, 20, DATA[20:], 50) == 50
     assert store.path(NAME).read_bytes() == DATA
-    assert store.append(NAME, 0, DATA[:20], 50) == 50  # somebody else sends it as well
+    assert store.append(NAME, 0, DATA[:20], 50) == 50  # a second sender is told that it is complete
 
 
-def test_bytes_out_of_turn_are_passed_over_and_the_sender_told_where_to_go_on(tmp_path: Path) -> None:
+def test_content_store_append_ignores_a_wrong_offset_and_returns_the_resume_offset(tmp_path: Path) -> None:
     store = ContentStore(tmp_path)
     assert store.append(NAME, 30, DATA[30:], 50) == 0
     assert store.append(NAME, 0, DATA[:20], 50) == 20
     assert store.append(NAME, 0, DATA[:20], 50) == 20
-    assert store.append(NAME, 20, b"", 50) == 20  # how far is it?
+    assert store.append(NAME, 20, b"", 50) == 20  # an empty append queries the offset
 
 
-def test_another_content_than_was_said_is_thrown_away(tmp_path: Path) -> None:
+def test_content_store_discards_content_that_does_not_match_its_digest(tmp_path: Path) -> None:
     store = ContentStore(tmp_path)
     with pytest.raises(StackdError) as caught:
         store.append(NAME, 0, b"something else", 14)
@@ -61,7 +61,7 @@ def test_another_content_than_was_said_is_thrown_away(tmp_path: Path) -> None:
     assert not list(tmp_path.iterdir())
 
 
-def test_what_would_leave_no_room_to_others_is_refused_before_it_begins(tmp_path: Path) -> None:
+def test_content_store_rejects_content_that_would_fill_the_disk(tmp_path: Path) -> None:
     store = ContentStore(tmp_path)
     with pytest.raises(Refused) as caught:
         store.append(NAME, 0, DATA, 1 << 60)
@@ -69,14 +69,14 @@ def test_what_would_leave_no_room_to_others_is_refused_before_it_begins(tmp_path
     assert store.arrived(NAME) == 0
 
 
-def test_a_name_can_not_lead_elsewhere(tmp_path: Path) -> None:
+def test_content_store_rejects_names_that_are_not_sha256_digests(tmp_path: Path) -> None:
     for name in ("../secret", "", NAME.upper(), NAME + "0", "\n" + NAME[1:]):
         with pytest.raises(StackdError) as caught:
             ContentStore(tmp_path).path(name)
         assert caught.value.code == "content.name"
 
 
-def test_only_what_nobody_needs_or_asks_for_is_removed(tmp_path: Path) -> None:
+def test_content_store_sweep_removes_only_unneeded_and_unused_files(tmp_path: Path) -> None:
     store = ContentStore(tmp_path)
     needed, old, asked = (store.add(lambda file, text=text: file.write(text)).digest for text in (b"a", b"b", b"c"))
     store.append(NAME, 0, DATA[:20], 50)

@@ -1,4 +1,4 @@
-"""Copies of files as tar streams: what they keep, and where they never lead."""
+"""Tests of the `docker cp` tar streams: preserved metadata, and protection against path traversal."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ def packed(path: Path | str, name: str) -> io.BytesIO:
 
 
 def an_archive(*members: tuple[str, bytes, str | bytes]) -> io.BytesIO:
-    """Members by name and kind, with the target of a link or the content of a file."""
+    """Build a tar stream from (name, type, link target or file content) tuples."""
     stream = io.BytesIO()
     with tarfile.open(fileobj=stream, mode="w") as archive:
         for name, kind, rest in members:
@@ -38,11 +38,11 @@ def an_archive(*members: tuple[str, bytes, str | bytes]) -> io.BytesIO:
 @pytest.mark.parametrize(
     ("path", "name"), [("/a/b", "b"), ("/a/b/", "b"), ("/a/b/.", "."), ("/", "/"), ("b", "b"), (".", "."), ("/.", ".")]
 )
-def test_an_archive_begins_with_the_last_part_of_the_path(path: str, name: str) -> None:
+def test_cp_archive_name_is_the_last_path_component(path: str, name: str) -> None:
     assert base_of(path) == name
 
 
-def test_a_copy_keeps_kinds_modes_and_times(tmp_path: Path) -> None:
+def test_cp_preserves_file_types_modes_and_mtimes(tmp_path: Path) -> None:
     source, copy = tmp_path / "source", tmp_path / "copy"
     (source / "deep").mkdir(parents=True)
     (source / "deep/run").write_text("x")
@@ -61,7 +61,7 @@ def test_a_copy_keeps_kinds_modes_and_times(tmp_path: Path) -> None:
     assert (os.readlink(new / "link"), (new / "deep").stat().st_mtime) == ("/etc/passwd", 7)
 
 
-def test_what_is_in_a_folder_is_copied_without_it(tmp_path: Path) -> None:
+def test_cp_of_dir_slash_dot_copies_only_the_directory_contents(tmp_path: Path) -> None:
     (tmp_path / "a").mkdir()
     (tmp_path / "a/one").write_text("1")
     (tmp_path / "b").mkdir()
@@ -85,7 +85,7 @@ REG, SYM, LNK, DIR = tarfile.REGTYPE, tarfile.SYMTYPE, tarfile.LNKTYPE, tarfile.
         [("kept", REG, b"x")],
     ],
 )
-def test_no_archive_leads_out_of_its_folder(tmp_path: Path, members: list[Any]) -> None:
+def test_cp_unpack_rejects_unsafe_archive_entries(tmp_path: Path, members: list[Any]) -> None:
     folder = tmp_path / "folder"
     (folder / "kept").mkdir(parents=True)
     (folder / "there").symlink_to(tmp_path)
@@ -95,7 +95,7 @@ def test_no_archive_leads_out_of_its_folder(tmp_path: Path, members: list[Any]) 
     assert sorted(path.name for path in tmp_path.iterdir()) == ["folder", "secret"]
 
 
-def test_a_file_takes_the_place_of_a_link_and_not_of_what_it_leads_to(tmp_path: Path) -> None:
+def test_cp_unpack_replaces_a_symlink_instead_of_writing_through_it(tmp_path: Path) -> None:
     (tmp_path / "folder").mkdir()
     (tmp_path / "secret").write_text("secret")
     (tmp_path / "folder/link").symlink_to(tmp_path / "secret")
@@ -104,6 +104,6 @@ def test_a_file_takes_the_place_of_a_link_and_not_of_what_it_leads_to(tmp_path: 
     assert [(tmp_path / "folder" / one).read_text() for one in ("link", "absolute")] == ["new", "inside"]
 
 
-def test_a_broken_archive_is_told() -> None:
+def test_cp_unpack_raises_on_an_invalid_tar_stream() -> None:
     with pytest.raises((tarfile.TarError, EOFError)):
         unpack(io.BytesIO(b"no archive" * 100), "/nowhere")

@@ -1,4 +1,4 @@
-"""Files and folders as contents: the same on every node, and under one name as long as nothing changes."""
+"""Tests of reproducible content archives: they round-trip, have stable digests and extract safely."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ def unpacked(tmp_path: Path, files: tuple[PackedFile, ...]) -> Path:
     return tmp_path / "here" / ROOT
 
 
-def test_a_folder_comes_back_as_it_was(tmp_path: Path) -> None:
+def test_content_archive_round_trips_a_directory(tmp_path: Path) -> None:
     root = unpacked(tmp_path, SITE)
     assert (root / "css/site.css").read_bytes() == b"a {}"
     assert (root / "current/site.css").read_bytes() == b"a {}"
@@ -43,18 +43,18 @@ def test_a_folder_comes_back_as_it_was(tmp_path: Path) -> None:
     assert root.stat().st_mode & 0o777 == 0o755
 
 
-def test_a_single_file_is_no_folder(tmp_path: Path) -> None:
+def test_content_archive_round_trips_a_single_file(tmp_path: Path) -> None:
     assert unpacked(tmp_path, (PackedFile("", b"user nginx;"),)).read_bytes() == b"user nginx;"
 
 
-def test_the_name_of_a_folder_stays_the_same_from_release_to_release(tmp_path: Path) -> None:
-    """Another one would roll every service that mounts files from git."""
+def test_content_archive_digest_is_stable_across_releases(tmp_path: Path) -> None:
+    """Check the digest against a fixed value. A change would redeploy every service that mounts files from git."""
     digest = ContentStore(tmp_path).add(lambda file: pack(SITE, file)).digest
     assert digest == "95b4df5c83ab677c3b8383538cb56a262fc4a639cbe22265a98152c1a1ae7239"
 
 
 @pytest.mark.parametrize("name", ["/etc/passwd", "root/../../x", "other", "root/./x", "root/missing/x", "root/out/x"])
-def test_nothing_is_ever_written_elsewhere(tmp_path: Path, name: str) -> None:
+def test_content_archive_rejects_paths_outside_its_root(tmp_path: Path, name: str) -> None:
     folder, link = tarfile.TarInfo("root"), tarfile.TarInfo("root/out")
     folder.type, link.type, link.linkname = tarfile.DIRTYPE, tarfile.SYMTYPE, str(tmp_path)
     with tarfile.open(tmp_path / "archive", mode="w") as archive:
@@ -66,7 +66,7 @@ def test_nothing_is_ever_written_elsewhere(tmp_path: Path, name: str) -> None:
     assert [path.name for path in tmp_path.iterdir()] == ["archive"]
 
 
-def test_what_is_no_archive_is_said_to_be_none(tmp_path: Path) -> None:
+def test_content_archive_rejects_data_that_is_not_a_tar_file(tmp_path: Path) -> None:
     (tmp_path / "archive").write_bytes(b"an image, perhaps" * 100)
     with pytest.raises(StackdError) as caught:
         unpack(tmp_path / "archive", tmp_path / "here")
