@@ -1,1 +1,1 @@
-"""Keys and what is made with them. The only package that imports `cryptography`."""
+"""Encryption keys, X.509 certificates, TLS contexts, join tokens, age and SOPS. Only this package imports `cryptography`."""

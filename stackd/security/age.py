@@ -1,6 +1,6 @@
-"""Keys and messages of age (age-encryption.org): the only door to `pyrage`. Keys are texts here, as people keep them.
+"""Encryption with age (age-encryption.org). This is the only module that uses `pyrage`. Keys are in age's text format.
 
-The library is loaded at the first use: most daemons and commands never need it.
+The library is imported on first use, because most daemons and commands never need it.
 """
 
 from __future__ import annotations
@@ -13,37 +13,42 @@ _PRIVATE = "AGE-SECRET-KEY-1"
 
 
 def new_identity() -> str:
-    """A private key."""
+    """Generate an age identity (private key)."""
     import pyrage
 
     return str(pyrage.x25519.Identity.generate())
 
 
 def recipient_of(identity: str) -> str:
-    """The public half of a private key. Raises StackdError("security.age.key"), which never repeats what was given."""
+    """Return the recipient (public key) of an age identity.
+
+    Raises StackdError("security.age.key"), whose message never includes the key.
+    """
     import pyrage
 
     try:
         return str(pyrage.x25519.Identity.from_str(identity).to_public())
     except pyrage.IdentityError as exc:
-        hint = f"it begins with {_PRIVATE}; copy all of it"
-        raise StackdError("security.age.key", "this is not a whole private key of age", hint=hint) from exc
+        hint = f"copy the entire key, which begins with {_PRIVATE}"
+        raise StackdError("security.age.key", "invalid or incomplete age private key", hint=hint) from exc
 
 
 def identities_in(text: str) -> tuple[str, ...]:
-    """The private keys in a file as `age-keygen` writes it. Raises StackdError("security.age.key") if there is none, or a
-    damaged one."""
+    """Return the age private keys in an `age-keygen` file.
+
+    Raises StackdError("security.age.key") if there is no key or a key is invalid.
+    """
     found = tuple(line.strip() for line in text.splitlines() if line.strip().upper().startswith(_PRIVATE))
     for identity in found:
         recipient_of(identity)
     if not found:
-        hint = f"`age-keygen` makes one; the line begins with {_PRIVATE}"
-        raise StackdError("security.age.key", "there is no private key of age in it", hint=hint)
+        hint = f"run `age-keygen` to create a key; the key line begins with {_PRIVATE}"
+        raise StackdError("security.age.key", "no age private key found in the input", hint=hint)
     return found
 
 
 def encrypt(data: bytes, recipient: str) -> str:
-    """`data` for the holder of one key, as text. Raises StackdError("security.age.recipient")."""
+    """Encrypt `data` to one age or SSH recipient, in ASCII armor. Raises StackdError("security.age.recipient")."""
     import pyrage
 
     try:
@@ -51,12 +56,12 @@ def encrypt(data: bytes, recipient: str) -> str:
         message: bytes = pyrage.encrypt(data, [kind.Recipient.from_str(recipient)], armored=True)
         return message.decode()
     except pyrage.RecipientError as exc:
-        hint = "it begins with age1, or is a line as in an .pub file of ssh"
-        raise StackdError("security.age.recipient", f'"{recipient}" is no public key of age', hint=hint) from exc
+        hint = "use a key that begins with age1, or a line from an SSH .pub file"
+        raise StackdError("security.age.recipient", f'"{recipient}" is not a valid age public key', hint=hint) from exc
 
 
 def decrypt(messages: Iterable[str], identities: Sequence[str]) -> bytes | None:
-    """What the first of the messages holds that one of the private keys opens; None if there is no such message."""
+    """Return the plaintext of the first age message that one of `identities` can decrypt, or None."""
     import pyrage
 
     keys = [pyrage.x25519.Identity.from_str(identity) for identity in identities]

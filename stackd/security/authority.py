@@ -1,9 +1,9 @@
-"""The cluster's certificate authority: a root, and what it signs.
+"""The cluster's certificate authority (CA): root certificates, certificate issuance and cross-signing.
 
-A root is self-signed, ECDSA P-256, for twenty years. It signs certificates of nodes from requests whose own names are
-ignored: who a node is, and which role it has, is what the cluster says (semantics 20). While a root is replaced the old
-one signs the new one as an intermediate, so that a node that still trusts only the old root accepts what the new one
-signs. Time is an argument; the only thing taken from outside is randomness. Nothing here is stored or sent.
+A root is a self-signed ECDSA P-256 certificate, valid for twenty years. The names in a certificate signing request (CSR) are
+ignored: the cluster assigns each node's identity and role (semantics 20). During root rotation, the old root cross-signs the
+new one as an intermediate, so nodes that trust only the old root accept new certificates. The caller passes the time, and this
+module does no I/O.
 """
 
 from __future__ import annotations
@@ -32,64 +32,74 @@ ROOT_NAME = "stackd-ca"
 ROOT_LIFE_NS = Duration(20 * 365 * DAY)
 NODE_LIFE_NS = Duration(90 * DAY)
 LEAST_LIFE_NS = Duration(HOUR)
-"""A certificate that lives for less would be renewed all the time."""
+"""Minimum certificate lifetime. A shorter one would cause constant renewals."""
 LEAST_ROOT_LIFE_NS = Duration(365 * DAY)
 BACKDATED_NS = Duration(HOUR)
-"""Certificates begin earlier, or a node whose clock is slow would find a fresh one not valid yet."""
+"""Certificates are backdated by this much, so that a node with a slow clock accepts a newly issued one."""
 
-_FIT = "a root without a limit on path length and names fits; `openssl req -x509` makes one"
+_FIT = "use a root certificate without path length or name constraints; `openssl req -x509` creates one"
 
 
 @dataclass(frozen=True, slots=True)
 class Root:
-    """A root certificate, without its key: what nodes trust. `pem` is exactly one certificate."""
+    """A root CA certificate without its private key. `pem` contains exactly one certificate."""
 
     pem: bytes
 
     @classmethod
     def parse(cls, pem: bytes, now: Instant) -> Root:
-        """A root that a person gives. Raises StackdError with security.root.damaged (not one certificate in PEM form),
-        .not_a_root (not self-signed, or may not sign certificates) or .expiring (less than a year left)."""
+        """Parse and validate a user-supplied root certificate.
+
+        Raises StackdError with security.root.damaged (not exactly one PEM certificate), .not_a_root (not a self-signed CA) or
+        .expiring (valid for less than a year).
+        """
         certificate = _single(pem)
         _public_key(certificate)
         if not _is_root(certificate):
             raise StackdError("security.root.not_a_root", "the certificate is not a self-signed certificate authority")
         if certificate.not_valid_after_utc < _utc(Instant(now + LEAST_ROOT_LIFE_NS)):
             until = certificate.not_valid_after_utc.date().isoformat()
-            raise StackdError("security.root.expiring", f"the root certificate ends on {until}; it needs at least a year")
+            raise StackdError(
+                "security.root.expiring", f"the root certificate expires on {until}; it must be valid for at least a year"
+            )
         return cls(certificate.public_bytes(serialization.Encoding.PEM))
 
     @classmethod
     def trusted_by_digest(cls, pems: bytes, digest: str) -> Root:
-        """The one of several roots that a join token names. Raises StackdError("security.root.other") if there is none."""
+        """Return the root in `pems` that matches a join token's digest. Raises StackdError("security.root.other") if none
+        does.
+        """
         try:
             certificates = x509.load_pem_x509_certificates(pems)
         except ValueError as exc:
-            raise StackdError("security.root.damaged", f"the root certificate can't be read: {exc}") from exc
+            raise StackdError("security.root.damaged", f"cannot parse the root certificate: {exc}") from exc
         for certificate in certificates:
             root = cls(certificate.public_bytes(serialization.Encoding.PEM))
             if hmac.compare_digest(root.digest, digest):
                 return root
         raise StackdError(
             "security.root.other",
-            "this is not the cluster that the token belongs to",
-            hint="check the address, and print the token again on a manager: its root may have been replaced",
+            "the join token does not match this cluster's root CA",
+            hint="check the address, and print the token again on a manager; the root CA may have been rotated",
         )
 
     @property
     def digest(self) -> str:
-        """The certificate's SHA-256 as a join token holds it."""
+        """Return the certificate's SHA-256 digest in base 36, as used in join tokens."""
         return base36_digest(hashlib.sha256(_single(self.pem).public_bytes(serialization.Encoding.DER)).digest())
 
     @property
     def public_key_id(self) -> str:
-        """Names the key that signs, the same for the root and its cross-signed form; see `Presented.issuer_key`."""
+        """Return the ID of the root's public key, which its cross-signed form shares. See `CertificateInfo.issuer_key`."""
         return key_id(_public_key(_single(self.pem)))
 
 
 class Authority:
-    """A root with its key: it can sign. `intermediate` is set while the root is new and nodes may still trust only the
-    old one: it goes along with each certificate."""
+    """A root certificate with its private key, used to issue certificates.
+
+    `intermediate` is the cross-signed root. It is set during root rotation, while nodes may still trust only the old root, and
+    is appended to each issued certificate.
+    """
 
     def __init__(self, root: Root, key: ec.EllipticCurvePrivateKey, intermediate: bytes = b"") -> None:
         self.root = root
@@ -102,7 +112,7 @@ class Authority:
 
     @classmethod
     def create(cls, now: Instant) -> Authority:
-        """A new root with a new key."""
+        """Create a CA with a new key and a self-signed root certificate."""
         key = ec.generate_private_key(ec.SECP256R1())
         name = x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, ROOT_NAME)])
         builder = _as_authority(_valid(x509.CertificateBuilder(), now, ROOT_LIFE_NS), key.public_key(), name, name)
@@ -111,33 +121,40 @@ class Authority:
 
     @classmethod
     def load(cls, root: Root, key_pem: bytes, intermediate: bytes = b"") -> Authority:
-        """Raises StackdError with security.root.key_damaged or .key_other (the key is not the certificate's)."""
+        """Load a CA from its root and PEM key. Raises StackdError with security.root.key_damaged or .key_other (key
+        mismatch).
+        """
         try:
             key = serialization.load_pem_private_key(key_pem, None)
         except (ValueError, TypeError, UnsupportedAlgorithm) as exc:
-            raise StackdError("security.root.key_damaged", f"the root's key can't be read: {exc}") from exc
+            raise StackdError("security.root.key_damaged", f"cannot parse the root CA key: {exc}") from exc
         if not isinstance(key, ec.EllipticCurvePrivateKey):
-            raise StackdError("security.root.key_damaged", "the root's key is not an elliptic-curve key")
+            raise StackdError("security.root.key_damaged", "the root CA key is not an elliptic-curve key")
         if key_id(key.public_key()) != root.public_key_id:
-            raise StackdError("security.root.key_other", "the key does not belong to the root certificate")
+            raise StackdError("security.root.key_other", "the private key does not match the root certificate")
         return cls(root, key, intermediate)
 
     @classmethod
     def given(cls, root_pem: bytes, key_pem: bytes, now: Instant) -> Authority:
-        """A root and its key as a person gives them, once nodes have been seen to accept what it signs, also by way of the root
-        that may take its place one day. Raises as `Root.parse` and `load`, and StackdError("security.root.unfit")."""
+        """Load a user-supplied root certificate and key, after checking that nodes would accept the certificates it issues.
+
+        The check includes a chain through a cross-signed future root. Raises the errors of `RootCertificate.parse` and `load`,
+        or StackdError("security.root.unfit").
+        """
         authority = cls.load(Root.parse(root_pem, now), key_pem)
         somebody, request = NodeIdentity(NodeId("n"), Role.MANAGER, "c"), NodeKey.create().request()
-        for signer, ability in ((authority, "nodes"), (authority.cross_sign(cls.create(now)), "the root that replaces it")):
+        for signer, ability in ((authority, "nodes"), (authority.cross_sign(cls.create(now)), "a replacement root")):
             try:
                 verify_certificate(signer.issue(request, somebody, now), authority.root.pem, now)
             except StackdError as exc:
                 reason = f": {str(exc.__cause__).rpartition(': ')[2]}" if exc.__cause__ else ""
-                raise StackdError("security.root.unfit", f"this root can't sign for {ability}{reason}", hint=_FIT) from exc
+                raise StackdError(
+                    "security.root.unfit", f"this root CA cannot issue valid certificates for {ability}{reason}", hint=_FIT
+                ) from exc
         return authority
 
     def key_pem(self) -> bytes:
-        """The key in the clear; whoever stores it seals it."""
+        """Return the CA's unencrypted private key as PEM. The caller must encrypt it before storing it."""
         return self._key.private_bytes(
             serialization.Encoding.PEM, serialization.PrivateFormat.PKCS8, serialization.NoEncryption()
         )
@@ -150,9 +167,11 @@ class Authority:
         life_ns: Duration = NODE_LIFE_NS,
         places: Sequence[str] = (),
     ) -> bytes:
-        """A certificate of a node or a person, in PEM form with the intermediate behind it if there is one. It never
-        outlives the root. `places` are addresses and names at which a node is a server, besides those that all nodes know.
-        Raises StackdError("security.request.bad")."""
+        """Issue a node or user certificate as PEM, followed by the intermediate if there is one.
+
+        The certificate never outlives the root. `extra_sans` are additional IP addresses and DNS names under which the node
+        acts as a server. Raises StackdError("security.request.bad").
+        """
         request = _checked_request(request_pem)
         names: list[x509.GeneralName] = [x509.DNSName(name) for name in identity.server_names]
         names += map(_place, places)
@@ -173,7 +192,7 @@ class Authority:
         return leaf.public_bytes(serialization.Encoding.PEM) + self.intermediate
 
     def cross_sign(self, new: Authority) -> Authority:
-        """`new`, whose certificates are also accepted by whoever trusts this root: its key and name, signed by this one."""
+        """Return the CA `new` with an intermediate signed by this CA, so that holders of this root accept its certificates."""
         its = new._certificate
         end = min(its.not_valid_after_utc, self._certificate.not_valid_after_utc)
         builder = (
@@ -188,7 +207,7 @@ class Authority:
 
 
 def key_id(key: ec.EllipticCurvePublicKey) -> str:
-    """Names a public key as the certificates that it signed do (RFC 5280, section 4.2.1.2, first method), in hexadecimal."""
+    """Return the subject key identifier of a public key in hexadecimal (RFC 5280, section 4.2.1.2, method 1)."""
     return x509.SubjectKeyIdentifier.from_public_key(key).digest.hex()
 
 
@@ -203,9 +222,9 @@ def _single(pem: bytes) -> x509.Certificate:
     try:
         certificates = x509.load_pem_x509_certificates(pem)
     except ValueError as exc:
-        raise StackdError("security.root.damaged", f"the root certificate can't be read: {exc}") from exc
+        raise StackdError("security.root.damaged", f"cannot parse the root certificate: {exc}") from exc
     if len(certificates) != 1:
-        raise StackdError("security.root.damaged", f"a root is one certificate; there are {len(certificates)}")
+        raise StackdError("security.root.damaged", f"expected exactly one root certificate, found {len(certificates)}")
     return certificates[0]
 
 
@@ -218,12 +237,12 @@ def _is_root(certificate: x509.Certificate) -> bool:
 
 
 def _checked_request(pem: bytes) -> x509.CertificateSigningRequest:
-    """The request, if it is signed by the key it names and that is one we use."""
+    """Parse a certificate signing request, and verify that it is signed by its own elliptic-curve key."""
     try:
         request = x509.load_pem_x509_csr(pem)
         sound = request.is_signature_valid and isinstance(request.public_key(), ec.EllipticCurvePublicKey)
     except (ValueError, UnsupportedAlgorithm) as exc:
-        raise StackdError("security.request.bad", f"the certificate request can't be read: {exc}") from exc
+        raise StackdError("security.request.bad", f"cannot parse the certificate request: {exc}") from exc
     if not sound:
         raise StackdError("security.request.bad", "the certificate request is not signed by its own elliptic-curve key")
     return request
@@ -251,7 +270,7 @@ def _as_authority(
 
 
 def _authority_key(issuer: x509.Certificate) -> x509.AuthorityKeyIdentifier:
-    """Names the key that signed, or two roots of one name could not be told apart."""
+    """Return the authority key identifier for `issuer`, which distinguishes roots that have the same name."""
     return x509.AuthorityKeyIdentifier.from_issuer_public_key(_public_key(issuer))
 
 
@@ -277,5 +296,5 @@ def _usage(*, signs_certificates: bool) -> x509.KeyUsage:
 
 
 def _utc(instant: Instant) -> datetime:
-    """Certificates know whole seconds."""
+    """Convert an Instant to a UTC datetime, truncated to whole seconds as X.509 requires."""
     return datetime.fromtimestamp(0, UTC) + timedelta(seconds=instant // 1_000_000_000)

@@ -1,8 +1,8 @@
-"""Who a node or a person is in a certificate, and the certificate's own life: key, request, reading, renewal.
+"""Node and user identities in X.509 certificates: private keys, signing requests, verification and renewal times.
 
-The names are Swarm's (semantics 20): the common name is the node's id, the organizational unit its role, the organization
-the cluster. A person's certificate has the person's name and role in their place. They only narrow what a caller may do;
-whether the node is still a member, and which role it has now, is what the replicated state says.
+Subjects follow Swarm (semantics 20): CN is the node ID, OU is the role, and O is the cluster ID. A user certificate has the
+user's name and role instead. A certificate only limits what a caller may do; the replicated state decides whether a node is
+still a member and which role it has now.
 """
 
 from __future__ import annotations
@@ -32,12 +32,12 @@ _ROLES = {unit: role for role, unit in _UNITS.items()}
 _USER_ROLES = {unit: role for role, unit in _USER_UNITS.items()}
 
 AUTHORITY_NAME = "stackd-ca"
-"""The name under which managers answer whoever asks for a certificate."""
+"""TLS server name under which managers serve certificate requests."""
 
 
 @dataclass(frozen=True, slots=True)
 class NodeIdentity:
-    """A node, its role and its cluster, as a certificate names them."""
+    """The node ID, role and cluster in a node certificate."""
 
     node_id: NodeId
     role: Role
@@ -45,14 +45,14 @@ class NodeIdentity:
 
     @property
     def server_names(self) -> tuple[str, ...]:
-        """The names that a client may expect: that of the role, of the node, and of the authority for managers."""
+        """Return the node's TLS server names: its role, its node ID and, for a manager, the CA name."""
         names = (_UNITS[self.role], str(self.node_id))
         return (*names, AUTHORITY_NAME) if self.role is Role.MANAGER else names
 
 
 @dataclass(frozen=True, slots=True)
 class UserIdentity:
-    """A person, the role and the cluster, as a certificate names them. It is no server."""
+    """The user name, role and cluster in a client certificate. User certificates have no server names."""
 
     name: str
     role: UserRole
@@ -68,25 +68,27 @@ Identity = NodeIdentity | UserIdentity
 
 @dataclass(frozen=True, slots=True)
 class Presented:
-    """A certificate that was read: who it names, how long it is good, and which key signed it."""
+    """The identity, validity period and issuer key of a parsed certificate."""
 
     identity: Identity
     serial: int
     not_before: Instant
     not_after: Instant
     issuer_key: str
-    """`authority.key_id` of the signing key where the certificate names it, else ""."""
+    """The certificate's authority key identifier (see `authority.key_id`), or "" if it has none."""
 
     @property
     def node(self) -> NodeIdentity:
-        """Raises StackdError("security.certificate.bad") if it names a person."""
+        """Return the node identity. Raises StackdError("security.certificate.bad") for a user certificate."""
         if not isinstance(self.identity, NodeIdentity):
-            raise StackdError("security.certificate.bad", f"the certificate is that of {self.name}, not of a node")
+            raise StackdError(
+                "security.certificate.bad", f"expected a node certificate, but got the certificate of {self.name}"
+            )
         return self.identity
 
     @property
     def name(self) -> str:
-        """Who it names: "node ID" or "user NAME"."""
+        """Return the certificate's subject for display: "node ID" or "user NAME"."""
         one = self.identity
         return f"node {one.node_id}" if isinstance(one, NodeIdentity) else f"user {one.name}"
 
@@ -95,7 +97,7 @@ class Presented:
 
 
 class NodeKey:
-    """A node's key. It never leaves the node: what is sent is a request."""
+    """A node's private key. It never leaves the node; only certificate signing requests are sent."""
 
     def __init__(self, key: ec.EllipticCurvePrivateKey) -> None:
         self._key = key
@@ -109,30 +111,30 @@ class NodeKey:
 
     @classmethod
     def load(cls, pem: bytes) -> NodeKey:
-        """Raises StackdError("security.node_key.damaged")."""
+        """Load a node key from PEM. Raises StackdError("security.node_key.damaged")."""
         try:
             key = serialization.load_pem_private_key(pem, None)
         except (ValueError, TypeError, UnsupportedAlgorithm) as exc:
-            raise StackdError("security.node_key.damaged", f"the node's key can't be read: {exc}") from exc
+            raise StackdError("security.node_key.damaged", f"cannot parse the node's private key: {exc}") from exc
         if not isinstance(key, ec.EllipticCurvePrivateKey):
-            raise StackdError("security.node_key.damaged", "the node's key is not an elliptic-curve key")
+            raise StackdError("security.node_key.damaged", "the node's private key is not an elliptic-curve key")
         return cls(key)
 
     def pem(self) -> bytes:
-        """The key in the clear, as TLS libraries want it."""
+        """Return the unencrypted private key as PEM, for use by TLS libraries."""
         return self._key.private_bytes(
             serialization.Encoding.PEM, serialization.PrivateFormat.PKCS8, serialization.NoEncryption()
         )
 
     def request(self) -> bytes:
-        """A certificate request. The names in it mean nothing: the authority sets them."""
+        """Return a PEM certificate signing request. Its subject is a placeholder, which the CA replaces."""
         name = x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, "request")])
         return x509.CertificateSigningRequestBuilder().subject_name(name).sign(self._key, hashes.SHA256()).public_bytes(
             serialization.Encoding.PEM
         )  # fmt: skip
 
     def owns(self, certificate_pem: bytes) -> bool:
-        """Whether the certificate (the first in the PEM text) is for this key."""
+        """Return True if the first certificate in the PEM data was issued for this key."""
         return _first(certificate_pem).public_key() == self._key.public_key()
 
 
@@ -154,22 +156,26 @@ def subject_of(identity: Identity) -> x509.Name:
 
 
 def same_key(request_pem: bytes, certificate_pem: bytes) -> bool:
-    """Whether a certificate request, signed by its own key, is for the key of the certificate: whoever made it has that key.
-    Raises StackdError with security.request.bad or security.certificate.bad."""
+    """Return True if the signing request proves possession of the certificate's private key.
+
+    Raises StackdError with security.request.bad or security.certificate.bad.
+    """
     try:
         request = x509.load_pem_x509_csr(request_pem)
         return request.is_signature_valid and request.public_key() == _first(certificate_pem).public_key()
     except (ValueError, UnsupportedAlgorithm) as exc:
-        raise StackdError("security.request.bad", f"the certificate request can't be read: {exc}") from exc
+        raise StackdError("security.request.bad", f"cannot parse the certificate request: {exc}") from exc
 
 
 def node_id_of(request_pem: bytes) -> NodeId:
-    """The id that a node gets which joins with this certificate request: named by its key, so that a node that asks again,
-    because it never heard the answer, is the same node. Raises StackdError("security.request.bad")."""
+    """Derive a joining node's ID from the public key in its certificate signing request.
+
+    A node that retries after a lost response therefore gets the same ID. Raises StackdError("security.request.bad").
+    """
     try:
         key = x509.load_pem_x509_csr(request_pem).public_key()
     except (ValueError, UnsupportedAlgorithm) as exc:
-        raise StackdError("security.request.bad", f"the certificate request can't be read: {exc}") from exc
+        raise StackdError("security.request.bad", f"cannot parse the certificate request: {exc}") from exc
     encoded = key.public_bytes(serialization.Encoding.DER, serialization.PublicFormat.SubjectPublicKeyInfo)
     digest = hashlib.sha256(b"stackd/v1/node id" + encoded).digest()
     return NodeId(new_id(_Bits(int.from_bytes(digest))))
@@ -177,7 +183,7 @@ def node_id_of(request_pem: bytes) -> NodeId:
 
 @dataclass(frozen=True, slots=True)
 class _Bits:
-    """An `Entropy` whose bits are known."""
+    """An `Entropy` source that returns the bits of a fixed number."""
 
     number: int
 
@@ -186,8 +192,7 @@ class _Bits:
 
 
 def read_certificate(pem: bytes) -> Presented:
-    """What a node's certificate says; the signature is not looked at. With a chain, the first certificate is the node's.
-    Raises StackdError("security.certificate.bad")."""
+    """Parse the first certificate in `pem` without verifying its signature. Raises StackdError("security.certificate.bad")."""
     certificate = _first(pem)
     return Presented(
         identity=_identity(certificate.subject),
@@ -199,9 +204,10 @@ def read_certificate(pem: bytes) -> Presented:
 
 
 def verify_certificate(pem: bytes, roots: bytes, now: Instant) -> Presented:
-    """The same for a certificate that has to be signed by one of `roots` (PEM), directly or by way of the intermediates
-    behind it in `pem`, and to be valid `now`.
-    Raises StackdError with security.certificate.bad, .expired or .untrusted."""
+    """Parse a certificate and verify that it is valid at `now` and chains to one of `roots` (PEM).
+
+    Intermediates may follow the certificate in `pem`. Raises StackdError with security.certificate.bad, .expired or .untrusted.
+    """
     presented = read_certificate(pem)
     if presented.expired(now):
         raise StackdError("security.certificate.expired", f"the certificate of {presented.name} has expired")
@@ -220,12 +226,12 @@ def verify_certificate(pem: bytes, roots: bytes, now: Instant) -> Presented:
 
 def _signs(_policy: Policy, _certificate: x509.Certificate, extension: x509.BasicConstraints) -> None:
     if not extension.ca:
-        raise ValueError("the issuer is no certificate authority")
+        raise ValueError("the issuer is not a certificate authority")
 
 
 def _may_sign(_policy: Policy, _certificate: x509.Certificate, extension: x509.KeyUsage | None) -> None:
     if extension is not None and not extension.key_cert_sign:
-        raise ValueError("the issuer's key may not sign certificates")
+        raise ValueError("the issuer's key usage does not allow signing certificates")
 
 
 _AUTHORITIES = (
@@ -233,13 +239,18 @@ _AUTHORITIES = (
     .require_present(x509.BasicConstraints, Criticality.AGNOSTIC, _signs)
     .may_be_present(x509.KeyUsage, Criticality.AGNOSTIC, _may_sign)
 )
-"""The rules of the public web demand a key usage of every authority. Roots that `openssl req -x509` makes have none, and TLS
-libraries take them (RFC 5280, section 4.2.1.3, asks for it only where the authority's own certificate is to be validated)."""
+"""Extension policy for CA certificates: Web PKI rules, except that key usage is optional.
+
+Roots created by `openssl req -x509` have no key usage, and TLS libraries accept them. RFC 5280, section 4.2.1.3, requires it
+only where the CA's own certificate is to be validated.
+"""
 
 
 def renew_at(presented: Presented, seed: int) -> Instant:
-    """When to renew: a moment between half and four fifths of the certificate's life, another one for each `seed`, so
-    that nodes that joined together don't come back together (semantics 20)."""
+    """Return the time to renew a certificate, between 50% and 80% of its lifetime.
+
+    The time depends on `seed`, so nodes that joined together do not renew together (semantics 20).
+    """
     life = presented.not_after - presented.not_before
     share = Random(f"{presented.serial}/{seed}").uniform(0.5, 0.8)
     return Instant(presented.not_before + round(life * share))
@@ -250,12 +261,12 @@ RETRY_MOST_NS = Duration(3600 * SECOND)
 
 
 def retry_after(attempt: int) -> Duration:
-    """How long to wait after the `attempt`-th renewal that failed, counted from 1."""
+    """Return the backoff delay after failed renewal number `attempt`, counted from 1."""
     return Duration(min(RETRY_MOST_NS, RETRY_FIRST_NS * 2 ** min(attempt - 1, 20)))
 
 
 def issuer_of(root: bytes) -> tuple[bytes, bytes]:
-    """The name and the public key of an authority, by its root certificate, both in DER."""
+    """Return the subject and public key of a root certificate, both in DER."""
     certificate, encoding = _first(root), serialization.Encoding.DER
     key = certificate.public_key().public_bytes(encoding, serialization.PublicFormat.SubjectPublicKeyInfo)
     return certificate.subject.public_bytes(), key
@@ -265,19 +276,23 @@ def _first(pem: bytes) -> x509.Certificate:
     try:
         return x509.load_pem_x509_certificates(pem)[0]
     except ValueError as exc:
-        raise StackdError("security.certificate.bad", f"the certificate can't be read: {exc}") from exc
+        raise StackdError("security.certificate.bad", f"cannot parse the certificate: {exc}") from exc
 
 
 def identity_of(clusters: Sequence[str], units: Sequence[str], names: Sequence[str]) -> Identity:
-    """Who a subject with these organizations, organizational units and common names is. Raises StackdError
-    ("security.certificate.bad") unless there is one of each, and the unit is one of ours."""
+    """Return the identity for a certificate subject's O, OU and CN values.
+
+    Raises StackdError("security.certificate.bad") unless there is exactly one of each and the OU is a stackd role.
+    """
     if len(units) == len(names) == len(clusters) == 1:
         unit, name, cluster = units[0], names[0], clusters[0]
         if unit in _ROLES:
             return NodeIdentity(NodeId(name), _ROLES[unit], cluster)
         if unit in _USER_ROLES:
             return UserIdentity(name, _USER_ROLES[unit], cluster)
-    raise StackdError("security.certificate.bad", "the certificate does not name a node or a person, a role and a cluster")
+    raise StackdError(
+        "security.certificate.bad", "the certificate's subject must contain a node ID or user name, a role and a cluster"
+    )
 
 
 def _identity(subject: x509.Name) -> Identity:

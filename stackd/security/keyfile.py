@@ -1,10 +1,10 @@
-"""The file in which a node keeps its keys: its form, and how it is read, made and replaced.
+"""Reads and writes a node's key file.
 
-    stackd-key:1:<root key>:<checksum>        one root key for everything, as the first version wrote it; still read
-    stackd-key:2:<checksum>:<contents>        a key-encryption key, unless people keep it, and what it wraps
+    stackd-key:1:<root key>:<checksum>        version 1: a single root key; still readable
+    stackd-key:2:<checksum>:<contents>        the key-encryption key (unless autolock is on) and the keys it wraps
 
-One line of text, readable by its owner alone. All keys are in one file so that any change of them is one rename: the file
-says the old or the new, never half of both. What the keys are for is `keyring.py`.
+The file is one line of text, readable only by its owner. All keys are in one file, so every change is a single atomic rename.
+See `keyring.py` for the purpose of each key.
 """
 
 from __future__ import annotations
@@ -26,59 +26,63 @@ _TAG = "stackd-key"
 _FIRST_VERSION = 1
 _VERSION = 2
 _MAX_BYTES = 256 * 1024
-"""Far above what a thousand rotations leave; a larger file is none of ours."""
+"""Maximum size of a key file, far above the size after a thousand key rotations."""
 
-_FROM_BACKUP = "put the key file back from a backup"
+_FROM_BACKUP = "restore the key file from a backup"
 
 
 class Wrapped(Record):
-    """A key, sealed under the key-encryption key."""
+    """A key encrypted with the key-encryption key."""
 
     key_id: str
     sealed: bytes
 
 
 class Contents(Record):
-    """What a key file says. `kek` is empty where autolock is on: people keep the key-encryption key."""
+    """The contents of a key file. With autolock, `kek` is empty and the user holds the key-encryption key."""
 
     kek_id: str
     kek: bytes
     cluster: Wrapped
     logs: tuple[Wrapped, ...]
-    """Of this node alone, oldest first: the last one seals new files, the others open what they have sealed."""
+    """This node's log keys, oldest first. The last one encrypts new files; the others decrypt existing files."""
 
 
 _decode_contents = decoder(Contents).decode
 
 
 def read(path: Path) -> Contents | bytes:
-    """What the key file says; the bare root key if the first version wrote it.
-    Raises StackdError with security.key.missing, .unreadable, .wrong_mode, .damaged or .newer_version."""
+    """Read a key file and return its contents, or the raw root key for a version 1 file.
+
+    Raises StackdError with security.key.missing, .unreadable, .wrong_mode, .damaged or .newer_version.
+    """
     try:
         descriptor = os.open(path, os.O_RDONLY | os.O_NOFOLLOW | os.O_CLOEXEC)
     except FileNotFoundError as exc:
-        why = f"the key {path} is missing; without it the data beside it can't be read"
+        why = f"key file {path} is missing; the data directory cannot be decrypted without it"
         raise StackdError("security.key.missing", why, hint=_FROM_BACKUP) from exc
     except OSError as exc:
-        raise StackdError("security.key.unreadable", f"can't read the key {path}: {exc.strerror}") from exc
+        raise StackdError("security.key.unreadable", f"cannot read key file {path}: {exc.strerror}") from exc
     with os.fdopen(descriptor, "rb") as file:
         _check_mode(path, os.fstat(file.fileno()))
         return parse(str(path), file.read(_MAX_BYTES))
 
 
 def parse(name: str, content: bytes) -> Contents | bytes:
-    """The same from a file's content; `name` is what errors call it. Raises StackdError with security.key.damaged or
-    .newer_version."""
-    damaged = StackdError("security.key.damaged", f"{name} is not a whole stackd key", hint=_FROM_BACKUP)
+    """Parse the bytes of a key file. `name` identifies the file in error messages.
+
+    Raises StackdError with security.key.damaged or .newer_version.
+    """
+    damaged = StackdError("security.key.damaged", f"{name} is not a valid stackd key file", hint=_FROM_BACKUP)
     try:
         tag, version, third, fourth = content.decode().strip().split(":")
         if tag == _TAG and version.isdigit() and int(version) > _VERSION:
-            why = f"the key {name} was written by a newer stackd"
+            why = f"{name} was written by a newer version of stackd"
             raise StackdError("security.key.newer_version", why, hint="upgrade stackd")
         if version == str(_FIRST_VERSION):
             return _parse_first(content, base64.b64decode(third, validate=True))
         contents: Contents = _decode_contents(base64.b64decode(fourth, validate=True))
-    except (ValueError, msgspec.DecodeError) as exc:  # not UTF-8, not four parts, not base64, not ours
+    except (ValueError, msgspec.DecodeError) as exc:  # invalid UTF-8, field count, base64 or record
         raise damaged from exc
     if content.strip() != form(contents).strip() or not contents.logs:
         raise damaged
@@ -86,31 +90,33 @@ def parse(name: str, content: bytes) -> Contents | bytes:
 
 
 def form(contents: Contents) -> bytes:
-    """`contents` as a file's content."""
+    """Encode `contents` in the key file format."""
     plain = encode(contents)
     return f"{_TAG}:{_VERSION}:{_checksum(plain)}:{base64.b64encode(plain).decode()}\n".encode()
 
 
 def create(path: Path, contents: Contents) -> None:
-    """Write a new key file, mode 0600. It is whole and on disk on return, or doesn't exist.
-    Raises StackdError("security.key.exists") or ("security.key.not_written")."""
+    """Create a key file with mode 0600, atomically and durably.
+
+    Raises StackdError("security.key.exists") or ("security.key.not_written").
+    """
     _put(path, contents, replacing=False)
 
 
 def replace(path: Path, contents: Contents) -> None:
-    """Replace the key file; a crash leaves the old or the new one. Raises StackdError("security.key.not_written")."""
+    """Replace the key file atomically. Raises StackdError("security.key.not_written")."""
     _put(path, contents, replacing=True)
 
 
 def _parse_first(content: bytes, key: bytes) -> bytes:
     text = base64.b64encode(key).decode()
     if len(key) != KEY_BYTES or content.strip() != f"{_TAG}:{_FIRST_VERSION}:{text}:{_checksum(key)}".encode():
-        raise ValueError("not as it was written")
+        raise ValueError("invalid key length or checksum")
     return key
 
 
 def _checksum(plain: bytes) -> str:
-    """Tells a damaged file from a key; it is derived one way, so it doesn't weaken the keys."""
+    """Return a checksum that detects a corrupt key file. It is a one-way hash, so it does not weaken the keys."""
     return hashlib.sha256(b"stackd/v1/key file" + plain).hexdigest()[:8]
 
 
@@ -120,8 +126,8 @@ def _check_mode(path: Path, status: os.stat_result) -> None:
     if status.st_mode & 0o077:
         raise StackdError(
             "security.key.wrong_mode",
-            f"the key {path} is open to others (mode {stat.S_IMODE(status.st_mode):04o})",
-            hint=f"consider it known, or run: chmod 600 {path}",
+            f"key file {path} is accessible to other users (mode {stat.S_IMODE(status.st_mode):04o})",
+            hint=f"treat the key as compromised, or run: chmod 600 {path}",
         )
 
 
@@ -133,14 +139,14 @@ def _put(path: Path, contents: Contents, *, replacing: bool) -> None:
             if replacing:
                 temporary.rename(path)
             else:
-                os.link(temporary, path)  # unlike a rename, a link refuses to replace another key
+                os.link(temporary, path)  # unlike rename, link fails if a key file already exists
         finally:
             temporary.unlink(missing_ok=True)
         _sync_directory(path.parent)
     except FileExistsError as exc:
-        raise StackdError("security.key.exists", f"there is already a key in {path}; it is kept") from exc
+        raise StackdError("security.key.exists", f"cannot create key file {path}: it already exists") from exc
     except OSError as exc:
-        raise StackdError("security.key.not_written", f"can't write the key {path}: {exc.strerror}") from exc
+        raise StackdError("security.key.not_written", f"cannot write key file {path}: {exc.strerror}") from exc
 
 
 def _write_durably(path: Path, content: bytes) -> None:

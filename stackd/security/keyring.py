@@ -1,14 +1,14 @@
-"""The keys of one node: the cluster's, the log's, and the one that wraps them.
+"""A node's encryption keys: the cluster key, the log keys, and the key-encryption key that wraps them.
 
-    key-encryption key   wraps the others in the key file; stands in it too, unless autolock is on
-    cluster key          the same on all managers: seals and names secrets, seals backups
-    log keys             of this node alone: seal its log and snapshots
+    key-encryption key   wraps the other keys in the key file; also stored there, unless autolock is on
+    cluster key          shared by all managers: encrypts secrets and backups, and derives secret digests
+    log keys             specific to this node: encrypt its Raft log and snapshots
 
-Rotating the log key rewrites nothing. New segments and snapshots are sealed with the new key; the old ones stay readable
-until they are collected, and only then may their key be forgotten (`forget_log_keys`). Rotating the key-encryption key
-wraps the others anew. With autolock it is called unlock key, and people keep it: without it nothing on the disk opens.
+A key file can hold several log keys. New segments and snapshots use the newest, and an older key can be removed once no file
+uses it (`forget_log_keys`). Rotating the key-encryption key rewraps the other keys. With autolock, it is called the unlock key
+and only the user has it; nothing on disk can be decrypted without it.
 
-The file is always written first; what is in memory follows only what is on the disk.
+Every change is written to the key file before it takes effect in memory.
 """
 
 from __future__ import annotations
@@ -31,9 +31,10 @@ _LOG = b"log"
 
 
 class LogKeys:
-    """The log keys of a node: it satisfies `raft.consensus.Keyring`.
+    """A node's log encryption keys. Implements `raft.sealing.Keyring`.
 
-    Threads may read it while another rotates: each reading sees the ring before or after."""
+    Reads are safe during an update in another thread: they see either the old or the new set of keys.
+    """
 
     def __init__(self, keys: Collection[bytes]) -> None:
         self._sealers = {sealer.key_id: sealer for sealer in map(AesGcmSealer, keys)}
@@ -47,21 +48,21 @@ class LogKeys:
         return self._sealers.get(key_id)
 
     def key_ids(self) -> list[str]:
-        """Oldest first."""
+        """Return the IDs of the log keys, oldest first."""
         return list(self._sealers)
 
     def add(self, sealer: AesGcmSealer) -> None:
-        """Seal with this one from now on."""
+        """Add a log key and use it to encrypt new files."""
         self._sealers = {**self._sealers, sealer.key_id: sealer}
         self._current = sealer
 
     def keep(self, key_ids: Collection[str]) -> None:
-        """Forget all others."""
+        """Drop every log key that is not in `key_ids`."""
         self._sealers = {key_id: sealer for key_id, sealer in self._sealers.items() if key_id in key_ids}
 
 
 class NodeKeys:
-    """The opened key file of a node. Made with `create`, `open` or `parse`."""
+    """The decrypted keys of a node's key file. Use `create`, `open` or `parse` to get an instance."""
 
     def __init__(self, path: Path, contents: Contents, kek: RootKey) -> None:
         wrapper = kek.sealer(Purpose.WRAP)
@@ -76,8 +77,10 @@ class NodeKeys:
 
     @classmethod
     def create(cls, path: Path, cluster: RootKey | None = None) -> NodeKeys:
-        """Make the keys of a new node; of a new cluster, unless it is told the key of the one that it joins.
-        Raises StackdError("security.key.exists") or ("security.key.not_written")."""
+        """Create the key file of a new node. Generate a cluster key unless `cluster` is given.
+
+        Raises StackdError("security.key.exists") or ("security.key.not_written").
+        """
         kek = RootKey.generate()
         contents = _contents(kek, cluster or RootKey.generate(), [secrets.token_bytes(KEY_BYTES)], store_kek=True)
         keyfile.create(path, contents)
@@ -85,10 +88,11 @@ class NodeKeys:
 
     @classmethod
     def open(cls, path: Path, unlock_key: str = "") -> NodeKeys:
-        """Read the key file. One of the first version is replaced by one of this version, with the same keys in it.
+        """Read and decrypt a key file. A version 1 file is upgraded in place, keeping its keys.
 
-        Raises StackdError as `keyfile.read` does; security.key.locked if it needs an unlock key, .wrong_unlock_key or
-        .bad_unlock_key if it isn't this one; .damaged if the keys don't open. Nothing has changed then."""
+        Raises the errors of `keyfile.read`, security.key.locked if an unlock key is required, .wrong_unlock_key or
+        .bad_unlock_key if `unlock_key` is incorrect, or .damaged if decryption fails. Nothing is changed on error.
+        """
         found = keyfile.read(path)
         if isinstance(found, Contents):
             return cls(path, found, _kek(path, found, unlock_key))
@@ -98,8 +102,10 @@ class NodeKeys:
 
     @classmethod
     def parse(cls, content: bytes, path: Path, unlock_key: str = "") -> NodeKeys:
-        """The keys in a copy of a key file, as a backup holds one, to be kept at `path`: nothing is written there yet.
-        Raises as `open` does."""
+        """Decrypt a copy of a key file, such as the one in a backup. Raises the errors of `open`.
+
+        `path` is where later changes are saved; this method writes nothing.
+        """
         found = keyfile.parse("the copy of the key file", content)
         if isinstance(found, Contents):
             return cls(path, found, _kek(path, found, unlock_key))
@@ -108,16 +114,18 @@ class NodeKeys:
 
     @property
     def autolock(self) -> bool:
-        """Whether a start needs the unlock key."""
+        """Return True if the unlock key is required to start the node."""
         return not self._contents.kek
 
     def copy(self) -> bytes:
-        """The key file's content, to be kept with a backup: as secret as the file, unless autolock is on."""
+        """Return the key file's bytes for inclusion in a backup. Unless autolock is on, they expose every key."""
         return keyfile.form(self._contents)
 
     def copy_to(self, path: Path) -> NodeKeys:
-        """Make the keys of another node of this cluster in `path`: a log key of its own, the same way of locking.
-        Raises StackdError("security.key.exists") or ("security.key.not_written")."""
+        """Create a key file at `path` for another node, with the same cluster key and autolock setting and a new log key.
+
+        Raises StackdError("security.key.exists") or ("security.key.not_written").
+        """
         contents = _contents(self._kek, self.cluster, [secrets.token_bytes(KEY_BYTES)], store_kek=not self.autolock)
         keyfile.create(path, contents)
         return NodeKeys(path, contents, self._kek)
@@ -132,8 +140,10 @@ class NodeKeys:
         return fresh.key_id
 
     def forget_log_keys(self, in_use: Collection[str]) -> None:
-        """Forget the log keys that no file is sealed with any more (`raft.directory.key_ids`); the current one stays.
-        Raises StackdError("security.key.not_written"), having changed nothing."""
+        """Remove the log keys that are not in `in_use` (see `raft.directory.key_ids`), except the current key.
+
+        Raises StackdError("security.key.not_written"), and changes nothing in that case.
+        """
         kept = {*in_use, self.log.current.key_id}
         logs = tuple(log for log in self._contents.logs if log.key_id in kept)
         if logs != self._contents.logs:
@@ -141,19 +151,27 @@ class NodeKeys:
             self.log.keep(kept)
 
     def rotate_key_encryption_key(self) -> None:
-        """Wrap the keys under a new key-encryption key, which is stored beside them: autolock is off then.
-        Raises StackdError("security.key.not_written"), having changed nothing."""
+        """Rewrap the keys with a new key-encryption key and store it in the key file, which turns autolock off.
+
+        Raises StackdError("security.key.not_written"), and changes nothing in that case.
+        """
         self._wrap_anew(RootKey.generate(), store_kek=True)
 
     def lock(self, unlock_key: str = "") -> str:
-        """Turn autolock on, or change the unlock key: to a new one, unless it is told which. Returns it; it is stored
-        nowhere. Raises StackdError("security.key.not_written") or (".bad_unlock_key"), having changed nothing."""
+        """Turn autolock on or change the unlock key, and return the unlock key. It is not stored anywhere.
+
+        A new key is generated unless `unlock_key` is given. Raises StackdError with security.key.not_written or
+        .bad_unlock_key, and changes nothing in that case.
+        """
         kek = _parse_unlock_key(unlock_key) if unlock_key else RootKey.generate()
         self._wrap_anew(kek, store_kek=False)
         return _form_unlock_key(kek)
 
     def follow(self, unlock_key: str) -> bool:
-        """Be locked with this unlock key, or not at all (""); whether that is a change. Raises as `lock` does."""
+        """Lock the key file with `unlock_key`, or turn autolock off if it is "". Return True if anything changed.
+
+        Raises the errors of `lock`.
+        """
         if not unlock_key:
             if not self.autolock:
                 return False
@@ -179,7 +197,7 @@ class NodeKeys:
 
 
 def new_unlock_key() -> str:
-    """An unlock key that nothing is locked with yet."""
+    """Generate a new unlock key."""
     return _form_unlock_key(RootKey.generate())
 
 
@@ -194,7 +212,7 @@ def _contents(kek: RootKey, cluster: RootKey, logs: Collection[bytes], *, store_
 
 
 def _brought_up_to_date(root: bytes) -> tuple[Contents, RootKey]:
-    """The same keys in the present form: the first version used one root key for the cluster and the log."""
+    """Convert a version 1 key, which served as the root of both the cluster key and the log key, to the current format."""
     kek, cluster = RootKey.generate(), RootKey(root)
     return _contents(kek, cluster, [cluster.derive(Purpose.LOG)], store_kek=True), kek
 
@@ -207,15 +225,15 @@ def _unwrap(path: Path, wrapper: AesGcmSealer, wrapped: Wrapped, role: bytes) ->
     try:
         return wrapper.open(wrapped.sealed, role + b":" + wrapped.key_id.encode())
     except StackdError as exc:
-        why = f"the key {wrapped.key_id} in {path} doesn't open"
-        raise StackdError("security.key.damaged", why, hint="put the key file back from a backup") from exc
+        why = f"cannot decrypt key {wrapped.key_id} in {path}"
+        raise StackdError("security.key.damaged", why, hint="restore the key file from a backup") from exc
 
 
 def _kek(path: Path, contents: Contents, unlock_key: str) -> RootKey:
-    """The key-encryption key: as stored, or as given."""
+    """Return the key-encryption key from the key file or, with autolock, from `unlock_key`."""
     if contents.kek:
         if len(contents.kek) != KEY_BYTES:
-            raise StackdError("security.key.damaged", f"{path} is not a whole stackd key")
+            raise StackdError("security.key.damaged", f"{path} is not a valid stackd key file")
         return RootKey(contents.kek)
     if not unlock_key:
         why = f"the keys in {path} are locked"
@@ -224,26 +242,30 @@ def _kek(path: Path, contents: Contents, unlock_key: str) -> RootKey:
         )
     kek = _parse_unlock_key(unlock_key)
     if kek.key_id != contents.kek_id:
-        why = f"this is not the unlock key of {path}"
-        raise StackdError("security.key.wrong_unlock_key", why, hint="it changes when it is rotated: use the newest one")
+        why = f"wrong unlock key for {path}"
+        raise StackdError(
+            "security.key.wrong_unlock_key", why, hint="use the newest unlock key; it changes with every rotation"
+        )
     return kek
 
 
 def _form_unlock_key(kek: RootKey) -> str:
-    """The unlock key as people keep it: without letters that are easily mixed up, and with a checksum."""
+    """Format an unlock key for the user: base32, which avoids easily confused characters, with a checksum."""
     text = base64.b32encode(kek.material + _check(kek.material)).decode().rstrip("=").lower()
     return _UNLOCK_PREFIX + text
 
 
 def _parse_unlock_key(text: str) -> RootKey:
-    """Raises StackdError("security.key.bad_unlock_key"), which never repeats what was given."""
+    """Parse an unlock key. Raises StackdError("security.key.bad_unlock_key"), whose message never includes the input."""
     bad = StackdError(
-        "security.key.bad_unlock_key", "this is not a whole unlock key", hint=f"it begins with {_UNLOCK_PREFIX}; copy all of it"
+        "security.key.bad_unlock_key",
+        "invalid or incomplete unlock key",
+        hint=f"copy the entire key, which begins with {_UNLOCK_PREFIX}",
     )
     body = text.strip().lower().removeprefix(_UNLOCK_PREFIX).upper()
     try:
         raw = base64.b32decode(body + "=" * (-len(body) % 8))
-    except ValueError as exc:  # not ASCII, not base32
+    except ValueError as exc:  # not ASCII or not base32
         raise bad from exc
     material, check = raw[:KEY_BYTES], raw[KEY_BYTES:]
     if len(material) != KEY_BYTES or check != _check(material):

@@ -1,8 +1,8 @@
-"""Keys, and sealing with them.
+"""Root keys, key derivation and authenticated encryption (sealing) with AES-256-GCM.
 
-A root key has 256 bits. It encrypts nothing itself: every purpose has a key of its own, derived with HKDF-SHA256, so what
-is sealed for one purpose can't be opened for another and the name of a secret says nothing about the key of the log.
-Sealing is AES-256-GCM. Where keys are kept is `keyring.py`; no key is ever written to a log or shown by repr.
+A 256-bit root key never encrypts data directly. Each purpose has its own key, derived with HKDF-SHA256, so data encrypted for
+one purpose cannot be decrypted for another, and a secret's digest reveals nothing about the log key. See `keyring.py` for key
+storage. Keys never appear in logs or reprs.
 """
 
 from __future__ import annotations
@@ -28,29 +28,30 @@ _NAME_LENGTH = 32
 
 
 class Purpose(enum.StrEnum):
-    """What a derived key is for. The words are part of the format: changing one makes old data unreadable."""
+    """The purpose of a derived key. The values are HKDF input: changing one makes existing data unreadable."""
 
     LOG = "log"
-    """Log and snapshots of a data directory from before log keys were keys of their own."""
+    """Encrypts the log and snapshots of data directories created with a version 1 key file."""
     BLOB = "blob"
     NAME = "name"
     BACKUP = "backup"
     AUTHORITY = "authority"
-    """The keys of the certificate authority and the secrets of join tokens."""
+    """Encrypts the CA's private keys and the join token secrets."""
     FILE_KEY = "file key"
-    """The private keys of age that open encrypted files."""
+    """Encrypts the age private keys that decrypt SOPS files."""
     WRAP = "wrap"
-    """The other keys of a key file."""
+    """Wraps the other keys in a key file."""
 
 
 class RootKey:
-    """A root key, and the keys derived from it.
+    """A 256-bit key from which purpose-specific keys are derived.
 
-    The cluster's is the same on all managers: secrets are named and sealed with it. A key-encryption key is one too."""
+    The cluster key, which all managers share to encrypt and digest secrets, is a root key. So is a key-encryption key.
+    """
 
     def __init__(self, material: bytes) -> None:
         if len(material) != KEY_BYTES:
-            raise ValueError(f"a root key has {KEY_BYTES} bytes")
+            raise ValueError(f"a root key must be {KEY_BYTES} bytes long")
         self._material = material
         self._naming = self.derive(Purpose.NAME)
         self._blobs = self.sealer(Purpose.BLOB)
@@ -64,42 +65,44 @@ class RootKey:
 
     @property
     def material(self) -> bytes:
-        """The key itself, for those who store it or hand it to another manager."""
+        """Return the raw key bytes, for storing the key or sending it to another manager."""
         return self._material
 
     @property
     def key_id(self) -> str:
-        """Names the key without telling anything about it: 16 hexadecimal characters."""
+        """Return a 16-character hexadecimal key ID that reveals nothing about the key."""
         return _key_id(self._material)
 
     def sealer(self, purpose: Purpose) -> AesGcmSealer:
-        """The sealer of one purpose; it satisfies `raft.consensus.Sealer`, and `Keyring` as a ring of one."""
+        """Return the sealer for `purpose`. It implements `raft.sealing.Sealer`, and `Keyring` with a single key."""
         return AesGcmSealer(self.derive(purpose))
 
     def derive(self, purpose: Purpose) -> bytes:
-        """The key of one purpose."""
+        """Derive the key for `purpose` with HKDF."""
         # The material is already uniformly random, so HKDF's extract step (RFC 5869, section 3.3) is not needed.
         return HKDFExpand(SHA256(), KEY_BYTES, f"stackd/v1/{purpose}".encode()).derive(self._material)
 
     def name_secret(self, data: bytes) -> BlobDigest:
-        """The name of a secret: 32 hexadecimal characters that only a holder of the key can compute, so that whoever sees
-        the name can't try passwords against it. Equal content has equal names."""
+        """Return a secret's digest: an HMAC of its content, as 32 hexadecimal characters.
+
+        Equal content has equal digests. Computing one requires the key, so a digest cannot be used to guess passwords offline.
+        """
         return BlobDigest(hmac.new(self._naming, data, hashlib.sha256).hexdigest()[:_NAME_LENGTH])
 
     def seal_blob(self, data: bytes, digest: BlobDigest) -> bytes:
-        """Encrypt a blob; it opens only under the same digest."""
+        """Encrypt a blob, with its digest as associated data."""
         return self._blobs.seal(data, digest.encode())
 
     def open_blob(self, sealed: bytes, digest: BlobDigest) -> bytes:
-        """The content of a sealed blob. Raises StackdError("security.seal.broken")."""
+        """Decrypt a blob. Raises StackdError("security.seal.broken")."""
         return self._blobs.open(sealed, digest.encode())
 
 
 class AesGcmSealer:
-    """AES-256-GCM. A sealed text is nonce, ciphertext, tag: 28 bytes longer than the plain one.
+    """AES-256-GCM encryption. The output is nonce, ciphertext and tag, which is 28 bytes longer than the plaintext.
 
-    Nonces count up from a random start, one start per sealer (NIST SP 800-38D, section 8.2.2): unlike independent random
-    nonces they don't collide after 2^48 messages under one key, which a log that lives for years may write.
+    Each sealer counts nonces up from a random start (NIST SP 800-38D, section 8.2.2). Independent random nonces would collide
+    after about 2^48 messages under one key, which a log may reach over years.
     """
 
     def __init__(self, key: bytes) -> None:
@@ -123,11 +126,13 @@ class AesGcmSealer:
         return nonce + self._cipher.encrypt(nonce, plaintext, associated)
 
     def open(self, sealed: bytes, associated: bytes) -> bytes:
-        """Raises StackdError("security.seal.broken") unless sealed with this key and this associated data."""
+        """Decrypt `sealed`. Raises StackdError("security.seal.broken") if the key or the associated data does not match."""
         try:
             return self._cipher.decrypt(sealed[:NONCE_BYTES], sealed[NONCE_BYTES:], associated)
-        except (InvalidTag, ValueError) as exc:  # ValueError: too short to hold a nonce
-            raise StackdError("security.seal.broken", "the data was not sealed with this key, or was changed since") from exc
+        except (InvalidTag, ValueError) as exc:  # ValueError: too short to contain a nonce
+            raise StackdError(
+                "security.seal.broken", "decryption failed: the data was encrypted with another key or has been modified"
+            ) from exc
 
 
 def _key_id(key: bytes) -> str:

@@ -1,7 +1,7 @@
-"""The cluster's own authority for host names that no public one knows: `app.localhost`, `shop.test`, `wiki.internal`.
+"""The cluster's internal CA for host names that no public CA certifies: `app.localhost`, `shop.test`, `wiki.internal`.
 
-Its root may sign for names with these endings and no others, so whoever trusts it risks nothing else should its key get lost.
-It has nothing to do with the authority of nodes and people.
+Name constraints limit its root to these top-level domains, so a leaked key cannot be used against other domains. It is separate
+from the CA for nodes and users.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ from stackd.base.time import DAY, SECOND, Duration, Instant
 from stackd.security.authority import BACKDATED_NS, key_id
 
 ENDINGS = ("localhost", "test", "internal")
-"""Reserved for use at home (RFC 6761, and ICANN for the last)."""
+"""Top-level domains reserved for private use (by RFC 6761, and by ICANN for `internal`)."""
 
 ROOT_LIFE_NS = Duration(10 * 365 * DAY)
 LEAF_LIFE_NS = Duration(90 * DAY)
@@ -31,12 +31,12 @@ _KEY = re.compile(rb"-----BEGIN [A-Z ]*PRIVATE KEY-----.*?-----END [A-Z ]*PRIVAT
 
 
 def is_own(host: str) -> bool:
-    """Whether the cluster signs for this name itself."""
+    """Return True if `host` is under a private top-level domain, so that the internal CA issues its certificate."""
     return host.rpartition(".")[2] in ENDINGS
 
 
 def new_root(cluster: str, now: Instant) -> tuple[bytes, bytes]:
-    """A root certificate and its key, both in PEM form."""
+    """Create the internal CA's root certificate and private key, both as PEM."""
     key = ec.generate_private_key(ec.SECP256R1())
     name = x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, f"stackd names of cluster {cluster[:12]}")])
     builder = (
@@ -50,10 +50,12 @@ def new_root(cluster: str, now: Instant) -> tuple[bytes, bytes]:
 
 
 def issue(root_pem: bytes, root_key: bytes, host: str, now: Instant) -> tuple[bytes, bytes]:
-    """The certificate of a name and its key, both in PEM form. Raises StackdError("security.root.key_damaged")."""
+    """Issue a certificate for `host`, and return it with its key as PEM. Raises StackdError("security.root.key_damaged")."""
     root, signer = x509.load_pem_x509_certificate(root_pem), serialization.load_pem_private_key(root_key, None)
     if not isinstance(signer, ec.EllipticCurvePrivateKey):
-        raise StackdError("security.root.key_damaged", "the key of the cluster's names is not an elliptic-curve key")
+        raise StackdError(
+            "security.root.key_damaged", "the private key of the cluster's internal CA is not an elliptic-curve key"
+        )
     key = ec.generate_private_key(ec.SECP256R1())
     identifier = bytes.fromhex(key_id(signer.public_key()))
     builder = (
@@ -69,17 +71,21 @@ def issue(root_pem: bytes, root_key: bytes, host: str, now: Instant) -> tuple[by
 
 @lru_cache(256)
 def end_of(pem: bytes) -> Instant:
-    """Until when the first certificate of a chain is good, which has its key with it. Raises StackdError
-    ("security.chain.bad")."""
+    """Return the expiry time of the first certificate in a PEM bundle, which must include its private key.
+
+    Raises StackdError("security.chain.bad").
+    """
     try:
         chain = x509.load_pem_x509_certificates(pem)
         found = _KEY.search(pem)
         key = serialization.load_pem_private_key(found[0] if found else b"", None)
     except (ValueError, TypeError, UnsupportedAlgorithm) as error:
-        raise StackdError("security.chain.bad", "it holds no certificate with its key, both as PEM") from error
+        raise StackdError(
+            "security.chain.bad", "the data does not contain both a PEM certificate and its private key"
+        ) from error
     form = serialization.PublicFormat.SubjectPublicKeyInfo
     if key.public_key().public_bytes(_PEM, form) != chain[0].public_key().public_bytes(_PEM, form):
-        raise StackdError("security.chain.bad", "its key isn't that of its first certificate")
+        raise StackdError("security.chain.bad", "the private key does not match the first certificate")
     return Instant(int(chain[0].not_valid_after_utc.timestamp()) * SECOND)
 
 

@@ -1,6 +1,6 @@
-"""TLS contexts of Python's own library, from certificates and keys that lie in memory. TLS 1.3 only.
+"""Builds TLS 1.3 `ssl.SSLContext` objects from in-memory certificates and keys.
 
-The library reads certificates from files alone; they are lent to it as anonymous files that no one else can open.
+The `ssl` module loads certificates only from files, so they are passed through a memfd that has no name on disk.
 """
 
 from __future__ import annotations
@@ -16,7 +16,7 @@ from stackd.security.identity import Presented, identity_of
 
 
 class Material(Protocol):
-    """What one side shows and trusts, in PEM form."""
+    """A certificate, its private key and the trusted root certificates, all as PEM."""
 
     @property
     def certificate(self) -> bytes: ...
@@ -27,8 +27,10 @@ class Material(Protocol):
 
 
 def mutual_context(material: Material, *, server: bool) -> ssl.SSLContext:
-    """A context that shows our certificate and demands one of a trusted root. Who the other side is, is for the caller to
-    look at: names are not checked. Raises StackdError("security.certificate.bad")."""
+    """Return a mutual TLS context that presents our certificate and requires one from a trusted root.
+
+    Host names are not checked; the caller must check the peer's identity. Raises StackdError("security.certificate.bad").
+    """
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER if server else ssl.PROTOCOL_TLS_CLIENT)
     context.check_hostname = False
     context.verify_mode = ssl.CERT_REQUIRED
@@ -37,8 +39,10 @@ def mutual_context(material: Material, *, server: bool) -> ssl.SSLContext:
 
 
 def server_context(newest: Callable[[], Material]) -> ssl.SSLContext:
-    """A context of a server that shows its certificate and asks for none. `newest` is asked at every connection, so the
-    certificate can be replaced while the server runs."""
+    """Return a server TLS context that does not request client certificates.
+
+    `current_material` is called for each connection, so the certificate can be replaced while the server runs.
+    """
     contexts: dict[bytes, ssl.SSLContext] = {}
 
     def present() -> ssl.SSLContext:
@@ -57,7 +61,7 @@ def server_context(newest: Callable[[], Material]) -> ssl.SSLContext:
 
 
 def client_context(roots: bytes) -> ssl.SSLContext:
-    """A context of a client without a certificate, which accepts servers of these roots that hold the expected name."""
+    """Return a client TLS context without a certificate, which verifies the server's host name and chain against `roots`."""
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     context.minimum_version = ssl.TLSVersion.TLSv1_3
     context.load_verify_locations(cadata=roots.decode())
@@ -65,7 +69,10 @@ def client_context(roots: bytes) -> ssl.SSLContext:
 
 
 def unverified_context() -> ssl.SSLContext:
-    """A context that accepts any server: only for what is checked by other means, as a root is by a token's digest."""
+    """Return a client TLS context that accepts any server.
+
+    Use it only for data that is verified another way, such as a root certificate checked against a join token's digest.
+    """
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     context.minimum_version = ssl.TLSVersion.TLSv1_3
     context.check_hostname = False
@@ -74,8 +81,10 @@ def unverified_context() -> ssl.SSLContext:
 
 
 def read_verified(certificate: Mapping[str, Any]) -> Presented:
-    """What the certificate of a connection's other side says, once TLS has verified it: `certificate` is in the form of
-    `ssl.SSLSocket.getpeercert`, which doesn't name the key that signed. Raises StackdError("security.certificate.bad")."""
+    """Parse a peer certificate that TLS has verified, given in the format of `ssl.SSLSocket.getpeercert`.
+
+    That format omits the issuer's key ID. Raises StackdError("security.certificate.bad").
+    """
     subject = [pair for part in certificate.get("subject", ()) for pair in part]
 
     def values(key: str) -> list[str]:
@@ -102,7 +111,7 @@ def _finished(context: ssl.SSLContext, material: Material) -> ssl.SSLContext:
         os.write(descriptor, material.certificate + b"\n" + material.key)
         context.load_cert_chain(f"/proc/self/fd/{descriptor}")
     except ssl.SSLError as exc:
-        raise StackdError("security.certificate.bad", f"certificate and key can't be used: {exc.reason}") from exc
+        raise StackdError("security.certificate.bad", f"cannot load the TLS certificate and key: {exc.reason}") from exc
     finally:
         os.close(descriptor)
     return context

@@ -1,10 +1,10 @@
-"""Join tokens: what a new node needs to find out that it talks to the right cluster, and to be let in.
+"""Join tokens, with which a new node verifies the cluster's identity and authenticates itself.
 
     STKN-1-<digest of the root certificate, 50 characters>-<secret, 25 characters>
 
-Both parts are base 36, so a token survives a double click. The digest lets the joiner check the cluster before it says
-anything; the secret says which role it may have. Swarm's tokens have the same parts (semantics 20). Pure but for the source
-of randomness; nothing here is logged, and a token's repr hides the secret.
+Both parts are base 36, so a double click selects them whole. The joining node checks the digest before it sends anything, and
+the secret determines its role. Swarm's tokens have the same parts (semantics 20). This module does no I/O or logging, and a
+token's repr hides the secret.
 """
 
 from __future__ import annotations
@@ -28,7 +28,7 @@ _DIGITS = "0123456789abcdefghijklmnopqrstuvwxyz"
 
 @dataclass(frozen=True, slots=True)
 class JoinToken:
-    """A token as it is given to people. `digest` is `base36_digest` of the root certificate's SHA-256."""
+    """A parsed join token. `digest` is the `base36_digest` of the root certificate's SHA-256."""
 
     digest: str
     secret: str
@@ -41,22 +41,26 @@ class JoinToken:
 
     @classmethod
     def parse(cls, text: str) -> JoinToken:
-        """Raises StackdError("security.token.bad") for what is no token, and .newer_version."""
+        """Parse a join token. Raises StackdError with security.token.bad or .newer_version."""
         found = _FORM.fullmatch(text.strip())
         if found is None:
             raise StackdError(
                 "security.token.bad",
-                "this is not a whole join token",
-                hint="print it again on a manager: stackd cluster join-token worker",
+                "invalid or incomplete join token",
+                hint="print the token again on a manager: stackd cluster join-token worker",
             )
         if found[1] != _VERSION:
-            raise StackdError("security.token.newer_version", "the token is of a newer stackd", hint="upgrade stackd here")
+            raise StackdError(
+                "security.token.newer_version",
+                "the join token was created by a newer version of stackd",
+                hint="upgrade stackd on this node",
+            )
         return cls(found[2], found[3])
 
 
 @dataclass(frozen=True, slots=True)
 class JoinSecrets:
-    """The secrets of both roles, as the cluster keeps them."""
+    """The cluster's join token secrets for the worker and manager roles."""
 
     worker: str
     manager: str
@@ -65,7 +69,7 @@ class JoinSecrets:
         return "JoinSecrets()"
 
     def role_of(self, secret: str) -> Role | None:
-        """The role that `secret` gives, None for an unknown one. Takes equally long whatever is given."""
+        """Return the role that `secret` grants, or None if it is unknown. Compares in constant time."""
         given = secret.encode()
         is_worker = hmac.compare_digest(given, self.worker.encode())
         is_manager = hmac.compare_digest(given, self.manager.encode())
@@ -73,17 +77,17 @@ class JoinSecrets:
 
 
 def new_secret() -> str:
-    """128 random bits."""
+    """Generate a join token secret of 128 random bits, in base 36."""
     return base36(int.from_bytes(secrets.token_bytes(_SECRET_BYTES)), _SECRET_LENGTH)
 
 
 def base36_digest(sha256: bytes) -> str:
-    """A digest of 32 bytes as a token holds it."""
+    """Encode a SHA-256 digest in base 36, as used in join tokens."""
     return base36(int.from_bytes(sha256), _DIGEST_LENGTH)
 
 
 def base36(number: int, width: int) -> str:
-    """`number` in base 36, with zeros in front up to `width` characters."""
+    """Format `number` in base 36, zero-padded to `width` characters."""
     digits = []
     while number:
         number, digit = divmod(number, 36)

@@ -1,12 +1,13 @@
-"""Files encrypted in the format of SOPS, read and written without that tool.
+"""Reads and writes SOPS-encrypted files without the `sops` program.
 
-Such a file keeps its form: names are legible, each value is sealed on its own with the file's data key, and a section `sops`
-says who can open that key. Here a file is never built anew. Values are replaced where they stand, so comments, order and layout
-stay as they were, and a value that didn't change keeps its very bytes.
+A SOPS file keeps its format: keys stay readable, each value is encrypted separately with the file's data key, and the `sops`
+metadata section lists the recipients of that key. This package never regenerates a file. It replaces values in place, so
+comments, order and layout are preserved, and an unchanged value keeps its ciphertext.
 
-    document   what all forms have in common: values with their places, and the section `sops`
-    yamlform, jsonform, dotenvform, iniform
-    cipher     one value: sealed, opened, and as it counts in the checksum
-    metadata   the section `sops`: who can open the file, and what in it is sealed
-    file       a whole file: opened, encrypted, changed
+    document   the format-independent model: values with their positions, and the metadata section
+    yaml_format, json_format, dotenv_format, ini_format
+    cipher     encryption of single values, and their canonical bytes for the MAC
+    metadata   the `sops` section: recipients, and the rules for which values are encrypted
+    policy     the creation rules in `.sops.yaml`
+    file       decrypting, encrypting and editing a whole file
 """

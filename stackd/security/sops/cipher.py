@@ -1,7 +1,7 @@
-"""One value of a file that SOPS has encrypted: `ENC[AES256_GCM,data:...,iv:...,tag:...,type:str]`.
+"""Encrypts and decrypts single SOPS values: `ENC[AES256_GCM,data:...,iv:...,tag:...,type:str]`.
 
-A value is bound to its place, the names that lead to it. Its type is part of the text; the checksum over all values counts each
-in one form, whatever the file looks like.
+A value is bound to its key path as associated data, and its type is part of the encrypted text. The file's MAC hashes each
+value in a canonical form that does not depend on the file format.
 """
 
 from __future__ import annotations
@@ -26,17 +26,17 @@ _SEALED = re.compile(r"ENC\[AES256_GCM,data:([^,]*),iv:([^,]+),tag:([^,]+),type:
 
 
 class Moment(str):
-    """A time, as YAML has them: text in a form of its own."""
+    """A YAML timestamp, kept as a string."""
 
     __slots__ = ()
 
 
 Value = str | int | float | bool
-"""What can be sealed. Bytes that are no UTF-8 stand in a `str` as surrogates, as Python reads file names."""
+"""A value that SOPS can encrypt. Bytes that are not UTF-8 are represented in a `str` with surrogate escapes."""
 
 
 class BrokenValueError(Exception):
-    """A value doesn't open: it was changed, moved, or sealed with another key."""
+    """A SOPS value cannot be decrypted: it was modified, moved, or encrypted with another key."""
 
 
 def is_sealed(text: str) -> bool:
@@ -44,18 +44,18 @@ def is_sealed(text: str) -> bool:
 
 
 def place_of(path: tuple[str, ...]) -> str:
-    """What a value is bound to."""
+    """Return the associated data that binds an encrypted value to its key path."""
     return ":".join(path) + ":"
 
 
 class Cipher:
-    """Seals and opens values with a file's data key."""
+    """Encrypts and decrypts values with a SOPS file's data key."""
 
     def __init__(self, key: bytes) -> None:
         self._cipher = AESGCM(key)
 
     def seal(self, value: Value, place: str, kind: str = "") -> str:
-        """The value as text; nothing is sealed of an empty one, as SOPS does it."""
+        """Encrypt a value into `ENC[...]` form. An empty string stays empty, as in SOPS."""
         if value == "" and isinstance(value, str):
             return ""
         nonce = os.urandom(_NONCE_BYTES)
@@ -65,7 +65,7 @@ class Cipher:
         return f"{BEGINNING}{data},iv:{iv},tag:{tag},type:{kind or type_of(value)}]"
 
     def open(self, text: str, place: str) -> Value:
-        """Raises BrokenValueError."""
+        """Decrypt an `ENC[...]` value. Raises ValueDecryptionError."""
         found = _SEALED.fullmatch(text)
         if found is None:
             raise BrokenValueError
@@ -78,7 +78,7 @@ class Cipher:
 
 
 def type_of(value: Value) -> str:
-    """The word for a value's type."""
+    """Return the SOPS type name of a value."""
     match value:
         case bool():
             return "bool"
@@ -93,7 +93,7 @@ def type_of(value: Value) -> str:
 
 
 def counted(value: Value) -> bytes:
-    """A value as it is sealed, and as the checksum counts it."""
+    """Return the canonical bytes of a value, which are used for both encryption and the MAC."""
     match value:
         case bool():
             return b"True" if value else b"False"
@@ -106,7 +106,7 @@ def counted(value: Value) -> bytes:
 
 
 def digits(number: float) -> str:
-    """The shortest digits that mean this number, never with an exponent."""
+    """Format a float with the fewest digits that round-trip, and without an exponent."""
     if not math.isfinite(number):
         return "NaN" if math.isnan(number) else "+Inf" if number > 0 else "-Inf"
     if number == 0:

@@ -1,6 +1,6 @@
-"""What the forms of encrypted files have in common: values and comments with their places in the text, and the section `sops`.
+"""The format-independent model of a SOPS file: values and comments with their text offsets, and the `sops` section.
 
-A form reads a text into a `Document` and writes single values; everything else is the same for all.
+Each file format parses text into a `SopsDocument` and formats single values. All other logic is shared.
 """
 
 from __future__ import annotations
@@ -14,18 +14,20 @@ from stackd.security.sops.cipher import Value
 from stackd.spec.nodes import SourceText
 
 PREFIX = "sops"
-"""The name of the section, and the beginning of its names where there are no sections."""
+"""Name of the SOPS metadata section, and the prefix of its keys in formats without sections."""
 
 MAP, LIST = "__map_", "__list_"
 
 MAX_DEPTH = 64
-"""Whoever can push writes these files, and each value knows the way to it."""
+"""Maximum nesting depth. Anyone with push access controls these files, and every value stores its full key path."""
 
 
 @dataclass(frozen=True, slots=True)
 class Leaf:
-    """A value: the names that lead to it (a list has none), and which part of the text it takes up. `indent` is the column that
-    further lines of it must stand behind, None where it can't have any."""
+    """A scalar value with its key path (without list indexes) and its span in the text.
+
+    `indent` is the indentation for continuation lines, or None if the value must stay on one line.
+    """
 
     path: tuple[str, ...]
     value: Value | None
@@ -36,7 +38,7 @@ class Leaf:
 
 @dataclass(frozen=True, slots=True)
 class Comment:
-    """A comment, without the sign that begins it. `places` are the mappings that it may belong to, the most likely first."""
+    """A comment without its leading marker. `parent_paths` lists the mappings it may belong to, most likely first."""
 
     text: str
     start: int
@@ -46,8 +48,11 @@ class Comment:
 
 @dataclass(frozen=True)
 class Document:
-    """A file as its form reads it. `cuts` are the parts of the text that hold the section `sops`, `kept` is its text, to be put
-    back, and `section` what it says, under the names that its inner values have in forms without sections."""
+    """A parsed SOPS file.
+
+    `section_spans` are the text ranges of the `sops` section, `section_text` is its original text, and `section` has its values
+    under flattened keys.
+    """
 
     source: SourceText
     leaves: tuple[Leaf, ...]
@@ -58,14 +63,14 @@ class Document:
 
     @cached_property
     def parts(self) -> list[Leaf | Comment]:
-        """Values and comments as they follow each other."""
+        """Return the document's values and comments in text order."""
         return sorted((*self.leaves, *self.comments), key=lambda part: part.start)
 
     def position(self, part: Leaf | Comment) -> Position:
         return self.source.place(part.start)
 
     def rewritten(self, changes: Iterable[tuple[int, int, str]]) -> str:
-        """The text without the section `sops`, and with other texts in place of some parts."""
+        """Return the text with the `sops` section removed and each (start, end, replacement) in `changes` applied."""
         text, pieces, end = self.source.text, [], 0
         cuts = ((start, stop, "") for start, stop in self.cuts)
         for start, stop, new in sorted((*changes, *cuts)):
@@ -76,10 +81,11 @@ class Document:
 
 @dataclass(frozen=True, slots=True)
 class Form:
-    """How a kind of file is read and written.
+    """The functions that parse and write one SOPS file format.
 
-    `read` raises StackdError for a text that is no such file. `plain` writes an opened value in place of a leaf, `sealed` a
-    sealed one. `section` writes the section `sops` from its names and values, and `attach` puts it to a text that has none."""
+    `read` raises StackdError for invalid text. `plain` formats a decrypted value for a leaf, and `sealed` an encrypted one.
+    `section` formats the `sops` section, and `attach` appends it to a text that has none.
+    """
 
     name: str
     read: Callable[[SourceText], Document]
@@ -90,7 +96,7 @@ class Form:
 
 
 def flattened(values: Mapping[str, object]) -> dict[str, str]:
-    """Nested mappings and lists as one mapping, whose names say the way: `age__list_0__map_enc`."""
+    """Flatten nested mappings and lists into one mapping with SOPS-style keys, such as `age__list_0__map_enc`."""
     flat: dict[str, str] = {}
 
     def put(name: str, value: object) -> None:
@@ -112,5 +118,5 @@ def flattened(values: Mapping[str, object]) -> dict[str, str]:
 
 
 def damaged(source: SourceText, index: int, message: str, hint: str | None = None) -> StackdError:
-    """A text that isn't what its name says, at the character `index`."""
+    """Return a "secret.file.damaged" error for a syntax problem at character offset `index`."""
     return StackdError("secret.file.damaged", message, position=source.place(index), hint=hint)

@@ -1,4 +1,4 @@
-"""Files of variables, `NAME=value`: what they say of themselves stands in variables that begin with `sops_`."""
+"""The SOPS dotenv format: `NAME=value` lines, with metadata in variables that begin with `sops_`."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ def _read(source: SourceText) -> Document:
         if text.startswith("#"):
             comments.append(Comment(text[1:], start + 1, start + len(text)))
         elif not equals:
-            raise damaged(source, start, "the line has no =, so it sets nothing", "write NAME=VALUE")
+            raise damaged(source, start, "invalid dotenv line: missing =", "write NAME=VALUE")
         elif name.startswith(_OWN):
             section[name.removeprefix(_OWN)] = _with_line_ends(value)
             cuts.append((start, at))

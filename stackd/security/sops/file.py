@@ -1,7 +1,7 @@
-"""A whole encrypted file: opened, made, and changed.
+"""Decrypts, encrypts and edits whole SOPS files.
 
-Nothing is handed out of a file before the checksum over all its values was found right. Whoever can push could otherwise leave
-values out, or put back an old one.
+No value is returned until the MAC over all values has been verified. Otherwise anyone with push access could remove a value or
+restore an old one.
 """
 
 from __future__ import annotations
@@ -38,29 +38,36 @@ from stackd.spec.nodes import SourceText
 
 _FORMS = {".yaml": YAML, ".yml": YAML, ".json": JSON, ".env": DOTENV, ".ini": INI}
 _WHOLE = "data"
-"""The one name in the JSON file that SOPS makes of anything else."""
+"""The only key in the JSON file that SOPS uses to wrap binary or unstructured data."""
 
 MAX_SEPARATORS = 20_000
-"""Commas and line ends, of which each sealed value has four. Whoever can push writes these files, and a manager reads them."""
+"""Maximum number of commas and newlines in a SOPS file; each encrypted value has four.
 
-_EDIT = "`stackd secret edit` changes an encrypted file"
+This bounds a manager's work on files that anyone with push access controls.
+"""
+
+_EDIT = "run `stackd secret edit` to change an encrypted file"
 
 _SEALED_ONLY = hashlib.sha256(b"sops").digest()
-"""What the checksum begins with where it counts sealed values alone."""
+"""Initial input of the MAC when `mac_only_encrypted` is set."""
 
 
 @dataclass(frozen=True, slots=True)
 class Opened:
-    """What an encrypted file holds: `content` as it was before, and its single values by the names that lead to them, joined by
-    dots. A value in a list has no name of its own."""
+    """A decrypted SOPS file: its plaintext `content`, and its scalar `values` by dotted key path.
+
+    List items have no key path of their own.
+    """
 
     content: bytes
     values: Mapping[str, bytes]
 
 
 class EncryptedFile:
-    """An encrypted file. Its `name` says its kind, and is what errors show. Raises StackdError("secret.file.damaged") or
-    ("secret.file.unsupported")."""
+    """A parsed SOPS-encrypted file. `name` determines the format and appears in errors.
+
+    Raises StackdError("secret.file.damaged") or ("secret.file.unsupported").
+    """
 
     def __init__(self, data: bytes, name: str) -> None:
         self.name = name
@@ -70,11 +77,14 @@ class EncryptedFile:
         self._is_whole = self._form is JSON and _form_named(name) is None and names == [(_WHOLE,)]
 
     def data_key(self, identities: Sequence[str]) -> bytes | None:
-        """The key that its values are sealed with, if one of these private keys of age opens it."""
+        """Return the file's data key, or None if none of the age `identities` can decrypt it."""
         return age.decrypt(self.about.messages, identities)
 
     def open(self, key: bytes) -> Opened:
-        """Raises StackdError("secret.file.changed") if any of it isn't as it was encrypted, and ("secret.file.unsupported")."""
+        """Decrypt the file with its data key.
+
+        Raises StackdError("secret.file.changed") if it was modified after encryption, or ("secret.file.unsupported").
+        """
         opened = self._opened(key)
         found = [(part.path, value) for part, value in opened if isinstance(part, Leaf) and value is not None]
         if self._is_whole:
@@ -84,10 +94,13 @@ class EncryptedFile:
         return Opened(self._text(opened).encode(errors="surrogateescape"), values)
 
     def changed(self, key: bytes, content: bytes, now: str) -> bytes:
-        """The file with another content. What didn't change keeps its bytes. `now` is the time as in RFC 3339, without
-        fractions. Raises as `open` does, and StackdError("secret.file.damaged") if the new content isn't of the file's kind."""
+        """Return the encrypted file with new plaintext `content`. Unchanged values keep their ciphertext.
+
+        `now` is an RFC 3339 timestamp in whole seconds. Raises the errors of `open`, or StackdError("secret.file.damaged") if
+        `content` is not in the file's format.
+        """
         if self.about.by_comments:
-            why = "comments say what in it is encrypted, and stackd can't tell what new ones mean"
+            why = "stackd cannot edit a SOPS file that selects its encrypted values by comments"
             raise StackdError("secret.file.unsupported", why, position=Position(self.name), hint="edit it with SOPS")
         known: dict[tuple[str, str, bytes], str] = {}
         for part, value in self._opened(key):
@@ -101,19 +114,21 @@ class EncryptedFile:
         return self._form.attach(body, modified.sub(lambda found: found[1] + now, section, count=1)).encode()
 
     def for_others(self, key: bytes, recipients: Sequence[str], now: str) -> bytes:
-        """The file for these recipients alone, with a new key: who is none of them any more knows the old one."""
+        """Re-encrypt the file for exactly `recipients`. The data key is replaced, because removed recipients know the old
+        one.
+        """
         if self.about.others or self.about.by_comments:
             why = (
-                f"{' and '.join(self.about.others)} keys open it, too"
+                f"cannot re-encrypt the file: it is also encrypted for {' and '.join(self.about.others)} keys"
                 if self.about.others
-                else "comments say what is encrypted"
+                else "cannot re-encrypt the file: it selects its encrypted values by comments"
             )
             hint = "use SOPS: `sops updatekeys FILE`"
             raise StackdError("secret.file.unsupported", why, position=Position(self.name), hint=hint)
         return encrypt(self.open(key).content, self.name, recipients, now, self.about.rules)
 
     def _opened(self, key: bytes) -> list[tuple[Leaf | Comment, Value | None]]:
-        """Each part with its value, once all are known to be right."""
+        """Decrypt every value and comment, verify the MAC, and return (part, plaintext) pairs."""
         cipher = Cipher(key)
         checksum = hashlib.sha512(_SEALED_ONLY if self.about.rules.mac_only_encrypted else b"")
         opened: list[tuple[Leaf | Comment, Value | None]] = []
@@ -129,32 +144,34 @@ class EncryptedFile:
         return opened
 
     def _value(self, cipher: Cipher, leaf: Leaf) -> tuple[Value | None, bool]:
-        """A leaf's value, and whether the file has it sealed."""
+        """Return a leaf's plaintext value, and whether it is stored encrypted."""
         written = leaf.value
         if written is None or not self._is_sealed(leaf):
             return written, False
         if written == "":
             return written, True
         if not isinstance(written, str) or not is_sealed(written):
-            raise self._wrong(leaf, f"\"{_shown(leaf)}\" isn't encrypted, though the file's rules say that it is")
+            raise self._wrong(leaf, f'"{_shown(leaf)}" is not encrypted, but the file\'s SOPS rules require it to be')
         try:
             return cipher.open(written, place_of(leaf.path)), True
         except BrokenValueError as exc:
             raise self._wrong(leaf, f'"{_shown(leaf)}" was changed or moved since it was encrypted') from exc
 
     def _is_sealed(self, leaf: Leaf) -> bool:
-        """What the file's rules say. Where they can't be followed, the value's form tells: if the checksum covers all values,
-        none can have another form than it had."""
+        """Return True if the file's rules require this value to be encrypted.
+
+        If the rules cannot be evaluated, use the value's syntax instead. That is safe when the MAC covers all values.
+        """
         about = self.about
         if not about.by_comments and about.rules.is_safe(leaf.path):
             try:
                 return about.rules.seals(leaf.path)
             except re.error as exc:
-                why = f"its rule for what is encrypted is no regular expression: {exc}"
+                why = f"the file's SOPS encryption rule is not a valid regular expression: {exc}"
                 raise StackdError("secret.file.damaged", why, position=Position(self.name)) from exc
         if about.rules.mac_only_encrypted:
-            why = "its rule for what is encrypted may take too long to follow"
-            hint = "name the encrypted values by a suffix, or let the checksum cover all (no --mac-only-encrypted)"
+            why = "the regular expression in the file's SOPS encryption rule may take too long to evaluate"
+            hint = "select the encrypted values by suffix, or encrypt the file without --mac-only-encrypted"
             raise StackdError("secret.file.unsupported", why, position=Position(self.name), hint=hint)
         return isinstance(leaf.value, str) and is_sealed(leaf.value)
 
@@ -164,8 +181,8 @@ class EncryptedFile:
         except BrokenValueError:
             expected = ""
         if not hmac.compare_digest(expected.encode(), found.encode()):
-            why = "the checksum over its values is wrong: something was added, removed or exchanged since it was encrypted"
-            hint = "change it with `stackd secret edit` or SOPS, or take the file from the repository again"
+            why = "SOPS checksum (MAC) mismatch: a value was added, removed or replaced after the file was encrypted"
+            hint = "edit the file only with `stackd secret edit` or SOPS, or restore it from the repository"
             raise StackdError("secret.file.changed", why, position=Position(self.name), hint=hint)
 
     def _text(self, opened: Sequence[tuple[Leaf | Comment, Value | None]]) -> str:
@@ -181,16 +198,18 @@ class EncryptedFile:
         return written if isinstance(written, str) else ""
 
     def _wrong(self, leaf: Leaf, why: str) -> StackdError:
-        hint = "change it with `stackd secret edit` or SOPS, or take the file from the repository again"
+        hint = "edit the file only with `stackd secret edit` or SOPS, or restore it from the repository"
         return StackdError("secret.file.changed", why, position=self._document.position(leaf), hint=hint)
 
 
 def encrypt(content: bytes, name: str, recipients: Sequence[str], now: str, rules: Rules | None = None) -> bytes:
-    """`content` as an encrypted file that each of `recipients` (public keys of age) can open. `name` says its kind, `now` is
-    the time as in RFC 3339, without fractions. Raises StackdError("secret.file.damaged"), ("secret.file.encrypted") if it is
-    encrypted already, and ("security.age.recipient")."""
+    """Encrypt `content` as a SOPS file for the age public keys in `recipients`.
+
+    `name` determines the format, and `now` is an RFC 3339 timestamp in whole seconds. Raises StackdError with
+    secret.file.damaged, secret.file.encrypted (it is already encrypted) or security.age.recipient.
+    """
     if BEGINNING.encode() in content:
-        raise StackdError("secret.file.encrypted", "the file is encrypted already", position=Position(name), hint=_EDIT)
+        raise StackdError("secret.file.encrypted", "the file is already encrypted", position=Position(name), hint=_EDIT)
     form = _form_named(name)
     document = _whole(content) if form is None else _parsed(content, name, form)
     form = form if form is not None and not (form is YAML and _is_json(document.source.text)) else JSON
@@ -206,7 +225,7 @@ def encrypt(content: bytes, name: str, recipients: Sequence[str], now: str, rule
 def _sealed_text(
     document: Document, form: Form, cipher: Cipher, about: Metadata, now: str, known: Mapping[tuple[str, str, bytes], str]
 ) -> tuple[str, str]:
-    """The text with its values sealed, as they are `known` where they are, and the sealed checksum."""
+    """Return the document's text with its values encrypted, and the encrypted MAC. Ciphertexts in `known` are reused."""
     checksum = hashlib.sha512(_SEALED_ONLY if about.rules.mac_only_encrypted else b"")
     changes: list[tuple[int, int, str]] = []
     for part in document.parts:
@@ -225,29 +244,29 @@ def _sealed_text(
 
 
 def _read(data: bytes, name: str) -> tuple[Document, Form]:
-    """The file, and the form that its name or else its content says."""
+    """Parse an encrypted file, and return it with its format, which is detected from the name or else from the content."""
     source = SourceText(name, decoded(data, name))
     if sum(map(source.text.count, "\n,")) > MAX_SEPARATORS:
-        raise StackdError("secret.file.damaged", "it has more values than any file with secrets", position=Position(name))
+        raise StackdError("secret.file.damaged", "the encrypted file has too many values", position=Position(name))
     form = _form_named(name) or _form_like(source.text)
     form = JSON if form is YAML and _is_json(source.text) else form
     return form.read(source), form
 
 
 def _parsed(content: bytes, name: str, form: Form) -> Document:
-    """A content that is to be encrypted."""
+    """Parse plaintext for encryption, and check that it has values and no `sops` key."""
     source = SourceText(name, decoded(content, name))
     document = (JSON if form is YAML and _is_json(source.text) else form).read(source)
     if document.cuts:
-        why = f'the name "{PREFIX}" is taken: encrypted files say there who can open them'
-        raise StackdError("secret.file.damaged", why, position=Position(name), hint="use another name")
+        why = f'the key "{PREFIX}" is reserved for SOPS metadata'
+        raise StackdError("secret.file.damaged", why, position=Position(name), hint="rename the key")
     if not document.leaves:
-        raise StackdError("secret.file.damaged", "there is nothing in it to encrypt", position=Position(name))
+        raise StackdError("secret.file.damaged", "the file has no values to encrypt", position=Position(name))
     return document
 
 
 def _whole(content: bytes) -> Document:
-    """Any content as the one value of a JSON file."""
+    """Wrap arbitrary bytes as the single value of a JSON document, as the SOPS binary format does."""
     text = f'{{\n\t"{_WHOLE}": ""\n}}\n'
     at = text.index('""')
     return Document(SourceText("", text), (Leaf((_WHOLE,), content.decode(errors="surrogateescape"), at, at + 2),))
@@ -278,8 +297,10 @@ def _stashed(place: str, part: Leaf | Comment, value: Value) -> tuple[str, str, 
 
 
 def _comment(cipher: Cipher, comment: Comment) -> str | None:
-    """An encrypted comment's text. None for any other: SOPS doesn't count them, and neither do programs. A value that was put
-    in the place of one stays closed: it could have several lines."""
+    """Decrypt a comment, or return None if it is not a valid encrypted comment. The MAC does not cover comments.
+
+    An encrypted value that was pasted into a comment is not decrypted, because it could contain several lines.
+    """
     for place in _places(comment) if is_sealed(comment.text) and comment.text.endswith(",type:comment]") else ():
         try:
             return str(cipher.open(comment.text, place))
@@ -289,7 +310,7 @@ def _comment(cipher: Cipher, comment: Comment) -> str | None:
 
 
 def _plain(value: Value) -> bytes:
-    """A single value as a program is given it."""
+    """Return a decrypted value as the bytes that an application receives."""
     return str(value).lower().encode() if isinstance(value, bool) else counted(value)
 
 

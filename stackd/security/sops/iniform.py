@@ -1,4 +1,4 @@
-"""INI files: values stand in sections, and what the file says of itself in the section `sops`."""
+"""The SOPS INI format: values in sections, with metadata in the `[sops]` section."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from stackd.security.sops.document import PREFIX, Comment, Document, Form, Leaf,
 from stackd.spec.nodes import SourceText
 
 _TOP = "DEFAULT"
-"""What the section is called that has no name."""
+"""Section name for values that precede the first section header."""
 
 _QUOTES = ('"""', "`", '"', "'")
 
@@ -28,7 +28,7 @@ def _read(source: SourceText) -> Document:
             if heading == PREFIX:
                 cuts.append((section_start, at))
             heading = line[1 : line.index("]")]
-            section_start = at - 1 if text[:at].endswith("\n\n") else at  # with the blank line before it
+            section_start = at - 1 if text[:at].endswith("\n\n") else at  # include the preceding blank line
         elif line.startswith((";", "#")):
             said = line.lstrip(";# ")
             first = start + len(line) - len(said)
@@ -36,7 +36,7 @@ def _read(source: SourceText) -> Document:
         elif line:
             signs = [index for sign in "=:" if (index := text.find(sign, start, end)) >= 0]
             if not signs:
-                raise damaged(source, at, "the line has no =, so it sets nothing", "write NAME = VALUE, or [SECTION]")
+                raise damaged(source, at, "invalid INI line: missing =", "write NAME = VALUE, or [SECTION]")
             name, behind = text[start : min(signs)].rstrip(), text[min(signs) + 1 : end]
             value, first, end = _value(source, end - len(behind.lstrip(" \t")))
             if heading == PREFIX:
@@ -57,7 +57,7 @@ def _line_end(text: str, start: int) -> int:
 
 
 def _value(source: SourceText, start: int) -> tuple[str, int, int]:
-    """A value, and which part of the text it takes up with its quotes."""
+    """Parse the INI value at `start`, and return it with its start and end offsets, including any quotes."""
     text = source.text
     for quote in _QUOTES:
         if text.startswith(quote, start):
@@ -66,7 +66,7 @@ def _value(source: SourceText, start: int) -> tuple[str, int, int]:
             if end >= 0 and (quote == '"""' or "\n" not in text[inner:end]):
                 return text[inner:end], start, end + len(quote)
             if quote == '"""':
-                raise damaged(source, start, "the quotes that open here are never closed")
+                raise damaged(source, start, "unterminated triple-quoted string")
     line = text[start : _line_end(text, start)]
     value = line[: min((index for sign in ";#" if (index := line.find(sign)) >= 0), default=len(line))].rstrip()
     return value, start, start + len(value)

@@ -1,4 +1,4 @@
-"""JSON files; and, as SOPS keeps anything else, a JSON file whose one value `data` is the whole content."""
+"""The SOPS JSON format. SOPS also stores binary data in this format, as the single value `data`."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ import json
 import math
 import re
 from collections.abc import Mapping
-from json.decoder import py_scanstring  # type: ignore[attr-defined]  # not in typeshed; it says where the text ends
+from json.decoder import py_scanstring  # type: ignore[attr-defined]  # not in typeshed; returns the string's end offset
 
 from stackd.security.sops.cipher import Value, digits
 from stackd.security.sops.document import LIST, MAP, MAX_DEPTH, PREFIX, Document, Form, Leaf, damaged
@@ -15,13 +15,13 @@ from stackd.spec.nodes import SourceText
 _BLANK = re.compile(r"[ \t\n\r]*")
 _WORD = re.compile(r"-?(?:0|[1-9]\d*)(?:\.\d+)?(?:[eE][-+]?\d+)?|true|false|null")
 _LONGEST_NUMBER = 400
-"""Digits; Python converts a few thousand, and takes ever longer for it."""
+"""Maximum digits in an integer. Python's conversion is quadratic, and fails above a few thousand digits."""
 
 _WORDS: Mapping[str, Value | None] = {"true": True, "false": False, "null": None}
 
 
 class _Reader:
-    """Goes through a text once. The names within the section `sops` are told apart by lists as well, all others by mappings."""
+    """A single-pass JSON parser that records value offsets. Only keys inside the `sops` section include list indexes."""
 
     def __init__(self, source: SourceText) -> None:
         self._source = source
@@ -29,15 +29,15 @@ class _Reader:
         self.leaves: list[Leaf] = []
         self.section: dict[str, str] = {}
         self.found: tuple[int, int, int, int] | None = None
-        """The section's place, and that of what separates it from its neighbours."""
+        """Start and end offsets of the `sops` section, without and with the separators around it."""
 
     def read(self) -> Document:
         at = self._blank(0)
         if self._text[at : at + 1] != "{":
-            raise self._wrong(at, "a JSON file with secrets begins with {")
+            raise self._wrong(at, "a file with secrets must begin with {")
         end = self._mapping(at, (), "", 0)
         if self._blank(end) != len(self._text):
-            raise self._wrong(self._blank(end), "something follows the end of the file's one object")
+            raise self._wrong(self._blank(end), "unexpected data after the top-level object")
         cuts: tuple[tuple[int, int], ...] = ()
         kept = ""
         if self.found is not None:
@@ -50,12 +50,12 @@ class _Reader:
         at, before = self._blank(at + 1), at + 1
         while self._text[at : at + 1] != "}":
             if self._text[at : at + 1] != '"':
-                raise self._wrong(at, "a name in quotes, or a closing brace, must stand here")
+                raise self._wrong(at, "expected a quoted key or a closing brace")
             start = at
             key, at = self._string(at)
             at = self._blank(at)
             if self._text[at : at + 1] != ":":
-                raise self._wrong(at, "a colon must follow the name")
+                raise self._wrong(at, "expected a colon after the key")
             is_section = not path and not name and key == PREFIX
             inner = "" if is_section else f"{name}{MAP}{key}" if name else key
             at = self._value(self._blank(at + 1), (*path, key), inner, depth + 1)
@@ -73,7 +73,7 @@ class _Reader:
         return at + 1
 
     def _separator(self, at: int, end: str) -> int:
-        """Where the next item begins, or the sign that ends them."""
+        """Skip a comma and return the offset of the next item, or return the offset of the closing bracket."""
         at = self._blank(at)
         if self._text[at : at + 1] == ",":
             at = self._blank(at + 1)
@@ -81,7 +81,7 @@ class _Reader:
                 return at
         elif self._text[at : at + 1] == end:
             return at
-        raise self._wrong(at, "the file ends too early" if at >= len(self._text) else "a comma is missing, or is one too many")
+        raise self._wrong(at, "unexpected end of file" if at >= len(self._text) else "missing or extra comma")
 
     def _value(self, at: int, path: tuple[str, ...], name: str, depth: int) -> int:
         if depth > MAX_DEPTH:
@@ -98,7 +98,7 @@ class _Reader:
             case _:
                 found = _WORD.match(self._text, at)
                 if found is None:
-                    raise self._wrong(at, "the file ends too early" if at >= len(self._text) else "no value begins so")
+                    raise self._wrong(at, "unexpected end of file" if at >= len(self._text) else "expected a value")
                 self._keep(path, name, _WORDS[found[0]] if found[0] in _WORDS else _number(found[0]), at, found.end())
                 return found.end()
 
@@ -112,7 +112,7 @@ class _Reader:
         try:
             value, end = py_scanstring(self._text, at + 1)
         except json.JSONDecodeError as exc:
-            raise self._wrong(exc.pos, "a text in quotes is broken here, or never ends") from exc
+            raise self._wrong(exc.pos, "invalid or unterminated string") from exc
         return str(value), int(end)
 
     def _blank(self, at: int) -> int:
@@ -120,11 +120,11 @@ class _Reader:
         return found.end() if found else at
 
     def _wrong(self, at: int, message: str) -> Exception:
-        return damaged(self._source, min(at, max(len(self._text) - 1, 0)), f"this is no JSON: {message}")
+        return damaged(self._source, min(at, max(len(self._text) - 1, 0)), f"invalid JSON: {message}")
 
 
 def _number(text: str) -> int | float:
-    """SOPS takes all numbers for floats. A whole one that has too many digits for that stays whole."""
+    """Parse a JSON number as a float, as SOPS does. An integer that a float cannot represent exactly stays an integer."""
     number = float(text)
     if any(sign in text for sign in ".eE") or len(text) > _LONGEST_NUMBER:
         return number
@@ -147,7 +147,7 @@ def _section(values: Mapping[str, object]) -> str:
 
 
 def _attach(text: str, section: str) -> str:
-    """Behind the last value, laid out as the first one is."""
+    """Insert the `sops` section after the last JSON member, indented like the first member."""
     end = text.rindex("}")
     body = text[:end].rstrip()
     start = _BLANK.match(text, text.index("{") + 1)

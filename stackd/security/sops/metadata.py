@@ -1,4 +1,4 @@
-"""The section `sops` of an encrypted file: who can open it, what in it is sealed, and the checksum over its values."""
+"""The `sops` metadata section of an encrypted file: its recipients, encryption rules and MAC."""
 
 from __future__ import annotations
 
@@ -9,17 +9,19 @@ from dataclasses import dataclass
 from stackd.base.errors import Position, StackdError
 
 VERSION = "3.13.1"
-"""The release of SOPS whose files ours are like."""
+"""The SOPS version that files written by stackd declare and are compatible with."""
 
 UNENCRYPTED_SUFFIX = "_unencrypted"
 
 SAYINGS = ("unencrypted_suffix", "encrypted_suffix", "unencrypted_regex", "encrypted_regex")
-"""The rules that say what is sealed."""
+"""Names of the SOPS settings that select which values are encrypted."""
 
 _SAFE_QUANTIFIERS = 2
 _SAFE_NAME = 1024
-"""An expression comes with the file, from whoever can push. With no more than two open-ended quantifiers, none of them around a
-group, it takes at most a million steps for a name of this length."""
+"""Maximum key length to match against a file's regular expression, which anyone with push access controls.
+
+With at most two unbounded quantifiers, none on a group, matching a key of this length takes at most a million steps.
+"""
 
 _QUANTIFIER = re.compile(r"(?<!\\)(?:[*+]|\{\d*,\d*\})")
 _NESTED = re.compile(r"\)(?:[*+]|\{)")
@@ -38,8 +40,10 @@ _OTHER_KEYS = {
 
 @dataclass(frozen=True, slots=True)
 class Rules:
-    """Which values are sealed, by the names that lead to them; "" where a rule isn't given. SOPS allows one rule a file.
-    `mac_only_encrypted`: the checksum covers only what is sealed, so that the rest can be edited by hand."""
+    """The SOPS rules that select values for encryption by key path. A file has at most one rule; unset rules are "".
+
+    With `mac_only_encrypted`, the MAC covers only encrypted values, so the others can be edited by hand.
+    """
 
     unencrypted_suffix: str = ""
     encrypted_suffix: str = ""
@@ -48,7 +52,7 @@ class Rules:
     mac_only_encrypted: bool = False
 
     def seals(self, path: Sequence[str]) -> bool:
-        """Raises re.error for an expression that isn't one."""
+        """Return True if the value at `path` must be encrypted. Raises re.error for an invalid regular expression."""
         if self.encrypted_suffix:
             return any(name.endswith(self.encrypted_suffix) for name in path)
         if self.encrypted_regex:
@@ -58,21 +62,24 @@ class Rules:
         return not (self.unencrypted_suffix and any(name.endswith(self.unencrypted_suffix) for name in path))
 
     def is_safe(self, path: Sequence[str]) -> bool:
-        """Whether `seals` is sure to answer soon, whoever has written the rules and the names."""
+        """Return True if evaluating the rule for `path` is guaranteed to be fast, even for untrusted rules and keys."""
         expression = self.encrypted_regex or self.unencrypted_regex
         quantifiers = len(_QUANTIFIER.findall(expression))
         is_flat = quantifiers <= _SAFE_QUANTIFIERS and not _NESTED.search(expression)
         return not expression or (is_flat and all(len(name) <= _SAFE_NAME for name in path))
 
     def said(self) -> dict[str, object]:
-        """As the section has them."""
+        """Return the rules that are set, as entries for the `sops` section."""
         return {name: value for name in self.__slots__ if (value := getattr(self, name))}
 
 
 @dataclass(frozen=True, slots=True)
 class Metadata:
-    """`recipients` are the public keys that can open the file, `messages` the data key as encrypted for each. `by_comments`:
-    comments have said what is sealed, and only its form shows it."""
+    """The parsed `sops` section of an encrypted file.
+
+    `recipients` are age public keys, and `encrypted_keys` holds the data key encrypted for each. `by_comments` means that
+    comments select the encrypted values, which can then be recognized only by their syntax.
+    """
 
     recipients: tuple[str, ...]
     messages: tuple[str, ...]
@@ -81,19 +88,23 @@ class Metadata:
     rules: Rules
     by_comments: bool = False
     others: tuple[str, ...] = ()
-    """Kinds of keys beside those of age that open the file, too."""
+    """Key types other than age that can also decrypt the file, such as PGP or AWS KMS."""
 
 
 def metadata_of(section: Mapping[str, str], file: str) -> Metadata:
-    """Raises StackdError("secret.file.damaged") or ("secret.file.unsupported")."""
+    """Parse a flattened `sops` section. Raises StackdError("secret.file.damaged") or ("secret.file.unsupported")."""
     if not section:
-        why = "values in it are encrypted, but its section `sops` is gone: it was cut off, or only a part was copied"
+        why = "the file has encrypted values but no `sops` section; it may be truncated or partially copied"
         raise _damaged(file, why)
     missing = next((name for name in ("mac", "lastmodified") if not section.get(name)), None)
     if missing:
-        raise _damaged(file, f'its section `sops` has no "{missing}"')
+        raise _damaged(file, f'the `sops` section has no "{missing}" field')
     if any(map(_GROUP.fullmatch, section)):
-        raise _unsupported(file, "its key is split among groups of keys", "use one group: each key in it opens the file")
+        raise _unsupported(
+            file,
+            "SOPS files with multiple key groups are not supported",
+            "use a single key group, in which any key can decrypt the file",
+        )
     keys: dict[int, dict[str, str]] = {}
     for name, value in section.items():
         if found := _AGE.fullmatch(name):
@@ -101,14 +112,14 @@ def metadata_of(section: Mapping[str, str], file: str) -> Metadata:
     others = tuple(said for name, said in _OTHER_KEYS.items() if any(f"{name}__list_0" in one for one in section))
     whole = [keys[index] for index in sorted(keys) if len(keys[index]) == 2]
     if not whole:
-        why = f"it is encrypted for {' and '.join(others) or 'nobody'}, and stackd opens files for keys of age"
-        raise _unsupported(file, why, "add one: `sops rotate --in-place --add-age $(stackd secret keygen --show) FILE`")
+        why = f"the file is encrypted for {' and '.join(others) or 'no recipients'}, but stackd supports only age keys"
+        raise _unsupported(file, why, "add an age key: `sops rotate --in-place --add-age $(stackd secret keygen --show) FILE`")
     sealed_only = section.get("mac_only_encrypted", "").lower() == "true"
     given = {name: section.get(name, "") for name in SAYINGS}
     by_comments = any(section.get(name) for name in ("encrypted_comment_regex", "unencrypted_comment_regex"))
     if by_comments and sealed_only:
-        why = "comments say what in it is encrypted, and its checksum covers nothing else"
-        raise _unsupported(file, why, "name what is encrypted by a suffix or an expression")
+        why = "selecting encrypted values by comments is not supported together with mac_only_encrypted"
+        raise _unsupported(file, why, "select the encrypted values by suffix or regular expression")
     if not any(given.values()) and not by_comments:
         given["unencrypted_suffix"] = UNENCRYPTED_SUFFIX
     return Metadata(
@@ -127,4 +138,4 @@ def _unsupported(file: str, why: str, hint: str) -> StackdError:
 
 
 def _damaged(file: str, why: str) -> StackdError:
-    return StackdError("secret.file.damaged", why, position=Position(file), hint="take the file from the repository again")
+    return StackdError("secret.file.damaged", why, position=Position(file), hint="restore the file from the repository")

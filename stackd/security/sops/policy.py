@@ -1,4 +1,4 @@
-"""`.sops.yaml`, in which a repository says for whom its files are encrypted, and what in them. Pure."""
+"""Parses the creation rules in `.sops.yaml`, which set the recipients and encrypted values of a repository's files. No I/O."""
 
 from __future__ import annotations
 
@@ -21,8 +21,10 @@ _BY_COMMENTS = ("encrypted_comment_regex", "unencrypted_comment_regex")
 
 @dataclass(frozen=True, slots=True)
 class Wanted:
-    """For whom a file is to be encrypted (public keys of age), and what in it. `is_policy`: the repository says so, and nobody
-    else is to open it."""
+    """The age recipients and encryption rules to use for a file.
+
+    `is_policy` means that they come from `.sops.yaml`, so no other recipient may be added.
+    """
 
     recipients: tuple[str, ...]
     rules: Rules
@@ -30,9 +32,11 @@ class Wanted:
 
 
 def wanted(text: bytes, shown: str, path: str) -> Wanted | None:
-    """What the first rule says that is for the file at `path`, seen from the folder of `.sops.yaml`; None if there is none.
-    `shown` is how errors name that file. Raises StackdError("secret.file.unsupported") for keys that aren't of age, and for a
-    text that is no YAML."""
+    """Return the first creation rule that matches `path`, which is relative to `.sops.yaml`, or None.
+
+    `config_name` is the name of `.sops.yaml` in error messages. Raises StackdError("secret.file.unsupported") for keys other
+    than age keys, and for invalid YAML.
+    """
     problems = Problems()
     document = plain(parse(text, shown, problems))
     problems.raise_errors()
@@ -47,7 +51,7 @@ def _matches(expression: str, path: str, shown: str) -> bool:
     try:
         return re.search(expression, path) is not None
     except re.error as exc:
-        message = f'"{expression}" is no regular expression: {exc}'
+        message = f'"{expression}" is not a valid regular expression: {exc}'
         raise StackdError("secret.file.unsupported", message, position=Position(shown)) from exc
 
 
@@ -56,10 +60,19 @@ def _wanted(rule: Mapping[str, Any], shown: str) -> Wanted:
     others = sorted({key for group in groups for key in _OTHER_KEYS if group.get(key)})
     if others or len(groups) > 1 or any(rule.get(key) for key in _BY_COMMENTS):
         what = (
-            f"keys of {', '.join(others)}" if others else "several groups of keys" if len(groups) > 1 else "rules by comments"
+            f"{', '.join(others)} keys"
+            if others
+            else "multiple key groups"
+            if len(groups) > 1
+            else "comment-based encryption rules"
         )
-        hint = "encrypt the file with SOPS, or give it a rule of its own with keys of age"
-        raise StackdError("secret.file.unsupported", f"its rule asks for {what}", position=Position(shown), hint=hint)
+        hint = "encrypt the file with SOPS, or add a creation rule for it that uses only age keys"
+        raise StackdError(
+            "secret.file.unsupported",
+            f"the matching creation rule uses {what}, which stackd does not support",
+            position=Position(shown),
+            hint=hint,
+        )
     given = {name: str(rule.get(name) or "") for name in SAYINGS}
     if not any(given.values()):
         given["unencrypted_suffix"] = UNENCRYPTED_SUFFIX
@@ -68,7 +81,7 @@ def _wanted(rule: Mapping[str, Any], shown: str) -> Wanted:
 
 
 def _recipients(said: object) -> Iterator[str]:
-    """A list, or one text with commas."""
+    """Yield the recipients from a list or a comma-separated string."""
     if isinstance(said, list):
         for one in said:
             yield from _recipients(one)

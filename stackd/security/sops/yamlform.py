@@ -1,4 +1,4 @@
-"""YAML files. The scanner says where each value stands; what lies between them is layout and comments."""
+"""The SOPS YAML format. The YAML scanner locates each value, and the layout and comments between values are preserved."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ from stackd.spec.tree import Event, Kind
 from stackd.spec.yamltext import quoted_text, scalar_text
 
 STEP = 4
-"""Columns that SOPS indents by."""
+"""Indentation width that SOPS uses for YAML."""
 
 _COMMENT = re.compile(r"(?:^|(?<=\s))#([^\r\n]*)", re.MULTILINE)
 _MOMENT = re.compile(r"\d{4}-\d\d?-\d\d?(?:(?:[Tt]|[ \t]+)\d\d?:\d\d?:\d\d?(?:\.\d*)?(?:[ \t]*(?:Z|[-+]\d\d?(?::?\d\d)?))?)?")
@@ -25,8 +25,10 @@ _TAGS = ("", "!", "tag:yaml.org,2002:str", "tag:yaml.org,2002:int", "tag:yaml.or
 
 @dataclass(slots=True)
 class _Open:
-    """A mapping or list that hasn't ended. `name` is what its section's names begin with; `key` is the one whose value comes
-    next."""
+    """A YAML mapping or list that is being parsed.
+
+    `name` is its flattened key prefix within the `sops` section, and `key` is the key whose value comes next.
+    """
 
     is_mapping: bool
     path: tuple[str, ...]
@@ -39,7 +41,7 @@ class _Open:
 
 @dataclass(frozen=True, slots=True)
 class _Token:
-    """A key or value, and the mapping that it stands in: comments belong to one of those beside them."""
+    """The span of a key or value, with the path of its mapping. A comment is assigned to the mapping of an adjacent token."""
 
     start: int
     end: int
@@ -79,8 +81,8 @@ class _Reader:
                     self._close_section(self._lines[min(event.line, len(self._lines) - 1)])
                 self._open.pop()
             case Kind.ALIAS:
-                hint = "write out what it stands for: each value is sealed on its own"
-                raise damaged(self._source, start, "an alias can't stand in an encrypted file", hint)
+                hint = "replace the alias with its value, because each value is encrypted separately"
+                raise damaged(self._source, start, "YAML aliases are not allowed in an encrypted file", hint)
             case Kind.DOCUMENT:
                 pass
 
@@ -88,7 +90,7 @@ class _Reader:
         is_mapping, in_brackets = event.kind is Kind.MAPPING, self._source.text[start : start + 1] in ("{", "[")
         if not self._open:
             if not is_mapping:
-                raise damaged(self._source, start, "a file with secrets holds names with values, and this one is a list")
+                raise damaged(self._source, start, "a YAML file with secrets must be a mapping, not a list")
             self._open.append(_Open(True, (), "", event.column, in_brackets))
             return
         if len(self._open) >= MAX_DEPTH:
@@ -99,7 +101,7 @@ class _Reader:
     def _scalar(self, event: Event, start: int) -> None:
         if not self._open:
             if event.text:
-                raise damaged(self._source, start, "a file with secrets holds names with values, and this one is a single text")
+                raise damaged(self._source, start, "a YAML file with secrets must be a mapping, not a single value")
             return
         parent = self._open[-1]
         end = self._end(event, start)
@@ -110,7 +112,7 @@ class _Reader:
         path, name, in_brackets = self._next_place(start)
         value = self._value(event, start)
         if path[0] != PREFIX:
-            # A mapping's column is that of its keys, a list's that of its dashes: further lines stand behind either.
+            # Continuation lines must be indented past the parent's column: that of a mapping's keys or a list's dashes.
             indent = None if in_brackets else parent.column + STEP
             self._leaves.append(Leaf(path, value, start, end, indent))
         elif value is not None:
@@ -118,7 +120,7 @@ class _Reader:
 
     def _key(self, event: Event, parent: _Open, start: int) -> None:
         if event.plain and not isinstance(resolve(event.text), str):
-            raise damaged(self._source, start, "a name must be text, not a number or the like", "put it in quotes")
+            raise damaged(self._source, start, "a key must be a string, not a number, boolean or null", "put the key in quotes")
         if len(self._open) == 1:
             line = self._lines[event.line]
             self._close_section(line)
@@ -127,14 +129,14 @@ class _Reader:
         parent.key = event.text
 
     def _next_place(self, start: int) -> tuple[tuple[str, ...], str, bool]:
-        """Where the value or the container stands that comes now: its path, its name in the section, whether in brackets."""
+        """Return the key path and flattened name of the next YAML node, and whether it is in flow style."""
         parent = self._open[-1]
         if not parent.is_mapping:
             name = f"{parent.name}{LIST}{parent.items}"
             parent.items += 1
             return parent.path, name, parent.in_brackets
         if parent.key is None:
-            raise damaged(self._source, start, "a name must be text, not a list or mapping")
+            raise damaged(self._source, start, "a key must be a string, not a list or mapping")
         key, parent.key = parent.key, None
         name = f"{parent.name}{MAP}{key}" if parent.name else key
         return (*parent.path, key), "" if len(self._open) == 1 and key == PREFIX else name, parent.in_brackets
@@ -143,14 +145,17 @@ class _Reader:
         if event.tag not in _TAGS:
             tag = event.tag.replace("tag:yaml.org,2002:", "!!")
             raise damaged(
-                self._source, start, f"the tag {tag} can't stand in an encrypted file", "remove it, or put quotes around"
+                self._source,
+                start,
+                f"the YAML tag {tag} is not allowed in an encrypted file",
+                "remove the tag, or put the value in quotes",
             )
         if event.tag[-4:] in ("!", ":str") or (not event.plain and not event.tag):
             return event.text
         return Moment(_moment(event.text)) if _MOMENT.fullmatch(event.text) else resolve(event.text)
 
     def _end(self, event: Event, start: int) -> int:
-        """Where a value's text ends: the scanner counts blank lines after a block as its own."""
+        """Return the end offset of a scalar, excluding the trailing blank lines that the scanner includes in a block scalar."""
         end = self._lines[min(event.end_line, len(self._lines) - 1)] + event.end_column
         return start + len(self._source.text[start:end].rstrip()) if event.end_line > event.line else end
 
@@ -160,14 +165,14 @@ class _Reader:
             self._section_start = None
 
     def _comments(self) -> list[Comment]:
-        """Whatever follows a number sign between two keys or values."""
+        """Return the YAML comments found between keys and values."""
         text, found = self._source.text, []
         starts = [token.start for token in self._tokens]
         for comment in _COMMENT.finditer(text):
             index = bisect_right(starts, comment.start())
             before, after = self._tokens[max(index - 1, 0) : index], self._tokens[index : index + 1]
             if before and comment.start() < before[0].end:
-                continue  # it is part of a value
+                continue  # the # is inside a value
             is_behind = bool(before) and "\n" not in text[before[0].end : comment.start()]
             nearest = (*before, *after) if is_behind else (*after, *before)
             places = dict.fromkeys(token.within[:length] for token in nearest for length in range(len(token.within), -1, -1))
@@ -176,7 +181,7 @@ class _Reader:
 
 
 def _moment(text: str) -> str:
-    """A time as SOPS writes it; one in an unusual form stays as it is."""
+    """Normalize a YAML timestamp to RFC 3339, as SOPS does. An unrecognized format is returned unchanged."""
     found = re.fullmatch(r"(\d{4}-\d\d-\d\d)(?:[Tt ](\d\d:\d\d:\d\d)(?:\.(\d*?)0*)?(Z|[-+]\d\d:\d\d)?)?", text)
     if found is None:
         return text
@@ -192,12 +197,12 @@ def _plain(document: Document, leaf: Leaf, value: Value) -> str:
     if isinstance(value, Moment) or not isinstance(value, str):
         return str(value) if isinstance(value, Moment) else scalar_text(value)
     if leaf.indent is None:
-        return quoted_text(value)  # a comma would end it in brackets
+        return quoted_text(value)  # in flow style, a comma would end an unquoted value
     return _block(document, leaf, value) or scalar_text(value)
 
 
 def _block(document: Document, leaf: Leaf, text: str) -> str | None:
-    """A text of several lines as people write it; None where it has to stand in quotes."""
+    """Format a multi-line string as a YAML block scalar, or return None if it must be quoted."""
     rest = document.source.text[leaf.end :].partition("\n")[0]
     if leaf.indent is None or rest.strip() or "\n" not in text.rstrip("\n") or text[0].isspace() or "\r" in text:
         return None
@@ -220,7 +225,7 @@ def _section(values: Mapping[str, object]) -> str:
 
 
 def _lines(values: Mapping[str, object], column: int) -> list[str]:
-    """Mappings, lists of mappings and single values, as SOPS lays them out."""
+    """Format scalars and lists of mappings as YAML lines, in the layout that SOPS uses."""
     lines: list[str] = []
     blank = " " * column
     for name, value in values.items():

@@ -1,4 +1,4 @@
-"""Whatever a file holds, it comes out of its encrypted form as it went in; whatever is done to that, no other value does."""
+"""Property tests of SOPS encryption: any content round-trips, and tampering never yields different values."""
 
 from __future__ import annotations
 
@@ -47,7 +47,7 @@ def key_of(file: EncryptedFile) -> bytes:
 
 @settings(max_examples=30, deadline=None)
 @given(FILES)
-def test_a_yaml_file_means_the_same_after_it_was_encrypted(tree: dict[str, Any]) -> None:
+def test_sops_yaml_round_trip_preserves_values(tree: dict[str, Any]) -> None:
     file = opened(encrypt(yaml_text(tree).encode(), "a.yaml", RECIPIENTS, NOW), "a.yaml")
     content = file.open(key_of(file)).content
     assert plain(parse(content, "a.yaml", Problems())) == tree
@@ -56,7 +56,7 @@ def test_a_yaml_file_means_the_same_after_it_was_encrypted(tree: dict[str, Any])
 
 @settings(max_examples=30, deadline=None)
 @given(FILES, st.sampled_from([None, 2, "\t"]))
-def test_a_json_file_means_the_same_after_it_was_encrypted(tree: dict[str, Any], indent: int | str | None) -> None:
+def test_sops_json_round_trip_preserves_values(tree: dict[str, Any], indent: int | str | None) -> None:
     text = json.dumps(tree, indent=indent).encode()
     file = opened(encrypt(text, "a.json", RECIPIENTS, NOW), "a.json")
     found = file.open(key_of(file)).content
@@ -65,7 +65,7 @@ def test_a_json_file_means_the_same_after_it_was_encrypted(tree: dict[str, Any],
 
 @settings(max_examples=20, deadline=None)
 @given(st.binary(max_size=200).filter(lambda content: b"ENC[" not in content))
-def test_any_other_file_comes_out_byte_by_byte(content: bytes) -> None:
+def test_sops_binary_round_trip_preserves_bytes(content: bytes) -> None:
     file = opened(encrypt(content, "a.key", RECIPIENTS, NOW), "a.key")
     assert file.open(key_of(file)).content == content
 
@@ -80,10 +80,10 @@ VALUES_BEFORE = sorted(opened(SEALED, "a.yaml").open(KEY).values.values())
 @given(
     st.integers(0, len(SEALED)), st.integers(0, 60), st.binary(max_size=4) | st.sampled_from([b"\n", b"  ", b"{", b'"', b"#"])
 )
-def test_a_damaged_file_is_refused_or_has_the_same_values(start: int, length: int, put: bytes) -> None:
+def test_corrupted_sops_file_is_rejected_or_decrypts_to_the_same_values(start: int, length: int, put: bytes) -> None:
     try:
         found = opened(SEALED[:start] + put + SEALED[start + length :], "a.yaml").open(KEY)
     except StackdError as error:
-        assert error.code.startswith(("secret.file.", "spec.yaml."))  # noqa: PT017  # being refused is one of two right answers
+        assert error.code.startswith(("secret.file.", "spec.yaml."))  # noqa: PT017  # rejection is also a valid outcome
         return
     assert sorted(found.values.values()) == VALUES_BEFORE

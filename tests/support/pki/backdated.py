@@ -1,4 +1,4 @@
-"""Certificates that are older than the cluster: signed by its own authority, as of some time ago."""
+"""Test helpers that give a node a backdated certificate, signed by the cluster's own CA."""
 
 from __future__ import annotations
 
@@ -26,20 +26,22 @@ class _At:
 
 
 def age(data: Path, manager: Path, *, days: int) -> str:
-    """Give the node in `data`, whose daemon is off, a certificate that was issued `days` ago; one that has expired did so some
-    minutes ago, since the root isn't any older. `manager` is the data directory of one. Returns when it ends."""
+    """Give the stopped node in `data` a certificate issued `days` ago, and return its expiry time.
+
+    `manager` is a manager's data directory. An expired certificate expired only minutes ago, because the root is no older.
+    """
     now = Instant(time.time_ns())
     then = Instant(now - days * DAY) if days < LIFE_DAYS else Instant(now - LIFE_DAYS * DAY - 10 * MINUTE)
     return _issue(data, manager, then)
 
 
 def expire_in(data: Path, manager: Path, *, seconds: float) -> str:
-    """The same, with a certificate that ends so soon."""
+    """Give the stopped node in `data` a certificate that expires in `seconds`, and return its expiry time."""
     return _issue(data, manager, Instant(time.time_ns() - LIFE_DAYS * DAY + int(seconds * SECOND)))
 
 
 def has_expired(data: Path) -> bool:
-    """Whether the certificate that the node in `data` has on its disk has ended."""
+    """Return True if the node certificate in the data directory `data` has expired."""
     return Credentials.load(data).presented.expired(Instant(time.time_ns()))
 
 

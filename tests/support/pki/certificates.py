@@ -1,4 +1,4 @@
-"""Certificates for tests: an authority made on the spot, and TLS contexts with what it has issued."""
+"""A throwaway certificate authority for tests, and TLS contexts for the certificates that it issues."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ from stackd.raft.credentials import Credentials, common_name
 
 @dataclass
 class Authority:
-    """A certificate authority. What it issues is valid on the loopback addresses; it keeps files in `directory`."""
+    """A test CA that issues certificates for loopback addresses and stores its files in `directory`."""
 
     directory: Path
     name: str = "ca"
@@ -35,7 +35,7 @@ class Authority:
     def issue(
         self, name: str, *, valid: datetime.timedelta = datetime.timedelta(hours=1), address: str = "127.0.0.1"
     ) -> tuple[Path, Path]:
-        """A certificate and its key; `valid` below zero has expired."""
+        """Issue a certificate and return the paths of it and its key. A negative `valid` makes it already expired."""
         key = ec.generate_private_key(ec.SECP256R1())
         builder = _builder(_name(name), _name(self.name), key.public_key(), valid)
         names = [x509.DNSName("localhost"), x509.IPAddress(ipaddress.ip_address(address))]
@@ -45,7 +45,7 @@ class Authority:
         return self._write(f"{name}.crt", certificate), self._write(f"{name}.key", private)
 
     def credentials(self, name: str, *, valid: datetime.timedelta = datetime.timedelta(hours=1)) -> Credentials:
-        """What a member of that name shows, and whom it trusts: this authority."""
+        """Return Raft transport credentials for the member `name`, which trust this CA."""
         certificate, key = self.issue(name, valid=valid)
 
         dial, accept = contexts(self.certificate, certificate, key)
@@ -58,7 +58,7 @@ class Authority:
 
 
 def tls_context(protocol: int, authority: Path, certificate: Path, key: Path) -> ssl.SSLContext:
-    """A context as members use it: TLS 1.3, both sides show a certificate, names are checked by whoever asks for one."""
+    """Return a mutual TLS 1.3 context as Raft members use it. Checking the peer's name is left to the caller."""
     context = ssl.SSLContext(protocol)
     context.minimum_version = ssl.TLSVersion.TLSv1_3
     context.check_hostname = False
@@ -69,7 +69,7 @@ def tls_context(protocol: int, authority: Path, certificate: Path, key: Path) ->
 
 
 def contexts(authority: Path, certificate: Path, key: Path) -> tuple[ssl.SSLContext, ssl.SSLContext]:
-    """What a member dials with, and what it accepts with."""
+    """Return the client and server TLS contexts of a Raft member."""
     dial = tls_context(ssl.PROTOCOL_TLS_CLIENT, authority, certificate, key)
     return dial, tls_context(ssl.PROTOCOL_TLS_SERVER, authority, certificate, key)
 

@@ -1,4 +1,4 @@
-"""Root certificates as companies have them: made by other tools, with other extensions than ours."""
+"""Builds root certificates like those from an external CA, whose extensions differ from stackd's own roots."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ LIFE = timedelta(days=3650)
 def a_root(
     now: Instant, *further: x509.ExtensionType, path_length: int | None = None, critical: bool = True
 ) -> tuple[bytes, bytes]:
-    """A root and its key. Without anything further it has what `openssl req -x509` writes: no key usage."""
+    """Return a root certificate and its key as PEM. By default it has no key usage, like `openssl req -x509` output."""
     key = ec.generate_private_key(ec.SECP256R1())
     name = x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, "Example Root")])
     start = datetime.fromtimestamp(now // SECOND - 60, UTC)

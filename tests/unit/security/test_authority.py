@@ -1,4 +1,4 @@
-"""What the authority signs, who accepts it, and how a root is replaced."""
+"""Tests of the cluster CA: certificate issuance, verification, root rotation and renewal times."""
 
 from __future__ import annotations
 
@@ -34,7 +34,7 @@ def later(duration: int) -> Instant:
     return Instant(NOW + duration)
 
 
-def test_a_certificate_names_node_role_and_cluster_whatever_was_requested(authority: Authority, key: NodeKey) -> None:
+def test_issued_certificate_has_the_assigned_identity_validity_and_issuer(authority: Authority, key: NodeKey) -> None:
     presented = verify_certificate(authority.issue(key.request(), WORKER, NOW), authority.root.pem, NOW)
     assert presented.identity == WORKER
     assert presented.not_after == later(NODE_LIFE_NS)
@@ -42,7 +42,7 @@ def test_a_certificate_names_node_role_and_cluster_whatever_was_requested(author
     assert presented.issuer_key == authority.root.public_key_id
 
 
-def test_a_manager_also_answers_for_the_authority(authority: Authority, key: NodeKey) -> None:
+def test_only_manager_certificates_include_the_ca_server_name(authority: Authority, key: NodeKey) -> None:
     names = {}
     for identity in (WORKER, MANAGER):
         leaf = x509.load_pem_x509_certificate(authority.issue(key.request(), identity, NOW))
@@ -52,21 +52,21 @@ def test_a_manager_also_answers_for_the_authority(authority: Authority, key: Nod
     assert names[Role.MANAGER] == ["stackd-manager", "m" * 25, "stackd-ca"]
 
 
-def test_a_certificate_is_for_the_key_that_asked(authority: Authority, key: NodeKey) -> None:
+def test_issued_certificate_matches_the_requesting_key(authority: Authority, key: NodeKey) -> None:
     certificate = authority.issue(key.request(), WORKER, NOW)
     assert key.owns(certificate)
     assert not NodeKey.create().owns(certificate)
     assert NodeKey.load(key.pem()).owns(certificate)
 
 
-def test_another_authority_is_not_trusted(authority: Authority, key: NodeKey) -> None:
+def test_certificate_from_another_ca_is_untrusted(authority: Authority, key: NodeKey) -> None:
     other = Authority.create(NOW)
     with pytest.raises(StackdError, match="not signed by this cluster") as caught:
         verify_certificate(other.issue(key.request(), WORKER, NOW), authority.root.pem, NOW)
     assert caught.value.code == "security.certificate.untrusted"
 
 
-def test_an_expired_certificate_says_so(authority: Authority, key: NodeKey) -> None:
+def test_verify_certificate_rejects_an_expired_certificate(authority: Authority, key: NodeKey) -> None:
     certificate = authority.issue(key.request(), WORKER, NOW, Duration(HOUR))
     verify_certificate(certificate, authority.root.pem, later(HOUR - SECOND))
     with pytest.raises(StackdError) as caught:
@@ -74,14 +74,14 @@ def test_an_expired_certificate_says_so(authority: Authority, key: NodeKey) -> N
     assert caught.value.code == "security.certificate.expired"
 
 
-def test_no_certificate_lives_shorter_than_an_hour_or_longer_than_the_root(authority: Authority, key: NodeKey) -> None:
+def test_certificate_lifetime_is_at_least_an_hour_and_ends_with_the_root(authority: Authority, key: NodeKey) -> None:
     short = read_certificate(authority.issue(key.request(), WORKER, NOW, Duration(MINUTE)))
     assert short.not_after == later(HOUR)
     near_the_end = later(ROOT_LIFE_NS - DAY)
     assert read_certificate(authority.issue(key.request(), WORKER, near_the_end)).not_after == later(ROOT_LIFE_NS)
 
 
-def test_a_request_that_was_changed_or_is_none_is_refused(authority: Authority, key: NodeKey) -> None:
+def test_ca_rejects_a_tampered_malformed_or_rsa_signing_request(authority: Authority, key: NodeKey) -> None:
     lines = key.request().decode().splitlines()
     body = lines[2]
     lines[2] = body[:10] + ("A" if body[10] != "A" else "B") + body[11:]
@@ -99,13 +99,13 @@ def an_rsa_request() -> bytes:
     return request.public_bytes(serialization.Encoding.PEM)
 
 
-def test_a_node_certificate_can_not_sign_others(authority: Authority, key: NodeKey) -> None:
+def test_node_certificate_is_rejected_as_a_root_ca(authority: Authority, key: NodeKey) -> None:
     with pytest.raises(StackdError) as caught:
         Root.parse(authority.issue(key.request(), MANAGER, NOW), NOW)
     assert caught.value.code == "security.root.not_a_root"
 
 
-def test_what_a_cross_signed_root_issues_is_trusted_by_both_sides(authority: Authority, key: NodeKey) -> None:
+def test_certificate_from_a_cross_signed_ca_is_trusted_by_the_old_and_new_roots(authority: Authority, key: NodeKey) -> None:
     new = authority.cross_sign(Authority.create(NOW))
     certificate = new.issue(key.request(), WORKER, NOW)
     by_old = verify_certificate(certificate, authority.root.pem, NOW)
@@ -114,7 +114,7 @@ def test_what_a_cross_signed_root_issues_is_trusted_by_both_sides(authority: Aut
     assert by_new.issuer_key == new.root.public_key_id != authority.root.public_key_id
 
 
-def test_what_the_old_root_issued_is_trusted_while_both_are(authority: Authority, key: NodeKey) -> None:
+def test_certificate_from_the_old_root_is_trusted_only_while_that_root_is(authority: Authority, key: NodeKey) -> None:
     new = Authority.create(NOW)
     certificate = authority.issue(key.request(), WORKER, NOW)
     verify_certificate(certificate, new.root.pem + authority.root.pem, NOW)
@@ -122,12 +122,12 @@ def test_what_the_old_root_issued_is_trusted_while_both_are(authority: Authority
         verify_certificate(certificate, new.root.pem, NOW)
 
 
-def test_a_new_root_without_the_old_ones_signature_is_not_trusted(authority: Authority, key: NodeKey) -> None:
+def test_certificate_from_a_new_root_is_untrusted_without_cross_signing(authority: Authority, key: NodeKey) -> None:
     with pytest.raises(StackdError):
         verify_certificate(Authority.create(NOW).issue(key.request(), WORKER, NOW), authority.root.pem, NOW)
 
 
-def test_a_root_is_loaded_with_its_own_key_only(authority: Authority) -> None:
+def test_loading_a_ca_requires_the_matching_private_key(authority: Authority) -> None:
     assert Authority.load(authority.root, authority.key_pem()).root == authority.root
     for key, code in (
         (Authority.create(NOW).key_pem(), "security.root.key_other"),
@@ -138,7 +138,7 @@ def test_a_root_is_loaded_with_its_own_key_only(authority: Authority) -> None:
         assert caught.value.code == code
 
 
-def test_a_root_given_by_a_person_has_to_be_one(authority: Authority) -> None:
+def test_user_supplied_root_must_be_a_single_long_lived_ca_certificate(authority: Authority) -> None:
     pem = authority.root.pem
     assert Root.parse(b"\n" + pem, NOW).digest == authority.root.digest
     cases = (
@@ -162,7 +162,7 @@ def a_leaf_signed_by_itself() -> bytes:
     return builder.sign(key, hashes.SHA256()).public_bytes(serialization.Encoding.PEM)
 
 
-def test_a_token_names_one_of_the_trusted_roots(authority: Authority) -> None:
+def test_join_token_digest_selects_the_matching_root_certificate(authority: Authority) -> None:
     other = Authority.create(NOW)
     both = other.root.pem + authority.root.pem
     assert Root.trusted_by_digest(both, authority.root.digest) == authority.root
@@ -172,18 +172,20 @@ def test_a_token_names_one_of_the_trusted_roots(authority: Authority) -> None:
         assert caught.value.code == code
 
 
-def test_keys_never_show_in_a_repr(authority: Authority, key: NodeKey) -> None:
+def test_ca_and_node_key_reprs_hide_private_keys(authority: Authority, key: NodeKey) -> None:
     assert "PRIVATE" not in repr(authority) + repr(key)
 
 
-def test_garbage_is_no_certificate(authority: Authority) -> None:
+def test_read_certificate_rejects_garbage_and_non_node_certificates(authority: Authority) -> None:
     for bad in (b"", b"\x00", authority.root.pem):
         with pytest.raises(StackdError) as caught:
             read_certificate(bad)
         assert caught.value.code == "security.certificate.bad"
 
 
-def test_nodes_renew_between_half_and_four_fifths_of_the_life_and_not_all_at_once(authority: Authority, key: NodeKey) -> None:
+def test_certificate_renewal_times_are_spread_between_50_and_80_percent_of_the_lifetime(
+    authority: Authority, key: NodeKey
+) -> None:
     presented = read_certificate(authority.issue(key.request(), WORKER, NOW))
     life = presented.not_after - presented.not_before
     moments = [renew_at(presented, seed) for seed in range(200)]
@@ -192,7 +194,7 @@ def test_nodes_renew_between_half_and_four_fifths_of_the_life_and_not_all_at_onc
     assert renew_at(presented, 7) == renew_at(presented, 7)
 
 
-def test_renewals_that_fail_are_tried_again_at_growing_intervals() -> None:
+def test_failed_certificate_renewals_back_off_exponentially() -> None:
     waits = [retry_after(attempt) // SECOND for attempt in range(1, 40)]
     assert waits[:4] == [5, 10, 20, 40]
     assert waits[-1] == 3600

@@ -1,4 +1,4 @@
-"""Roots that people bring: those that work are taken as they are, all others are refused before anything depends on them."""
+"""Tests of user-supplied root CAs: usable roots are accepted unchanged, and others are rejected up front."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ MANAGER = NodeIdentity(NodeId("m" * 25), Role.MANAGER, "cluster1")
         pytest.param(a_root(NOW, key_usage(key_cert_sign=True), path_length=1), id="with everything"),
     ],
 )
-def test_nodes_accept_what_a_company_root_signs_before_during_and_after_its_time(brought: tuple[bytes, bytes]) -> None:
+def test_external_root_ca_certificates_verify_before_during_and_after_rotation(brought: tuple[bytes, bytes]) -> None:
     authority, request = Authority.given(*brought, NOW), NodeKey.create().request()
     before, after = Authority.create(NOW), Authority.create(NOW)
     verify_certificate(authority.issue(request, MANAGER, NOW), authority.root.pem, NOW)
@@ -36,20 +36,20 @@ def test_nodes_accept_what_a_company_root_signs_before_during_and_after_its_time
 @pytest.mark.parametrize(
     ("brought", "reason"),
     [
-        (a_root(NOW, path_length=0), "the root that replaces it.*path length"),
-        (a_root(NOW, key_usage(key_cert_sign=False)), "nodes.*may not sign"),
+        (a_root(NOW, path_length=0), "a replacement root.*path length"),
+        (a_root(NOW, key_usage(key_cert_sign=False)), "nodes.*does not allow signing"),
         (a_root(NOW, x509.NameConstraints([x509.DNSName("example.org")], None)), "nodes.*name constraints"),
         (a_root(Instant(NOW + 2 * DAY)), "nodes"),
     ],
     ids=["no intermediates", "a key that signs no certificates", "names of one domain", "not valid yet"],
 )
-def test_a_root_whose_certificates_nodes_would_refuse_is_refused_itself(brought: tuple[bytes, bytes], reason: str) -> None:
+def test_external_root_ca_is_rejected_if_nodes_would_reject_its_certificates(brought: tuple[bytes, bytes], reason: str) -> None:
     with pytest.raises(StackdError, match=reason) as caught:
         Authority.given(*brought, NOW)
     assert caught.value.code == "security.root.unfit"
 
 
-def test_a_node_signs_for_nobody() -> None:
+def test_certificate_signed_with_a_node_key_is_untrusted() -> None:
     authority, key, other = Authority.create(NOW), NodeKey.create(), NodeKey.create()
     own = authority.issue(key.request(), MANAGER, NOW)
     forger = Authority.load(Root(own), key.pem(), intermediate=own)

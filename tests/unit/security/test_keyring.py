@@ -1,4 +1,4 @@
-"""A node's keys: whole, private and never lost to a crash; rotated without rewriting; locked if people keep the key."""
+"""Tests of a node's key file: atomic writes, permissions, corruption, key rotation and autolock."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ ROOT = RootKey(b"r" * 32)
 
 
 def first_version(root: bytes = ROOT.material) -> bytes:
-    """A key file as the first version wrote it."""
+    """Return the bytes of a version 1 key file."""
     checksum = hashlib.sha256(b"stackd/v1/key file" + root).hexdigest()[:8]
     return b"stackd-key:1:" + base64.b64encode(root) + f":{checksum}\n".encode()
 
@@ -31,7 +31,7 @@ def put(path: Path, content: bytes) -> None:
 
 
 def refusal(path: Path, unlock_key: str = "") -> StackdError:
-    """How the file is refused; nothing may have changed."""
+    """Return the error from opening the key file, after checking that the file is unchanged."""
     before = path.read_bytes() if path.exists() else None
     with pytest.raises(StackdError) as refused:
         NodeKeys.open(path, unlock_key)
@@ -44,7 +44,7 @@ def path(tmp_path: Path) -> Path:
     return tmp_path / "key"
 
 
-def test_created_keys_are_found_again_and_are_for_their_owner_alone(path: Path) -> None:
+def test_new_key_file_reopens_with_the_same_keys_and_has_mode_0600(path: Path) -> None:
     created = NodeKeys.create(path)
     found = NodeKeys.open(path)
     assert found.cluster.key_id == created.cluster.key_id
@@ -53,14 +53,14 @@ def test_created_keys_are_found_again_and_are_for_their_owner_alone(path: Path) 
     assert os.listdir(path.parent) == ["key"]
 
 
-def test_a_node_that_joins_has_the_clusters_key_and_a_log_key_of_its_own(tmp_path: Path) -> None:
+def test_joining_node_gets_the_cluster_key_and_its_own_log_key(tmp_path: Path) -> None:
     first = NodeKeys.create(tmp_path / "first")
     joined = NodeKeys.create(tmp_path / "joined", first.cluster)
     assert joined.cluster.key_id == first.cluster.key_id
     assert joined.log.find(first.log.current.key_id) is None
 
 
-def test_a_key_file_is_never_replaced_by_a_new_one(path: Path) -> None:
+def test_creating_a_key_file_does_not_overwrite_an_existing_one(path: Path) -> None:
     first = NodeKeys.create(path)
     with pytest.raises(StackdError) as refused:
         NodeKeys.create(path)
@@ -69,33 +69,33 @@ def test_a_key_file_is_never_replaced_by_a_new_one(path: Path) -> None:
     assert os.listdir(path.parent) == ["key"]
 
 
-def test_keys_that_cannot_be_written_are_an_error_and_leave_nothing(tmp_path: Path) -> None:
+def test_creating_a_key_file_in_a_missing_directory_fails(tmp_path: Path) -> None:
     with pytest.raises(StackdError) as refused:
         NodeKeys.create(tmp_path / "missing" / "key")
     assert refused.value.code == "security.key.not_written"
 
 
-def test_a_missing_key_has_its_own_error(path: Path) -> None:
+def test_missing_key_file_has_a_specific_error_code(path: Path) -> None:
     assert refusal(path).code == "security.key.missing"
 
 
-def test_a_key_open_to_others_is_refused(path: Path) -> None:
+def test_key_file_readable_by_other_users_is_rejected(path: Path) -> None:
     NodeKeys.create(path)
     path.chmod(0o640)
     assert refusal(path).code == "security.key.wrong_mode"
 
 
-def test_a_link_in_place_of_a_key_is_refused(path: Path) -> None:
+def test_symlink_in_place_of_the_key_file_is_rejected(path: Path) -> None:
     NodeKeys.create(path.with_name("real"))
     path.symlink_to(path.with_name("real"))
     assert refusal(path).code == "security.key.unreadable"
 
 
 @pytest.mark.parametrize("whole", [first_version, lambda: keyfile.form(a_file_of_three_log_keys())], ids=["first", "present"])
-def test_a_damaged_key_is_refused_whichever_byte_is_damaged_or_missing(path: Path, whole: Callable[[], bytes]) -> None:
+def test_key_file_with_any_corrupt_or_missing_byte_is_rejected(path: Path, whole: Callable[[], bytes]) -> None:
     content = whole().removesuffix(b"\n")
     for at in range(len(content)):
-        if at != len("stackd-key:"):  # the version
+        if at != len("stackd-key:"):  # skip the version field
             put(path, content[:at] + bytes([content[at] ^ 1]) + content[at + 1 :])
             assert refusal(path).code == "security.key.damaged"
         put(path, content[:at])
@@ -107,18 +107,18 @@ def a_file_of_three_log_keys() -> keyfile.Contents:
     return keyfile.Contents(kek_id="k" * 16, kek=b"k" * 32, cluster=wrapped, logs=(wrapped,) * 3)
 
 
-def test_keys_that_do_not_open_are_refused_though_the_file_is_whole(path: Path) -> None:
+def test_well_formed_key_file_with_undecryptable_keys_is_rejected(path: Path) -> None:
     put(path, keyfile.form(a_file_of_three_log_keys()))
     assert refusal(path).code == "security.key.damaged"
 
 
-def test_a_key_of_a_newer_version_is_refused_as_such(path: Path) -> None:
+def test_key_file_from_a_newer_version_is_rejected(path: Path) -> None:
     NodeKeys.create(path)
     put(path, path.read_bytes().replace(b"stackd-key:2:", b"stackd-key:20:"))
     assert refusal(path).code == "security.key.newer_version"
 
 
-def test_the_file_of_the_first_version_is_brought_up_to_date_with_the_same_keys(path: Path) -> None:
+def test_version_1_key_file_is_upgraded_with_the_same_keys(path: Path) -> None:
     put(path, first_version())
     sealed = ROOT.sealer(Purpose.LOG).seal(b"log", b"place")
     for _ in range(2):
@@ -129,7 +129,7 @@ def test_the_file_of_the_first_version_is_brought_up_to_date_with_the_same_keys(
     assert os.listdir(path.parent) == ["key"]
 
 
-def test_a_rotated_log_key_seals_what_is_new_and_the_older_ones_still_open(path: Path) -> None:
+def test_key_file_with_several_log_keys_encrypts_with_the_newest_and_decrypts_with_all(path: Path) -> None:
     keys = NodeKeys.create(path)
     before = keys.log.current
     sealed = before.seal(b"old", b"")
@@ -141,7 +141,7 @@ def test_a_rotated_log_key_seals_what_is_new_and_the_older_ones_still_open(path:
         assert older.open(sealed, b"") == b"old"
 
 
-def test_log_keys_are_forgotten_when_no_file_needs_them_but_never_the_current_one(path: Path) -> None:
+def test_forget_log_keys_removes_unused_keys_but_keeps_the_current_one(path: Path) -> None:
     keys = NodeKeys.create(path)
     first = keys.log.current.key_id
     second, third = keys.rotate_log_key(), keys.rotate_log_key()
@@ -153,7 +153,7 @@ def test_log_keys_are_forgotten_when_no_file_needs_them_but_never_the_current_on
     assert NodeKeys.open(path).log.key_ids() == [third]
 
 
-def test_a_rotated_key_encryption_key_wraps_the_same_keys(path: Path) -> None:
+def test_rotating_the_key_encryption_key_keeps_the_wrapped_keys(path: Path) -> None:
     keys = NodeKeys.create(path)
     before = keyfile.read(path)
     keys.rotate_key_encryption_key()
@@ -164,7 +164,7 @@ def test_a_rotated_key_encryption_key_wraps_the_same_keys(path: Path) -> None:
     assert (found.cluster.key_id, found.log.key_ids()) == (keys.cluster.key_id, keys.log.key_ids())
 
 
-def test_a_failed_rotation_changes_nothing(path: Path) -> None:
+def test_failed_key_rotation_changes_nothing(path: Path) -> None:
     keys = NodeKeys.create(path)
     current = keys.log.current.key_id
     moved = path.parent.with_name("moved")
@@ -179,7 +179,7 @@ def test_a_failed_rotation_changes_nothing(path: Path) -> None:
     assert keys.rotate_log_key() == NodeKeys.open(path).log.current.key_id
 
 
-def test_locked_keys_open_with_the_unlock_key_alone(path: Path) -> None:
+def test_locked_key_file_opens_only_with_the_unlock_key(path: Path) -> None:
     keys = NodeKeys.create(path)
     unlock_key = keys.lock()
     assert refusal(path).code == "security.key.locked"
@@ -189,7 +189,7 @@ def test_locked_keys_open_with_the_unlock_key_alone(path: Path) -> None:
     assert keys.cluster.material not in base64.b64decode(path.read_bytes().strip().split(b":")[3])
 
 
-def test_a_wrong_unlock_key_and_a_mistyped_one_are_told_apart(path: Path) -> None:
+def test_wrong_and_mistyped_unlock_keys_have_different_error_codes(path: Path) -> None:
     keys = NodeKeys.create(path)
     old = keys.lock()
     new = keys.lock()
@@ -200,7 +200,7 @@ def test_a_wrong_unlock_key_and_a_mistyped_one_are_told_apart(path: Path) -> Non
         assert mistyped not in str(refused)
 
 
-def test_what_changes_while_locked_stays_locked_until_the_key_is_stored_again(path: Path) -> None:
+def test_key_file_stays_locked_across_changes_until_autolock_is_turned_off(path: Path) -> None:
     unlock_key = NodeKeys.create(path).lock()
     keys = NodeKeys.open(path, unlock_key)
     fresh = keys.rotate_log_key()
@@ -210,13 +210,13 @@ def test_what_changes_while_locked_stays_locked_until_the_key_is_stored_again(pa
     assert NodeKeys.open(path).log.current.key_id == fresh
 
 
-def test_several_nodes_may_share_an_unlock_key(tmp_path: Path) -> None:
+def test_several_nodes_can_share_an_unlock_key(tmp_path: Path) -> None:
     unlock_key = NodeKeys.create(tmp_path / "one").lock()
     assert NodeKeys.create(tmp_path / "two").lock(unlock_key) == unlock_key
     assert NodeKeys.open(tmp_path / "two", unlock_key).autolock
 
 
-def test_a_copy_of_the_file_opens_as_the_file_does(path: Path) -> None:
+def test_key_file_copy_opens_with_the_same_keys_and_lock_state(path: Path) -> None:
     keys = NodeKeys.create(path)
     copy = NodeKeys.parse(keys.copy(), path.with_name("restored"))
     assert copy.cluster.key_id == keys.cluster.key_id
@@ -228,6 +228,6 @@ def test_a_copy_of_the_file_opens_as_the_file_does(path: Path) -> None:
     assert NodeKeys.parse(keys.copy(), path, unlock_key).cluster.key_id == keys.cluster.key_id
 
 
-def test_nothing_shown_of_the_keys_tells_them(path: Path) -> None:
+def test_node_keys_repr_hides_key_material(path: Path) -> None:
     keys = NodeKeys.create(path, RootKey(b"secretsecretsecretsecretsecretse"))
     assert "secret" not in f"{keys!r} {keys.log!r} {vars(keys.log)}"

@@ -1,4 +1,4 @@
-"""What is sealed opens only with its key, purpose and place, and nothing that is shown of a key tells it."""
+"""Tests of key derivation and AES-GCM sealing: decryption requires the same key, purpose and associated data."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ KEY = RootKey(b"k" * 32)
 OTHER = RootKey(b"o" * 32)
 
 
-def test_what_was_sealed_is_opened() -> None:
+def test_sealer_round_trips_data() -> None:
     sealer = KEY.sealer(Purpose.LOG)
     for data in (b"", b"x", b"x" * 100_000):
         assert KEY.sealer(Purpose.LOG).open(sealer.seal(data, b"place"), b"place") == data
@@ -23,14 +23,14 @@ def test_what_was_sealed_is_opened() -> None:
     [(OTHER.sealer(Purpose.LOG), b"place"), (KEY.sealer(Purpose.BLOB), b"place"), (KEY.sealer(Purpose.LOG), b"elsewhere")],
     ids=["another key", "another purpose", "another place"],
 )
-def test_nothing_else_opens_what_was_sealed(opener: object, place: bytes) -> None:
+def test_decryption_fails_with_another_key_purpose_or_associated_data(opener: object, place: bytes) -> None:
     sealed = KEY.sealer(Purpose.LOG).seal(b"data", b"place")
     with pytest.raises(StackdError) as refused:
         opener.open(sealed, place)  # type: ignore[attr-defined]
     assert refused.value.code == "security.seal.broken"
 
 
-def test_a_sealed_text_that_was_changed_or_cut_is_not_opened() -> None:
+def test_decryption_fails_for_modified_or_truncated_ciphertext() -> None:
     sealer = KEY.sealer(Purpose.LOG)
     sealed = sealer.seal(b"data", b"place")
     changed = [sealed[:at] + bytes([sealed[at] ^ 1]) + sealed[at + 1 :] for at in range(len(sealed))]
@@ -40,12 +40,12 @@ def test_a_sealed_text_that_was_changed_or_cut_is_not_opened() -> None:
         assert refused.value.code == "security.seal.broken"
 
 
-def test_no_nonce_is_used_twice() -> None:
+def test_sealer_never_reuses_a_nonce() -> None:
     sealer = KEY.sealer(Purpose.LOG)
     assert len({sealer.seal(b"same", b"")[:12] for _ in range(10_000)}) == 10_000
 
 
-def test_the_name_of_a_secret_depends_on_its_content_and_on_the_key_alone() -> None:
+def test_secret_digest_depends_only_on_the_content_and_the_key() -> None:
     name = KEY.name_secret(b"hunter2")
     assert name == RootKey(b"k" * 32).name_secret(b"hunter2")
     assert name != KEY.name_secret(b"hunter3")
@@ -53,13 +53,13 @@ def test_the_name_of_a_secret_depends_on_its_content_and_on_the_key_alone() -> N
     assert len(name) == 32
 
 
-def test_a_sealed_blob_opens_only_under_its_own_name() -> None:
+def test_encrypted_blob_decrypts_only_with_its_own_digest() -> None:
     sealed = KEY.seal_blob(b"hunter2", BlobDigest("a" * 32))
     assert KEY.open_blob(sealed, BlobDigest("a" * 32)) == b"hunter2"
     with pytest.raises(StackdError):
         KEY.open_blob(sealed, BlobDigest("b" * 32))
 
 
-def test_nothing_shown_of_a_key_tells_the_key() -> None:
+def test_root_key_repr_and_key_id_hide_key_material() -> None:
     key = RootKey(b"secretsecretsecretsecretsecretse")
     assert "secret" not in f"{key!r} {key.key_id} {key.sealer(Purpose.LOG).key_id} {vars(key.sealer(Purpose.LOG))}"

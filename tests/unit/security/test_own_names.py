@@ -1,4 +1,4 @@
-"""The cluster's own authority for host names: what it signs is accepted for names at home, and for no others."""
+"""Tests of the internal CA for host names: its certificates are valid only for private top-level domains."""
 
 from __future__ import annotations
 
@@ -26,16 +26,16 @@ def verify(host: str, asked: str) -> None:
 
 
 @pytest.mark.parametrize(("host", "asked"), [("app.localhost", "app.localhost"), ("*.shop.test", "a.shop.test")])
-def test_a_name_at_home_has_a_certificate_that_browsers_accept(host: str, asked: str) -> None:
+def test_internal_ca_certificate_for_a_private_domain_passes_web_pki_verification(host: str, asked: str) -> None:
     verify(host, asked)
 
 
-def test_whoever_has_the_key_of_the_root_can_be_no_public_name() -> None:
+def test_internal_ca_certificate_for_a_public_domain_fails_verification() -> None:
     with pytest.raises(VerificationError):
         verify("app.example.com", "app.example.com")
 
 
-def test_which_names_are_the_clusters_own() -> None:
+def test_only_hosts_under_reserved_tlds_use_the_internal_ca() -> None:
     assert [names.is_own(host) for host in ("a.test", "wiki.internal", "localhost", "a.example.com", "latest")] == [
         True
     ] * 3 + [False] * 2

@@ -1,4 +1,4 @@
-"""Files in the format of SOPS: opened, made and changed."""
+"""Tests of decrypting, encrypting and editing SOPS files."""
 
 from __future__ import annotations
 
@@ -68,7 +68,7 @@ def refused(data: bytes, name: str) -> StackdError:
 
 
 @pytest.mark.parametrize("name", FILES)
-def test_what_is_encrypted_can_be_opened_by_each_recipient_and_by_nobody_else(name: str) -> None:
+def test_sops_file_can_be_decrypted_only_by_its_recipients(name: str) -> None:
     data = made(name)
     assert b"hunter2" not in data
     assert EncryptedFile(data, name).data_key([age.new_identity()]) is None
@@ -77,7 +77,7 @@ def test_what_is_encrypted_can_be_opened_by_each_recipient_and_by_nobody_else(na
 
 
 @pytest.mark.parametrize("name", FILES)
-def test_names_and_unencrypted_values_stay_legible(name: str) -> None:
+def test_sops_file_keeps_keys_and_unencrypted_values_readable(name: str) -> None:
     data = made(name)
     assert name != "db.yaml" or b'plain_unencrypted: [1, "two", {three: 3}]\n' in data
     if name != "db.key":
@@ -85,7 +85,7 @@ def test_names_and_unencrypted_values_stay_legible(name: str) -> None:
 
 
 @pytest.mark.parametrize("name", FILES)
-def test_what_does_not_change_keeps_its_bytes(name: str) -> None:
+def test_editing_a_sops_file_keeps_the_ciphertext_of_unchanged_values(name: str) -> None:
     data = made(name)
     file = EncryptedFile(data, name)
     key = file.data_key([ME])
@@ -97,7 +97,7 @@ def test_what_does_not_change_keeps_its_bytes(name: str) -> None:
     assert len(different) == (2 if name == "db.key" else 3), "the value, the time and the checksum"
 
 
-def test_single_values_have_names() -> None:
+def test_decrypted_sops_values_are_available_by_dotted_key_path() -> None:
     file = EncryptedFile(made("db.yaml"), "db.yaml")
     values = file.open(file.data_key([ME]) or b"").values
     assert values["db.password"] == b"hunter2"
@@ -116,7 +116,9 @@ def test_single_values_have_names() -> None:
     ],
 )
 @pytest.mark.parametrize("sealed_only", [False, True])
-def test_rules_say_what_is_encrypted(rules: dict[str, str], legible: set[str], sealed_only: bool) -> None:
+def test_sops_suffix_and_regex_rules_select_the_encrypted_values(
+    rules: dict[str, str], legible: set[str], sealed_only: bool
+) -> None:
     data = made("db.yaml", mac_only_encrypted=sealed_only, **rules)
     assert all(line.encode() in data for line in legible)
     assert b"hunter2" not in data
@@ -128,7 +130,7 @@ def test_rules_say_what_is_encrypted(rules: dict[str, str], legible: set[str], s
         assert refused(changed, "db.yaml").code == "secret.file.changed"
 
 
-def test_a_value_that_must_be_encrypted_and_is_not_is_refused_also_where_the_checksum_leaves_it_out() -> None:
+def test_sops_plaintext_value_that_must_be_encrypted_is_rejected_with_mac_only_encrypted() -> None:
     data = made("db.yaml", mac_only_encrypted=True, encrypted_regex="^(password|more)$")
     added = data.replace(b"db:\n", b"db:\n    more: evil\n")
     error = refused(added, "db.yaml")
@@ -141,7 +143,7 @@ LINES = [number for number, line in enumerate(made("db.yaml").splitlines()) if b
 
 
 @pytest.mark.parametrize("number", LINES)
-def test_a_file_without_one_of_its_values_is_refused(number: int) -> None:
+def test_sops_file_with_a_value_removed_is_rejected(number: int) -> None:
     lines = made("db.yaml").splitlines(keepends=True)
     is_comment = b"#ENC" in lines[number] and b": ENC" not in lines[number]
     data = b"".join((*lines[:number], *lines[number + 1 :]))
@@ -151,7 +153,7 @@ def test_a_file_without_one_of_its_values_is_refused(number: int) -> None:
         assert refused(data, "db.yaml").code == "secret.file.changed"
 
 
-def test_exchanged_values_are_refused_with_their_place() -> None:
+def test_sops_value_moved_to_another_key_is_rejected_with_its_line() -> None:
     lines = made("db.yaml").splitlines(keepends=True)
     user, password = (next(line for line in lines if line.strip().startswith(name)) for name in (b"user", b"password"))
     stolen = password.split(b"ENC[")[0] + b"ENC[" + user.split(b"ENC[")[1]
@@ -161,7 +163,7 @@ def test_exchanged_values_are_refused_with_their_place() -> None:
     assert '"db.password"' in error.message
 
 
-def test_exchanged_items_of_a_list_are_refused() -> None:
+def test_sops_file_with_swapped_list_items_is_rejected() -> None:
     data = made("db.yaml")
     first, second = re.findall(rb"- (ENC\[[^\n]*)\n", data)[:2]
     data = data.replace(first, b"?").replace(second, first).replace(b"?", second)
@@ -169,15 +171,15 @@ def test_exchanged_items_of_a_list_are_refused() -> None:
 
 
 @pytest.mark.parametrize("name", FILES)
-def test_a_file_that_was_cut_off_anywhere_is_refused(name: str) -> None:
+def test_sops_file_truncated_at_any_offset_is_rejected(name: str) -> None:
     data = made(name)
     start = data.index(b"ENC[") + 30
-    last = data.rindex(b",tag:")  # that of the checksum: what follows says nothing of the values
+    last = data.rindex(b",tag:")  # the MAC's tag; the rest of the file does not affect the values
     for end in range(start, last, 97):
         assert refused(data[:end], name).code in ("secret.file.damaged", "secret.file.changed", "spec.yaml.syntax")
 
 
-def test_a_value_of_an_older_state_of_the_file_is_refused() -> None:
+def test_sops_value_replayed_from_an_older_version_of_the_file_is_rejected() -> None:
     data = made("db.yaml")
     file = EncryptedFile(data, "db.yaml")
     key = file.data_key([ME]) or b""
@@ -194,7 +196,9 @@ def test_a_value_of_an_older_state_of_the_file_is_refused() -> None:
         ({"age": [{"recipient": "age1x", "enc": "x"}], "mac": ""}, "secret.file.damaged", "mac"),
     ],
 )
-def test_files_that_nobody_here_can_open_say_why(section: dict[str, object], code: str, said: str) -> None:
+def test_unsupported_or_invalid_sops_metadata_is_rejected_with_the_reason(
+    section: dict[str, object], code: str, said: str
+) -> None:
     whole = {"mac": "x", "lastmodified": NOW, **section}
     for name, value in section.items():
         if name == "key_groups":
@@ -205,13 +209,13 @@ def test_files_that_nobody_here_can_open_say_why(section: dict[str, object], cod
     assert said in caught.value.message
 
 
-def test_an_expression_that_could_take_for_ever_is_not_followed() -> None:
+def test_sops_regex_rule_with_catastrophic_backtracking_is_not_evaluated() -> None:
     data = made("db.yaml", mac_only_encrypted=True, encrypted_regex="^password$")
     evil = data.replace(b"^password$", b"^(p+)+$").replace(b"user:", b"p" * 40 + b"x:")
     assert refused(evil, "db.yaml").code == "secret.file.unsupported"
 
 
-def test_a_file_is_not_encrypted_twice() -> None:
+def test_encrypting_an_already_encrypted_sops_file_fails() -> None:
     for name in FILES:
         with pytest.raises(StackdError, match="already"):
             made(name, made(name))
@@ -221,7 +225,7 @@ def test_a_file_is_not_encrypted_twice() -> None:
     ("text", "line"),
     [(b"a: &x 1\nb: *x\n", 2), (b"- a\n- b\n", 1), (b"a: 1\n3: b\n", 2), (b"a: !!binary aGk=\n", 1), (b"just text\n", 1)],
 )
-def test_yaml_that_the_format_cannot_hold_is_refused_with_its_place(text: bytes, line: int) -> None:
+def test_yaml_that_sops_cannot_represent_is_rejected_with_its_line(text: bytes, line: int) -> None:
     with pytest.raises(StackdError) as caught:
         made("db.yaml", text)
     assert caught.value.code == "secret.file.damaged"
@@ -229,7 +233,7 @@ def test_yaml_that_the_format_cannot_hold_is_refused_with_its_place(text: bytes,
     assert caught.value.position.line == line
 
 
-def test_a_damaged_key_is_never_repeated() -> None:
+def test_invalid_age_key_error_does_not_include_the_key() -> None:
     with pytest.raises(StackdError) as caught:
         age.recipient_of(ME[:-3])
     assert ME[:30] not in str(caught.value)
@@ -254,7 +258,7 @@ LONG = 300_000
         ("a.env", "\n" * LONG),
     ],
 )
-def test_a_file_that_is_made_to_keep_a_manager_busy_is_given_up_soon(name: str, text: str) -> None:
+def test_sops_parser_rejects_pathological_input_quickly(name: str, text: str) -> None:
     began = time.process_time()
     with pytest.raises(StackdError):
         EncryptedFile(text.encode(), name)

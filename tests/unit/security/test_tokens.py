@@ -1,4 +1,4 @@
-"""Tokens are read back exactly, give one role, and show nothing."""
+"""Tests of join tokens: parsing, role lookup and hiding of secrets."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from stackd.security.tokens import JoinSecrets, JoinToken, base36, base36_digest
 DIGEST = base36_digest(hashlib.sha256(b"root").digest())
 
 
-def test_a_token_is_read_back() -> None:
+def test_join_token_round_trips() -> None:
     token = JoinToken(DIGEST, new_secret())
     assert JoinToken.parse(f"  {token}\n") == token
     assert str(token).startswith("STKN-1-")
@@ -21,20 +21,20 @@ def test_a_token_is_read_back() -> None:
 
 
 @pytest.mark.parametrize("change", [lambda text: text[:-1], lambda text: text + "a", lambda text: text.upper(), lambda _: ""])
-def test_a_token_that_is_not_whole_is_refused(change: object) -> None:
+def test_malformed_join_token_is_rejected(change: object) -> None:
     assert callable(change)
     with pytest.raises(StackdError) as caught:
         JoinToken.parse(change(str(JoinToken(DIGEST, new_secret()))))
     assert caught.value.code == "security.token.bad"
 
 
-def test_a_token_of_a_newer_version_says_so() -> None:
+def test_join_token_from_a_newer_version_has_a_specific_error_code() -> None:
     with pytest.raises(StackdError) as caught:
         JoinToken.parse(f"STKN-2-{DIGEST}-{new_secret()}")
     assert caught.value.code == "security.token.newer_version"
 
 
-def test_a_secret_gives_its_own_role_only() -> None:
+def test_join_secret_grants_only_its_own_role() -> None:
     secrets = JoinSecrets(worker=new_secret(), manager=new_secret())
     assert secrets.role_of(secrets.worker) is Role.WORKER
     assert secrets.role_of(secrets.manager) is Role.MANAGER
@@ -42,7 +42,7 @@ def test_a_secret_gives_its_own_role_only() -> None:
         assert secrets.role_of(other) is None
 
 
-def test_secrets_are_never_shown() -> None:
+def test_join_token_reprs_hide_the_secrets() -> None:
     token = JoinToken(DIGEST, new_secret())
     secrets = JoinSecrets(worker=new_secret(), manager=new_secret())
     assert token.secret not in repr(token)
@@ -50,12 +50,12 @@ def test_secrets_are_never_shown() -> None:
     assert secrets.manager not in repr(secrets)
 
 
-def test_secrets_differ_and_have_one_length() -> None:
+def test_join_secrets_are_unique_and_25_characters_long() -> None:
     many = {new_secret() for _ in range(100)}
     assert len(many) == 100
     assert {len(secret) for secret in many} == {25}
 
 
 @pytest.mark.parametrize(("number", "text"), [(0, "0000"), (35, "000z"), (36, "0010"), (36**4 - 1, "zzzz")])
-def test_base_36_counts_on_with_letters(number: int, text: str) -> None:
+def test_base36_uses_letters_and_zero_padding(number: int, text: str) -> None:
     assert base36(number, 4) == text
