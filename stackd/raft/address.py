@@ -1,4 +1,4 @@
-"""Network addresses of members: listening on one, and finding out what a name stands for without waiting for it."""
+"""Network addresses of Raft members: parsing, listening, and non-blocking DNS resolution."""
 
 from __future__ import annotations
 
@@ -13,25 +13,25 @@ from stackd.base.errors import StackdError
 
 _BACKLOG = 64
 _RESOLVING_THREADS = 4
-"""Names looked up at once: a name server that doesn't answer for one holds up a quarter of the others."""
+"""Maximum concurrent DNS lookups. One lookup that hangs blocks only a quarter of the pool."""
 
 
 @dataclass(frozen=True, slots=True)
 class Address:
-    """Where to connect to."""
+    """A resolved TCP address."""
 
     family: int
     host: str
     port: int
 
     def begin_to_connect(self) -> socket.socket:
-        """A socket on its way there, that doesn't block. Raises OSError."""
+        """Start a non-blocking connect to this address and return the socket. Raises OSError."""
         raw = socket.socket(self.family, socket.SOCK_STREAM)
         try:
             raw.setblocking(False)
             raw.connect((self.host, self.port))
         except BlockingIOError:
-            pass  # as it should be: the selector tells when it is done
+            pass  # expected: the socket becomes writable when the connect completes
         except BaseException:
             raw.close()
             raise
@@ -39,7 +39,7 @@ class Address:
 
 
 def listen(host: str, port: int) -> socket.socket:
-    """A socket that listens there; port 0 is any free one. Raises StackdError("raft.address.unusable")."""
+    """Return a listening TCP socket; port 0 picks a free port. Raises StackdError("raft.address.unusable")."""
     family = socket.AF_INET6 if ":" in host else socket.AF_INET
     listener = socket.socket(family, socket.SOCK_STREAM)
     try:
@@ -48,14 +48,16 @@ def listen(host: str, port: int) -> socket.socket:
         listener.listen(_BACKLOG)
     except OSError as exc:
         listener.close()
-        why = f"can't listen on {host}:{port}: {exc.strerror}"
-        raise StackdError("raft.address.unusable", why, hint="choose a free address of this host") from exc
+        why = f"cannot listen on {host}:{port}: {exc.strerror}"
+        raise StackdError("raft.address.unusable", why, hint="choose an address of this host that is not in use") from exc
     return listener
 
 
 def literal(address: str) -> Address | None:
-    """The address that "10.0.0.1:4242" or "[fd00::1]:4242" says; None if there is a name in place of the number.
-    Raises ValueError if it has no port."""
+    """Parse an IP address and port, such as "10.0.0.1:4242" or "[fd00::1]:4242".
+
+    Return None if the host is a DNS name. Raises ValueError if the port is missing.
+    """
     host, port = _split(address)
     try:
         version = ipaddress.ip_address(host).version
@@ -65,7 +67,7 @@ def literal(address: str) -> Address | None:
 
 
 class Resolver:
-    """Looks names up in threads of its own. `on_done` is called in one of them when there is something to `take`."""
+    """Resolves host names in a thread pool. `on_done` is called from a pool thread when a result is ready."""
 
     def __init__(self, on_done: Callable[[], None]) -> None:
         self._on_done = on_done
@@ -74,13 +76,13 @@ class Resolver:
         self._done: deque[tuple[str, list[Address]]] = deque()
 
     def begin(self, address: str) -> None:
-        """Look up the name in "host:port", unless that is being done already."""
+        """Start resolving the host of "host:port", unless that lookup is already in progress."""
         if address not in self._under_way:
             self._under_way.add(address)
             self._threads.submit(self._look_up, address)
 
     def take(self) -> dict[str, list[Address]]:
-        """What has been looked up since the last call; a name that isn't known has no addresses."""
+        """Return the lookups completed since the last call. A name that failed to resolve has an empty list."""
         found = {}
         while self._done:
             address, addresses = self._done.popleft()
@@ -89,7 +91,7 @@ class Resolver:
         return found
 
     def close(self) -> None:
-        """A look-up that hangs is left behind: nobody waits for it."""
+        """Shut down the thread pool without waiting for lookups in progress."""
         self._threads.shutdown(wait=False, cancel_futures=True)
 
     def _look_up(self, address: str) -> None:

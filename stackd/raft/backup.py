@@ -1,12 +1,12 @@
-"""A backup: the replicated state of a cluster in one file, and how it is written and read.
+"""Reads and writes backup files, which contain a cluster's replicated state.
 
-    header   as of every file (frame.py), sealed with the cluster's backup key
-    keys     length, then a copy of the key file of the member that wrote it: its holder can open the backup, unless
-             autolock is on; then it takes the unlock key too
-    records  who the members were; the pieces of a snapshot; the entries that follow it; the end with the counts of both
+    header   the common file header (frame.py); records are encrypted with the cluster's backup key
+    keys     a length, then a copy of the writer's key file. The backup can therefore be decrypted by itself,
+             unless autolock is on, in which case the unlock key is also required
+    records  the membership; the snapshot chunks; the entries after the snapshot; an END record with both counts
 
-It holds what every member of the cluster knows and nothing of one member's own, so any node can go on from it (`restore.py`).
-A file that has a backup's name is whole when it was written; one that doesn't read back is damaged and is not used at all.
+A backup contains no member-specific state, so any node can restore it (`restore.py`). It gets its final name only once it is
+complete, so a backup that cannot be read back is corrupt and is rejected entirely.
 """
 
 from __future__ import annotations
@@ -33,7 +33,7 @@ from stackd.raft.storage import read_history
 BACKUP_MAGIC = b"stackdBK"
 
 _WINDOW_BYTES = 4 * 1024 * 1024
-"""Read at once; holds any record."""
+"""Size of the read buffer, which is large enough for any record."""
 _MAX_KEY_BYTES = 256 * 1024
 _LENGTH_BYTES = 4
 _ENTRIES = (Kind.ENTRY, Kind.MEMBERS)
@@ -41,7 +41,7 @@ _ENTRIES = (Kind.ENTRY, Kind.MEMBERS)
 
 @dataclass(frozen=True, slots=True)
 class Content:
-    """What a backup holds. `chunks` is the state at `position`, where `membership` held; `entries` follow it."""
+    """The contents of a backup: the snapshot `chunks` and the `membership` at `position`, then the later `entries`."""
 
     identity: Identity
     position: Position
@@ -51,10 +51,11 @@ class Content:
 
 
 def content_of(path: Path, keys: Keyring, initial: Membership) -> Content:
-    """What the member's directory at `path` holds, which no member is using; nothing in it is changed. Entries that may not
-    be committed are among it: they may as well have been acknowledged. `initial` is the membership if it tells none.
+    """Read backup contents from the Raft directory of a stopped member, without modifying the directory.
 
-    Raises StackdError as opening the directory does."""
+    Entries not known to be committed are included, because they may have been acknowledged. `initial` is the membership to use
+    if the directory has none. Raises the same StackdErrors as opening the directory.
+    """
     directory = read_directory(path)
     history = read_history(directory.disk, keys, directory.identity, initial)
     entries = [Record(Kind(entry.kind), entry.index, entry.term, entry.data) for entry in history.entries]
@@ -63,16 +64,18 @@ def content_of(path: Path, keys: Keyring, initial: Membership) -> Content:
 
 
 def write_backup(path: Path, content: Content, sealer: Sealer, key_file: bytes) -> None:
-    """Write `content` to `path`; on return it is on the medium. `key_file` comes along as it is. Raises as `store_backup`."""
+    """Write a backup of `content` durably to `path`, embedding `key_file` unchanged. Raises the errors of `store_backup`."""
     store_backup(path, pieces(content, sealer, key_file))
 
 
 def store_backup(path: Path, backup: Iterable[bytes]) -> None:
-    """Write the bytes of a backup to `path`, where they appear once all of them are on the medium.
-    Raises StackdError("raft.backup.exists") or ("raft.backup.not_written"), having left nothing."""
+    """Write an encoded backup to `path` atomically and durably.
+
+    Raises StackdError("raft.backup.exists") or ("raft.backup.not_written"), and leaves no partial file.
+    """
     disk = SystemDisk(path.parent)
     if path.exists():
-        raise StackdError("raft.backup.exists", f"there is already a file {path}; it is kept")
+        raise StackdError("raft.backup.exists", f"cannot write the backup: {path} already exists")
     try:
         file = disk.create(path.name + TEMPORARY)
         try:
@@ -87,26 +90,31 @@ def store_backup(path: Path, backup: Iterable[bytes]) -> None:
         finally:
             file.close()
     except OSError as exc:
-        raise StackdError("raft.backup.not_written", f"can't write {path}: {reason(exc)}") from exc
+        raise StackdError("raft.backup.not_written", f"cannot write {path}: {reason(exc)}") from exc
 
 
 def key_file_in(path: Path) -> bytes:
-    """The copy of the key file that the backup at `path` carries. Raises StackdError with raft.backup.unreadable, .foreign
-    or .damaged, or raft.file.newer_version."""
+    """Return the copy of the key file embedded in the backup at `path`.
+
+    Raises StackdError with raft.backup.unreadable, .foreign or .damaged, or raft.file.newer_version.
+    """
     with _open(path) as file:
         _header(path, file)
         return _key_file(path, file)
 
 
 class Backup:
-    """A backup that is being read: who the members were, then `chunks`, then `entries`, each once and in this order."""
+    """A sequential reader of a backup file. Call `chunks` and then `entries`, once each."""
 
     def __init__(self, path: Path, file: BinaryIO, sealer: Sealer) -> None:
-        """Raises StackdError with raft.backup.foreign, .damaged or .other_key, or raft.file.newer_version."""
+        """Read the header and membership.
+
+        Raises StackdError with raft.backup.foreign, .damaged or .other_key, or raft.file.newer_version.
+        """
         header = _header(path, file)
         if header.key_id != sealer.key_id:
-            why = f"{path} is sealed with key {header.key_id}, but the cluster's is {sealer.key_id}"
-            raise StackdError("raft.backup.other_key", why, hint="use the keys that the backup carries")
+            why = f"{path} is encrypted with key {header.key_id}, but the cluster's key is {sealer.key_id}"
+            raise StackdError("raft.backup.other_key", why, hint="use the keys embedded in the backup")
         _key_file(path, file)
         self.identity = header.identity
         self.position = Position(header.number, header.term)
@@ -118,7 +126,7 @@ class Backup:
         self.membership = self._membership()
 
     def chunks(self) -> Iterator[bytes]:
-        """The state at `position`. Raises StackdError("raft.backup.damaged")."""
+        """Yield the chunks of the backup's snapshot. Raises StackdError("raft.backup.damaged")."""
         count = 0
         while self._next.kind is Kind.CHUNK and self._next.index == count:
             yield self._next.body
@@ -127,15 +135,17 @@ class Backup:
         self._chunks = count
 
     def entries(self) -> Iterator[Record]:
-        """The entries after `position`; having given the last one, it has seen that the file is whole.
-        Raises StackdError("raft.backup.damaged")."""
+        """Yield the log entries after the snapshot, then verify that the backup is complete.
+
+        Raises StackdError("raft.backup.damaged").
+        """
         index = self.position.index
         while self._next.kind in _ENTRIES and self._next.index == index + 1:
             yield self._next
             self._advance()
             index += 1
         if self._next != Record(Kind.END, self._chunks, index - self.position.index):
-            raise self.damaged("a record is not where it was written")
+            raise self.damaged("a record is missing or out of order")
 
     def _advance(self) -> None:
         self._next = next(self._records)
@@ -143,7 +153,7 @@ class Backup:
     def _membership(self) -> Membership:
         try:
             if self._next.kind is not Kind.MEMBERS:
-                raise self.damaged("it doesn't say who the members were")
+                raise self.damaged("the membership record is missing")
             membership: Membership = decode_membership(self._next.body)
         except msgspec.DecodeError as exc:
             raise self.damaged(str(exc)) from exc
@@ -151,36 +161,39 @@ class Backup:
         return membership
 
     def _read(self, codec: Codec) -> Iterator[Record]:
-        """Every record up to the end of the file, which must be the END record's."""
+        """Yield every record in the backup file, and verify that no data follows the END record."""
         window, before, at = b"", self._file.tell(), 0
         while True:
             found = codec.decode(window, at, before)
-            if found is None:  # the window may have cut it off
+            if found is None:  # the record may extend past the buffer
                 before, at = before + at, 0
                 self._file.seek(before)
                 window = self._file.read(_WINDOW_BYTES)
                 found = codec.decode(window, at, before)
             if found is None:
-                raise self.damaged(f"the record at byte {before} is not as it was written, or not all of it is there")
+                raise self.damaged(f"the record at byte {before} is corrupt or truncated")
             at = found.end
             if found.record.kind is Kind.END and (at < len(window) or self._file.read(1)):
-                raise self.damaged("something follows its end")
+                raise self.damaged("unexpected data after the end record")
             yield found.record
 
     def damaged(self, why: str) -> StackdError:
-        """The error that says so."""
+        """Return a "raft.backup.damaged" error for this backup file."""
         return _damaged(self._path, why)
 
 
 @contextmanager
 def open_backup(path: Path, sealer: Sealer) -> Iterator[Backup]:
-    """The backup at `path`, to be read inside the block. Raises as `Backup` does, and StackdError("raft.backup.unreadable")."""
+    """Open the backup at `path` for reading.
+
+    Raises StackdError("raft.backup.unreadable") and the errors of `BackupReader`.
+    """
     with _open(path) as file:
         yield Backup(path, file, sealer)
 
 
 def pieces(content: Content, sealer: Sealer, key_file: bytes) -> Iterator[bytes]:
-    """The bytes of a backup of `content`, as they stand in its file; `key_file` comes along as it is."""
+    """Yield the bytes of a backup file for `content`, embedding `key_file` unchanged."""
     header = Header(BACKUP_MAGIC, content.position.index, content.position.term, content.identity, sealer.key_id)
     codec = Codec(header, sealer)
     head = header.encode() + len(key_file).to_bytes(_LENGTH_BYTES) + key_file
@@ -208,13 +221,13 @@ def _open(path: Path) -> BinaryIO:
     try:
         return open(path, "rb")
     except OSError as exc:
-        raise StackdError("raft.backup.unreadable", f"can't read {path}: {reason(exc)}") from exc
+        raise StackdError("raft.backup.unreadable", f"cannot read {path}: {reason(exc)}") from exc
 
 
 def _header(path: Path, file: BinaryIO) -> Header:
     data = file.read(HEADER_BYTES)
     if not data.startswith(BACKUP_MAGIC):
-        raise StackdError("raft.backup.foreign", f"{path} is no backup of stackd")
+        raise StackdError("raft.backup.foreign", f"{path} is not a stackd backup")
     return read_header(str(path), data, BACKUP_MAGIC)
 
 
@@ -222,7 +235,7 @@ def _key_file(path: Path, file: BinaryIO) -> bytes:
     length = int.from_bytes(file.read(_LENGTH_BYTES))
     key_file = file.read(length) if length <= _MAX_KEY_BYTES else b""
     if len(key_file) != length:
-        raise _damaged(path, "its keys are not all there")
+        raise _damaged(path, "the embedded key file is truncated")
     return key_file
 
 

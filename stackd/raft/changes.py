@@ -1,8 +1,8 @@
-"""Changes of who the members are: those that are asked for, and those that a leader makes by itself.
+"""Raft membership changes: adding and removing members on request, and the leader's automatic promotions.
 
-One at a time: the next one waits until the one before is committed. A new member is a learner until it has what is
-committed, so it never makes a majority harder to reach; one is only removed if the others can agree without it; and one
-that was removed still gets the commit that says so, before its streams are cut.
+Only one change is uncommitted at a time. A new member is a learner until it has caught up, so it never makes a quorum harder to
+reach. A member is removed only if the remaining voters can form a quorum. A removed member still receives the commit of its
+removal before its connections are closed.
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ from stackd.raft.ticket import Ticket
 
 
 class Changes:
-    """The membership of one node's cluster as it moves."""
+    """Proposes Raft membership changes and applies them to the local node."""
 
     def __init__(
         self,
@@ -47,7 +47,7 @@ class Changes:
         self._settings = settings
         self._followed: Membership | None = None
         self._goals: dict[str, tuple[int, float]] = {}
-        """Which entry each learner has to get, and since when."""
+        """For each learner, the index that it must reach in the current catch-up round, and the round's start time."""
         self._departing: dict[str, str] = {}
         self._depart_at = math.inf
 
@@ -55,8 +55,10 @@ class Changes:
         return self._depart_at
 
     def follow(self) -> None:
-        """Act on the membership that the log has now, if it is another one. Raises StackdError("raft.feature_level.newer") if
-        the cluster is about to use what this member can't read."""
+        """Apply the log's latest membership if it has changed.
+
+        Raises StackdError("raft.feature_level.newer") if the cluster is moving to a feature level that this member cannot read.
+        """
         if self._journal.membership is not self._followed:
             self.follow_anew()
 
@@ -68,38 +70,46 @@ class Changes:
         self._raft.follow_membership(self._departing)
         self._peers.set_peers(self._followed.addresses | self._departing)
 
-    # -- asked for
+    # -- Requested changes
 
     def add(self, member: str, address: str) -> Ticket:
-        """Raises Unavailable("raft.member.change_pending")."""
+        """Propose adding a learner or changing a member's address. Raises Unavailable("raft.member.change_pending")."""
         self._check_settled()
         return self._append(self._journal.membership.with_member(member, address))
 
     def remove(self, member: str) -> Ticket:
-        """Raises as `add`; NotFound("raft.member.unknown"); Refused with raft.member.leads, .last, .quorum."""
+        """Propose removing a member.
+
+        Raises the errors of `add`, NotFound("raft.member.unknown"), or Refused with raft.member.leads, .last or .quorum.
+        """
         self._check_settled()
         if member == self._me:
-            hint = "transfer the leadership first, then remove it"
-            raise Refused("raft.member.leads", f"{member} leads the cluster", hint=hint)
+            hint = "transfer leadership to another member, then remove this one"
+            raise Refused("raft.member.leads", f"cannot remove {member}: it is the Raft leader", hint=hint)
         membership = self._journal.membership
         remaining = membership.without(member)
         if member in membership.voter_ids and not remaining.is_quorum(self._raft.recently_heard()):
-            why = f"without {member} too few of the voting members would be reachable to agree on anything"
-            raise Refused("raft.member.quorum", why, hint="bring the others back first, or remove one that is unreachable")
+            why = f"cannot remove {member}: too few reachable voting members would remain to form a quorum"
+            raise Refused(
+                "raft.member.quorum", why, hint="restore the unreachable members first, or remove an unreachable member"
+            )
         return self._append(remaining)
 
     def undone(self) -> None:
-        """What was to be written could not be."""
+        """Revert to the log's membership after a failed write was rolled back."""
         self._departing, self._depart_at = {}, math.inf
         self.follow_anew()
 
-    # -- by itself
+    # -- Automatic changes
 
     def tend(self) -> None:
-        """Raises StackdError("raft.member.removed") once it is committed that this node is no member any more."""
+        """Disconnect removed members, and promote learners or raise the feature level when possible.
+
+        Raises StackdError("raft.member.removed") once this node's own removal is committed.
+        """
         if self._is_settled() and self._me not in self._journal.membership.addresses:
             why = "this node was removed from the managers"
-            raise StackdError("raft.member.removed", why, hint="let it join anew, as a new member")
+            raise StackdError("raft.member.removed", why, hint="join the cluster again as a new member")
         if self._departing:
             self._let_depart()
         if self._leader_term.is_deciding and self._raft.is_leading() and self._is_settled():
@@ -114,7 +124,7 @@ class Changes:
             self._raft.send_heartbeats()
 
     def _raise_someone(self) -> None:
-        """Give a learner that has what is committed its vote; or everyone a higher feature level, if all can read it."""
+        """Promote one caught-up learner to voter, or else raise the feature level if every member supports a higher one."""
         membership = self._journal.membership
         if membership.learners and len(membership.voters) < MAX_VOTERS:
             in_touch = sorted(membership.learner_ids & self._raft.recently_heard())
@@ -128,8 +138,11 @@ class Changes:
                 self._append(membership.at_level(level))
 
     def _has_caught_up(self, learner: str) -> bool:
-        """Whether it got all that was committed at one moment within an election timeout after that (Ongaro's thesis, section
-        4.2.1). To have everything at one moment would be too much to ask over a slow wire, while there are writes."""
+        """Return True if the learner completed a catch-up round within an election timeout (Ongaro's thesis, section 4.2.1).
+
+        A round ends when the learner has every entry that was committed at its start. Requiring the whole log at one instant
+        would never succeed over a slow link under continuous writes.
+        """
         now, committed = self._clock(), self._raft.commit_index()
         goal, since = self._goals.setdefault(learner, (committed, now))
         has = self._raft.match_index(learner)
@@ -138,7 +151,7 @@ class Changes:
         return has >= goal
 
     def _common_level(self) -> int:
-        """What every member can read; 0 while one is away."""
+        """Return the highest feature level that every member supports, or 0 if any member is disconnected."""
         others = self._journal.membership.addresses.keys() - {self._me}
         return min([self._settings.feature_level, *(self._contacts.levels.get(member, 0) for member in others)])
 
@@ -155,4 +168,4 @@ class Changes:
 
     def _check_settled(self) -> None:
         if not self._is_settled():
-            raise Unavailable("raft.member.change_pending", "another change of the members is under way")
+            raise Unavailable("raft.member.change_pending", "another membership change is in progress")

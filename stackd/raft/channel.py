@@ -1,6 +1,6 @@
-"""A queue that ends: how a member hands entries and changes of role to whoever follows them.
+"""Closable asyncio queues that deliver committed entries and leadership changes to consumers.
 
-It never drops and never reorders. It isn't bounded; what is put into it is (see `ClusterMember`).
+Items are never dropped or reordered. The queues are unbounded; the producer limits its output (see `ClusterMember`).
 """
 
 from __future__ import annotations
@@ -14,7 +14,7 @@ T = TypeVar("T")
 
 
 class Channel(Generic[T]):
-    """Items in the order they were put, for one consumer."""
+    """A closable FIFO queue with a single consumer."""
 
     def __init__(self) -> None:
         self._items: deque[T] = deque()
@@ -29,7 +29,7 @@ class Channel(Generic[T]):
         self._changed.set()
 
     def end(self) -> None:
-        """Nothing more will come; what was put before is still delivered."""
+        """Close the channel. Items that are already queued are still delivered."""
         self._ended = True
         self._changed.set()
 
@@ -44,7 +44,7 @@ class Channel(Generic[T]):
 
 
 class Announcements(Generic[T]):
-    """A present value and its changes, for any number of followers."""
+    """A current value whose changes are broadcast to any number of subscribers."""
 
     def __init__(self, present: T) -> None:
         self.present = present
@@ -62,7 +62,7 @@ class Announcements(Generic[T]):
             channel.end()
 
     async def follow(self) -> AsyncIterator[T]:
-        """The present value at once, then every change."""
+        """Yield the current value immediately, then every change."""
         channel: Channel[T] = Channel()
         channel.put(self.present)
         if self._ended:

@@ -1,7 +1,7 @@
-"""When a member takes a snapshot of its own, and what it drops then: the log below it, and the snapshot before.
+"""Log compaction: decides when to take a snapshot, then discards the log prefix and the previous snapshot.
 
-The content is written elsewhere, in any thread (`SnapshotJob.write`), between `begin` and `finish`; everything here is for
-the node's thread.
+The snapshot is written between `begin` and `finish` by `SnapshotJob.write`, in any thread. Everything in this module runs in
+the Raft node's thread.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ from stackd.raft.state import Position
 
 
 class Compaction:
-    """The snapshots that one node takes."""
+    """Schedules snapshots and compacts the log of one Raft node."""
 
     def __init__(self, journal: Journal, snapshots: Snapshots, settings: Settings) -> None:
         self._journal = journal
@@ -26,35 +26,37 @@ class Compaction:
         self._retry_at = 0
 
     def is_due(self, published: int) -> bool:
-        """Whether enough has gathered since the last one; `published` is the last entry that was."""
+        """Return True if the log has grown enough for a new snapshot. `published` is the last published index."""
         if published < self._retry_at:
             return False
         entries = published - self._journal.snapshot.index
         return entries >= self._settings.snapshot_entries or self._journal.bytes_since_snapshot >= self._settings.snapshot_bytes
 
     def begin(self, index: int, published: int) -> SnapshotJob | None:
-        """What is to be written for a snapshot at `index`; None if there is one as new."""
+        """Return a job that writes a snapshot at `index`, or None if an equally recent snapshot exists."""
         term = self._journal.term_at(index)
         if term is None or not self._journal.snapshot.index < index <= published:
             return None
         return SnapshotJob(self._snapshots, Position(index, term), encode(self._journal.membership_at(index)))
 
     def content(self, identity: Identity, view: SnapshotView) -> Content | None:
-        """What a backup of the state `view` holds; None if its entry isn't kept: another member's snapshot has come."""
+        """Return the backup contents for `view`, or None if a snapshot from the leader has replaced its log entry."""
         term = self._journal.term_at(view.index)
         if term is None:
             return None
         return Content(identity, Position(view.index, term), self._journal.membership_at(view.index), view.chunks())
 
     def finish(self, job: SnapshotJob) -> None:
-        """The job's snapshot is on the medium: what it covers may go. Raises StorageFailed or LogUnusable."""
+        """Discard the log prefix and older snapshots once the job's snapshot is durable. Raises StorageFailed or
+        LogUnusable.
+        """
         if job.position.index > self._journal.snapshot.index:
-            # The old snapshot first: on a full disk its room may be what the log's record needs.
+            # Remove the old snapshot first: on a full disk, the log record may need its space.
             self._snapshots.remove_before(job.position.index)
             self._journal.compact(job.position, self._settings.kept_entries)
-        else:  # the leader has sent a newer one meanwhile
+        else:  # the leader sent a newer snapshot in the meantime
             self._snapshots.remove_before(self._journal.snapshot.index)
 
     def failed(self, published: int) -> None:
-        """Don't ask for another one at once."""
+        """Postpone the next snapshot attempt after a failure."""
         self._retry_at = published + self._settings.snapshot_retry_entries

@@ -1,6 +1,6 @@
-"""The port to consensus: it speaks bytes and awaits, and holds no callbacks into the engine.
+"""The consensus interface: async methods on opaque bytes, with no callbacks into the decision engine.
 
-Its forms (`member.py`, and the models that tests and the simulator use) pass the same contract tests.
+All implementations (`member.py`, and the models used by tests and the simulator) pass the same contract tests.
 """
 
 from __future__ import annotations
@@ -16,8 +16,10 @@ from stackd.raft.entry import Entry
 
 @dataclass(frozen=True, slots=True)
 class Installed:
-    """Another member's snapshot has taken the place of everything up to `index`: this member was too far behind for the
-    entries that led there. The state becomes what `content` says."""
+    """A snapshot received from the leader, because this member was too far behind to catch up from the log.
+
+    It replaces all entries up to `index`. The consumer must reset its state to `content`.
+    """
 
     index: int
     content: bytes
@@ -25,19 +27,19 @@ class Installed:
 
 @dataclass(frozen=True, slots=True)
 class Member:
-    """A member of the cluster as this one knows it. A learner gets every entry and has no vote yet."""
+    """The local view of a Raft member. A learner (`is_voter` is False) receives every entry but does not vote."""
 
     node: str
     address: str
     is_voter: bool
     is_leader: bool
     is_connected: bool
-    """Whether this member has a stream to it (or is it)."""
+    """True for the local member and for members that it is connected to."""
 
 
 @dataclass(frozen=True, slots=True)
 class Leadership:
-    """A change of role: `term` counts elections."""
+    """A leadership change: the local member became, or stopped being, the leader of Raft term `term`."""
 
     term: int
     is_leader: bool
@@ -45,17 +47,17 @@ class Leadership:
 
 @dataclass(frozen=True, slots=True)
 class SnapshotView:
-    """An immutable view of the whole applied state at `index`, encoded piece by piece in a thread."""
+    """An immutable view of the applied state at `index`. `chunks` encodes it incrementally, in a background thread."""
 
     index: int
     chunks: Callable[[], Iterable[bytes]]
 
 
 class NotLeader(StackdError):
-    """Another member leads; nothing was proposed."""
+    """The local member is not the Raft leader. Nothing was proposed."""
 
     def __init__(self, leader: str = "") -> None:
-        who = f"this node does not lead{f', {leader} does' if leader else ''}"
+        who = f"this node is not the leader{f'; the leader is {leader}' if leader else ''}"
         super().__init__("raft.not_leader", who, hint="nothing was changed; try again in a moment", retry=Retry.NOW)
 
 
@@ -67,92 +69,105 @@ class OutcomeUnknown(StackdError):
 
 
 class Consensus(Protocol):
-    """Total order of opaque entries, durable before they are acknowledged."""
+    """A totally ordered log of opaque entries, each of which is durable before it is acknowledged."""
 
     async def start(self) -> bytes | None:
-        """Open the log. Returns the latest snapshot's content, or None; `committed()` then yields what follows it.
-        A member that can't write starts all the same: it yields what it knows is committed, refuses the rest with
-        StorageFailed, and leads once it can. Raises StackdError on a foreign, damaged, newer or locked directory, having
-        changed nothing."""
+        """Open the log and return the latest snapshot's content, or None. `committed()` yields the entries after it.
+
+        A member that cannot write still starts: it yields the entries known to be committed, rejects requests with
+        StorageFailed, and becomes leader once it can write. Raises StackdError, without changing anything, if the directory is
+        foreign, corrupt, locked or from a newer version.
+        """
         ...
 
     async def propose(self, data: bytes, term: int) -> int:
-        """Commit `data` if this member still leads `term`; returns its index once it is durable.
-        Raises NotLeader, StorageFailed, OutcomeUnknown, or StackdError("raft.entry.too_large")."""
+        """Commit `data` if this member is still the leader of `term`, and return its index once it is durable.
+
+        Raises NotLeader, StorageFailed, OutcomeUnknown or StackdError("raft.entry.too_large").
+        """
         ...
 
     async def read_barrier(self) -> int:
-        """An index such that a reader that has applied it sees every write acknowledged before this call.
-        Raises NotLeader, or StorageFailed if nobody leads because this member can't write."""
+        """Return the index that a reader must apply to see every write acknowledged before this call.
+
+        Raises NotLeader, or StorageFailed if there is no leader because this member cannot write.
+        """
         ...
 
     def leadership(self) -> AsyncIterator[Leadership]:
-        """The present role at once, then every change."""
+        """Yield the member's current leadership state immediately, then every change."""
         ...
 
     def committed(self) -> AsyncIterator[Entry | Installed]:
-        """Committed entries after the snapshot, in order, each once. One consumer."""
+        """Yield each committed entry after the snapshot once, in order. Only one consumer is supported."""
         ...
 
     def snapshot_due(self) -> bool:
-        """Whether enough entries have gathered since the last snapshot."""
+        """Return True if the log has grown enough since the last snapshot to take a new one."""
         ...
 
     async def take_snapshot(self, view: SnapshotView) -> None:
-        """Write `view` durably in the background and drop the log up to its index."""
+        """Write `view` as a durable snapshot in the background, and discard the log up to its index."""
         ...
 
     async def close(self) -> None: ...
 
 
 class Cluster(Consensus, Protocol):
-    """Consensus among several members: who they are can be looked at by each, and changed through the leader."""
+    """Consensus among several members. Any member can list the membership; only the leader can change it."""
 
     @property
     def known_leader(self) -> str:
-        """The member that leads as far as this one knows, "" if it knows of none or is not in touch with it. Costs nothing."""
+        """Return the leader's node ID from local state, or "" if the leader is unknown or disconnected. Does not block."""
         ...
 
     @property
     def known_addresses(self) -> Mapping[str, str]:
-        """The address of each member, as far as this one knows. Costs nothing."""
+        """Return each member's address by node ID, from local state. Does not block."""
         ...
 
     @property
     def log_end(self) -> int:
-        """The index of the last entry that this member has, committed or not. Costs nothing."""
+        """Return the index of the last entry in the local log, committed or not. Does not block."""
         ...
 
     def leader(self) -> str:
-        """The node id of the leader, as far as this member knows; "" if it knows of none."""
+        """Return the node ID of the last known leader, or "" if there is none."""
         ...
 
     def feature_level(self) -> int:
-        """What every member can read: nothing may be proposed that needs more."""
+        """Return the cluster's feature level. Entries that require a higher level must not be proposed."""
         ...
 
     async def members(self) -> tuple[Member, ...]:
-        """All members as this one knows them, by node id."""
+        """Return all members known to this member, sorted by node ID."""
         ...
 
     async def add(self, member: str, address: str) -> bytes:
-        """Make a node that is about to start a member, as a learner. It gets its vote by itself once it has caught up.
-        For one that is a member already: it has another address. Returns once that is committed, with who the members are
-        then: the new one must be told before it starts (`membership.decode_membership`).
-        Raises NotLeader, StorageFailed, OutcomeUnknown, or Unavailable("raft.member.change_pending")."""
+        """Add a node that is about to start as a learner, or change the address of an existing member.
+
+        The learner is promoted to voter automatically once it has caught up. After the change commits, return the encoded
+        membership, which the new node needs before it starts (`membership.decode_membership`).
+
+        Raises NotLeader, StorageFailed, OutcomeUnknown or Unavailable("raft.member.change_pending").
+        """
         ...
 
     async def remove(self, member: str) -> None:
-        """Take a member out. Returns once that is committed. Raises as `add`; NotFound("raft.member.unknown"); Refused with
-        raft.member.leads for the leader itself, raft.member.last, or raft.member.quorum if the others could not agree on
-        anything without it."""
+        """Remove a member and wait for the change to commit.
+
+        Raises the errors of `add`, NotFound("raft.member.unknown"), or Refused with raft.member.leads (it is the leader),
+        raft.member.last, or raft.member.quorum (the remaining members could not form a quorum).
+        """
         ...
 
     async def transfer_leadership(self, to: str = "") -> None:
-        """Let another voting member lead: `to`, or the one that has most of the log. Returns when this member leads no
-        longer. Raises NotLeader, Refused("raft.transfer.impossible"), or Unavailable("raft.transfer.failed")."""
+        """Transfer leadership to the voter `to`, or to the most up-to-date voter, and wait until this member has stepped down.
+
+        Raises NotLeader, Refused("raft.transfer.impossible") or Unavailable("raft.transfer.failed").
+        """
         ...
 
     async def content(self, view: SnapshotView) -> Content:
-        """What a backup of the state `view` holds. Raises Unavailable("raft.backup.moved")."""
+        """Return the backup contents for the state `view`. Raises Unavailable("raft.backup.moved")."""
         ...

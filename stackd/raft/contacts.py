@@ -1,9 +1,8 @@
-"""The members that this one has a stream to, and whether it speaks with them.
+"""Tracks connected Raft peers and ignores those that are too old for the cluster's feature level.
 
-The cluster has a feature level, which its membership names: entries, files and messages may need as much. A member whose
-software is older than that is neither heard nor spoken to, also when the cluster goes to a higher level while it is
-connected; the leader lets it go there only when everyone can, so this is about members that were taken back to an older
-version.
+Entries, files and messages may require the feature level recorded in the membership. No messages are exchanged with a peer
+below that level, even if the level rises while the peer is connected. The leader raises the level only when every member
+supports it, so this affects only members that were downgraded.
 """
 
 from __future__ import annotations
@@ -19,7 +18,7 @@ log = logging.getLogger(__name__)
 
 
 class Contacts:
-    """Those of one node. `levels` is whom it speaks with, and the feature level of each."""
+    """The usable connections of one Raft node. `levels` maps each connected peer to its feature level."""
 
     def __init__(self, raft: Hardened, journal: Journal, replication: Replication) -> None:
         self.levels: dict[str, int] = {}
@@ -41,7 +40,7 @@ class Contacts:
         self._replication.disconnected(peer)
 
     def follow_level(self) -> None:
-        """The membership is another one, perhaps at a higher level."""
+        """Stop talking to peers that are below the feature level of the new membership."""
         needed = self._journal.membership.feature_level
         for peer, level in list(self.levels.items()):
             if level < needed:
@@ -49,10 +48,10 @@ class Contacts:
                 self.disconnected(peer)
 
     def tell_again(self) -> None:
-        """The library has begun anew, and knows nobody."""
+        """Report every connected peer to pysyncobj again, after its state was reset."""
         for peer in self.levels:
             self._raft.connected(peer)
 
 
 def _ignored(peer: str, level: int) -> None:
-    log.warning("peer ignored, it is too old: peer=%s feature_level=%d", peer, level)
+    log.warning("ignoring Raft peer with an outdated stackd version: peer=%s feature_level=%d", peer, level)

@@ -1,4 +1,4 @@
-"""How a member shows who it is, and learns who others are: the port to certificates. It makes none and stores none."""
+"""The interface through which the Raft transport gets its mutual TLS credentials. Certificates are managed elsewhere."""
 
 from __future__ import annotations
 
@@ -10,11 +10,15 @@ from typing import Any
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Credentials:
-    """The factories are asked for each new connection; their contexts must demand a certificate and speak TLS 1.3 only. They
-    raise StackdError when there is no certificate to show.
+    """TLS context factories and peer identification for Raft connections.
 
-    `name_of` gives the node id of a verified certificate, in the form of `ssl.SSLSocket.getpeercert`. It raises ValueError if
-    that isn't a manager's, or one that was removed: whoever passes is heard, also before this member knows it as another."""
+    The factories are called for each new connection. Their contexts must require a peer certificate and allow only TLS 1.3.
+    They raise StackdError if this node has no certificate.
+
+    `node_id_of` returns the node ID of a verified certificate, given in the format of `ssl.SSLSocket.getpeercert`. It must
+    raise ValueError for non-managers and removed nodes, because any peer that it accepts can send Raft messages, even before it
+    appears in the local membership.
+    """
 
     to_dial: Callable[[], ssl.SSLContext]
     to_accept: Callable[[], ssl.SSLContext]
@@ -22,15 +26,15 @@ class Credentials:
 
 
 def common_name(certificate: Mapping[str, Any]) -> str:
-    """The subject's common name. Raises ValueError if there isn't exactly one."""
+    """Return the common name of the certificate's subject. Raises ValueError unless there is exactly one."""
     names = [value for part in certificate.get("subject", ()) for key, value in part if key == "commonName"]
     if len(names) != 1:
-        raise ValueError(f"its certificate has {len(names)} common names")
+        raise ValueError(f"the certificate has {len(names)} common names")
     return str(names[0])
 
 
 def checked(context: ssl.SSLContext) -> ssl.SSLContext:
-    """`context`, if it is as strict as it has to be. Raises ValueError: anything else is a mistake of ours."""
+    """Return `context` after checking that it requires mutual TLS 1.3. Raises ValueError, which indicates a bug."""
     if context.verify_mode is not ssl.CERT_REQUIRED or context.minimum_version < ssl.TLSVersion.TLSv1_3:
-        raise ValueError("a context between members must demand a certificate and speak TLS 1.3 only")
+        raise ValueError("a TLS context for Raft peers must require a certificate and allow only TLS 1.3")
     return context

@@ -1,12 +1,12 @@
-"""The directory of a member on a real disk: who may use it, and how it comes into being.
+"""Locks, creates and opens a member's Raft directory.
 
-    DATA_DIR/lock                 held while a process uses DATA_DIR; holds its pid
-    DATA_DIR/raft/identity.json   whose directory it is
+    DATA_DIR/lock                 locked while a process uses DATA_DIR; contains its PID
+    DATA_DIR/raft/identity.json   the cluster ID and node ID
     DATA_DIR/raft/log-*           see wal.py
     DATA_DIR/raft/snapshot-*      see snapshot.py
 
-A new directory is built under another name and then renamed, so it exists whole or not at all. One that isn't whole was
-not left by a crash: it is refused, and nothing in it is changed.
+A new directory is built under a temporary name and renamed into place, so a crash cannot leave it incomplete. An incomplete
+directory is therefore rejected and left unchanged.
 """
 
 from __future__ import annotations
@@ -32,15 +32,17 @@ _SEALED = {"log-": LOG_MAGIC, "snapshot-": SNAPSHOT_MAGIC, "received-": SNAPSHOT
 
 
 class DirectoryLock:
-    """The right to use a data directory. It ends with `release` or with the process, however that dies."""
+    """An exclusive flock on a data directory, held until `release` is called or the process exits."""
 
     def __init__(self, descriptor: int) -> None:
         self._descriptor = descriptor
 
     @classmethod
     def acquire(cls, data_dir: Path) -> DirectoryLock:
-        """Lock `data_dir`, which is made if it doesn't exist.
-        Raises StackdError("raft.directory.in_use") naming the process that has it, or ("raft.directory.unusable")."""
+        """Lock `data_dir`, creating it if necessary.
+
+        Raises StackdError("raft.directory.in_use") with the PID of the lock holder, or ("raft.directory.unusable").
+        """
         try:
             data_dir.mkdir(mode=0o700, parents=True, exist_ok=True)
             descriptor = os.open(data_dir / "lock", os.O_RDWR | os.O_CREAT | os.O_CLOEXEC | os.O_NOFOLLOW, 0o600)
@@ -48,7 +50,7 @@ class DirectoryLock:
             raise _unusable(data_dir, exc) from exc
         try:
             fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
-            # In this order it needs no room on a full disk: the former process's id made it.
+            # Overwrite, then truncate: this reuses the previous PID's disk block, so it works on a full disk.
             os.ftruncate(descriptor, os.pwrite(descriptor, f"{os.getpid()}\n".encode(), 0))
         except BlockingIOError as exc:
             holder = os.pread(descriptor, 32, 0).decode("ascii", "replace").strip()
@@ -65,7 +67,7 @@ class DirectoryLock:
 
 @dataclass(frozen=True, slots=True)
 class Directory:
-    """A member's directory, ready to be opened by a member."""
+    """An opened Raft directory and the identity of the member that owns it."""
 
     disk: SystemDisk
     identity: Identity
@@ -78,23 +80,26 @@ class _IdentityFile(msgspec.Struct, frozen=True, kw_only=True):
 
 
 def is_created(path: Path) -> bool:
-    """Whether there is a member's directory at `path`, whole or not. An empty directory doesn't count."""
+    """Return True if a Raft directory, complete or not, exists at `path`. An empty directory does not count."""
     return path.exists() and (not path.is_dir() or any(path.iterdir()))
 
 
 def open_directory(path: Path, keys: Keyring, identity_if_new: Identity) -> Directory:
-    """The member's directory at `path`; a new one gets an empty log. The caller holds the lock of the data directory.
+    """Open the Raft directory at `path`, creating it with an empty log if needed.
 
-    Raises StackdError with raft.directory.incomplete, .damaged_identity, .newer_version or .unusable; StorageFailed when
-    there is no room for a new one."""
+    The caller must hold the data directory lock. Raises StackdError with raft.directory.incomplete, .damaged_identity,
+    .newer_version or .unusable, or StorageFailed if there is no space to create it.
+    """
     if not is_created(path):
         create_directory(path, identity_if_new, lambda disk: Log.create(disk, keys, identity_if_new))
     return read_directory(path)
 
 
 def read_directory(path: Path) -> Directory:
-    """The member's directory at `path`, which must be there. Raises StackdError with raft.directory.incomplete,
-    .damaged_identity, .newer_version or .unusable."""
+    """Open the existing Raft directory at `path`.
+
+    Raises StackdError with raft.directory.incomplete, .damaged_identity, .newer_version or .unusable.
+    """
     try:
         return Directory(SystemDisk(path), _read_identity(path))
     except OSError as exc:
@@ -102,8 +107,10 @@ def read_directory(path: Path) -> Directory:
 
 
 def create_directory(path: Path, identity: Identity, fill: Callable[[SystemDisk], None]) -> None:
-    """Make the member's directory at `path`, and have `fill` put log and snapshot into it. Whatever either raises, nothing
-    of it is left at `path`. Raises StorageFailed."""
+    """Create a Raft directory at `path`, calling `fill` to write its log and snapshot.
+
+    On any error, nothing is left at `path`. Raises StorageFailed.
+    """
     unfinished = path.with_name(path.name + ".new")
     try:
         _remove_unfinished(unfinished)
@@ -118,12 +125,14 @@ def create_directory(path: Path, identity: Identity, fill: Callable[[SystemDisk]
             raise
         sync_directory(path.parent)
     except OSError as exc:
-        raise StorageFailed(f"can't create {path}: {reason(exc)}") from exc
+        raise StorageFailed(f"cannot create {path}: {reason(exc)}") from exc
 
 
 def key_ids(path: Path) -> set[str]:
-    """The keys with which the files of the member's directory at `path` are sealed, apart from a snapshot that is still
-    being written. Raises StackdError with raft.file.*, or raft.directory.unusable."""
+    """Return the IDs of the keys that encrypt the files in a Raft directory, ignoring a snapshot still being written.
+
+    Raises StackdError with raft.file.* or raft.directory.unusable.
+    """
     found = set()
     try:
         for file in path.iterdir():
@@ -147,7 +156,7 @@ def _write_identity(disk: SystemDisk, identity: Identity) -> None:
 
 
 def _remove_unfinished(path: Path) -> None:
-    """Remove what a crash or an error in `create_directory` left: it never held anything that was acknowledged."""
+    """Remove the temporary directory of a failed `create_directory`. It never contains acknowledged data."""
     if path.exists():
         for file in path.iterdir():
             file.unlink()
@@ -159,14 +168,16 @@ def _read_identity(path: Path) -> Identity:
     try:
         content = file.read_bytes()
     except FileNotFoundError as exc:
-        why = f"{path} is not a whole data directory: {_IDENTITY} is missing"
+        why = f"data directory {path} is incomplete: {_IDENTITY} is missing"
         raise StackdError("raft.directory.incomplete", why, hint=FROM_BACKUP) from exc
     try:
         stored = msgspec.json.decode(content, type=_IdentityFile)
     except msgspec.DecodeError as exc:
-        raise StackdError("raft.directory.damaged_identity", f"{file} can't be read: {exc}", hint=FROM_BACKUP) from exc
+        raise StackdError("raft.directory.damaged_identity", f"cannot parse {file}: {exc}", hint=FROM_BACKUP) from exc
     if stored.format > _IDENTITY_FORMAT:
-        raise StackdError("raft.directory.newer_version", f"{path} was made by a newer stackd", hint="upgrade stackd")
+        raise StackdError(
+            "raft.directory.newer_version", f"{path} was created by a newer version of stackd", hint="upgrade stackd"
+        )
     return Identity(stored.cluster, stored.member)
 
 
@@ -174,9 +185,9 @@ def _in_use(data_dir: Path, holder: str) -> StackdError:
     return StackdError(
         "raft.directory.in_use",
         f"{data_dir} is in use by process {holder or 'unknown'}",
-        hint="stop that one first, or choose another directory with --data-dir",
+        hint="stop that process first, or choose another directory with --data-dir",
     )
 
 
 def _unusable(path: Path, error: OSError) -> StackdError:
-    return StackdError("raft.directory.unusable", f"can't use {path}: {reason(error)}")
+    return StackdError("raft.directory.unusable", f"cannot use {path}: {reason(error)}")

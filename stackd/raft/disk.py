@@ -1,8 +1,8 @@
-"""The small port to a directory of files that only grow, and its real form.
+"""A minimal interface to a directory of append-only files, and its implementation on the real file system.
 
-Log and snapshots do all their file operations through it, so that tests and the simulator can put an in-memory disk
-beneath them that fills up, fails, and loses what was not synced (`tests/support/raft/memory_disk.py`). Names are plain file names.
-All operations raise OSError; nothing here retries or translates.
+The WAL and snapshots do all file I/O through this interface, so tests and the simulator can substitute an in-memory disk that
+fills up, fails and loses unsynced data (`tests/support/raft/memory_disk.py`). Names are plain file names. All operations raise
+OSError; nothing here retries or translates errors.
 """
 
 from __future__ import annotations
@@ -13,23 +13,25 @@ from pathlib import Path
 from typing import Protocol
 
 TEMPORARY = ".tmp"
-"""Ending of a file that isn't whole yet. Nothing reads one; a start removes those a crash left behind."""
+"""Suffix of incomplete files. They are never read, and those left by a crash are removed at startup."""
 
 
 class DiskFile(Protocol):
-    """An open file: it is written at its end, or cut. Its end is where the last write ended, or the last cut was made."""
+    """An open file that can be appended to or truncated. The write position is the end of the last write or truncation."""
 
     def write(self, data: bytes | memoryview) -> int:
-        """Write `data` at the end or, when the disk is nearly full, only its beginning; returns how many bytes."""
+        """Append `data` and return the number of bytes written, which may be short if the disk is nearly full."""
         ...
 
     def reserve(self, size: int) -> None:
-        """Put up to `size` zero bytes behind the end, which stays where it is. What is written next takes their place;
-        what is left of them is part of the file until it is cut."""
+        """Preallocate up to `size` zero bytes after the write position, without moving it.
+
+        Later writes overwrite the zeros. Unused zeros remain part of the file until it is truncated.
+        """
         ...
 
     def sync(self) -> None:
-        """Return once everything written, and the size, is on the medium."""
+        """Flush the file's data and size to stable storage."""
         ...
 
     def truncate(self, size: int) -> None: ...
@@ -38,10 +40,10 @@ class DiskFile(Protocol):
 
 
 class Disk(Protocol):
-    """One directory."""
+    """A directory of append-only files."""
 
     def path_of(self, name: str) -> str:
-        """What a person calls the file."""
+        """Return the full path of a file, for use in messages."""
         ...
 
     def names(self) -> list[str]: ...
@@ -49,11 +51,11 @@ class Disk(Protocol):
     def read(self, name: str) -> bytes: ...
 
     def read_part(self, name: str, offset: int, size: int) -> bytes:
-        """`size` bytes from `offset` on, or what there is of them."""
+        """Read up to `size` bytes starting at `offset`."""
         ...
 
     def create(self, name: str) -> DiskFile:
-        """Open a new file; raises FileExistsError if there is one."""
+        """Create and open a new file. Raises FileExistsError if it exists."""
         ...
 
     def extend(self, name: str) -> DiskFile:
@@ -65,34 +67,34 @@ class Disk(Protocol):
     def remove(self, name: str) -> None: ...
 
     def sync_names(self) -> None:
-        """Return once every create, rename and remove is on the medium."""
+        """Sync the directory, making earlier creates, renames and removals durable."""
         ...
 
 
 def reason(error: OSError) -> str:
-    """What the operating system says, without number and path: our messages name the path."""
+    """Return the text of an OSError without the errno and path, since callers add the path themselves."""
     return error.strerror or str(error)
 
 
 def write_all(file: DiskFile, data: bytes) -> None:
-    """Append all of `data`, going on after short writes; the error of a full disk then comes from the next write."""
+    """Append all of `data`, continuing after short writes. On a full disk, the write after a short write raises the error."""
     rest = memoryview(data)
     while rest:
         written = file.write(rest)
         if written <= 0:
-            raise OSError(errno.EIO, "the disk took no data")
+            raise OSError(errno.EIO, "the write made no progress")
         rest = rest[written:]
 
 
 def remove_temporary(disk: Disk) -> None:
-    """Remove what a crash left half-written. Nothing names these files, so failing to is harmless."""
+    """Remove temporary files left by a crash. Nothing refers to them, so failing to remove them is harmless."""
     for name in disk.names():
         if name.endswith(TEMPORARY):
             disk.remove(name)
 
 
 class SystemFile:
-    """A file of the operating system."""
+    """A `DiskFile` backed by a file descriptor."""
 
     def __init__(self, descriptor: int) -> None:
         self._descriptor = descriptor
@@ -104,11 +106,11 @@ class SystemFile:
         return written
 
     def reserve(self, size: int) -> None:
-        # Blocks that are merely allocated would be no help: a file system takes note of the first write to each of them.
+        # Write real zeros: with fallocate, the first write to each block would still update file system metadata.
         os.pwrite(self._descriptor, bytes(size), self._end)
 
     def sync(self) -> None:
-        os.fdatasync(self._descriptor)  # includes the size: the data could not be read back without it
+        os.fdatasync(self._descriptor)  # also syncs the size, which is needed to read the data back
 
     def truncate(self, size: int) -> None:
         os.ftruncate(self._descriptor, size)
@@ -119,7 +121,7 @@ class SystemFile:
 
 
 class SystemDisk:
-    """A directory of the operating system. Files are for their owner alone."""
+    """A `Disk` backed by a real directory. Files are created with mode 0600."""
 
     def __init__(self, path: Path) -> None:
         self._path = path
@@ -159,7 +161,7 @@ class SystemDisk:
 
 
 def sync_directory(path: Path) -> None:
-    """Return once the names in `path` are on the medium."""
+    """Fsync the directory `path`, making its entries durable."""
     descriptor = os.open(path, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
     try:
         os.fsync(descriptor)

@@ -1,11 +1,11 @@
-"""The reference model of consensus among several members: one list of committed entries, and members that see it late.
+"""An in-memory reference model of a Raft cluster: one list of committed entries, which members see with a delay.
 
-It plays what a client of consensus can see of elections, crashes, lagging followers and a leader that is cut off from the
-majority, and none of how members agree: the committed entries are one Python list. Time passes only through the running
-loop and chance comes from a generator that is handed in, so a history is repeatable under a virtual clock.
+It models what a client can observe of elections, crashes, lagging followers and a partitioned leader, but not the Raft protocol
+itself. Time comes from the running event loop and randomness from an injected generator, so a run is reproducible under a
+virtual clock.
 
-The invariant: what was acknowledged is in the list and stays there. A proposal whose leader goes away before it is
-acknowledged ends with OutcomeUnknown; the next leader finds it in the log or doesn't.
+Invariant: an acknowledged entry stays in the list. A proposal whose leader is lost before the acknowledgement fails with
+OutcomeUnknown, and may or may not appear in the next leader's log.
 """
 
 from __future__ import annotations
@@ -23,8 +23,11 @@ from stackd.raft.entry import Entry, StorageFailed, check_size
 
 @dataclass(frozen=True, slots=True)
 class Pace:
-    """How long things take, in seconds. Pairs are the bounds of a random choice: `lag` until a follower hears of a commit,
-    `election` until the others notice that their leader is gone, and until a leader notices that it is alone."""
+    """Delays of the model cluster, in seconds. Each pair gives the bounds of a random delay.
+
+    `lag_seconds` is the time until a follower learns of a commit. `election_seconds` is the time until followers detect a lost
+    leader, and until a leader detects that it has lost its quorum.
+    """
 
     commit_seconds: float = 0.0
     lag_seconds: tuple[float, float] = (0.0, 0.0)
@@ -34,7 +37,7 @@ class Pace:
 
 @dataclass(slots=True)
 class MemberDisk:
-    """What survives a member's restart: the log up to `position`. `full` makes every write fail."""
+    """Durable state of a model member: its snapshot and the log up to `position`. If `full` is set, every write fails."""
 
     snapshot_index: int = 0
     snapshot: bytes | None = None
@@ -44,7 +47,7 @@ class MemberDisk:
 
 @dataclass(slots=True)
 class _Proposal:
-    """An entry on its way to a majority. `may_survive`: others may have it though its proposer will never know."""
+    """An uncommitted entry. With `may_survive`, it may have reached other members without the proposer knowing."""
 
     by: EnsembleMember
     term: int
@@ -56,7 +59,7 @@ class _Proposal:
 
 @dataclass(slots=True)
 class Ensemble:
-    """All members. `entries` is every committed entry, entry N at N - 1; `leader` the latest one to be elected."""
+    """A model of a Raft cluster. `entries[N - 1]` is committed entry N; `leader` is the most recently elected member."""
 
     names: Sequence[str]
     chance: random.Random
@@ -78,19 +81,19 @@ class Ensemble:
         return len(self.entries)
 
     def member(self, name: str) -> EnsembleMember:
-        """The next life of a member, from what the one before left on its disk."""
+        """Create a new instance of a member, with the disk that its previous instance left."""
         member = self._members[name] = EnsembleMember(self, name)
         return member
 
-    # What goes wrong.
+    # -- Fault injection
 
     def cut(self, name: str) -> None:
-        """Separate a member from all others."""
+        """Partition a member from all other members."""
         self._cut.add(name)
         self.look()
 
     def join(self, name: str) -> None:
-        """End the separation. The member hears at once what has happened since."""
+        """Heal a member's partition. If it is a deposed leader, it steps down immediately."""
         self._cut.discard(name)
         if (member := self._open(name)) and member.leads and member.term < self.term:
             member.step_down()
@@ -100,24 +103,24 @@ class Ensemble:
         return name in self._cut
 
     def leader_of(self, name: str) -> str:
-        """The leader that a member is in touch with; "" if there is none."""
+        """Return the leader that the member can reach, or "" if there is none."""
         leader = self._open(self.leader)
         is_there = leader is not None and leader.leads and not {name, self.leader} & self._cut
         return self.leader if is_there else ""
 
     def set_full(self, name: str, full: bool) -> None:
-        """Make a member's disk refuse every write, or take them again."""
+        """Make all writes to a member's disk fail, or succeed again."""
         self.disks[name].full = full
         self.look()
 
     def depose(self, successor: str = "") -> None:
-        """Elect another leader (the same one, if it is alone) while nothing is wrong with the present one."""
+        """Replace a healthy leader with another member. Re-elect the same leader if it is the only candidate."""
         candidates = self._candidates()
         others = [name for name in candidates if name != self.leader] or candidates
         if len(candidates) >= self._majority:
             self._crown(successor if successor in candidates else self.chance.choice(others))
 
-    # Elections.
+    # -- Elections
 
     @property
     def _majority(self) -> int:
@@ -128,24 +131,23 @@ class Ensemble:
         return member if member is not None and member.is_open else None
 
     def _candidates(self) -> list[str]:
-        """Who can be reached and can write."""
+        """Return the members that are running, reachable and able to write."""
         return [name for name in self.names if self._open(name) and name not in self._cut and not self.disks[name].full]
 
     def has_quorum(self, name: str) -> bool:
-        """Whether the member is in touch with a majority, itself included; its own disk doesn't count, it notices by
-        itself that it can't write."""
+        """Return True if the member can reach a majority, counting itself. Its own full disk is detected separately."""
         if self._open(name) is None or (name in self._cut and len(self.names) > 1):
             return False
         return len({*self._candidates(), name}) >= self._majority
 
     @property
     def is_led(self) -> bool:
-        """Whether the latest leader leads, and can commit."""
+        """Return True if the most recently elected leader is still the leader and has a quorum."""
         leader = self._open(self.leader)
         return leader is not None and leader.leads and self.has_quorum(self.leader)
 
     def look(self) -> None:
-        """Something has changed: pass on what can be passed on, and get an election under way if one is needed."""
+        """Deliver pending commits after a state change, and start an election if there is no leader."""
         for name in self.names:
             if member := self._open(name):
                 self._tell_later(member)
@@ -168,7 +170,7 @@ class Ensemble:
             self._crown(self.chance.choice(candidates))
 
     def _crown(self, name: str) -> None:
-        """A member is elected: a new term opens with its empty entry, after what the log holds of the terms before."""
+        """Make a member the leader of a new term, and append the term's no-op entry after any surviving proposals."""
         former = self._open(self.leader)
         self._resolve_under_way()
         self.term += 1
@@ -180,27 +182,27 @@ class Ensemble:
         self.look()
 
     def _resolve_under_way(self) -> None:
-        """What former leaders proposed and nobody acknowledged: the first few reached the new leader, the rest is lost."""
+        """Commit a random prefix of the previous leaders' unacknowledged proposals, and drop the rest."""
         candidates = [one for one in self._under_way if one.may_survive]
         for proposal in candidates[: self.chance.randint(0, len(candidates))]:
             self._append(proposal.term, proposal.data)
         self._under_way.clear()
 
-    # Entries.
+    # -- Entries
 
     def propose(self, member: EnsembleMember, data: bytes) -> asyncio.Future[int]:
-        """Send an entry of the leader on its way; its index comes once it is committed."""
+        """Start replicating a leader's entry, and return a future for its index once it is committed."""
         loop = asyncio.get_running_loop()
         due = loop.time() + self.pace.commit_seconds
         proposal = _Proposal(member, member.term, data, due, self.has_quorum(member.name), loop.create_future())
         member.unanswered.append(proposal.outcome)
-        if member.term == self.term:  # else there is another leader already, and the member will hear of it
+        if member.term == self.term:  # otherwise a newer leader exists, and this member will learn of it
             self._under_way.append(proposal)
             loop.call_at(due, self._commit_due, due)
         return proposal.outcome
 
     def _commit_due(self, now: float) -> None:
-        """Commit what is due at `now`. A timer says itself when that is: a loop may fire it a little early."""
+        """Commit the proposals that are due at `now`. Timers pass their deadline, since the event loop may fire them early."""
         while self._under_way and self._under_way[0].due <= now:
             proposal = self._under_way[0]
             if proposal.term != self.term or not proposal.by.leads or not self.has_quorum(proposal.by.name):
@@ -223,14 +225,14 @@ class Ensemble:
         return self.last_index
 
     def _tell_later(self, member: EnsembleMember) -> None:
-        """Let a follower know, after a while, of what is committed by now."""
+        """Schedule delivery of committed entries to a follower after the replication lag."""
         if member.delivered < self.last_index and not member.is_told:
             member.is_told = True
             self._later(self.pace.lag_seconds, member.hear)
 
 
 class EnsembleMember:
-    """One life of one member: the `Consensus` port. `crash` is a kill."""
+    """A model member that implements `Consensus`, from start to close or crash. `crash` simulates SIGKILL."""
 
     def __init__(self, ensemble: Ensemble, name: str) -> None:
         self.name = name
@@ -247,12 +249,12 @@ class EnsembleMember:
 
     @property
     def leads(self) -> bool:
-        """Whether the member believes that it leads."""
+        """Return True if the member believes that it is the leader."""
         return self.is_open and self._role.present.is_leader
 
     @property
     def known_leader(self) -> str:
-        """The name of the leader, as far as this member knows; "" if it knows of none or is not in touch with it."""
+        """Return the leader's name, or "" if the leader is unknown or unreachable from this member."""
         return self._ensemble.leader_of(self.name) if self.is_open else ""
 
     async def start(self) -> bytes | None:
@@ -299,17 +301,17 @@ class EnsembleMember:
         self.crash()
 
     def crash(self) -> None:
-        """Stop at once, as a killed process does."""
+        """Stop the member immediately, as if its process were killed."""
         if not self.is_open:
             return
         self.is_open = False
         settle(self.unanswered, OutcomeUnknown("the member stopped while the entry was being written"))
-        settle(self._barriers, Unavailable("raft.closed", "the member is not running"))
+        settle(self._barriers, Unavailable("raft.closed", "the Raft member is not running"))
         self._committed.end()
         self._role.end()
         self._ensemble.look()
 
-    # What the ensemble tells the member.
+    # -- Callbacks from the ensemble
 
     def lead(self, term: int) -> None:
         self.term = term
@@ -317,31 +319,31 @@ class EnsembleMember:
         self._role.announce(Leadership(term, is_leader=True))
 
     def step_down(self) -> None:
-        """Lead no longer; nobody will say what became of what was proposed."""
+        """Give up leadership, and fail pending proposals with OutcomeUnknown."""
         if self.leads:
             self._role.announce(Leadership(self.term, is_leader=False))
             settle(self.unanswered, OutcomeUnknown("leadership was lost while the entry was being written"))
             settle(self._barriers, NotLeader())
 
     def step_down_if_alone(self) -> None:
-        """The time is over within which a leader has to hear from a majority."""
+        """Step down if the leader still has no quorum after an election timeout."""
         if self.leads and not self._ensemble.has_quorum(self.name):
             self.step_down()
             self._ensemble.look()
 
     def hear(self) -> None:
-        """A message about commits has come, if it can."""
+        """Deliver committed entries to this follower, unless it is stopped, partitioned or out of disk space."""
         self.is_told = False
         if self.is_open and not self._ensemble.is_cut(self.name) and not self._disk.full:
             self.catch_up()
 
     def catch_up(self) -> None:
-        """Take over everything committed."""
+        """Store and deliver all committed entries."""
         self._disk.position = self._ensemble.last_index
         self._deliver(self._disk.position)
 
     def answer_barriers(self) -> None:
-        """A majority can be reached again."""
+        """Resolve the pending read barriers after the leader regains its quorum."""
         settle(self._barriers, self._ensemble.last_index)
 
     def _deliver(self, to: int) -> None:
@@ -351,7 +353,7 @@ class EnsembleMember:
 
     def _check_leads(self, term: int) -> None:
         if not self.is_open:
-            raise Unavailable("raft.closed", "the member is not running")
+            raise Unavailable("raft.closed", "the Raft member is not running")
         if not self.leads or self.term != term:
             if self._disk.full and not self.leads and not self._ensemble.is_led:
                 raise StorageFailed("the log is full")
@@ -359,7 +361,7 @@ class EnsembleMember:
 
 
 def settle(questions: list[asyncio.Future[int]], answer: int | Exception) -> None:
-    """Answer everyone who still waits, and forget them all."""
+    """Resolve every pending future with an index or an exception, and clear the list."""
     for question in questions:
         if not question.done():
             if isinstance(answer, int):

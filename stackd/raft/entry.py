@@ -1,4 +1,4 @@
-"""What a member proposes and stores."""
+"""Committed Raft log entries, their size limit, and the error for a failed log write."""
 
 from __future__ import annotations
 
@@ -7,12 +7,12 @@ from dataclasses import dataclass
 from stackd.base.errors import Retry, StackdError
 
 MAX_ENTRY_BYTES = 1024 * 1024
-"""Larger proposals are refused: entries stay far below the library's batch size."""
+"""Maximum size of a proposal, chosen to stay far below pysyncobj's batch size."""
 
 
 @dataclass(frozen=True, slots=True)
 class Entry:
-    """One committed entry. `data` is b"" for the entry that opens a term."""
+    """A committed log entry. `data` is b"" for the no-op entry that starts a term."""
 
     index: int
     term: int
@@ -20,13 +20,13 @@ class Entry:
 
 
 class StorageFailed(StackdError):
-    """The log can't be written (disk full, I/O error): the proposal is not committed and the old state stands."""
+    """The Raft log cannot be written (disk full or I/O error). The proposal is not committed and the state is unchanged."""
 
     def __init__(self, why: str, *, hint: str | None = None) -> None:
         super().__init__("raft.storage_failed", why, hint=hint, retry=Retry.LATER)
 
 
 def check_size(data: bytes) -> None:
-    """Raises StackdError("raft.entry.too_large") beyond MAX_ENTRY_BYTES."""
+    """Raise StackdError("raft.entry.too_large") if `data` exceeds MAX_ENTRY_BYTES."""
     if len(data) > MAX_ENTRY_BYTES:
-        raise StackdError("raft.entry.too_large", f"an entry of {len(data)} bytes is above the limit of {MAX_ENTRY_BYTES}")
+        raise StackdError("raft.entry.too_large", f"a Raft entry of {len(data)} bytes exceeds the limit of {MAX_ENTRY_BYTES}")

@@ -1,18 +1,16 @@
-"""The form of files on disk: a header that says whose file it is, then sealed records.
+"""The on-disk format of WAL segments and snapshots: a header that identifies the owner, then encrypted records.
 
     header   magic  version  feature level  number  term  cluster  member  key id  crc          128 bytes, plain
     record   marker  crc  length  kind  synced  index  term  | sealed body                        37 bytes + body + 28
 
-Log segments and snapshots share it. It knows neither what a sequence of records means (`wal.py`, `snapshot.py`) nor what
-lies in a body.
+This module interprets neither the sequence of records (see `wal.py` and `snapshot.py`) nor their bodies.
 
-A body is sealed with everything that places it as associated data: the header of its file, its offset, its kind, index
-and term. So no record can be moved, repeated or taken into another file unnoticed. The checksum is there beside the seal
-to find damage cheaply, without a key.
+Each body is encrypted with the file header and the record's offset, kind, index and term as associated data, so a record cannot
+be moved, replayed or copied to another file undetected. The CRC detects corruption cheaply and without a key.
 
-`synced` is the size up to which the file was known to be on the medium when the record was written. It tells a torn
-write from damage: if a good record lies behind a bad one and was written after the bad one's place had been synced, then
-the bad one was once good, and acknowledged.
+`synced` is the file size known to be durable when the record was written. It distinguishes a torn write from corruption: if a
+later valid record shows that an invalid record's offset had been synced, then the invalid record was once valid, and was
+acknowledged.
 """
 
 from __future__ import annotations
@@ -34,17 +32,19 @@ LOG_MAGIC = b"stackdWL"
 SNAPSHOT_MAGIC = b"stackdSN"
 
 FORMAT_VERSION = 1
-"""Of header and record. A file of a higher version is refused."""
+"""Version of the header and record layout. Files with a higher version are rejected."""
 
 FILE_LEVEL = 1
-"""What a file asks of its reader beyond the format's version; raised with each new kind of record in it. What the entries in it
-need is another matter, and said by the membership (`base.levels`)."""
+"""Feature level required to read a file, raised for each new record kind.
+
+The level required by the entries inside the file is separate, and is recorded in the membership.
+"""
 
 MAX_BODY_BYTES = MAX_ENTRY_BYTES + 1024
-"""A longer record is damage: nothing is read into memory on the word of a broken length."""
+"""Maximum size of a record body. A larger length field is treated as corruption and is never allocated."""
 
 FROM_BACKUP = "nothing was changed; restore the data directory from a backup"
-"""The hint for damage."""
+"""Hint attached to errors about corrupt Raft files."""
 
 _HEADER = struct.Struct("<8sHHQQ32s32s32sI")
 _VERSION = struct.Struct("<8sHH")
@@ -52,41 +52,41 @@ _RECORD = struct.Struct("<4sIIBQQQ")
 _CHECKED = struct.Struct("<IBQQQ")
 _PLACE = struct.Struct("<QBQQQ")
 _CHECKED_FROM = _RECORD.size - _CHECKED.size
-"""The checksum covers a record from here: all but the marker and itself."""
+"""Offset in a record at which the CRC starts. It covers everything except the marker and the CRC itself."""
 
 _MARKER = b"\xf5SRD"
-"""Where a record may begin: what a search for good records behind a bad one looks for."""
+"""Magic bytes at the start of every record, used to find valid records after an invalid one."""
 
 HEADER_BYTES = _HEADER.size
 
 
 class Kind(enum.IntEnum):
-    """What a record says. The numbers are part of the format."""
+    """The type of an on-disk record. The values are part of the file format."""
 
     START = 1
-    """Opens a segment: index and term of the entry before it."""
+    """First record of a segment, with the index and term of the preceding entry."""
     ENTRY = 2
     TRUNCATE = 3
-    """The entries from `index` on are void."""
+    """Discards the log entries from `index` onward."""
     VOTE = 4
-    """The member is in `term` and has voted for the candidate in the body, if any."""
+    """Records the member's current `term` and, in the body, the candidate it voted for, if any."""
     COMMIT = 5
-    """The entries up to `index` are committed."""
+    """Marks the log entries up to `index` as committed."""
     SNAPSHOT = 6
-    """A snapshot holds everything up to `index`, whose entry was of `term`."""
+    """Records that a snapshot covers the log up to the entry at `index` and `term`."""
     CHUNK = 7
-    """A piece of a snapshot's content; `index` counts from 0."""
+    """A chunk of snapshot data. `index` is the chunk number, starting at 0."""
     END = 8
-    """The snapshot is whole and has `index` chunks."""
+    """Last record of a snapshot. `index` is the number of chunks."""
     MEMBERS = 9
-    """An entry whose body says who the members are from here on; or, first in a snapshot, who they were at its place."""
+    """A membership change entry or, as the first record of a snapshot, the membership at the snapshot's index."""
 
 
 _KINDS = {int(kind): kind for kind in Kind}
 
 
 class Record(msgspec.Struct, frozen=True):
-    """One record, opened."""
+    """A decrypted record of a WAL segment, snapshot or backup."""
 
     kind: Kind
     index: int = 0
@@ -95,7 +95,7 @@ class Record(msgspec.Struct, frozen=True):
 
 
 class Read(NamedTuple):
-    """A record as found in a file, and where the next one begins."""
+    """A record decoded from a file, with the offset of the next record."""
 
     record: Record
     synced: int
@@ -104,7 +104,7 @@ class Read(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class Identity:
-    """Whose files these are: ids of at most 32 ASCII characters."""
+    """The cluster ID and node ID that own a set of Raft files. Each is at most 32 ASCII characters."""
 
     cluster: str
     member: str
@@ -112,7 +112,7 @@ class Identity:
 
 @dataclass(frozen=True, slots=True)
 class Header:
-    """The first bytes of a file. `number` is a segment's number, or a snapshot's index."""
+    """The header of a Raft file. `number` is the segment number or the snapshot index."""
 
     magic: bytes
     number: int
@@ -136,13 +136,15 @@ class Header:
 
 
 def read_header(path: str, data: bytes, magic: bytes) -> Header:
-    """The header of the file `path`. Raises StackdError with raft.file.foreign, .newer_version, .newer_feature_level, or
-    .damaged_header."""
+    """Parse and validate the header of the Raft file `path`.
+
+    Raises StackdError with raft.file.foreign, .newer_version, .newer_feature_level or .damaged_header.
+    """
     if len(data) < _VERSION.size or data[: len(magic)] != magic:
         raise StackdError("raft.file.foreign", f"{path} was not written by stackd", hint="move it out of the data directory")
     _, version, level = _VERSION.unpack_from(data)
     if version > FORMAT_VERSION:
-        why = f"{path} has format {version}; this stackd reads formats up to {FORMAT_VERSION}"
+        why = f"{path} has format version {version}, but this stackd supports only versions up to {FORMAT_VERSION}"
         raise StackdError("raft.file.newer_version", why, hint="upgrade stackd")
     if (
         len(data) < HEADER_BYTES
@@ -150,36 +152,41 @@ def read_header(path: str, data: bytes, magic: bytes) -> Header:
     ):
         raise StackdError("raft.file.damaged_header", f"the first {HEADER_BYTES} bytes of {path} are damaged", hint=FROM_BACKUP)
     if level > FILE_LEVEL:
-        why = f"{path} needs feature level {level}; this stackd has {FILE_LEVEL}"
+        why = f"{path} needs feature level {level}, but this stackd supports only level {FILE_LEVEL}"
         raise StackdError("raft.file.newer_feature_level", why, hint="upgrade stackd")
     _, _, _, number, term, cluster, member, key_id, _ = _HEADER.unpack_from(data)
     return Header(magic, number, term, Identity(_unpadded(cluster), _unpadded(member)), _unpadded(key_id))
 
 
 def check_owner(path: str, header: Header, identity: Identity, keys: Keyring) -> Sealer:
-    """What opens the file, if it is ours. Raises StackdError with raft.file.other_cluster, .other_member or .other_key."""
+    """Check that a file belongs to this cluster and member, and return the sealer that decrypts it.
+
+    Raises StackdError with raft.file.other_cluster, .other_member or .other_key.
+    """
     if header.identity.cluster != identity.cluster:
         why = f"{path} belongs to cluster {header.identity.cluster}, not to {identity.cluster}"
-        raise StackdError("raft.file.other_cluster", why, hint="use the data directory it came from")
+        raise StackdError("raft.file.other_cluster", why, hint="use the data directory that this file came from")
     if header.identity.member != identity.member:
         why = f"{path} belongs to node {header.identity.member}, not to {identity.member}"
-        raise StackdError("raft.file.other_member", why, hint="a node's log can't serve another node: let this one join anew")
+        raise StackdError(
+            "raft.file.other_member", why, hint="a Raft log cannot be copied between nodes; join this node to the cluster again"
+        )
     sealer = keys.find(header.key_id)
     if sealer is None:
-        why = f"{path} is sealed with key {header.key_id}, which is not at hand; the present one is {keys.current.key_id}"
-        raise StackdError("raft.file.other_key", why, hint="put back the key file that belongs to this data directory")
+        why = f"{path} is encrypted with key {header.key_id}, which is not available; the current key is {keys.current.key_id}"
+        raise StackdError("raft.file.other_key", why, hint="restore the key file that belongs to this data directory")
     return sealer
 
 
 class Codec:
-    """Writes and reads the records of one file."""
+    """Encodes and decodes the encrypted records of one file."""
 
     def __init__(self, header: Header, sealer: Sealer) -> None:
         self._sealer = sealer
         self._file = hashlib.sha256(header.encode()).digest()[:16]
 
     def encode(self, record: Record, offset: int, synced: int) -> bytes:
-        """`record` as bytes for `offset` of the file."""
+        """Encrypt and encode `record` for writing at `offset` in the file."""
         place = _PLACE.pack(offset, record.kind, synced, record.index, record.term)
         sealed = self._sealer.seal(record.body, self._file + place)
         fields = _CHECKED.pack(len(sealed), record.kind, synced, record.index, record.term)
@@ -187,8 +194,10 @@ class Codec:
         return b"".join((_MARKER, crc.to_bytes(4, "little"), fields, sealed))
 
     def decode(self, data: bytes, offset: int, before: int = 0) -> Read | None:
-        """The record at `offset` of `data`, or None if there is no good one; `before` is how much of the file comes before
-        `data`."""
+        """Decode the record at `offset` in `data`, or return None if it is invalid.
+
+        `before` is the file offset at which `data` starts.
+        """
         start = offset + _RECORD.size
         if start > len(data):
             return None
@@ -200,13 +209,15 @@ class Codec:
             return None
         try:
             body = self._sealer.open(data[start:end], self._file + _PLACE.pack(before + offset, kind, synced, index, term))
-        except StackdError:  # not of this file, or not of this place in it
+        except StackdError:  # the record was written for another file or offset
             return None
         return Read(Record(_KINDS[kind], index, term, body), synced, end)
 
     def was_synced(self, data: bytes, offset: int) -> bool:
-        """Whether the place of the bad record at `offset` is known to have been on the medium, which makes it damage and
-        not a torn write: some good record behind it says so."""
+        """Return True if a later valid record shows that `offset` had been synced.
+
+        An invalid record at such an offset is corruption, not a torn write.
+        """
         at = data.find(_MARKER, offset + 1)
         while at >= 0:
             later = self.decode(data, at)
@@ -223,7 +234,7 @@ def _crc(data: bytes) -> bytes:
 def _padded(text: str) -> bytes:
     raw = text.encode("ascii")
     if not 0 < len(raw) <= 32:
-        raise ValueError(f"an id in a file header has 1 to 32 characters: {text!r}")
+        raise ValueError(f"an ID in a file header must have 1 to 32 characters: {text!r}")
     return raw
 
 

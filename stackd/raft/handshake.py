@@ -1,4 +1,4 @@
-"""Who is at the other end of a new stream: what its certificate and its first frame say, and whether they agree."""
+"""Authenticates the peer of a new Raft connection by checking its TLS certificate against its Hello message."""
 
 from __future__ import annotations
 
@@ -18,31 +18,37 @@ _decode_hello = decoder(Hello).decode
 
 
 def name_in(certificate: Mapping[str, Any], credentials: Credentials, own: str, dialled: str | None) -> str:
-    """The node that the certificate is of. `dialled` is who should be there, if this side has dialled.
-    Raises StreamBroken with raft.peer.untrusted or .wrong_node."""
+    """Return the node ID in the peer's certificate. For an outbound connection, `dialled` is the expected ID.
+
+    Raises StreamBroken with raft.peer.untrusted or .wrong_node.
+    """
     try:
         name = credentials.name_of(certificate)
     except ValueError as exc:
         raise StreamBroken("raft.peer.untrusted", str(exc)) from exc
     if dialled is not None and name != dialled:
-        raise StreamBroken("raft.peer.wrong_node", f"node {name} answers at the address of {dialled}")
+        raise StreamBroken("raft.peer.wrong_node", f"connected to node {name} at the address of node {dialled}")
     if name == own:
-        raise StreamBroken("raft.peer.wrong_node", f"another node has the certificate of this one, {name}")
+        raise StreamBroken("raft.peer.wrong_node", f"the peer presented this node's own identity, {name}")
     return name
 
 
 def hello_in(frame: bytes, ours: Hello, name: str) -> Hello:
-    """What the first frame of node `name` says, if it fits. Raises StreamBroken with raft.peer.garbage, .protocol,
-    .other_cluster or .wrong_node."""
+    """Decode and validate the Hello message from node `name`.
+
+    Raises StreamBroken with raft.peer.garbage, .protocol, .other_cluster or .wrong_node.
+    """
     try:
         hello: Hello = _decode_hello(frame)
     except msgspec.DecodeError as exc:
-        raise StreamBroken("raft.peer.garbage", "its first frame is no hello") from exc
+        raise StreamBroken("raft.peer.garbage", "the peer's first frame is not a hello message") from exc
     if hello.protocol != ours.protocol:
-        why = f"it speaks version {hello.protocol} of the protocol, this node version {ours.protocol}"
+        why = f"the peer uses protocol version {hello.protocol}, but this node uses version {ours.protocol}"
         raise StreamBroken("raft.peer.protocol", why)
     if hello.cluster != ours.cluster:
-        raise StreamBroken("raft.peer.other_cluster", f"it belongs to cluster {hello.cluster}")
+        raise StreamBroken("raft.peer.other_cluster", f"the peer belongs to cluster {hello.cluster}")
     if hello.node != name:
-        raise StreamBroken("raft.peer.wrong_node", f"it says it is node {hello.node}, but its certificate is that of {name}")
+        raise StreamBroken(
+            "raft.peer.wrong_node", f"the peer claims to be node {hello.node}, but its certificate is for node {name}"
+        )
     return hello

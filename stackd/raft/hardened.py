@@ -1,13 +1,13 @@
-"""pysyncobj, made safe: the only module that knows the library's private parts.
+"""A subclass of pysyncobj's SyncObj that fixes its Raft defects. Only this module uses the library's private members.
 
-What runs is the library's: terms and votes, elections, taking in a leader's entries, counting what a majority has,
-committing, applying. What is replaced or wrapped stands below, the reason beside each; the defects are proved in
-`tests/unit/raft/test_audit_*.py`. A test compares a digest of the library's source with the one this was written for.
+The library still handles terms, votes, elections, appending the leader's entries, quorum counting, committing and applying.
+Each override states its reason, and `tests/unit/raft/test_audit_*.py` demonstrates the defects. A test compares a digest of the
+library's source with the version that this module was written for.
 
-Python compiles the library's `self.__name` to `self._SyncObj__name`, looked up as usual, so a method of that name in a
-subclass takes its place. (What is changed around the library stands in `library.py`.)
+Python mangles the library's `self.__name` to `self._SyncObj__name`, so a subclass method with that name overrides it. Patches
+to the library's module globals are in `library.py`.
 
-Everything happens inside the calls of one node, in its thread. Nothing sent from here leaves before the node lets it.
+All code here runs in the node's thread. Outgoing messages are held until the node releases them.
 """
 
 from __future__ import annotations
@@ -24,19 +24,19 @@ _AT_ONCE = -math.inf
 
 
 class Hardened(SyncObj):  # type: ignore[misc]
-    """The consensus of one member. It has no state machine: what is applied goes to `Surroundings.apply`."""
+    """The Raft core of one member. It has no state machine: committed entries are passed to `RaftContext.apply`."""
 
     _SyncObj__raftLeader: Any
     _SyncObj__raftElectionDeadline: Any
 
     def __init__(self, around: Surroundings, *, applied: int) -> None:
-        """`applied` is the last index that has been applied already."""
+        """Initialize from the journal. `applied` is the last index that has already been applied."""
         self._around = around
         self._journal = around.journal
         self.restart(applied)
 
     def restart(self, applied: int) -> None:
-        """Begin, or begin again, with what the journal says."""
+        """Reset all volatile Raft state and reload it from the journal."""
         self._pre_votes: set[str] | None = None
         self._may_campaign = False
         self._forced = False
@@ -46,7 +46,7 @@ class Hardened(SyncObj):  # type: ignore[misc]
         self.drive()
         super().__init__(Name.of(self._around.me), [], self._configuration(), transport=Post(self.say))
         self._poller = Idle()
-        # The library starts at 1, its first entry: it takes what lies before for applied.
+        # The library starts at index 1 and treats earlier entries as applied, so set both indexes explicitly.
         self._SyncObj__raftLastApplied = applied
         self._SyncObj__raftCommitIndex = max(applied, self._journal.getRaftCommitIndex())
         self.follow_membership()
@@ -56,20 +56,20 @@ class Hardened(SyncObj):  # type: ignore[misc]
         return SyncObjConf(
             autoTick=False,
             journalFile=self._journal,
-            dynamicMembershipChange=False,  # membership is the journal's: see `follow_membership`
+            dynamicMembershipChange=False,  # the journal tracks membership; see `apply_membership`
             appendEntriesPeriod=settings.heartbeat_seconds,
             raftMinTimeout=settings.election_min_seconds,
             raftMaxTimeout=settings.election_max_seconds,
-            # The library's 30 s let a leader that nobody hears take orders for half a minute.
+            # With the default of 30 s, a partitioned leader would accept requests for half a minute.
             leaderFallbackTimeout=settings.election_max_seconds,
             connectionTimeout=math.inf,
         )
 
     def drive(self) -> None:
-        """To be called before anything else is, whenever another node may have been driven in this thread meanwhile."""
+        """Point the library at this node's clock. Call this first whenever another node may have run in this thread."""
         drive(self._around.clock)
 
-    # -- what the node asks
+    # -- Queries
 
     def is_leading(self) -> bool:
         return bool(self._SyncObj__raftState == _LEADER)
@@ -78,7 +78,7 @@ class Hardened(SyncObj):  # type: ignore[misc]
         return int(self._SyncObj__raftCurrentTerm)
 
     def leader(self) -> str:
-        """The leader as far as it is known; "" if not."""
+        """Return the node ID of the last known leader, or "" if there is none."""
         leader = self._SyncObj__raftLeader
         return str(leader.id) if leader is not None else ""
 
@@ -89,25 +89,25 @@ class Hardened(SyncObj):  # type: ignore[misc]
         return int(self._SyncObj__raftLastApplied)
 
     def opened_at(self) -> int:
-        """The index of the entry that opened the term this member leads."""
+        """Return the index of the no-op entry that started this leader's term."""
         return int(self._SyncObj__noopIDx or 0)
 
     def is_voter(self) -> bool:
         return self._around.me in self._journal.membership.voter_ids
 
     def due_at(self) -> float:
-        """When `advance` has something to do though nothing has happened."""
+        """Return the time of the next heartbeat or election timeout, at which `advance` must be called."""
         if self.is_leading():
             return float(self._SyncObj__newAppendEntriesTime) if self.followers() else math.inf
         return float(self._SyncObj__raftElectionDeadline) if self.is_voter() else math.inf
 
     def recently_heard(self) -> set[str]:
-        """Whom a leader has heard from within an election timeout, itself included."""
+        """Return the leader itself and the members that responded to it within the last election timeout."""
         since = self._around.clock() - self._around.settings.election_min_seconds
         heard = {node.id for node, at in self._SyncObj__lastResponseTime.items() if at >= since}
         return heard | {self._around.me}
 
-    # -- for the sending half (`replication.py`)
+    # -- Used by `replication.py`
 
     def followers(self) -> list[str]:
         return self._followers
@@ -122,22 +122,23 @@ class Hardened(SyncObj):  # type: ignore[misc]
         return int(self._SyncObj__raftMatchIndex.get(Name.of(peer), 0))
 
     def heard_from(self, peer: str) -> None:
-        """A follower has answered something that the library doesn't know."""
+        """Record a follower's response that the library does not see, such as a snapshot acknowledgement."""
         self._SyncObj__lastResponseTime[Name.of(peer)] = self._around.clock()
 
-    # -- what the node does
+    # -- Commands
 
     def append(self, data: bytes, kind: int) -> LogEntry:
-        """Add an entry of this leader's. The library's queue would tell neither its index nor its term."""
+        """Append an entry to the leader's log, bypassing the library's queue, which reports neither index nor term."""
         entry = LogEntry(data, self._journal.last.index + 1, self.term(), kind)
         self._journal.add(*entry)
         return entry
 
     def follow_membership(self, departing: Collection[str] = ()) -> None:
-        """Take who the members are from the log. Those `departing` get entries as if they were learners.
+        """Load the membership from the log into the library. Members in `departing` are replicated to like learners.
 
-        Replaces the library's membership changes: it never refuses a second one while the first is uncommitted, replays
-        old ones at each start, counts a new member's vote at once, and reads them with pickle."""
+        This replaces the library's membership changes, which allow a second change while the first is uncommitted, replay old
+        changes at every start, count a new member's vote immediately, and are decoded with pickle.
+        """
         membership, me = self._journal.membership, self._around.me
         others = {Name.of(member) for member in sorted(membership.voter_ids) if member != me}
         learners = {Name.of(member) for member in sorted(membership.learner_ids | set(departing)) if member != me} - others
@@ -157,46 +158,46 @@ class Hardened(SyncObj):  # type: ignore[misc]
     def disconnected(self, peer: str) -> None:
         self._SyncObj__connectedNodes.discard(Name.of(peer))
         if self.leader() == peer and not self.is_leading():
-            # A leader whose process died is known to be gone long before its heartbeats are missed. If it isn't, the
-            # others still hear it, and there are no votes.
+            # A closed connection reveals a crashed leader long before the election timeout. If the leader is still alive, the
+            # other members still hear from it and refuse to vote.
             self._heard_leader_at = _AT_ONCE
             soon = self._around.clock() + self._around.random.uniform(0, self._around.settings.election_min_seconds / 2)
             self._SyncObj__raftElectionDeadline = min(soon, self._SyncObj__raftElectionDeadline)
 
     def send_heartbeats(self) -> None:
-        """Don't wait until they are due: there is something to tell."""
+        """Send heartbeats now, without waiting for the heartbeat interval."""
         self._around.replicate(True)
 
     def advance(self) -> None:
-        """The library's tick: campaign, commit, apply, send heartbeats, each if it is time."""
+        """Run one library tick: campaign, commit, apply and send heartbeats, as each becomes due."""
         self._onTick(0.0)
 
     def campaign(self) -> None:
-        """Don't wait for the election timeout."""
+        """Start an election on the next tick, without waiting for the election timeout."""
         self._SyncObj__raftElectionDeadline = _AT_ONCE
 
     def hand_over(self, peer: str) -> None:
-        """Ask a member that has the whole log to take over."""
+        """Send TimeoutNow to a fully caught-up member to transfer leadership to it."""
         self._around.send(peer, TakeOver(epoch=self._epoch(), term=self.term()))
 
     def step_down(self) -> None:
-        """Lead no longer, and let others campaign first."""
+        """Become a follower, and delay this member's next election so that other members campaign first."""
         self._SyncObj__setState(_FOLLOWER)
         self._SyncObj__raftLeader = None
         self._SyncObj__raftElectionDeadline = self._around.clock() + 2 * self._around.settings.election_max_seconds
 
     def installed(self, index: int) -> None:
-        """A snapshot has replaced the log up to `index`."""
+        """Advance the applied and commit indexes after a snapshot replaced the log up to `index`."""
         self._SyncObj__raftLastApplied = index
         self._SyncObj__raftCommitIndex = max(index, self._SyncObj__raftCommitIndex)
 
-    # -- messages
+    # -- Messages
 
     def receive(self, peer: str, message: AnyMessage) -> None:
-        """Take in a message about elections or entries."""
+        """Handle an election or log replication message from a peer."""
         if message.term < self.term() and not isinstance(message, AskPreVote | PreVote | Behind):
-            # The library answers none of these, so a leader that was cut off for a while would never learn that it is one
-            # no longer: its followers, who don't vote while they hear a leader, could not elect another.
+            # The library ignores messages from old terms, so a leader that was partitioned would never learn that it is
+            # deposed. Its followers, which do not vote while they hear from a leader, could not elect another.
             self.tell_behind(peer)
             return
         match message:
@@ -205,7 +206,7 @@ class Hardened(SyncObj):  # type: ignore[misc]
             case PreVote():
                 self._count_pre_vote(peer, message)
             case AskVote():
-                # Stickiness: a member that can't hear the leader must not depose it for those who can.
+                # Leader stickiness: a member that cannot reach the leader must not depose it.
                 if message.forced or not self._is_led():
                     self._library_receives(
                         peer,
@@ -230,21 +231,25 @@ class Hardened(SyncObj):  # type: ignore[misc]
             case TakeOver():
                 if self.is_voter() and self.leader() == peer:
                     self._library_receives(peer, {"type": "timeout_now", "term": message.term})
-                    self._SyncObj__raftElectionDeadline = _AT_ONCE  # 0, in the library: not the past for every clock
+                    # the library uses 0, which is not in the past on every clock
+                    self._SyncObj__raftElectionDeadline = _AT_ONCE
             case _:
-                raise ValueError(f"{type(message).__name__} is not for the library")
+                raise ValueError(f"pysyncobj cannot handle a {type(message).__name__} message")
 
     def tell_behind(self, peer: str) -> None:
         self._around.send(peer, Behind(epoch=self._epoch(), term=self.term()))
 
     def answer_entries(self, peer: str, next_index: int, round_number: int) -> None:
-        """Tell the leader that this log is its own up to `next_index`, exclusive: all of that is committed."""
+        """Tell the leader that the local log matches its log below `next_index`. Those entries must be committed."""
         self._answered_round = round_number
         self._answer_entries(peer, next_index, success=True)
 
     def acknowledge_leader(self, peer: str, term: int, commit: int) -> None:
-        """`peer` leads `term`. `commit` must not be above what is known to be the leader's entry too: the library applies
-        up to it, though it has verified nothing."""
+        """Accept `peer` as the leader of `term`.
+
+        `commit` must not exceed the last index known to match the leader's log, because the library applies entries up to it
+        without checking them.
+        """
         self._heard_leader_at = self._around.clock()
         self._pre_votes, self._may_campaign = None, False
         self._library_receives(peer, {"type": "append_entries", "term": term, "commit_index": commit})
@@ -253,8 +258,11 @@ class Hardened(SyncObj):  # type: ignore[misc]
         self._SyncObj__onMessageReceived(Name.of(peer), message)
 
     def say(self, peer: str, message: dict[str, Any]) -> None:
-        """Send what the library sends. Every message gets its sender's term: the library's acknowledgements carry none, so
-        one from an old term was counted in a later one."""
+        """Convert an outgoing library message to stackd's format and send it.
+
+        Every message gets the sender's term. The library's acknowledgements have none, so a stale one could be counted in a
+        later term.
+        """
         epoch, term = self._epoch(), self.term()
         match message["type"]:
             case "request_vote":
@@ -274,26 +282,27 @@ class Hardened(SyncObj):  # type: ignore[misc]
                     reset=message["reset"],
                 )
             case other:
-                raise ValueError(f"the library says {other}, which nobody should have asked for")
+                raise ValueError(f"pysyncobj sent an unexpected {other} message")
         self._around.send(peer, say)
 
-    # -- entries
+    # -- Log replication
 
     def _take_entries(self, peer: str, message: Append) -> None:
-        """Take a leader's entries.
+        """Handle AppendEntries from the leader.
 
-        The library cuts its log behind the entry before the batch, whatever follows: a late or repeated batch, or a mere
-        heartbeat, removed entries that were acknowledged. So entries that are there already are skipped here, and the
-        library sees only batches whose first entry is new or contradicts its own."""
+        The library always truncates its log after the entry that precedes the batch, so a delayed or duplicate batch, or even a
+        heartbeat, would remove acknowledged entries. Entries that are already present are therefore skipped here, and the
+        library sees only batches whose first entry is new or conflicts with its log.
+        """
         self._answered_round = message.round
         journal, entries = self._journal, message.entries
         previous, term = message.previous_index, message.previous_term
-        if previous < journal.anchor.index:  # our snapshot has these: they are committed, so the leader's are the same
+        if previous < journal.anchor.index:  # entries in our snapshot are committed, so they match the leader's
             entries = entries[journal.anchor.index - previous :]
             previous, term = journal.anchor.index, journal.anchor.term
         known = journal.term_at(previous)
         if known is not None and known != term:
-            # The library goes back one entry at each round trip.
+            # Skip the whole conflicting term; the library would back up one entry per round trip.
             self._refuse_entries(peer, message, journal.first_of_term(previous))
             return
         if known is None:
@@ -330,7 +339,10 @@ class Hardened(SyncObj):  # type: ignore[misc]
         self.say(peer, {"type": "next_node_idx", "next_node_idx": next_index, "success": success, "reset": not success})
 
     def _count_entries(self, peer: str, message: Appended) -> None:
-        """Only answers of this term, from members, about entries that exist: the library counts whatever comes."""
+        """Pass an AppendEntries response to the library, which does not validate it.
+
+        Responses from another term, from non-members, or about nonexistent entries are dropped.
+        """
         if not self.is_leading() or message.term != self.term() or Name.of(peer) not in self._SyncObj__raftNextIndex:
             return
         if not 1 <= message.next_index <= self._journal.last.index + 1:
@@ -346,16 +358,19 @@ class Hardened(SyncObj):  # type: ignore[misc]
             },
         )
         if message.success:
-            # The library goes back to what was answered, and so sends all that is under way behind it once more.
+            # The library rewinds next_index to the acknowledged entry, which would resend everything in flight.
             self.set_next_index(peer, max(next_index, message.next_index))
 
-    # -- elections
+    # -- Elections
 
     def _onTick(self, timeToWait: float = 0.0) -> None:
-        """PreVote: the library raises its term whenever it hears nobody, and so deposes the leader on coming back."""
+        """Run the library's tick with a PreVote phase before each election.
+
+        Without PreVote, a partitioned member keeps incrementing its term and deposes the leader when it reconnects.
+        """
         is_due = not self.is_leading() and self._SyncObj__raftElectionDeadline < self._around.clock()
         if not self.is_voter():
-            self._SyncObj__raftElectionDeadline = math.inf  # the library knows no member without a vote
+            self._SyncObj__raftElectionDeadline = math.inf  # the library has no concept of learners
         elif is_due and not self._may_campaign and not self._SyncObj__transferInProgress:
             self._ask_pre_votes()
         self._forced = self._SyncObj__transferInProgress
@@ -390,7 +405,7 @@ class Hardened(SyncObj):  # type: ignore[misc]
             self._SyncObj__raftElectionDeadline = _AT_ONCE
 
     def _count_vote(self, peer: str, message: Vote) -> None:
-        """Each voter counts once: the library counts messages."""
+        """Count at most one vote per voter and term. The library would count duplicate messages."""
         if message.term != self.term() or peer not in self._journal.membership.voter_ids:
             return
         if self._voted[0] != message.term:
@@ -400,7 +415,7 @@ class Hardened(SyncObj):  # type: ignore[misc]
             self._library_receives(peer, {"type": "response_vote", "term": message.term})
 
     def _is_led(self) -> bool:
-        """Whether there is a leader that is in touch: then nobody else gets a vote."""
+        """Return True if there is a live leader, in which case this member refuses to vote for other candidates."""
         if self.is_leading():
             return self._journal.membership.is_quorum(self.recently_heard())
         return bool(self.leader()) and self._around.clock() - self._heard_leader_at < self._around.settings.election_min_seconds
@@ -408,34 +423,38 @@ class Hardened(SyncObj):  # type: ignore[misc]
     def _epoch(self) -> int:
         return self._journal.membership.epoch
 
-    # -- the library's own parts, replaced
+    # -- Overrides of library internals
 
     def _SyncObj__generateRaftTimeout(self) -> float:
-        """From the node's randomness, not the process's."""
+        """Return a random election timeout from the node's own generator instead of the global one."""
         return self._around.random.uniform(
             self._around.settings.election_min_seconds, self._around.settings.election_max_seconds
         )
 
     def _SyncObj__doApplyCommand(self, data: bytes) -> None:
-        """The library unpickles a call and makes it; if that raises, it does so again at each tick, and sends no
-        heartbeats. Here applying is handing on, and can't fail."""
+        """Pass the next committed entry to the node. This cannot fail.
+
+        The library would unpickle and execute a call. If that raised, it would retry on every tick and stop sending heartbeats.
+        """
         self._around.apply(self._journal.entry(self.applied_index() + 1))
 
     def _SyncObj__sendAppendEntries(self) -> None:
-        """The sending half is `replication.py`: the library's floods a follower that waits for a snapshot, splits large
-        entries in a way that its receiver can't always join (with pickle), copies the rest of the log for each batch, and
-        knows no limit to what is under way."""
+        """Delegate sending entries to `replication.py`.
+
+        The library's version floods a follower that is waiting for a snapshot, splits large entries (using pickle) in a way
+        that the receiver cannot always reassemble, copies the rest of the log for each batch, and has no flow control.
+        """
         self._SyncObj__newAppendEntriesTime = self._around.clock() + self._around.settings.heartbeat_seconds
         self._around.replicate(True)
 
     def _checkCommandsToApply(self) -> None:
-        """Entries come in through `append`."""
+        """Do nothing: entries are added through `append`, not through the library's command queue."""
 
     def _SyncObj__tryLogCompaction(self) -> None:
-        """The library forks the process, or pickles everything in the tick. The node writes snapshots in the background."""
+        """Do nothing: the node writes snapshots in the background. The library would fork, or pickle the state in its tick."""
 
     def _SyncObj__setState(self, state: int) -> None:
-        """A leader that steps down has an election deadline from before it led."""
+        """Change the Raft role, and reset a former leader's election deadline, which dates from before its term."""
         if self.is_leading() and state != _LEADER:
             self._SyncObj__raftElectionDeadline = self._around.clock() + self._SyncObj__generateRaftTimeout()
         super()._SyncObj__setState(state)

@@ -1,7 +1,7 @@
-"""A snapshot that the leader sends: pieces in order, straight to disk, never whole in memory, and then in place of the log.
+"""The follower side of InstallSnapshot: streams the leader's chunks to disk, then replaces the log with the snapshot.
 
-A snapshot that is no newer than what is committed here is answered with that. Pieces that come out of order, or from
-another term, aren't taken; the answer always says which one is wanted.
+If the snapshot is no newer than the local commit index, the follower responds with that index. Chunks that are out of order or
+from another term are ignored, and the response always names the next expected chunk.
 """
 
 from __future__ import annotations
@@ -26,7 +26,7 @@ log = logging.getLogger(__name__)
 
 
 class Installation:
-    """At most one snapshot on its way in."""
+    """Receives snapshots from the Raft leader, one at a time."""
 
     def __init__(
         self,
@@ -36,7 +36,7 @@ class Installation:
         feature_level: int,
         hold: Callable[[str, AnyMessage], None],
     ) -> None:
-        """`hold` sends an answer after the next sync."""
+        """Initialize the receiver. `send_after_sync` queues a response until the next WAL sync."""
         self._raft = raft
         self._journal = journal
         self._snapshots = snapshots
@@ -47,8 +47,11 @@ class Installation:
         self._next_number = 0
 
     def take(self, peer: str, piece: Piece) -> Installed | None:
-        """Take a piece, and install the snapshot if it was the last one. Raises StorageFailed if the log couldn't be written
-        (the journal must be rolled back), LogUnusable, and StackdError for a snapshot that this member can't use."""
+        """Store a snapshot chunk, and install the snapshot if the chunk is the last.
+
+        Raises StorageFailed if the log cannot be written (the caller must roll back the journal), LogUnusable, or StackdError
+        if this member cannot use the snapshot.
+        """
         if piece.term < self._raft.term():
             self._raft.tell_behind(peer)
             return None
@@ -58,7 +61,7 @@ class Installation:
             try:
                 is_whole = self._write(peer, piece)
             except OSError as error:
-                log.warning("snapshot can't be received: index=%d error=%s", piece.index, reason(error))
+                log.warning("failed to store a snapshot from the leader: index=%d error=%s", piece.index, reason(error))
                 self._abandon()
                 return None
             if not is_whole:
@@ -70,8 +73,10 @@ class Installation:
         return installed
 
     def _write(self, peer: str, piece: Piece) -> bool:
-        """Write the piece if it is the one that is wanted; returns whether the snapshot is whole and on the medium, under a
-        name of its own. Raises OSError."""
+        """Write the chunk if it is the expected one. Return True once the snapshot is complete and durable.
+
+        The file keeps its `received-` name. Raises OSError.
+        """
         position = Position(piece.index, piece.snapshot_term)
         if self._writer is None or self._writer.position != position or self._source != (peer, piece.term):
             self._abandon()
@@ -96,8 +101,7 @@ class Installation:
         self._hold(peer, answer)
 
     def _install(self, piece: Piece) -> Installed:
-        """First the log says that the snapshot replaces what is here; then it gets its place. The next start ends what fails
-        between the two."""
+        """Record the snapshot in the log, then rename its file into place. Startup recovers from a crash between the two."""
         membership = _membership_in(piece)
         check_level(membership, self._feature_level)
         self._journal.install(Position(piece.index, piece.snapshot_term), membership)
@@ -120,4 +124,4 @@ def _membership_in(piece: Piece) -> Membership:
     try:
         return decode_membership(piece.membership)
     except msgspec.DecodeError as exc:
-        raise StackdError("raft.membership.damaged", f"the leader's snapshot names no members: {exc}") from exc
+        raise StackdError("raft.membership.damaged", f"cannot decode the membership in the leader's snapshot: {exc}") from exc

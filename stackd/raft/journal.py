@@ -1,13 +1,13 @@
-"""The log as the library sees it: entries in memory, each change of them a record for the write-ahead log.
+"""The in-memory Raft log, which implements pysyncobj's `Journal` interface on top of the write-ahead log.
 
-It has the methods of pysyncobj's `Journal`, with the library's names, over `wal.Log`. The library changes it during a tick;
-nothing of that is on disk before the node calls `write` and `sync`, and the node lets nothing out that relies on more than
-that. A write that fails is undone here too (`roll_back`): memory never says more than what could be written.
+The library modifies the journal during a tick. The changes reach the disk only when the node calls `write` and `sync`, and the
+node holds back messages that depend on them until then. A failed write is undone with `roll_back`, so memory never gets ahead
+of what could be written.
 
-Element 0 stands for the entry before the first one that is kept: it has a position and no data. What the entries say about
-who the members are is kept beside them, so that truncation, restart and snapshot all find the right membership.
+Element 0 is a placeholder (the anchor) for the entry before the first retained one: it has a position but no data. Membership
+changes are indexed alongside the entries, so truncation, restart and snapshots all find the right membership.
 
-pysyncobj's own journals are not used: one forgets everything, the other neither syncs nor checks what it reads.
+pysyncobj's own journals are unsuitable: one is not persistent, and the other neither syncs nor verifies what it reads.
 """
 
 from __future__ import annotations
@@ -22,20 +22,25 @@ from stackd.raft.state import Position
 from stackd.raft.wal import Log
 
 KEPT_BYTES = 8 * 1024 * 1024
-"""Of the entries that stay in memory below a snapshot, for members that are a little behind."""
+"""Maximum size of the entries kept in memory below a snapshot, for slightly lagging followers."""
 
 
 COMMIT_EVERY = 64
-"""Entries after which the log says again up to where it is committed. What it doesn't say the leader tells after a restart, so
-a record of that beside each entry would be a quarter of a small write's work for little."""
+"""Number of entries between COMMIT records in the WAL.
+
+The leader supplies the exact commit index after a restart, and a record per entry would add a quarter to the cost of a small
+write.
+"""
 
 
 class Journal:
-    """The entries after `anchor`, and the member's term and vote. Used from the node's thread alone."""
+    """The log entries after `anchor`, with the member's term and vote. Used only from the node's thread."""
 
     def __init__(self, log: Log, snapshot: Position, entries: list[LogEntry], membership: Membership, told: Membership) -> None:
-        """`membership` is that of the place before the first of `entries`, which follow `snapshot`; `told` is what this
-        member was told when it joined, which holds until the log has come that far."""
+        """Initialize the journal with the `entries` that follow `snapshot`, and the `membership` at the snapshot.
+
+        `initial` is the membership received on joining, which applies until the log catches up with it.
+        """
         self.snapshot = snapshot
         self.bytes_since_snapshot = sum(len(entry.data) for entry in entries)
         self._log = log
@@ -43,14 +48,14 @@ class Journal:
         self._memberships = [(snapshot.index, membership), *_memberships_in(entries)]
         self._told = told
         self.membership = self._latest_membership()
-        """Who the members are now, committed or not."""
+        """The latest membership, whether or not it is committed."""
         self._commit = max(log.state.commit, snapshot.index)
         self._records: list[Record] = []
         self._unwritten_from = len(self._entries)
         self._cut: list[LogEntry] = []
-        """What was cut off since the last write, from `_unwritten_from` on: a failed write puts it back."""
+        """Entries truncated since the last write, starting at `_unwritten_from`. They are restored if the write fails."""
 
-    # -- what the library uses
+    # -- The pysyncobj Journal interface
 
     def add(self, data: bytes, index: int, term: int, kind: int = Kind.ENTRY) -> None:
         self._entries.append(LogEntry(data, index, term, kind))
@@ -60,12 +65,19 @@ class Journal:
         self._records.append(Record(Kind(kind), index, term, data))
 
     def deleteEntriesFrom(self, place: int) -> None:
-        """Cut off what follows another leader's history. Raises StackdError("raft.log.contradicted") rather than cut what
-        was committed: then some member has lost what it acknowledged, and going on would spread it."""
+        """Truncate the entries that conflict with the leader's log.
+
+        Raises StackdError("raft.log.contradicted") instead of truncating a committed entry. That means a member has lost
+        acknowledged data, and continuing would spread the loss.
+        """
         first = self._entries[place]
         if first.index <= self._commit:
-            why = f"a leader's log contradicts entry {first.index}, though entries up to {self._commit} are committed"
-            raise StackdError("raft.log.contradicted", why, hint="some member was restored or emptied: let this one join anew")
+            why = f"the leader's log conflicts with entry {first.index}, but entries up to {self._commit} are committed"
+            raise StackdError(
+                "raft.log.contradicted",
+                why,
+                hint="a member was restored from a backup or wiped; join this node to the cluster again",
+            )
         if place < self._unwritten_from:
             self._cut = self._entries[place : self._unwritten_from] + self._cut
             self._unwritten_from = place
@@ -84,7 +96,7 @@ class Journal:
         return len(self._entries)
 
     def setRaftCommitIndex(self, index: int) -> None:
-        """It is only recorded with a later write, see COMMIT_EVERY."""
+        """Advance the commit index in memory. A later write persists it (see COMMIT_EVERY)."""
         self._commit = max(self._commit, index)
 
     def getRaftCommitIndex(self) -> int:
@@ -102,7 +114,7 @@ class Journal:
     def onOneSecondTimer(self) -> None:
         pass
 
-    # -- what the node uses
+    # -- Used by the node
 
     @property
     def anchor(self) -> Position:
@@ -114,7 +126,7 @@ class Journal:
 
     @property
     def written_index(self) -> int:
-        """The last entry that is in the file: what may be sent to others."""
+        """Return the index of the last entry written to the WAL. Only entries up to it may be sent to followers."""
         return self._entries[self._unwritten_from - 1].index
 
     def membership_at(self, index: int) -> Membership:
@@ -124,19 +136,19 @@ class Journal:
         return self._entries[index - self._entries[0].index]
 
     def term_at(self, index: int) -> int | None:
-        """The term of the entry at `index`; None if it isn't kept."""
+        """Return the term of the entry at `index`, or None if that entry is not in memory."""
         place = index - self._entries[0].index
         return self._entries[place].term if 0 <= place < len(self._entries) else None
 
     def first_of_term(self, index: int) -> int:
-        """The first entry after the committed ones that has the term of the one at `index`."""
+        """Return the first uncommitted index that has the same term as the entry at `index`."""
         term = self.term_at(index)
         while index - 1 > max(self._commit, self.anchor.index) and self.term_at(index - 1) == term:
             index -= 1
         return index
 
     def batch(self, index: int, size: int) -> list[LogEntry]:
-        """Entries from `index` on that are written: at least one if there is one, and about `size` bytes at the most."""
+        """Return about `size` bytes of written entries starting at `index`, and at least one entry if any exists."""
         start = index - self._entries[0].index
         end = start
         while end < self._unwritten_from and size > 0:
@@ -144,15 +156,15 @@ class Journal:
             end += 1
         return self._entries[start:end]
 
-    # -- towards the disk
+    # -- Persistence
 
     @property
     def changes(self) -> int:
-        """How many there are that aren't written."""
+        """Return the number of records not yet written to the WAL."""
         return len(self._records)
 
     def write(self) -> None:
-        """Write what has changed. Raises StorageFailed (then `roll_back` must follow) or LogUnusable."""
+        """Write pending records to the WAL. Raises StorageFailed (the caller must then call `roll_back`) or LogUnusable."""
         if not self._records:
             return
         records = self._records
@@ -162,13 +174,13 @@ class Journal:
         self._settle()
 
     def sync(self) -> None:
-        """Raises LogUnusable."""
+        """Sync the WAL to disk. Raises LogUnusable."""
         self._log.sync()
 
     def roll_back(self) -> None:
-        """Forget everything since the last successful write."""
+        """Undo all changes since the last successful write."""
         del self._entries[self._unwritten_from :]
-        # What is put back below was never said to be committed: that was said of what had taken its place.
+        # The commit index may refer to the discarded entries; it must not cover the entries restored below.
         self._commit = min(self._commit, self._entries[-1].index)
         self._forget_memberships_from(self._entries[-1].index + 1)
         self._entries += self._cut
@@ -177,7 +189,7 @@ class Journal:
         self._settle()
 
     def compact(self, position: Position, kept_entries: int) -> None:
-        """A snapshot of ours at `position` is on the medium. Raises StorageFailed or LogUnusable."""
+        """Discard the log prefix covered by a durable local snapshot at `position`. Raises StorageFailed or LogUnusable."""
         self._log.drop_through(position.index)
         self.snapshot = position
         self.bytes_since_snapshot = sum(len(entry.data) for entry in self.batch(position.index + 1, 1 << 62))
@@ -191,9 +203,11 @@ class Journal:
         self._drop_through(first)
 
     def install(self, position: Position, membership: Membership) -> None:
-        """Another member's snapshot at `position`, above what is committed here, is on the medium: it replaces what leads
-        there, and all of the log unless that goes on from it. On return the log says so, on the medium.
-        Raises StorageFailed, having changed nothing but what `roll_back` undoes, or LogUnusable."""
+        """Replace the log up to `position` with a durable snapshot from the leader, and sync that change to the WAL.
+
+        `position` must be above the local commit index. Later entries are kept only if the log matches the snapshot at
+        `position`. Raises StorageFailed, after which `roll_back` restores the previous state, or LogUnusable.
+        """
         records = [*self._records, Record(Kind.SNAPSHOT, position.index, position.term)]
         continues = self.term_at(position.index) == position.term
         if not continues and position.index <= self.last.index:
@@ -220,7 +234,7 @@ class Journal:
         self._unwritten_from, self._cut = len(self._entries), []
 
     def _drop_through(self, index: int) -> None:
-        """Keep in memory what follows `index`, and the position of that."""
+        """Drop the in-memory entries up to `index`, which becomes the new anchor."""
         place = index - self._entries[0].index
         dropped = self._entries[place]
         self._entries[: place + 1] = [LogEntry(b"", dropped.index, dropped.term)]

@@ -1,8 +1,8 @@
-"""Leadership as those see it who decide: when it begins and ends, and what they have asked for under it.
+"""Tracks when this node may act as leader, and the requests that are pending in its term.
 
-A node leads, for them, once everything from before its term is applied; not any more as soon as it is on its way to
-another member. Whatever was asked for is answered once, and when leadership ends nothing stays unanswered: an entry that is
-not committed by then may still be, so its outcome is unknown.
+Leadership is announced to the application once all entries from earlier terms are applied, and withdrawn as soon as a
+leadership transfer starts. Every request is resolved exactly once. When leadership ends, pending proposals fail with
+OutcomeUnknown, because their entries may still be committed.
 """
 
 from __future__ import annotations
@@ -14,29 +14,29 @@ from stackd.raft.ticket import Ticket
 
 
 class LeaderTerm:
-    """The terms that one node leads, one after the other."""
+    """The leadership state and pending requests of one Raft node, reused from term to term."""
 
     def __init__(self) -> None:
         self.reads = Reads()
         self.roles: list[Leadership] = []
-        """What is to be told, in order."""
+        """Leadership changes to report to the application, in order."""
         self.done: list[Ticket] = []
-        """What is to be answered."""
+        """Completed requests to report to the application."""
         self.term = 0
-        """The term that this member leads, having applied what came before; 0 when it doesn't."""
+        """The term in which this member is leader and has applied all earlier entries, or 0."""
         self._announced = 0
         self._waiting: dict[int, Ticket] = {}
-        """Entries that are not applied: index to ticket."""
+        """Tickets of the entries that are not yet applied, by index."""
         self._unwritten: list[int] = []
 
     @property
     def is_deciding(self) -> bool:
-        """Whether those who decide have been told that they may."""
+        """Return True if leadership has been announced to the application."""
         return self._announced > 0
 
     @property
     def unwritten(self) -> int:
-        """How many of the entries asked for are not in the file yet."""
+        """Return the number of proposed entries not yet written to the WAL."""
         return len(self._unwritten)
 
     def begin(self, term: int) -> None:
@@ -44,14 +44,14 @@ class LeaderTerm:
         self.resume()
 
     def suspend(self) -> None:
-        """Leadership is on its way to another member."""
+        """Withdraw the leadership announcement while a leadership transfer is in progress."""
         self._announce(0)
 
     def resume(self) -> None:
         self._announce(self.term)
 
     def end(self, why: str, leader: str) -> None:
-        """This member leads no longer; `leader` does, if anyone is known to."""
+        """End this member's leadership and fail all pending requests. `leader` is the new leader, if known."""
         self._announce(0)
         self.term = 0
         for ticket in self._waiting.values():
@@ -62,7 +62,7 @@ class LeaderTerm:
             self.refuse(ticket, NotLeader(leader))
 
     def expect(self, index: int) -> Ticket:
-        """The entry at `index` was appended for someone, and isn't written yet."""
+        """Return a ticket for the proposed entry at `index`, which is appended but not yet written."""
         self._waiting[index] = ticket = Ticket()
         self._unwritten.append(index)
         return ticket
@@ -71,7 +71,7 @@ class LeaderTerm:
         self._unwritten.clear()
 
     def not_written(self, error: StackdError) -> None:
-        """The entries that were to be written are undone."""
+        """Fail the proposals whose entries were rolled back after a failed write."""
         for index in self._unwritten:
             self.refuse(self._waiting.pop(index), error)
         self._unwritten.clear()

@@ -1,7 +1,7 @@
-"""pysyncobj, loaded for us alone, with what it would do to the outside taken away.
+"""Loads a private copy of pysyncobj and disconnects it from the clock, the network, the disk and pickle.
 
-The library's main module is loaded a second time, under no name: what is changed in its globals here (clock, pickle,
-journal) is changed for `hardened.py` alone. Its network, poller and node ids are replaced through its own arguments.
+The library's main module is loaded a second time, outside `sys.modules`, so the patches to its globals (clock, pickle, journal)
+affect only `hardened.py`. Its transport, poller and node IDs are replaced through its own arguments.
 """
 
 from __future__ import annotations
@@ -26,13 +26,13 @@ from stackd.raft.settings import Settings
 
 LIBRARY_VERSION = "0.3.17"
 if VERSION != LIBRARY_VERSION:
-    raise ImportError(f"stackd is written for pysyncobj {LIBRARY_VERSION}, not {VERSION}")
+    raise ImportError(f"stackd requires pysyncobj {LIBRARY_VERSION}, but {VERSION} is installed")
 
 _driven = threading.local()
 
 
 def drive(clock: Callable[[], float]) -> None:
-    """From now on the library, in this thread, works for the node that has this clock."""
+    """Set the clock that pysyncobj uses in the current thread."""
     _driven.clock = clock
 
 
@@ -41,24 +41,24 @@ def _now() -> float:
 
 
 class _NoPickle:
-    """Nothing of ours is pickled, and nothing pickled is ever read: that would run what a peer or a disk says."""
+    """A replacement for the pickle module that fails on any use. Unpickling would run code from a peer or from disk."""
 
     def __getattr__(self, name: str) -> NoReturn:
-        raise RuntimeError(f"pickle.{name} was asked for")
+        raise RuntimeError(f"pysyncobj tried to use pickle.{name}, which is disabled")
 
 
 def _load() -> ModuleType:
     spec = importlib.util.find_spec("pysyncobj.syncobj")
     if spec is None or spec.loader is None:
-        raise ImportError("pysyncobj has no module syncobj")
+        raise ImportError("cannot find the module pysyncobj.syncobj")
     module = importlib.util.module_from_spec(spec)
     spec.loader.exec_module(module)
-    # Time is the driven node's: the library asks a global function. One node is driven at a time in each thread.
+    # The library reads the time from a global function. Each thread drives one node at a time, so use that node's clock.
     module.monotonicTime = _now  # type: ignore[attr-defined]
-    # The journal is made by us; the library would make one from a file name.
+    # Use the journal object that we pass in; the library expects a file name.
     module.createJournal = lambda journal: journal  # type: ignore[attr-defined]
-    # A command's first byte is its type, in the library. Our entries have no such byte: the only command that the library
-    # makes itself is the one that opens a term, which is empty here.
+    # The library prefixes each command with a type byte, but our entries have none. The only command that the library creates
+    # itself is the no-op that starts a term, which must be empty.
     module._bchr = lambda kind: b""  # type: ignore[attr-defined]
     module.pickle = _NoPickle()  # type: ignore[attr-defined]
     return module
@@ -71,7 +71,7 @@ SyncObjConf: Any = _module.SyncObjConf
 
 
 class Name(LibraryNode):  # type: ignore[misc]
-    """A node id for the library. Its hash is the same in each process, so that sets of them are walked in one order."""
+    """A pysyncobj node whose hash is the same in every process, so that sets of nodes iterate in a reproducible order."""
 
     def __init__(self, node: str) -> None:
         super().__init__(node)
@@ -83,12 +83,12 @@ class Name(LibraryNode):  # type: ignore[misc]
     @staticmethod
     @functools.cache
     def of(node: str) -> Name:
-        """Always the same object: each message looks some up in several tables."""
+        """Return the cached instance for a node ID. Handling each message takes several such lookups."""
         return Name(node)
 
 
 class Post(Transport):  # type: ignore[misc]
-    """What the library takes for its network: it hands over what the library says."""
+    """A pysyncobj transport that passes outgoing messages to a callback."""
 
     def __init__(self, say: Callable[[str, dict[str, Any]], None]) -> None:
         super().__init__(None, None, [])
@@ -100,7 +100,7 @@ class Post(Transport):  # type: ignore[misc]
 
 
 class Idle:
-    """What the library takes for its poller: it polls nothing, the node does."""
+    """A pysyncobj poller that does nothing, because the Raft node polls the network itself."""
 
     def poll(self, timeout: float) -> None:
         pass
@@ -108,7 +108,7 @@ class Idle:
 
 @dataclass(frozen=True, slots=True)
 class Surroundings:
-    """What the library's part of a node is given."""
+    """The dependencies and callbacks of `HardenedSyncObj`."""
 
     me: str
     journal: Journal
@@ -116,8 +116,8 @@ class Surroundings:
     clock: Callable[[], float]
     random: Random
     send: Callable[[str, AnyMessage], None]
-    """Holds the message back until what it relies on is on the medium."""
+    """Queues a message to be sent once the state that it depends on is durable."""
     apply: Callable[[LogEntry], None]
-    """Must not raise."""
+    """Receives each committed entry. Must not raise."""
     replicate: Callable[[bool], None]
-    """Send entries to everyone who lacks some; True: and a heartbeat to everyone else."""
+    """Sends missing entries to followers. If the argument is True, also sends a heartbeat to the other followers."""

@@ -1,4 +1,4 @@
-"""What the transport keeps of its connections: the way to each other member, and streams that have not said who they are."""
+"""Connection state of the Raft transport: one link per peer, and connections that are still handshaking."""
 
 from __future__ import annotations
 
@@ -9,17 +9,17 @@ from stackd.raft.stream import Stream
 
 @dataclass(slots=True)
 class Link:
-    """The way to one other member. Without an address it came by itself, and isn't dialled."""
+    """The connection and redial state of one peer. A link without an address is inbound only and is never dialled."""
 
     address: str | None
     stream: Stream | None = None
     was_dialled: bool = False
-    """Whether this side has dialled `stream`."""
+    """True if `stream` is an outbound connection."""
     opened_at: float = 0.0
     dialling: bool = False
-    """A stream to it is being opened, or its name looked up."""
+    """True while a DNS lookup or an outbound connection attempt is in progress."""
     place: str = ""
-    """Where it was dialled last, "" since there was a stream."""
+    """The address that was dialled last. Reset to "" when a connection is established."""
     next_dial: float = 0.0
     attempts: int = 0
     trouble: str = ""
@@ -31,12 +31,12 @@ class Link:
 
 @dataclass(slots=True)
 class Opening:
-    """A stream that has not said who it is: whom it was dialled to (an accepted one: nobody), and until when it may."""
+    """A connection whose handshake is incomplete. `dialled` is the expected peer (None if inbound); `until` is the deadline."""
 
     stream: Stream
     dialled: str | None
     until: float
     caller: str = ""
-    """The address that an accepted one comes from."""
+    """Remote address of an inbound connection."""
     name: str = ""
-    """As its certificate says, once TLS is up."""
+    """Node ID from the peer's certificate, set after the TLS handshake."""

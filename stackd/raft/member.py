@@ -1,11 +1,11 @@
-"""A member of the cluster as the daemon uses it: the asyncio side of `node.Node`, and the thread that drives it.
+"""The Raft member used by the daemon: an asyncio wrapper that drives `node.Node` in a dedicated thread.
 
-The thread waits in the node's `tick` until a message comes, something is asked, or time is due; it doesn't poll. What is
-asked gathers while the disk is busy, and is written together. What comes of it returns to the event loop in one call for
-each tick: entries first, then changes of role, then answers.
+The thread blocks in the node's `tick` until a message, a request or a timer arrives. Requests that arrive while the disk is
+busy are written as one batch. Results return to the event loop in one call per tick: entries first, then leadership changes,
+then responses.
 
-When the node ends (its disk fails, it was removed, it meets what must not be) this member follows, and says so: it announces
-that it doesn't lead, and answers everything with the reason.
+If the node stops (disk failure, removal from the cluster, or a violated invariant), the member announces that it is not the
+leader and fails every request with that error.
 """
 
 from __future__ import annotations
@@ -41,7 +41,7 @@ T = TypeVar("T")
 
 @dataclass(frozen=True, slots=True)
 class _Request:
-    """Something to be asked of the node, in its thread. `abandon` answers it when it won't be."""
+    """A request to run in the node's thread. `abandon` fails the request if it will never run."""
 
     ask: Callable[[], None]
     abandon: Callable[[], None]
@@ -50,8 +50,7 @@ class _Request:
 
 @dataclass(frozen=True, slots=True)
 class LogPosition:
-    """The present term, and the indexes of the last entry in the log, of the last one known to be committed, and of the last
-    one that the newest snapshot covers."""
+    """The current Raft term, the last log index, the commit index and the index of the latest snapshot."""
 
     term: int
     last: int
@@ -60,7 +59,7 @@ class LogPosition:
 
 
 class ClusterMember:
-    """One member. It satisfies `consensus.Consensus`; whoever makes it holds the directory's lock."""
+    """The production implementation of `consensus.Consensus`. The caller must hold the data directory lock."""
 
     def __init__(
         self,
@@ -72,8 +71,10 @@ class ClusterMember:
         initial: Membership | None = None,
         settings: Settings = DEFAULT_SETTINGS,
     ) -> None:
-        """Without `peers` it has none. `initial` is who the members are until the directory says so: by default a cluster of
-        one, which it founds."""
+        """Initialize the member. Without `peers`, it has no network connections.
+
+        `initial` is the membership to use until the directory contains one. The default bootstraps a single-member cluster.
+        """
         self._me = identity.member
         self._peers = peers or Alone()
         self._node = Node(
@@ -101,7 +102,10 @@ class ClusterMember:
         self._ended = asyncio.Event()
 
     async def start(self) -> bytes | None:
-        """See Consensus. A cluster of one leads on return, unless there is a `storage_error`. Raises as `Node.open` does."""
+        """Implement `Consensus.start`. A sole voter is the leader on return, unless `storage_error` is set.
+
+        Raises the errors of `Node.open`.
+        """
         self._loop = asyncio.get_running_loop()
         try:
             content = await asyncio.to_thread(self._open)
@@ -114,12 +118,15 @@ class ClusterMember:
         return content
 
     async def propose(self, data: bytes, term: int) -> int:
-        """See Consensus. Raises also LogUnusable, raft.member.removed or what else ended the node, and Unavailable with
-        raft.closed or raft.overloaded."""
+        """Implement `Consensus.propose`.
+
+        Also raises Unavailable with raft.closed or raft.overloaded, or the error that stopped the node, such as LogUnusable or
+        raft.member.removed.
+        """
         check_size(data)
         self._check_running()
         if self._unanswered >= self._settings.waiting_proposals:
-            raise Unavailable("raft.overloaded", "the log can't keep up with what is being proposed")
+            raise Unavailable("raft.overloaded", "too many proposals are waiting for the Raft log")
         self._unanswered += 1
         try:
             return await self._answer(lambda: self._node.propose(data, term), len(data))
@@ -127,7 +134,7 @@ class ClusterMember:
             self._unanswered -= 1
 
     async def read_barrier(self) -> int:
-        """See Consensus. Raises NotLeader and as `propose` does."""
+        """Implement `Consensus.read_barrier`. Raises NotLeader and the errors of `propose`."""
         self._check_running()
         return await self._answer(self._node.read)
 
@@ -139,41 +146,39 @@ class ClusterMember:
 
     @property
     def storage_error(self) -> StorageFailed | None:
-        """Why nothing can be written at present; None if it can, as far as is known."""
+        """Return the error of the last log write, or None if it succeeded."""
         return self._node.storage_error
 
     def leader(self) -> str:
-        """See Cluster."""
         return self.known_leader
 
     def feature_level(self) -> int:
-        """See Cluster."""
         return self._node.membership.feature_level
 
     @property
     def log_end(self) -> int:
-        """See Cluster."""
         return self._node.last.index
 
     @property
     def known_leader(self) -> str:
-        """See Cluster. A member that is cut off campaigns in vain, and would name the leader of old for ever."""
+        """Return the leader's node ID, or "" if the leader is unknown or disconnected.
+
+        A partitioned member cannot complete an election, so it would otherwise report the old leader forever.
+        """
         leader = self._node.leader
         return leader if leader == self._me or leader in self._node.connected else ""
 
     @property
     def known_addresses(self) -> Mapping[str, str]:
-        """See Cluster."""
         return self._node.membership.addresses
 
     @property
     def log_position(self) -> LogPosition:
-        """How far this member's log is. Costs nothing."""
+        """Return the current term and log indexes of this member. Does not block."""
         node = self._node
         return LogPosition(node.term, node.last.index, node.commit_index, node.snapshot_index)
 
     async def members(self) -> tuple[Member, ...]:
-        """See Cluster."""
         self._check_running()
         node, membership = self._node, self._node.membership
         return tuple(
@@ -188,18 +193,18 @@ class ClusterMember:
         )
 
     async def add(self, member: str, address: str) -> bytes:
-        """See Cluster. Raises NotLeader, StorageFailed, OutcomeUnknown; Unavailable("raft.member.change_pending")."""
+        """Implement `Cluster.add`. Raises NotLeader, StorageFailed, OutcomeUnknown or raft.member.change_pending."""
         self._check_running()
         await self._answer(lambda: self._node.add(member, address))
         return await self._call(lambda: encode(self._node.membership))
 
     async def remove(self, member: str) -> None:
-        """See Cluster. Raises as `add`; NotFound("raft.member.unknown"); Refused with raft.member.leads, .last, .quorum."""
+        """Implement `Cluster.remove`. Raises the errors of `add`, or raft.member.unknown, .leads, .last or .quorum."""
         self._check_running()
         await self._answer(lambda: self._node.remove(member))
 
     async def transfer_leadership(self, to: str = "") -> None:
-        """See Cluster. Raises NotLeader; Refused("raft.transfer.impossible"); Unavailable("raft.transfer.failed")."""
+        """Implement `Cluster.transfer_leadership`. Raises NotLeader, raft.transfer.impossible or raft.transfer.failed."""
         self._check_running()
         await self._answer(lambda: self._node.transfer_leadership(to))
 
@@ -207,7 +212,7 @@ class ClusterMember:
         return not self._snapshotting and self._node.snapshot_due()
 
     async def take_snapshot(self, view: SnapshotView) -> None:
-        """See Consensus. Does nothing while another one is being written, or if there is one as new."""
+        """Write a snapshot of `view`, unless one is already being written or an equally recent one exists."""
         self._check_running()
         if self._snapshotting:
             return
@@ -223,21 +228,23 @@ class ClusterMember:
             self._snapshotting = False
 
     async def content(self, view: SnapshotView) -> Content:
-        """See Cluster. Raises Unavailable("raft.backup.moved")."""
+        """Return the backup contents for the state `view`. Raises Unavailable("raft.backup.moved")."""
         self._check_running()
         content = await self._call(lambda: self._node.content(view))
         if content is None:
-            raise Unavailable("raft.backup.moved", "the log has moved on meanwhile", hint="try again")
+            raise Unavailable(
+                "raft.backup.moved", "the Raft log was compacted while the backup was being prepared", hint="try again"
+            )
         return content
 
     async def ended(self) -> StackdError:
-        """Return, with the reason, once the node has ended by itself: nothing but a restart helps then, if that."""
+        """Wait until the Raft node fails, and return the error. The node cannot recover without a restart."""
         await self._ended.wait()
         assert self._node.failure is not None
         return self._node.failure
 
     async def close(self) -> None:
-        """Write what was accepted, give up what isn't committed, and end the streams."""
+        """Write the accepted proposals, fail those that are not committed, and close all peer connections."""
         self._is_open = False
         self._stopping = True
         self._peers.wake()
@@ -253,10 +260,10 @@ class ClusterMember:
         if self._node.failure is not None:
             raise self._node.failure.with_traceback(None)
 
-    # -- in the node's thread
+    # -- Runs in the node's thread
 
     def _open(self) -> bytes | None:
-        """Open the directory. A cluster of one has nobody to wait for."""
+        """Open the Raft directory and return the snapshot's content. A sole voter elects itself immediately."""
         content = self._node.open()
         if self._node.is_sole_voter:
             self._node.tick()
@@ -273,15 +280,18 @@ class ClusterMember:
         self._hand_out()
 
     def _wait_seconds(self) -> float | None:
-        """How long to wait for what the others say. A leader at rest has waited already: it takes in the answers to a heartbeat
-        when the next one is due, all at once, and is woken a third as often."""
+        """Return how long the next tick may wait for peer messages.
+
+        An idle leader sleeps here instead, and handles all heartbeat responses when the next heartbeat is due. This cuts its
+        wakeups to a third.
+        """
         if self._requests:
             return 0.0
         seconds = self._node.due_in()
         return 0.0 if self._node.awaits_nothing and self._peers.rest(seconds) else seconds
 
     def _gather(self) -> None:
-        """Take up what is asked, but not more proposals than should be written together."""
+        """Pass queued requests to the node, up to one write batch of proposals."""
         size = 0
         while self._requests and size < self._settings.batch_bytes:
             request = self._requests.popleft()
@@ -299,19 +309,19 @@ class ClusterMember:
         try:
             self._loop.call_soon_threadsafe(callback)
         except RuntimeError:
-            pass  # the loop was closed under us: nobody is left to hear it
+            pass  # the event loop is closed, so no caller is waiting
 
     def _join(self) -> None:
         self._snapshot_thread.shutdown()
-        if self._thread.ident is None:  # it never began
+        if self._thread.ident is None:  # the thread was never started
             self._node.close()
         else:
             self._thread.join()
 
-    # -- in the event loop
+    # -- Runs in the event loop
 
     def _answer(self, ask: Callable[[], Ticket], size: int = 0) -> asyncio.Future[int]:
-        """Ask the node, and wait for the ticket to be done."""
+        """Queue a request for the node, and return a future that resolves when its ticket is done."""
         future: asyncio.Future[int] = asyncio.get_running_loop().create_future()
 
         def register() -> None:
@@ -321,7 +331,7 @@ class ClusterMember:
         return future
 
     def _call(self, function: Callable[[], T]) -> asyncio.Future[T]:
-        """What `function` returns when it is called in the node's thread."""
+        """Run `function` in the node's thread, and return a future for its result."""
         future: asyncio.Future[T] = asyncio.get_running_loop().create_future()
 
         def call() -> None:
@@ -348,19 +358,19 @@ class ClusterMember:
     def _deliver(self, output: Output, answered: list[tuple[Ticket, asyncio.Future[int]]]) -> None:
         for item in output.items:
             self._committed.put(item)
-        for role in output.roles if not self._stopping else ():  # whoever closes it knows
+        for role in output.roles if not self._stopping else ():  # don't announce the step-down caused by close()
             self._role.announce(role)
         for ticket, future in answered:
             if ticket.index is None:
                 _fail(future, ticket.error or _not_running())
-            elif not future.done():  # whoever asked may have been cancelled
+            elif not future.done():  # the caller may have been cancelled
                 future.set_result(ticket.index)
         if self._node.failure is not None and self._is_open:
             self._ended.set()
 
 
 def _not_running() -> Unavailable:
-    return Unavailable("raft.closed", "the member is not running")
+    return Unavailable("raft.closed", "the Raft member is not running")
 
 
 def _fail(future: asyncio.Future[T], error: StackdError) -> None:

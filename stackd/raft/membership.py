@@ -1,9 +1,9 @@
-"""Who the members of the cluster are: a value that lies in the log, in snapshots, and nowhere else.
+"""The Raft membership (cluster configuration), which is stored only in the log and in snapshots.
 
-A change is an entry that holds the whole new membership, not a difference: so the membership at any place of the log is
-the last one at or before it, whatever was compacted or cut off since. A member acts on it as soon as the entry is in its
-log (Ongaro's thesis, section 4.1). Each change adds or removes one vote, and the next one waits until it is committed:
-then any majority of the old membership and any of the new one share a member, and two leaders of one term can't be.
+A change is an entry with the complete new membership, so the membership at any index is the last such entry at or before it,
+regardless of compaction or truncation. A member uses a new membership as soon as the entry is in its log (Ongaro's thesis,
+section 4.1). Each change adds or removes one voter, and the next change waits until it is committed. Old and new majorities
+therefore overlap, and a term cannot have two leaders.
 """
 
 from __future__ import annotations
@@ -16,27 +16,32 @@ from stackd.base.errors import NotFound, Refused, StackdError
 from stackd.base.records import Pairs, Record, decoder, pairs
 
 MAX_VOTERS = 9
-"""More votes make every write slower and tolerate nothing that matters; further managers can be learners."""
+"""Maximum number of voters. More would slow every write with no useful gain in fault tolerance; extra managers stay
+learners.
+"""
 
 
 class Membership(Record):
-    """The voters, and the learners, who get every entry and have no vote. Node id to "host:port".
+    """The voters and non-voting learners of a Raft cluster, each mapping a node ID to "host:port".
 
-    `epoch` counts recoveries from a lost quorum: members of another epoch are not heard, since they may hold, and vote for,
-    a history that the recovery has given up. `feature_level` is what every member can read; entries and files that need more
-    are not written before it is raised."""
+    `epoch` counts recoveries from quorum loss. Messages from another epoch are ignored, because their senders may hold, and
+    vote for, a log that the recovery abandoned. `feature_level` is the level that every member supports; entries and files that
+    need a higher level are not written until it is raised.
+    """
 
     epoch: int
     voters: Pairs
     learners: Pairs = ()
     feature_level: int = 1
     index: int = 0
-    """The entry that says so; 0 for the membership that a cluster begins with. Who joins is told the present one: until its
-    log has come that far, what it reads there about the members is history."""
+    """Log index of this membership's entry, or 0 for a cluster's first membership.
+
+    A joining node receives the current membership, and ignores older ones in the log until it reaches this index.
+    """
 
     @classmethod
     def sole(cls, member: str, address: str = "", *, epoch: int = 0, index: int = 0) -> Membership:
-        """A cluster of one: how each cluster begins, and begins again after a recovery."""
+        """Return a single-voter membership, used to bootstrap a cluster and to recover from quorum loss."""
         return cls(epoch=epoch, voters=((member, address),), index=index)
 
     @property
@@ -55,31 +60,33 @@ class Membership(Record):
         return (self.epoch, self.index) > (other.epoch, other.index)
 
     def is_quorum(self, members: Set[str]) -> bool:
-        """Whether `members` hold a majority of the votes."""
+        """Return True if `members` includes a majority of the voters."""
         return 2 * len(self.voter_ids & members) > len(self.voters)
 
     def with_member(self, member: str, address: str) -> Membership:
-        """`member` as a learner, or, if it is a member already, at another address."""
+        """Return a copy with `member` added as a learner, or with its address updated if it is already a member."""
         if member in self.voter_ids:
             return replace(self, voters=pairs({**dict(self.voters), member: address}))
         return replace(self, learners=pairs({**dict(self.learners), member: address}))
 
     def with_vote(self, member: str) -> Membership:
-        """The learner `member` as a voter. Raises NotFound, or Refused("raft.member.too_many_voters")."""
+        """Return a copy with the learner `member` promoted to voter. Raises NotFound or
+        Refused("raft.member.too_many_voters").
+        """
         learners = dict(self.learners)
         if member not in learners:
             raise _unknown(member)
         if len(self.voters) >= MAX_VOTERS:
-            raise Refused("raft.member.too_many_voters", f"there are {MAX_VOTERS} voting members, which is the limit")
+            raise Refused("raft.member.too_many_voters", f"the cluster already has the maximum of {MAX_VOTERS} voting members")
         address = learners.pop(member)
         return replace(self, voters=pairs({**dict(self.voters), member: address}), learners=pairs(learners))
 
     def without(self, member: str) -> Membership:
-        """Raises NotFound, or Refused("raft.member.last") for the only voter."""
+        """Return a copy without `member`. Raises NotFound, or Refused("raft.member.last") if it is the only voter."""
         if member not in self.addresses:
             raise _unknown(member)
         if self.voter_ids == {member}:
-            raise Refused("raft.member.last", f"{member} is the only voting member; without it there is no cluster")
+            raise Refused("raft.member.last", f"cannot remove {member}: it is the only voting member")
         voters, learners = dict(self.voters), dict(self.learners)
         voters.pop(member, None)
         learners.pop(member, None)
@@ -96,15 +103,15 @@ _decode = decoder(Membership).decode
 
 
 def decode_membership(data: bytes) -> Membership:
-    """Raises msgspec.DecodeError."""
+    """Decode a membership record. Raises msgspec.DecodeError."""
     membership: Membership = _decode(data)
     return membership
 
 
 def check_level(membership: Membership, readable: int) -> None:
-    """Raises StackdError("raft.feature_level.newer") if the cluster may write what this member can't read."""
+    """Raise StackdError("raft.feature_level.newer") if the cluster's feature level is higher than this member supports."""
     if membership.feature_level > readable:
-        why = f"the cluster is at feature level {membership.feature_level}; this stackd has {readable}"
+        why = f"the cluster is at feature level {membership.feature_level}, but this stackd supports only level {readable}"
         raise StackdError("raft.feature_level.newer", why, hint="upgrade stackd")
 
 

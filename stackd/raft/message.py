@@ -1,7 +1,7 @@
-"""What members say to each other: the forms of all messages, encoded with msgpack.
+"""Raft protocol messages and their MessagePack encoding.
 
-Each message carries its sender's term and membership epoch. Decoding is strict: a message is of exactly one of these
-forms with every number in range, or it is an error of the peer's; nothing received can raise anything else.
+Every message carries its sender's term and membership epoch. Decoding is strict: input that is not exactly one of these types,
+with every number in range, is rejected as malformed. No input can raise any other error.
 """
 
 from __future__ import annotations
@@ -19,24 +19,26 @@ _Count = Annotated[int, Meta(ge=0, lt=1 << 62)]
 
 
 class LogEntry(NamedTuple):
-    """An entry of the log, as it lies in memory and goes to other members. The library knows the first three as command,
-    index and term, in this order. `kind` is Kind.ENTRY or Kind.MEMBERS."""
+    """A Raft log entry, as held in memory and sent to followers.
+
+    pysyncobj reads the first three fields by position as command, index and term. `kind` is ENTRY or MEMBERS.
+    """
 
     data: bytes
-    index: _Count  # type: ignore[assignment]  # hides tuple.index, which nobody calls
+    index: _Count  # type: ignore[assignment]  # shadows tuple.index, which is unused
     term: _Count
     kind: _Count = int(Kind.ENTRY)
 
 
 class Message(Record):
-    """Base of all messages."""
+    """Base class of Raft protocol messages."""
 
     epoch: _Count
     term: _Count
 
 
 class AskPreVote(Message, tag=1):
-    """Would you vote for me in `next_term`? Changes nothing in either of the two."""
+    """Asks whether the receiver would vote for the sender in `next_term`. Changes no state on either side."""
 
     next_term: _Count
     last_index: _Count
@@ -44,13 +46,13 @@ class AskPreVote(Message, tag=1):
 
 
 class PreVote(Message, tag=2):
-    """I would, as far as I know."""
+    """Grants a pre-vote for `next_term`. The grant is not binding."""
 
     next_term: _Count
 
 
 class AskVote(Message, tag=3):
-    """Vote for me in this term. `forced`: my leader has asked me to take over, so don't protect it."""
+    """Requests a vote in the sender's term. `forced` marks a leadership transfer, which bypasses leader stickiness."""
 
     last_index: _Count
     last_term: _Count
@@ -58,12 +60,14 @@ class AskVote(Message, tag=3):
 
 
 class Vote(Message, tag=4):
-    """You have my vote in this term."""
+    """Grants the sender's vote for this term."""
 
 
 class Append(Message, tag=5):
-    """The leader's entries after the one at `previous_index`, or just its word that it leads. `round` comes back with the
-    answer: it tells the leader that it still led when the round began."""
+    """The leader's entries after `previous_index`, or a heartbeat if there are none.
+
+    The response echoes `round`, which confirms that the sender was still the leader when that ReadIndex round began.
+    """
 
     previous_index: _Count
     previous_term: _Count
@@ -73,7 +77,11 @@ class Append(Message, tag=5):
 
 
 class Appended(Message, tag=6):
-    """The answer. `success`: my log is yours up to `next_index`, exclusive. `reset`: it is not; go on from there."""
+    """The response to AppendEntries.
+
+    With `success`, the follower's log matches the leader's below `next_index`. With `reset`, it does not match, and the leader
+    should retry from `next_index`.
+    """
 
     next_index: _Count
     round: _Count
@@ -82,7 +90,7 @@ class Appended(Message, tag=6):
 
 
 class Piece(Message, tag=7):
-    """Piece `number` of the leader's snapshot at `index`, whose entry was of `snapshot_term`."""
+    """Chunk `number` of the leader's snapshot, whose last included entry has `index` and `snapshot_term`."""
 
     index: _Count
     snapshot_term: _Count
@@ -94,7 +102,7 @@ class Piece(Message, tag=7):
 
 
 class PieceTaken(Message, tag=8):
-    """The answer: of the snapshot at `index` I want piece `next_number` next."""
+    """The response to InstallSnapshot: the follower expects chunk `next_number` of the snapshot at `index`."""
 
     index: _Count
     next_number: _Count
@@ -102,11 +110,11 @@ class PieceTaken(Message, tag=8):
 
 
 class Behind(Message, tag=9):
-    """Your term is behind mine, which this message carries."""
+    """Tells the receiver that its term is older than the term in this message."""
 
 
 class TakeOver(Message, tag=10):
-    """From the leader to a member that has its whole log: campaign at once."""
+    """Tells a fully caught-up follower to start an election immediately, to transfer leadership to it."""
 
 
 AnyMessage = AskPreVote | PreVote | AskVote | Vote | Append | Appended | Piece | PieceTaken | Behind | TakeOver
@@ -119,23 +127,25 @@ def encode_message(message: AnyMessage) -> bytes:
 
 
 def decode_message(data: bytes) -> AnyMessage:
-    """Raises StackdError("raft.message.malformed")."""
+    """Decode and validate a Raft message. Raises StackdError("raft.message.malformed")."""
     try:
         message: AnyMessage = _decode(data)
     except (msgspec.DecodeError, UnicodeDecodeError, RecursionError) as exc:
-        raise StackdError("raft.message.malformed", f"a message of {len(data)} bytes can't be read: {exc}") from exc
+        raise StackdError("raft.message.malformed", f"cannot decode a Raft message of {len(data)} bytes: {exc}") from exc
     if isinstance(message, Append):
         _check_entries(message)
     return message
 
 
 def _check_entries(message: Append) -> None:
-    """Entries follow each other, and the one before; their terms rise up to the sender's."""
+    """Check that the entries have consecutive indexes, valid kinds, and non-decreasing terms up to the sender's term."""
     index, term = message.previous_index, message.previous_term
     for entry in message.entries:
         index += 1
         if entry.index != index or entry.term < term or entry.kind not in (Kind.ENTRY, Kind.MEMBERS):
-            raise StackdError("raft.message.malformed", f"entry {entry.index} is out of its place in a batch")
+            raise StackdError(
+                "raft.message.malformed", f"entry {entry.index} in an AppendEntries message has an invalid index, term or kind"
+            )
         term = entry.term
     if term > message.term:
-        raise StackdError("raft.message.malformed", "a batch holds entries of a term that has not begun")
+        raise StackdError("raft.message.malformed", "an AppendEntries message contains entries from a future term")

@@ -1,15 +1,14 @@
-"""One member of the cluster as a driven object: no thread, no socket, no clock and no randomness of its own.
+"""A deterministic Raft node, with no thread, socket, clock or randomness of its own.
 
-Everything comes in through arguments and calls, and happens inside `tick`; what has come of it is fetched with `take`. The
-daemon drives it with a thread (`member.py`), the simulator with virtual time: it is the same class.
+All work happens inside `tick`, and results are collected with `take_output`. The daemon drives the node from a thread
+(`member.py`); the simulator drives the same class in virtual time.
 
-The order within a tick is what makes it safe. Messages are taken in and requests appended, in memory; what changed is
-written; a leader sends its entries; one sync; only then do votes and acknowledgements leave. Then comes what follows from
-the passing of time and from what others acknowledged: campaigns, commits, applying. Results are published when all of that
-is on the medium too.
+Safety depends on the order within a tick. Incoming messages and requests are applied in memory; the changes are written; a
+leader sends its entries; the WAL is synced once; only then are votes and acknowledgements sent. Next come the effects of timers
+and of received acknowledgements: campaigning, committing and applying. Results are published once those are durable too.
 
-A write that fails, as on a full disk, is undone: the node goes on from what is on the medium, as after a crash. A sync that
-fails ends it, and so does everything else that must not be: then `failure` says why, and nothing happens any more.
+A failed write, such as on a full disk, is rolled back, and the node continues from its durable state as after a crash. A failed
+sync or a violated invariant stops the node permanently and sets `failure`.
 """
 
 from __future__ import annotations
@@ -50,11 +49,11 @@ from stackd.raft.wal import LogUnusable
 log = logging.getLogger(__name__)
 
 _A_MOMENT = 0.001
-"""Added to a deadline: the library acts when it has passed, not when it is reached."""
+"""Seconds added to each deadline, because pysyncobj acts only when a deadline is strictly in the past."""
 
 
 class Node:
-    """One member. All methods are for one thread, and none of them waits, but `tick` for as long as it is told."""
+    """A single-threaded Raft node. No method waits except `tick`, which waits up to its timeout."""
 
     def __init__(
         self,
@@ -68,12 +67,14 @@ class Node:
         random: Random,
         settings: Settings = DEFAULT_SETTINGS,
     ) -> None:
-        """`initial` is who the members are as long as neither log nor snapshot says so: in a new directory, a cluster of one
-        for who founds it, and what the leader told for who joins."""
+        """Initialize the node. `initial` is the membership to use until the log or a snapshot contains one.
+
+        It is a single-member cluster when bootstrapping, and the membership received from the leader when joining.
+        """
         self.failure: StackdError | None = None
-        """Why this node has ended; None while it runs."""
+        """The error that stopped this node, or None while it is running."""
         self.storage_error: StorageFailed | None = None
-        """Why the last write failed; None when it didn't."""
+        """The error of the last log write, or None if it succeeded."""
         self._disk = disk
         self._keys = keys
         self._me = identity.member
@@ -85,24 +86,25 @@ class Node:
         self._settings = settings
         self._is_open = False
         self._held: list[tuple[str, AnyMessage]] = []
-        """Messages that leave after the next sync."""
+        """Outgoing messages held until the next WAL sync."""
         self._leader_term = LeaderTerm()
         self._staged: list[Entry | Installed] = []
-        """Applied, but perhaps not on the medium."""
+        """Entries that are applied but may not be durable yet."""
         self._published: list[Entry | Installed] = []
         self._published_index = 0
         self._synced_term = 0
         self._led_term = 0
 
     def open(self) -> bytes | None:
-        """Read the directory; returns the snapshot's content, if there is one. Raises as `open_storage` does."""
+        """Load the Raft directory and return the snapshot's content, if any. Raises the errors of `open_storage`."""
         opened = open_storage(self._disk, self._keys, self._identity, self._initial, self._settings)
         self._journal: Journal = opened.journal
         self._snapshots = opened.snapshots
         self._published_index = self._journal.snapshot.index
         self._synced_term = self._journal.getCurrentTerm()
         if self.is_sole_voter:
-            # What is on its medium is on a majority's. So it is known also while the disk is too full to open a term.
+            # A sole voter is its own majority, so every durable entry is committed, even if the disk is too full to start a
+            # term.
             self._journal.setRaftCommitIndex(self._journal.last.index)
         self._make_parts()
         self._changes.follow()
@@ -131,7 +133,7 @@ class Node:
         self._transfer = Transfer(me, self._raft, journal, self._leader_term, clock, settings)
         self._changes = Changes(me, self._raft, journal, self._leader_term, self._peers, self._contacts, clock, settings)
 
-    # -- to look at
+    # -- Status
 
     @property
     def term(self) -> int:
@@ -139,12 +141,12 @@ class Node:
 
     @property
     def leads(self) -> bool:
-        """Whether this member leads, and everything committed before its term is applied."""
+        """Return True if this member is the leader and has applied all entries from earlier terms."""
         return self._leader_term.is_deciding
 
     @property
     def leader(self) -> str:
-        """Who leads, as far as this member knows; "" if it knows nobody."""
+        """Return the node ID of the last known leader, or "" if there is none."""
         return self._raft.leader()
 
     @property
@@ -157,7 +159,7 @@ class Node:
 
     @property
     def applied_index(self) -> int:
-        """The last entry that was published."""
+        """Return the index of the last entry published to the application."""
         return self._published_index
 
     @property
@@ -166,7 +168,7 @@ class Node:
 
     @property
     def is_sole_voter(self) -> bool:
-        """Whether this member needs nobody to agree with."""
+        """Return True if this member is the cluster's only voter."""
         return self.membership.voter_ids == {self._me}
 
     @property
@@ -177,11 +179,13 @@ class Node:
     def snapshot_index(self) -> int:
         return self._journal.snapshot.index
 
-    # -- being driven
+    # -- Driving the node
 
     def tick(self, timeout: float | None = 0.0, gather: Callable[[], None] | None = None) -> None:
-        """Do what is to be done now, having waited up to `timeout` seconds for something to happen (None: as long as it
-        takes). What `gather` asks of this node, once the wait is over, is done in the same tick. Never raises."""
+        """Wait up to `timeout` seconds (None for no limit) for peer events, then do all pending work. Never raises.
+
+        `submit_requests` is called after the wait, and its requests are processed in the same tick.
+        """
         try:
             events = self._peers.poll(timeout)
             self._raft.drive()
@@ -200,12 +204,12 @@ class Node:
             self._publish()
         except StackdError as error:
             self._fail(error)
-        except Exception as error:  # whatever it is, going on from a state nobody has thought of is worse
-            log.exception("raft node ended by a defect")
-            self._fail(StackdError("raft.node.broken", f"consensus has ended by a defect: {error!r}"))
+        except Exception as error:  # stopping is safer than continuing from an unknown state
+            log.exception("unexpected exception in the Raft node")
+            self._fail(StackdError("raft.node.broken", f"the Raft node stopped because of an internal error: {error!r}"))
 
     def due_in(self) -> float | None:
-        """Seconds until there is something to do though nothing happens; None if never."""
+        """Return the seconds until the node's next timer is due, or None if no timer is set."""
         if self.failure is not None:
             return None
         at = min(self._raft.due_at(), self._changes.due_at(), self._transfer.due_at())
@@ -213,8 +217,10 @@ class Node:
 
     @property
     def awaits_nothing(self) -> bool:
-        """Whether this member leads, everyone it speaks with has all that there is, and nobody is owed an answer: then what the
-        others say can wait until it says something itself, which it does with every heartbeat."""
+        """Return True if this member is the leader, all connected followers are caught up, and no request is pending.
+
+        Incoming messages can then wait until the next heartbeat.
+        """
         last, contacts = self._journal.last.index, self._contacts.levels
         if not self._raft.is_leading() or self._published_index != last or self._leader_term.reads.are_waiting:
             return False
@@ -222,25 +228,28 @@ class Node:
         return self._transfer.due_at() == math.inf and all(self._raft.match_index(peer) == last for peer in followers)
 
     def take(self) -> Output:
-        """What has been published since the last call."""
+        """Return and clear the entries, leadership changes and completed requests published since the last call."""
         taken = Output(self._published, self._leader_term.roles, self._leader_term.done)
         self._published, self._leader_term.roles, self._leader_term.done = [], [], []
         return taken
 
     def close(self) -> None:
-        """Give up what is under way, and close the log. Nothing is lost that was acknowledged."""
+        """Fail all pending requests and close the log. No acknowledged entry is lost."""
         if self._is_open:
             if self.failure is None:
-                self._fail(Unavailable("raft.closed", "the member is not running"))
+                self._fail(Unavailable("raft.closed", "the Raft member is not running"))
             self._is_open = False
             self._journal.close()
         self._peers.close()
 
-    # -- requests
+    # -- Requests
 
     def propose(self, data: bytes, term: int) -> Ticket:
-        """Commit `data` as an entry of `term`. The ticket has its index once it is on a majority's media and published, or
-        the error NotLeader, StorageFailed, OutcomeUnknown, or raft.entry.too_large."""
+        """Propose `data` as an entry of `term`.
+
+        The ticket gets the entry's index once it is durable on a majority and published. Otherwise it gets NotLeader,
+        StorageFailed, OutcomeUnknown or raft.entry.too_large.
+        """
 
         def append() -> Ticket:
             check_size(data)
@@ -251,23 +260,34 @@ class Node:
         return self._if_leading(append)
 
     def read(self) -> Ticket:
-        """The ticket gets an index that is published by then, and covers every entry acknowledged before this call. Errors:
-        NotLeader, also when it turns out only later that this member leads no longer."""
+        """Start a linearizable read (ReadIndex).
+
+        The ticket gets a published index that covers every entry acknowledged before this call. It gets NotLeader if this
+        member is not the leader, or later turns out to have been deposed.
+        """
         return self._if_leading(self._leader_term.reads.ask)
 
     def add(self, member: str, address: str) -> Ticket:
-        """Make `member` a learner; it gets its vote by itself once it has what is committed. A member that is there already
-        gets another address. Errors as for `propose`, and raft.member.change_pending."""
+        """Add `member` as a learner, or change its address. A learner is promoted to voter once it has caught up.
+
+        The ticket can get the errors of `propose`, or raft.member.change_pending.
+        """
         return self._if_leading(lambda: self._changes.add(member, address))
 
     def remove(self, member: str) -> Ticket:
-        """Errors as for `add`; raft.member.unknown; raft.member.leads for the leader itself; raft.member.last;
-        raft.member.quorum if what remains could not agree on anything."""
+        """Remove `member` from the cluster.
+
+        The ticket can get the errors of `add`, raft.member.unknown, raft.member.leads (it is the leader), raft.member.last, or
+        raft.member.quorum (the remaining members could not form a quorum).
+        """
         return self._if_leading(lambda: self._changes.remove(member))
 
     def transfer_leadership(self, to: str = "") -> Ticket:
-        """Let `to`, or who has most of the log, lead. The ticket is done, with the last index, when this member leads no
-        longer. Errors: NotLeader, raft.transfer.impossible, raft.transfer.failed; then this member still leads."""
+        """Transfer leadership to `to`, or to the most up-to-date voter.
+
+        The ticket gets the last log index once this member has stepped down. It can get NotLeader, or raft.transfer.impossible
+        or raft.transfer.failed, in which case this member remains the leader.
+        """
         return self._if_leading(lambda: self._transfer.begin(to, self._contacts.levels.keys()))
 
     def _if_leading(self, ask: Callable[[], Ticket]) -> Ticket:
@@ -285,21 +305,21 @@ class Node:
             return self.storage_error
         return NotLeader(self.leader if self.leader != self._me else "")
 
-    # -- snapshots
+    # -- Snapshots
 
     def snapshot_due(self) -> bool:
         return self._compaction.is_due(self._published_index)
 
     def begin_snapshot(self, index: int) -> SnapshotJob | None:
-        """What is to be written for a snapshot at `index`, which is published; None if there is one as new."""
+        """Return a job that writes a snapshot at the published `index`, or None if an equally recent snapshot exists."""
         return None if self.failure is not None else self._compaction.begin(index, self._published_index)
 
     def content(self, view: SnapshotView) -> Content | None:
-        """See Compaction."""
+        """Return the backup contents for `view`, or None if its log entry has been compacted."""
         return self._compaction.content(self._identity, view)
 
     def finish_snapshot(self, job: SnapshotJob) -> None:
-        """The job's snapshot is on the medium: what it covers may go. Raises StorageFailed or LogUnusable."""
+        """Compact the log once the job's snapshot is durable. Raises StorageFailed or LogUnusable."""
         if self.failure is not None:
             return
         try:
@@ -309,10 +329,10 @@ class Node:
             raise
 
     def snapshot_failed(self) -> None:
-        """Don't ask for another one at once."""
+        """Postpone the next snapshot attempt after a failure."""
         self._compaction.failed(self._published_index)
 
-    # -- taking in
+    # -- Incoming messages
 
     def _handle(self, event: PeerEvent) -> None:
         match event:
@@ -330,10 +350,10 @@ class Node:
         try:
             message = decode_message(data)
         except StackdError as error:
-            log.warning("message dropped: peer=%s error=%s", peer, error)
+            log.warning("dropped a malformed Raft message: peer=%s error=%s", peer, error)
             return
         if message.epoch != self.membership.epoch:
-            return  # from before a recovery, or after one that this member missed
+            return  # sent before a quorum recovery, or after one that this member missed
         match message:
             case Piece():
                 self._take_piece(peer, message)
@@ -363,13 +383,15 @@ class Node:
         if installed is not None:
             self._staged.append(installed)
 
-    # -- letting out
+    # -- Persisting, sending and publishing
 
     def _hold(self, peer: str, message: AnyMessage) -> None:
         self._held.append((peer, message))
 
     def _replicate(self, heartbeat: bool) -> None:
-        """Send to the followers, unless the term in which it would be is not on the medium yet: then after the sync."""
+        """Send entries to the followers, unless the current term is not durable yet; `_flush` then sends them after the
+        sync.
+        """
         if not self._raft.is_leading() or self._synced_term != self.term:
             return
         if self._led_term != self.term:
@@ -378,7 +400,7 @@ class Node:
         self._replication.send(heartbeat=heartbeat)
 
     def _flush(self) -> None:
-        """Bring to the medium what has changed, and let out what relies on it."""
+        """Write and sync the pending log changes, then send the messages that depend on them."""
         has_changed = self._journal.changes > 0
         try:
             self._journal.write()
@@ -392,7 +414,7 @@ class Node:
         if has_changed:
             self._journal.sync()
             if self.storage_error is not None:
-                log.info("the log can be written again")
+                log.info("the Raft log is writable again")
                 self.storage_error = None
         if self._synced_term != self.term:
             self._synced_term = self.term
@@ -402,15 +424,15 @@ class Node:
         self._held.clear()
 
     def _undo(self, error: StorageFailed) -> None:
-        """What was to be written could not be: go back to what is there, as a crash would."""
+        """Roll back to the durable state after a failed log write, as a crash and restart would."""
         if self.storage_error is None:
-            log.warning("nothing can be changed: reason=%s", error.message)
+            log.warning("failed to write the Raft log, rejecting all changes: reason=%s", error.message)
         self.storage_error = error
         only_requests = self._raft.is_leading() and self._leader_term.unwritten == self._journal.changes
         self._journal.roll_back()
         self._leader_term.not_written(error)
         if only_requests:
-            # Nobody has seen them. This member may lead on; but if there are others, one of them may have room.
+            # No follower has seen these entries, so this member could stay leader. But another voter may have disk space.
             if len(self.membership.voters) > 1:
                 self._raft.step_down()
         else:
@@ -425,11 +447,11 @@ class Node:
         self._staged.append(Entry(entry.index, entry.term, entry.data if entry.kind == Kind.ENTRY else b""))
 
     def _publish(self) -> None:
-        """What has been applied is on the medium: let it be seen, and what follows from it."""
+        """Publish the applied entries, which are now durable, with the resulting leadership changes and completed requests."""
         leader_term, is_leading = self._leader_term, self._raft.is_leading()
-        # First of all: what another leader has put at the index of an entry of ours must not answer for it.
+        # End the term first, so that another leader's entry at the same index cannot complete one of our proposals.
         if leader_term.term and not (is_leading and leader_term.term == self.term):
-            self._end_tenure("this member stopped leading before the entry was committed")
+            self._end_tenure("leadership was lost before the entry was committed")
         for item in self._staged:
             self._published_index = item.index
             leader_term.applied(item.index)
@@ -445,9 +467,9 @@ class Node:
         self._leader_term.end(why, self.leader)
 
     def _fail(self, error: StackdError) -> None:
-        """This node has ended; that somebody wanted it so is no news."""
+        """Stop the node permanently with `error`. A requested shutdown or removal is not logged."""
         if error.code not in ("raft.closed", "raft.member.removed"):
-            log.error("raft node has ended: code=%s reason=%s", error.code, error.message)
+            log.error("the Raft node has stopped: code=%s reason=%s", error.code, error.message)
         self.failure = error
         self._held.clear()
         self._end_tenure(error.message)

@@ -1,11 +1,11 @@
-"""The network as a member sees it: one ordered stream to each other member, named by node id, never by address.
+"""The network interface of a Raft node: one ordered message stream per peer, addressed by node ID.
 
-This is the port between `node.py` and what carries its messages: mutual TLS between daemons (`transport.py`), objects in
-memory in tests and the simulator, nobody at all in a cluster of one (`Alone`). It knows nothing of what a message says.
+It is implemented by mutual TLS between daemons (`transport.py`), by in-memory objects in tests and the simulator, and by
+`NoPeers` for a single-member cluster. Messages are opaque bytes.
 
-What a node relies on: while two members are connected, what one sends arrives at the other in order and exactly once. When
-the stream breaks, what was under way is gone. All events of an old stream come before the `Connected` of the next one, and
-nothing of the old one comes after it. There is at most one stream between two members.
+Guarantees: while two members are connected, messages arrive in order and exactly once. Messages in flight are lost when the
+stream breaks. All events of an old stream precede the `Connected` event of the next one. There is at most one stream between
+two members.
 """
 
 from __future__ import annotations
@@ -17,43 +17,48 @@ from typing import Protocol
 import msgspec
 
 PROTOCOL_VERSION = 1
-"""Of hello and messages. Members of different versions don't talk; everything that can be added is above a feature level."""
+"""Version of the Raft wire protocol. Peers must have the same version; compatible additions use feature levels."""
 
 MAX_MESSAGE_BYTES = 4 * 1024 * 1024
-"""A longer message is an error of the sender: nothing is read into memory on the word of a length. It holds the largest
-batch of entries (`node.BATCH_BYTES` and one entry more) and the largest piece of a snapshot."""
+"""Maximum size of a Raft message. A larger length prefix is a protocol error and is never allocated.
+
+This fits the largest batch of entries (`replication.BATCH_BYTES` plus one entry) and the largest snapshot chunk.
+"""
 
 MAX_QUEUED_BYTES = 16 * 1024 * 1024
-"""What may wait to be sent to one member. A node itself keeps less than half of that under way; more means that the other
-side does not read, and the stream is closed."""
+"""Maximum size of the send queue for one peer.
+
+Flow control keeps less than half of this in flight, so a fuller queue means that the peer is not reading, and the stream is
+closed.
+"""
 
 
 class Hello(msgspec.Struct, frozen=True, kw_only=True, array_like=True):
-    """What each side says first. New fields only at the end, with a default."""
+    """The first message that each side sends on a Raft connection. New fields must come last and have a default."""
 
     node: str
     cluster: str
     protocol: int = PROTOCOL_VERSION
     feature_level: int = 1
-    """The highest level that this member's software can read."""
+    """Highest feature level that the sender's stackd version can read."""
 
 
 class Connected(msgspec.Struct, frozen=True):
-    """There is a stream to `peer`, which is who `hello` says: the transport has checked it."""
+    """Event: a stream to `peer` was established, and the transport verified the identity in `hello`."""
 
     peer: str
     hello: Hello
 
 
 class Received(msgspec.Struct, frozen=True):
-    """The next message of the stream to `peer`."""
+    """Event: a message arrived from `peer`."""
 
     peer: str
     message: bytes
 
 
 class Disconnected(msgspec.Struct, frozen=True):
-    """The stream to `peer` is gone, and with it what was under way on it."""
+    """Event: the stream to `peer` closed, and any messages in flight were lost."""
 
     peer: str
 
@@ -62,44 +67,53 @@ PeerEvent = Connected | Received | Disconnected
 
 
 class Peers(Protocol):
-    """The other members. Used from the node's thread alone, except for `wake`."""
+    """Connections to the other Raft members. All methods except `wake` must be called from the node's thread."""
 
     def send(self, peer: str, message: bytes) -> None:
-        """Queue `message` for `peer`; it is dropped when there is no stream. Never blocks and never raises: a queue above
-        MAX_QUEUED_BYTES closes the stream. `message` isn't changed by anyone afterwards and may be the same for several."""
+        """Queue `message` for `peer`, or drop it if the peer is not connected. Never blocks or raises.
+
+        Exceeding MAX_QUEUED_BYTES closes the stream. `message` is never modified afterwards, and may be shared between peers.
+        """
         ...
 
     def set_peers(self, addresses: Mapping[str, str]) -> None:
-        """Whom to be connected with, and where: node id to "host:port". The own id may be among them and is ignored.
-        Streams to those who were among them and aren't any more are cut; those that stay are not disturbed, unless the address
-        changed. Others may connect from their side, if they can show that they are of this cluster: who was away for a while
-        doesn't know those who have come since, and its leader may be one of them."""
+        """Set the peers to connect to, as a mapping from node ID to "host:port". The local node's ID is ignored.
+
+        Streams to removed peers and to peers whose address changed are closed. Unlisted nodes may still connect if they prove
+        that they belong to this cluster: a member that was offline does not know newer members, and one of them may be the
+        leader.
+        """
         ...
 
     def poll(self, timeout: float | None) -> Sequence[PeerEvent]:
-        """What has happened since the last call; waits up to `timeout` seconds (None: as long as it takes) if nothing has.
-        It also moves what is queued. Returns early, perhaps with nothing, after `wake`."""
+        """Send queued data and return the events since the last call.
+
+        If there are none, wait up to `timeout` seconds (None for no limit). After `wake`, return early, possibly with no
+        events.
+        """
         ...
 
     def rest(self, timeout: float | None) -> bool:
-        """Wait as `poll` does, but whatever arrives meanwhile, wait on: the next `poll` has it. Returns False, at once, if
-        there is something to see to, such as a stream that is being opened."""
+        """Sleep until `timeout` or `wake`, leaving incoming messages for the next `poll`.
+
+        Return False immediately if the transport has pending work, such as a handshake.
+        """
         ...
 
     def wake(self) -> None:
-        """Make the present or the next `poll` or `rest` return at once. May be called from any thread, and after `close`."""
+        """Make the current or next `poll` or `idle` call return immediately. Thread-safe, and allowed after `close`."""
         ...
 
     def close(self) -> None:
-        """Cut every stream."""
+        """Close all peer connections."""
         ...
 
 
 class Alone:
-    """The peers of a cluster of one: nobody. Costs nothing while nothing happens."""
+    """The `Peers` implementation for a single-member cluster. It has no connections and uses no CPU while idle."""
 
     def __init__(self) -> None:
-        self._asleep = threading.Lock()  # held, except between a wake and the poll that it wakes
+        self._asleep = threading.Lock()  # held except between a wake() and the poll() that it wakes
         self._asleep.acquire()
 
     def send(self, peer: str, message: bytes) -> None:
@@ -119,7 +133,7 @@ class Alone:
         try:
             self._asleep.release()
         except RuntimeError:
-            pass  # it is awake already
+            pass  # a wakeup is already pending
 
     def close(self) -> None:
         self.wake()

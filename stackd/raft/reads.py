@@ -1,8 +1,8 @@
-"""Linearizable reads without a write: ReadIndex (Ongaro's thesis, section 6.4).
+"""Linearizable reads without a log write: ReadIndex (Ongaro's thesis, section 6.4).
 
-A leader can't know by itself that nobody has been elected meanwhile. So a read waits until a majority has answered
-something that was sent after the read came; what was committed when it came is then what it must see. All reads of a tick
-share one round.
+A leader cannot know locally that it has not been deposed. So a read waits until a majority has responded to a message sent
+after the read arrived, and must then observe the commit index from the time of its arrival. All reads in one tick share one
+round.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ class _Round:
 
 
 class Reads:
-    """The reads of one term of one leader."""
+    """The pending ReadIndex requests of a leader's term."""
 
     def __init__(self) -> None:
         self._new: list[Ticket] = []
@@ -39,7 +39,7 @@ class Reads:
         return bool(self._new or self._rounds)
 
     def begin_round(self, number: int, commit_index: int) -> bool:
-        """Begin round `number` if a read waits for one."""
+        """Start heartbeat round `number` for the newly queued reads. Return False if there are none."""
         if not self._new:
             return False
         self._rounds.append(_Round(number, commit_index, self._new))
@@ -50,7 +50,7 @@ class Reads:
         self._heard[peer] = max(number, self._heard.get(peer, 0))
 
     def confirmed(self, me: str, membership: Membership) -> list[tuple[int, Ticket]]:
-        """The reads that a majority has confirmed, with the index that each must see."""
+        """Remove and return the reads that a majority has confirmed, each with its read index."""
         found = []
         while self._rounds:
             first = self._rounds[0]
@@ -62,7 +62,7 @@ class Reads:
         return found
 
     def give_up(self) -> list[Ticket]:
-        """All that are not confirmed: the term is over."""
+        """Remove and return all unconfirmed reads when the leader's term ends."""
         tickets = [ticket for waiting in self._rounds for ticket in waiting.tickets] + self._new
         self._new, self._rounds, self._heard = [], deque(), {}
         return tickets

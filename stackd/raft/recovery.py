@@ -1,9 +1,8 @@
-"""Reads a log back: which segments there are, what they say, and where the last good record ends. Changes nothing.
+"""Reads and verifies the write-ahead log at startup, without modifying it.
 
-The last segment may end in a torn write: its good part counts and the rest is reported to be cut. Anything else that is
-not as written is damage, and refused with file and offset: a log that silently lost its middle would make this member
-contradict what it has acknowledged. One thing can't be told: if the very last write was damaged *after* it was synced, it
-looks like a torn one.
+The last segment may end in a torn write; its valid prefix is used, and the caller truncates the rest. Any other invalid data is
+corruption and is rejected with the file and offset, because silently losing entries would make this member contradict what it
+has acknowledged. One case is undetectable: corruption of the very last write *after* it was synced looks like a torn write.
 """
 
 from __future__ import annotations
@@ -25,7 +24,7 @@ _NAME = re.compile(r"log-(\d{16})")
 
 @dataclass(slots=True)
 class Segment:
-    """One file of the log. `last_index` is the highest index of an entry in it, void or not."""
+    """A WAL segment file. `last_index` is the highest entry index written to it, including truncated entries."""
 
     number: int
     last_index: int = 0
@@ -35,35 +34,37 @@ class Segment:
         return f"log-{self.number:016d}"
 
     def note(self, record: Record) -> None:
-        """`record` is in this file."""
+        """Update `last_index` for a record stored in this segment."""
         if record.kind in (Kind.ENTRY, Kind.MEMBERS) and record.index > self.last_index:
             self.last_index = record.index
 
 
 @dataclass(slots=True)
 class Recovered:
-    """A log as found on disk."""
+    """The contents of a write-ahead log, as read from disk."""
 
     state: LogState
     entries: list[Entry]
-    """Those after the snapshot, in order. One that changes who the members are has no data for whoever follows the log."""
+    """The entries after the snapshot, in order. Membership changes appear with empty data."""
     memberships: dict[int, bytes]
-    """What those say: index to body."""
+    """The encoded membership of each membership change entry, by index."""
     segments: list[Segment]
     sealer: Sealer
-    """What the last segment is sealed with."""
+    """The sealer that encrypts the last segment."""
     good_bytes: int
-    """Size of the last segment up to the last good record; what lies behind it was never acknowledged."""
+    """Offset of the end of the last valid record in the last segment. Data after it was never acknowledged."""
     leftovers: list[str]
-    """Older segments that a snapshot covers and a crash kept from being deleted."""
+    """Names of old segments that a snapshot covers, but whose deletion was interrupted by a crash."""
 
 
 def read_log(disk: Disk, keys: Keyring, identity: Identity) -> Recovered:
-    """Read and check the whole log. Raises StackdError with raft.log.missing, .missing_segment, .damaged or one of
-    raft.file.*; OSError if the disk can't be read."""
+    """Read and verify the whole write-ahead log.
+
+    Raises StackdError with raft.log.missing, .missing_segment, .damaged or raft.file.*, or OSError on a read error.
+    """
     numbers = sorted(int(match[1]) for name in disk.names() if (match := _NAME.fullmatch(name)))
     if not numbers:
-        raise StackdError("raft.log.missing", f"there is no log in {disk.path_of('')}", hint=FROM_BACKUP)
+        raise StackdError("raft.log.missing", f"no Raft log found in {disk.path_of('')}", hint=FROM_BACKUP)
     first = _first_of_the_unbroken(numbers)
     recovery = _Recovery(disk, keys, identity)
     for number in range(first, numbers[-1] + 1):
@@ -84,7 +85,7 @@ def read_log(disk: Disk, keys: Keyring, identity: Identity) -> Recovered:
 
 
 def _first_of_the_unbroken(numbers: list[int]) -> int:
-    """The first number of the run without gaps that ends with the last one."""
+    """Return the first number of the last run of consecutive segment numbers."""
     first = numbers[-1]
     for number in reversed(numbers[:-1]):
         if number != first - 1:
@@ -94,7 +95,7 @@ def _first_of_the_unbroken(numbers: list[int]) -> int:
 
 
 class _Recovery:
-    """The reading of one log, segment by segment."""
+    """Replays WAL segments in order to rebuild the log state."""
 
     def __init__(self, disk: Disk, keys: Keyring, identity: Identity) -> None:
         self._disk = disk
@@ -109,21 +110,21 @@ class _Recovery:
         self._first_start = 0
 
     def read(self, segment: Segment, *, is_last: bool) -> None:
-        """Note every record of `segment`."""
+        """Read and replay every record of `segment`."""
         path = self._disk.path_of(segment.name)
         data = self._disk.read(segment.name)
         header = read_header(path, data, LOG_MAGIC)
         self.sealer = check_owner(path, header, self._identity, self._keys)
         if header.number != segment.number:
-            raise _damaged(path, 0, f"it was written as segment {header.number}")
+            raise _damaged(path, 0, f"its header has segment number {header.number}")
         codec = Codec(header, self.sealer)
         offset = HEADER_BYTES
         while offset < len(data) or offset == HEADER_BYTES:
             found = codec.decode(data, offset)
             if found is None:
-                # The START record was on the medium before the segment had its name, so it can't be torn.
+                # The START record is synced before the segment is renamed into place, so it cannot be torn.
                 if not is_last or offset == HEADER_BYTES or codec.was_synced(data, offset):
-                    raise _damaged(path, offset, "the record there is not as it was written")
+                    raise _damaged(path, offset, "invalid record")
                 break
             try:
                 self._note(found.record, segment, opens_log=not self.segments and offset == HEADER_BYTES)
@@ -134,16 +135,16 @@ class _Recovery:
         self.good_bytes = offset
 
     def check_reaches_snapshot(self) -> None:
-        """The first segment must begin where a snapshot, or nothing, comes before it."""
+        """Check that there is no gap between the snapshot (or index 0) and the first segment."""
         if self._first_start > self.state.snapshot.index:
             missing = Segment(self.segments[0].number - 1)
-            why = f"{self._disk.path_of(missing.name)} is missing, and no snapshot covers what it held"
+            why = f"log segment {self._disk.path_of(missing.name)} is missing, and no snapshot covers its entries"
             raise StackdError("raft.log.missing_segment", why, hint=FROM_BACKUP)
 
     def _note(self, record: Record, segment: Segment, *, opens_log: bool) -> None:
         if opens_log:
             if record.kind is not Kind.START:
-                raise ValueError("the segment doesn't begin with its opening record")
+                raise ValueError("the segment does not begin with a START record")
             self.state = LogState.opened_by(record)
             self._first_start = record.index
         else:

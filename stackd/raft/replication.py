@@ -1,12 +1,12 @@
-"""What a leader sends to its followers: entries, heartbeats, snapshots. Takes the place of the library's sending half.
+"""The leader side of log replication: sends entries, heartbeats and snapshots. Replaces pysyncobj's sending code.
 
-What each follower is sent follows from three states. It is *probed* as long as it isn't known where its log and ours part:
-only heartbeats, whose answers tell. Then it gets *entries*, batch after batch without waiting for answers, up to a window.
-If the entries it lacks are gone, it gets the *snapshot* in pieces, up to a window too. What is under way is bounded in all
-of them, so a slow follower costs no memory and a lost connection little repetition.
+As in etcd, each follower is in one of three states. In *probe*, the point where its log diverges is unknown, and it gets only
+heartbeats. In *replicate*, it gets pipelined batches of entries, up to a window. In *snapshot*, the entries that it needs are
+compacted, and it gets snapshot chunks, also up to a window. Data in flight is always bounded, so a slow follower uses little
+memory and a lost connection causes little retransmission.
 
-Entries are sent only after they are in our own file, though before they are on the medium: a write that fails is undone,
-and nobody must have seen what is undone.
+Entries are sent after they are written to the leader's WAL but before they are synced. A failed write is rolled back, and no
+follower may have seen its entries.
 """
 
 from __future__ import annotations
@@ -26,26 +26,26 @@ from stackd.raft.snapshot import SnapshotReader, Snapshots
 log = logging.getLogger(__name__)
 
 BATCH_BYTES = 1024 * 1024
-"""Of entries in one message; one entry more may follow."""
+"""Target size of the entries in one AppendEntries message. The last entry may exceed it."""
 
 WINDOW_BYTES = 4 * 1024 * 1024
-"""Of entries sent to one follower and not answered: what a fast link holds during a slow sync."""
+"""Maximum unacknowledged entry bytes per follower: enough to keep a fast link busy during a slow sync."""
 
 WINDOW_PIECES = 8
-"""Pieces of a snapshot (256 KiB each) sent to one follower and not answered."""
+"""Maximum unacknowledged snapshot chunks (256 KiB each) per follower."""
 
 STALLED_SECONDS = 2.0
-"""A follower that has taken no piece for this long has failed to, and gets the snapshot from its beginning."""
+"""A snapshot transfer restarts from the beginning if the follower acknowledges no chunk for this long."""
 
 
 @dataclass(slots=True)
 class _Shipment:
-    """A snapshot on its way to one follower."""
+    """A snapshot transfer in progress to one follower."""
 
     reader: SnapshotReader
     chunks: Iterator[bytes]
     following: bytes | None
-    """The next piece, read ahead: the last one says so."""
+    """The next chunk, read ahead so that the last chunk can be flagged."""
     taken_at: float
     sent: int = 0
     taken: int = 0
@@ -53,11 +53,11 @@ class _Shipment:
 
 @dataclass(slots=True)
 class _Follower:
-    """What is under way to one follower."""
+    """The replication progress and in-flight data of one follower."""
 
     probing: bool = True
     window: deque[tuple[int, int]] = field(default_factory=deque)
-    """Last index and size of each batch that isn't answered."""
+    """Last index and size of each unacknowledged batch."""
     window_bytes: int = 0
     shipment: _Shipment | None = None
 
@@ -66,7 +66,7 @@ class _Follower:
         self.window_bytes += size
 
     def answered(self, index: int) -> None:
-        """It has everything up to `index`."""
+        """Remove the batches acknowledged up to `index` from the in-flight window."""
         while self.window and self.window[0][0] <= index:
             self.window_bytes -= self.window.popleft()[1]
 
@@ -77,14 +77,14 @@ class _Follower:
 
 
 class _Encoded(NamedTuple):
-    """An Append message, and how many entries are in it."""
+    """An encoded AppendEntries message and its number of entries."""
 
     data: bytes
     entries: int
 
 
 class Replication:
-    """The sending half of one node. Does something only while the node leads."""
+    """Replicates the log to followers while the local node is the leader."""
 
     def __init__(
         self,
@@ -95,7 +95,7 @@ class Replication:
         send: Callable[[str, bytes], None],
     ) -> None:
         self.round = 0
-        """Counts up with each read barrier; sent with everything, so an answer tells which barriers it confirms."""
+        """The current ReadIndex round. Every message carries it, so a response shows which reads it confirms."""
         self._raft = raft
         self._journal = journal
         self._snapshots = snapshots
@@ -108,17 +108,19 @@ class Replication:
         self._followers[peer] = _Follower()
 
     def disconnected(self, peer: str) -> None:
-        """What was under way is lost; it begins again where the follower's log is known to be ours."""
+        """Discard a follower's in-flight state, and rewind its next index to just after its match index."""
         self._followers.pop(peer, None)
         if self._raft.is_leading() and peer in self._raft.followers():
             self._raft.set_next_index(peer, max(self._raft.match_index(peer), self._journal.anchor.index) + 1)
 
     def begin_term(self) -> None:
-        """This member leads from now on: it doesn't know where the log of anyone stands."""
+        """Reset every follower to the probe state when this member becomes the leader."""
         self._followers = {peer: _Follower() for peer in self._followers}
 
     def send(self, *, heartbeat: bool) -> None:
-        """Send what each follower lacks and has room for; with `heartbeat`, something to each of them."""
+        """Send each follower the entries that it lacks, as its window allows. With `heartbeat`, send every follower a
+        message.
+        """
         self._encoded.clear()
         for peer in self._raft.followers():
             follower = self._followers.get(peer)
@@ -126,7 +128,7 @@ class Replication:
                 self._send_to(peer, follower, heartbeat=heartbeat)
 
     def answered(self, peer: str, message: Appended) -> None:
-        """The library has noted an answer; go on from it."""
+        """Update a follower's progress after pysyncobj has processed its AppendEntries response."""
         follower = self._followers.get(peer)
         if follower is None:
             return
@@ -144,7 +146,7 @@ class Replication:
         shipment = follower.shipment if follower else None
         if follower is None or shipment is None or shipment.reader.position.index != message.index:
             return
-        if message.next_number < shipment.taken:  # it has begun anew
+        if message.next_number < shipment.taken:  # the follower restarted the transfer
             follower.shipment = None
         else:
             shipment.taken, shipment.taken_at = message.next_number, self._clock()
@@ -163,7 +165,7 @@ class Replication:
             self._append(peer, next_index, 0)
 
     def _send_entries(self, peer: str, follower: _Follower, next_index: int) -> bool:
-        """Send batches as long as there are any and the window is open; returns whether there was one."""
+        """Send batches of entries until none remain or the window is full. Return True if any was sent."""
         first = next_index
         while next_index <= self._journal.written_index and follower.window_bytes < WINDOW_BYTES:
             message = self._append(peer, next_index, BATCH_BYTES)
@@ -173,8 +175,10 @@ class Replication:
         return next_index > first
 
     def _append(self, peer: str, next_index: int, batch_bytes: int) -> _Encoded:
-        """Send one message with entries from `next_index` on, or none. Followers that are equally far, as they usually are,
-        get the same bytes."""
+        """Send one AppendEntries message starting at `next_index`, possibly without entries.
+
+        Followers at the same index, which is the usual case, share one encoded message.
+        """
         key = (next_index, batch_bytes)
         if key not in self._encoded:
             entries = tuple(self._journal.batch(next_index, batch_bytes))
@@ -193,7 +197,7 @@ class Replication:
         return encoded
 
     def _ship(self, peer: str, follower: _Follower) -> None:
-        """Send as many pieces of the newest snapshot as the window has room for."""
+        """Send as many chunks of the latest snapshot as the follower's window allows."""
         shipment = follower.shipment
         if shipment is None or self._clock() - shipment.taken_at > STALLED_SECONDS:
             shipment = follower.shipment = self._begin_shipment()
@@ -204,8 +208,8 @@ class Replication:
                 data, shipment.following = shipment.following, next(shipment.chunks, None)
                 self._send(peer, encode_message(self._piece(shipment, data)))
                 shipment.sent += 1
-        except (OSError, StackdError) as error:  # OSError: a newer snapshot has replaced it
-            log.info("snapshot begun anew: peer=%s error=%s", peer, error)
+        except (OSError, StackdError) as error:  # OSError: a newer snapshot replaced the file
+            log.info("restarting snapshot transfer: peer=%s error=%s", peer, error)
             follower.shipment = None
 
     def _begin_shipment(self) -> _Shipment | None:
@@ -216,7 +220,7 @@ class Replication:
             chunks = reader.chunks()
             return _Shipment(reader, chunks, next(chunks, b""), self._clock())
         except (OSError, StackdError) as error:
-            log.error("snapshot can't be sent: error=%s", error)
+            log.error("failed to read the snapshot for a follower: error=%s", error)
             return None
 
     def _piece(self, shipment: _Shipment, data: bytes) -> Piece:

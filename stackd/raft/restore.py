@@ -1,8 +1,8 @@
-"""Going on after a loss: a fresh directory from a backup, or a cluster of one from a directory whose quorum is lost.
+"""Disaster recovery: restore a Raft directory from a backup, or force a single-member cluster after quorum loss.
 
-Both end with a membership that has this member alone in it and a new epoch. Members of the old epoch may hold entries that
-this history doesn't have, so they aren't heard any more; they join anew, emptied. Never do either while a majority of the
-old members is still running: there would be two clusters.
+Both produce a membership that contains only this member and has a new epoch. Members of the old epoch may have entries that
+this log lacks, so they are ignored and must rejoin with empty directories. Never do either while a majority of the old members
+is still running: the result would be two clusters.
 """
 
 from __future__ import annotations
@@ -25,14 +25,16 @@ from stackd.raft.wal import Log
 
 
 def restore(backup_path: Path, path: Path, keys: Keyring, sealer: Sealer, member: str, address: str = "") -> Identity:
-    """Make the directory `path` of `member`, alone in the cluster that the backup at `backup_path` is of; `sealer` opens the
-    backup. Returns whose directory it is.
+    """Create the Raft directory `path` from a backup, with `member` as the only member, and return its identity.
 
-    Raises StackdError("raft.restore.not_empty") if there is something at `path`, the errors of a backup that can't be read,
-    or StorageFailed. Nothing is left at `path` then."""
+    `sealer` decrypts the backup. Raises StackdError("raft.restore.not_empty") if `path` is not empty, the errors of
+    `open_backup`, or StorageFailed. A failed restore leaves nothing behind.
+    """
     if is_created(path):
-        why = f"{path} is not empty; nothing in it was changed"
-        raise StackdError("raft.restore.not_empty", why, hint="restore into a new data directory, or move this one away first")
+        why = f"cannot restore into {path}: the directory is not empty"
+        raise StackdError(
+            "raft.restore.not_empty", why, hint="restore into a new data directory, or move the existing one away first"
+        )
     with open_backup(backup_path, sealer) as backup:
         identity = Identity(backup.identity.cluster, member)
         create_directory(path, identity, lambda disk: _fill(disk, keys, identity, backup, address))
@@ -40,17 +42,18 @@ def restore(backup_path: Path, path: Path, keys: Keyring, sealer: Sealer, member
 
 
 def recover(path: Path, keys: Keyring, initial: Membership, address: str = "") -> Membership:
-    """Make the member whose directory is `path` the only one of its cluster, with all that its log holds. Nobody else may use
-    the directory meanwhile. `initial` is the membership if the directory tells none; without an `address` the member keeps
-    the one it has. Returns the new membership.
+    """Make the owner of the Raft directory `path` the only member, keeping its whole log, and return the new membership.
 
-    It is one write: after a crash the directory is as before, or recovered. Raises as opening the directory does."""
+    The caller must have exclusive use of the directory. `initial` is the membership to use if the directory has none. Without
+    `address`, the member keeps its current address. The change is a single write, so it is atomic across a crash. Raises the
+    same errors as opening the directory.
+    """
     directory = read_directory(path)
     return recover_disk(directory.disk, keys, directory.identity, initial, address)
 
 
 def recover_disk(disk: Disk, keys: Keyring, identity: Identity, initial: Membership, address: str = "") -> Membership:
-    """The same for a directory that was opened already."""
+    """Force a single-member cluster, like `recover`, on an already opened directory."""
     history = read_history(disk, keys, identity, initial)
     try:
         recovered = read_log(disk, keys, identity)
@@ -61,18 +64,18 @@ def recover_disk(disk: Disk, keys: Keyring, identity: Identity, initial: Members
         finally:
             log.close()
     except OSError as exc:
-        raise StorageFailed(f"can't recover {disk.path_of('')}: {reason(exc)}") from exc
+        raise StorageFailed(f"cannot recover {disk.path_of('')}: {reason(exc)}") from exc
 
 
 def _fill(disk: Disk, keys: Keyring, identity: Identity, backup: Backup, address: str) -> None:
-    """Log and snapshot as the backup has them, and an end of their own."""
+    """Write the backup's snapshot and entries to `disk`, followed by a single-member membership entry."""
     Log.create(disk, keys, identity)
     at, membership = backup.position, backup.membership
     chunks = backup.chunks()
     if at.index:
         Snapshots(disk, keys, identity).write(at, chunks, encode(membership))
     elif any(chunks):
-        raise backup.damaged("it holds a state of nothing")
+        raise backup.damaged("it has snapshot data at index 0")
     log = Log.resume(disk, keys, identity, read_log(disk, keys, identity))
     try:
         if at.index:
@@ -87,8 +90,10 @@ def _fill(disk: Disk, keys: Keyring, identity: Identity, backup: Backup, address
 
 
 def _end_alone(log: Log, member: str, present: Membership, address: str) -> Membership:
-    """The last entry says that this member is alone. It has a term that nobody was elected in: no entry of the old members
-    can be taken for it."""
+    """Append a membership entry that makes `member` the only member.
+
+    The entry uses a new term in which no leader was elected, so it cannot be confused with an entry of the old members.
+    """
     index, term = log.state.last.index + 1, max(log.state.term, log.state.last.term) + 1
     own = address or present.addresses.get(member, "")
     alone = Membership.sole(member, own, epoch=present.epoch + 1, index=index).at_level(present.feature_level)

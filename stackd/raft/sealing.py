@@ -1,4 +1,4 @@
-"""What encrypts the files of a member: handed in, since this package knows no keys."""
+"""Interfaces for encrypting Raft files at rest. The caller supplies the implementation and manages the keys."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ from typing import Protocol
 
 
 class Sealer(Protocol):
-    """Encrypts what goes to disk. `key_id` names the key in file headers."""
+    """Authenticated encryption of on-disk data. `key_id` identifies the key in file headers."""
 
     @property
     def key_id(self) -> str: ...
@@ -14,16 +14,16 @@ class Sealer(Protocol):
     def seal(self, plaintext: bytes, associated: bytes) -> bytes: ...
 
     def open(self, sealed: bytes, associated: bytes) -> bytes:
-        """Raises StackdError("security.seal.broken") if it was not sealed with this key and associated data."""
+        """Decrypt `sealed`. Raises StackdError("security.seal.broken") if the key or the associated data does not match."""
         ...
 
 
 class Keyring(Protocol):
-    """The sealers of a member's files. Keys rotate: new files get the current one, older files name theirs."""
+    """The encryption keys of a member's files. New files use the current key; existing files name their key by ID."""
 
     @property
     def current(self) -> Sealer: ...
 
     def find(self, key_id: str) -> Sealer | None:
-        """The sealer of the key that a file names; None if that key isn't at hand."""
+        """Return the sealer for `key_id`, or None if that key is not available."""
         ...

@@ -1,4 +1,4 @@
-"""The settings of a member's consensus, each with its reason."""
+"""Tuning parameters of a Raft member."""
 
 from __future__ import annotations
 
@@ -10,29 +10,32 @@ from stackd.raft.wal import SEGMENT_BYTES
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Settings:
-    """Times are seconds of the node's clock."""
+    """Raft timeouts and limits. Times are in seconds on the node's clock."""
 
     heartbeat_seconds: float = 0.15
-    """Heartbeats are nearly all that a cluster at rest has to do: each of them wakes every manager."""
+    """Heartbeat interval. Heartbeats are almost all the work of an idle cluster, and each one wakes every manager."""
     election_min_seconds: float = 0.5
     election_max_seconds: float = 1.0
-    """A leader that is cut off is replaced after about one election timeout; one whose process has died, at once. The least is
-    several slow syncs long, and more than three heartbeats, as the library wants it."""
+    """Bounds of the random election timeout.
+
+    A partitioned leader is replaced after about one timeout, and a crashed leader immediately. The minimum covers several slow
+    syncs, and pysyncobj requires it to exceed three heartbeats.
+    """
     snapshot_entries: int = 10_000
-    """Entries after which a snapshot is due: a restart replays at most about twice as many, well under a second."""
+    """Number of entries between snapshots. A restart replays at most about twice as many, in well under a second."""
     snapshot_bytes: int = 16 * 1024 * 1024
-    """The same in bytes of log, for large entries."""
+    """Log growth in bytes that also triggers a snapshot, for workloads with large entries."""
     snapshot_retry_entries: int = 1_000
-    """Entries to wait after a snapshot that failed, or a full disk would be asked again at every entry."""
+    """Number of entries to wait after a failed snapshot, so that a full disk is not retried on every entry."""
     kept_entries: int = 5_000
-    """Entries kept in memory below a snapshot, so that a member that was away for a moment needs no snapshot."""
+    """Number of entries kept in memory below a snapshot, so that a briefly disconnected follower needs no snapshot."""
     batch_bytes: int = 4 * 1024 * 1024
-    """Proposals taken up, written and synced together: bounds how long the last of them waits behind the others."""
+    """Maximum size of the proposals written and synced as one batch. This bounds the latency of the last proposal."""
     waiting_proposals: int = 4_096
-    """Proposals without an answer; more are refused, as the disk or the network can't keep up."""
+    """Maximum number of pending proposals. More are rejected, because the disk or network is not keeping up."""
     segment_bytes: int = SEGMENT_BYTES
     feature_level: int = FEATURE_LEVEL
-    """What this member can read."""
+    """Highest feature level that this member can read."""
 
 
 DEFAULT_SETTINGS = Settings()

@@ -1,11 +1,10 @@
-"""Snapshots on disk: the whole state up to one entry, in sealed pieces.
+"""Snapshot files: the complete state up to one log entry, stored as encrypted chunks.
 
-A snapshot is written beside the old one and gets its name when it is whole and on the medium; only then may the old one
-and the log below it go. So a file that has a snapshot's name is whole, and one that doesn't read back is damaged, not
-half-written.
+A snapshot is written under a temporary name and renamed once it is complete and durable. Only then are the previous snapshot
+and the log prefix removed. A snapshot file that cannot be read back is therefore corrupt, not half-written.
 
-One that another member sent comes under a name of its own (`received-`). It takes a snapshot's name after the log says
-that it replaces what was there: whichever of the two a crash leaves, the start knows whether the installation took place.
+A snapshot from the leader is first named `received-*`, and is renamed only after the WAL records its installation. After a
+crash at any point, startup can tell whether the installation took effect.
 """
 
 from __future__ import annotations
@@ -35,22 +34,27 @@ from stackd.raft.sealing import Keyring
 from stackd.raft.state import Position
 
 CHUNK_BYTES = 256 * 1024
-"""Size of a sealed piece: large enough that sealing costs little, small enough to hold the interpreter only briefly."""
+"""Size of a snapshot chunk: large enough to amortize encryption, and small enough to hold the GIL only briefly."""
 
 SYNC_BYTES = CHUNK_BYTES
-"""Written between two syncs. The log is synced on the same disk meanwhile, and waits for what is dirty: with some MiB of it
-writes wait for half a second on a busy disk, long enough to cost the leader its office."""
+"""Bytes of snapshot data written between syncs.
+
+WAL syncs on the same disk wait for dirty snapshot data. A few MiB can delay them by half a second on a busy disk, which is
+enough to trigger an election.
+"""
 
 _READ_BYTES = CHUNK_BYTES + 1024
-"""Holds any record of a snapshot."""
+"""Size of a read that is large enough for any snapshot record."""
 
 _NAME = re.compile(r"(snapshot|received)-(\d{16})")
 
 
 @dataclass(frozen=True, slots=True)
 class Snapshot:
-    """A snapshot read back. The state has every entry up to `position` and none behind it; `membership` is who the members
-    were there, encoded, or b"" if it was written by a member that never had another one."""
+    """A snapshot loaded into memory, with the state up to and including `position`.
+
+    `membership` is the encoded membership at that position, or b"" if the writer was always the only member.
+    """
 
     position: Position
     content: bytes
@@ -58,7 +62,7 @@ class Snapshot:
 
 
 class SnapshotWriter:
-    """One snapshot while it is being written. Used from one thread at a time; all methods raise OSError."""
+    """Writes one snapshot file. Not thread-safe. Methods raise OSError."""
 
     def __init__(self, disk: Disk, keys: Keyring, identity: Identity, position: Position, membership: bytes, name: str) -> None:
         sealer = keys.current
@@ -68,7 +72,7 @@ class SnapshotWriter:
         self._name = name
         self._codec = Codec(header, sealer)
         self._size = self._unsynced = self._chunks = 0
-        if name + TEMPORARY in disk.names():  # an attempt that was given up and could not be removed
+        if name + TEMPORARY in disk.names():  # left by an aborted attempt whose cleanup failed
             disk.remove(name + TEMPORARY)
         self._file = disk.create(name + TEMPORARY)
         try:
@@ -80,7 +84,7 @@ class SnapshotWriter:
             raise
 
     def add(self, chunk: bytes) -> None:
-        """Append a piece of at most CHUNK_BYTES."""
+        """Append a chunk of at most CHUNK_BYTES to the snapshot."""
         self._write(self._codec.encode(Record(Kind.CHUNK, index=self._chunks, body=chunk), self._size, 0))
         self._chunks += 1
         if self._unsynced >= SYNC_BYTES:
@@ -88,7 +92,7 @@ class SnapshotWriter:
             self._unsynced = 0
 
     def finish(self) -> None:
-        """On return the snapshot is whole, on the medium, and has its name."""
+        """Write the END record, sync the snapshot file, and rename it into place."""
         self._write(self._codec.encode(Record(Kind.END, index=self._chunks), self._size, 0))
         self._file.sync()
         self._file.close()
@@ -96,7 +100,7 @@ class SnapshotWriter:
         self._disk.sync_names()
 
     def abandon(self) -> None:
-        """Remove what there is. A file that can't be removed is in nobody's way."""
+        """Close and delete the incomplete snapshot file. Failing to delete it is harmless."""
         self._file.close()
         try:
             self._disk.remove(self._name + TEMPORARY)
@@ -110,17 +114,17 @@ class SnapshotWriter:
 
 
 class SnapshotReader:
-    """A snapshot on disk, read piece by piece: it is never in memory as a whole."""
+    """Reads a snapshot file chunk by chunk, without loading all of it into memory."""
 
     def __init__(self, disk: Disk, keys: Keyring, identity: Identity, index: int, name: str) -> None:
-        """Raises StackdError with raft.snapshot.damaged or one of raft.file.*; OSError."""
+        """Read the header and membership. Raises StackdError with raft.snapshot.damaged or raft.file.*, or OSError."""
         self._disk = disk
         self._name = name
         self._path = disk.path_of(self._name)
         header = read_header(self._path, disk.read_part(self._name, 0, HEADER_BYTES), SNAPSHOT_MAGIC)
         self._codec = Codec(header, check_owner(self._path, header, identity, keys))
         if header.number != index:
-            raise _damaged(self._path, 0, f"it was written as the snapshot at entry {header.number}")
+            raise _damaged(self._path, 0, f"its header has snapshot index {header.number}")
         self.position = Position(index, header.term)
         self._start = HEADER_BYTES
         self.membership = b""
@@ -129,26 +133,29 @@ class SnapshotReader:
             self.membership, self._start = first.record.body, first.end
 
     def chunks(self) -> Iterator[bytes]:
-        """The content. Raises StackdError("raft.snapshot.damaged"); OSError, also when a newer snapshot has replaced it."""
+        """Yield the chunks of the snapshot.
+
+        Raises StackdError("raft.snapshot.damaged"), or OSError, including when a newer snapshot has replaced the file.
+        """
         offset, count = self._start, 0
         while (found := self._record_at(offset)).record.kind is Kind.CHUNK:
             if found.record.index != count:
-                raise _damaged(self._path, offset, "the record there is not as it was written")
+                raise _damaged(self._path, offset, "invalid record")
             yield found.record.body
             offset, count = found.end, count + 1
         if found.record != Record(Kind.END, index=count) or self._disk.read_part(self._name, found.end, 1):
-            raise _damaged(self._path, offset, "the record there is not as it was written")
+            raise _damaged(self._path, offset, "invalid record")
 
     def _record_at(self, offset: int) -> Read:
-        """The record at `offset`; its `end` counts from the file's beginning too."""
+        """Decode the record at `offset`. The result's `end` is an absolute file offset."""
         found = self._codec.decode(self._disk.read_part(self._name, offset, _READ_BYTES), 0, offset)
         if found is None:
-            raise _damaged(self._path, offset, "the record there is not as it was written")
+            raise _damaged(self._path, offset, "invalid record")
         return found._replace(end=offset + found.end)
 
 
 class Snapshots:
-    """The snapshots of one member: one or none, and an older one for the moment that replacing it takes."""
+    """The snapshot files of one member. There is at most one, except briefly while it is being replaced."""
 
     def __init__(self, disk: Disk, keys: Keyring, identity: Identity) -> None:
         self._disk = disk
@@ -156,21 +163,25 @@ class Snapshots:
         self._identity = identity
 
     def latest(self) -> Snapshot | None:
-        """Read the newest one. Raises StackdError with raft.snapshot.damaged or one of raft.file.*; OSError if the disk
-        can't be read."""
+        """Load the latest snapshot into memory, or return None if there is none.
+
+        Raises StackdError with raft.snapshot.damaged or raft.file.*, or OSError on a read error.
+        """
         reader = self.reader()
         return Snapshot(reader.position, _joined(reader.chunks()), reader.membership) if reader else None
 
     def reader(self, log_index: int = 0) -> SnapshotReader | None:
-        """The newest one, to be read in pieces; with `log_index`, where the log's snapshot is, also one that a crash has kept
-        from its place. Raises as `latest` does."""
+        """Return a reader for the latest snapshot, or None. Raises the errors of `latest`.
+
+        If `log_index`, the snapshot index in the WAL, matches a received snapshot that a crash left unrenamed, use that file.
+        """
         if log_index in self._indexes("received"):
             return self._read(log_index, _received(log_index))
         indexes = self._indexes()
         return self._read(indexes[-1], _name(indexes[-1])) if indexes else None
 
     def write(self, position: Position, chunks: Iterable[bytes], membership: bytes = b"") -> None:
-        """Make `chunks` the newest snapshot; on return it is on the medium. Raises StorageFailed, having left nothing."""
+        """Write `chunks` durably as the latest snapshot. Raises StorageFailed, and leaves no partial file."""
         try:
             writer = self._writer(position, membership, _name(position.index))
             try:
@@ -181,31 +192,35 @@ class Snapshots:
                 writer.abandon()
                 raise
         except OSError as exc:
-            raise StorageFailed(f"can't write the snapshot at entry {position.index}: {reason(exc)}") from exc
+            raise StorageFailed(f"cannot write the snapshot at entry {position.index}: {reason(exc)}") from exc
 
     def receive(self, position: Position, membership: bytes) -> SnapshotWriter:
-        """Begin to write a snapshot that another member sends. When it is whole and the log says so: `adopt_received`.
-        Raises OSError."""
+        """Return a writer for a snapshot from the leader. Raises OSError.
+
+        Call `adopt_received` once the snapshot is complete and recorded in the WAL.
+        """
         return self._writer(position, membership, _received(position.index))
 
     def adopt_received(self, index: int) -> None:
-        """The received snapshot takes its place. Raises OSError."""
+        """Rename a received snapshot into place as the current snapshot. Raises OSError."""
         self._disk.rename(_received(index), _name(index))
         self._disk.sync_names()
 
     def adopt_installed(self, log_index: int) -> None:
-        """At a start, end an installation that a crash interrupted: the log, whose snapshot is at `log_index`, speaks of
-        the received one already. Raises OSError."""
+        """Finish a snapshot installation that a crash interrupted. Raises OSError.
+
+        `log_index` is the snapshot index recorded in the WAL.
+        """
         if log_index in self._indexes("received"):
             self.adopt_received(log_index)
 
     def remove_received(self) -> None:
-        """Remove received snapshots that never took anything's place. Raises OSError."""
+        """Remove received snapshots that were never installed. Raises OSError."""
         for index in self._indexes("received"):
             self._disk.remove(_received(index))
 
     def remove_before(self, index: int) -> None:
-        """Remove the snapshots that the one at `index` replaces. Those that can't be removed are in nobody's way."""
+        """Remove snapshots older than `index`. Failing to remove one is harmless."""
         try:
             for older in self._indexes():
                 if older < index:
@@ -226,19 +241,19 @@ class Snapshots:
 
 @dataclass(frozen=True, slots=True)
 class SnapshotJob:
-    """A snapshot to be written, in any thread."""
+    """A pending snapshot write, which can run in any thread."""
 
     snapshots: Snapshots
     position: Position
     membership: bytes
 
     def write(self, chunks: Iterable[bytes]) -> None:
-        """Raises StorageFailed, having left nothing."""
+        """Write the snapshot durably. Raises StorageFailed, and leaves no partial file."""
         self.snapshots.write(self.position, chunks, self.membership)
 
 
 def _joined(chunks: Iterable[bytes]) -> bytes:
-    """All of them, without ever holding them twice: join() would gather the chunks first."""
+    """Concatenate `chunks` without holding the data twice, as `bytes.join` would."""
     content = BytesIO()
     for chunk in chunks:
         content.write(chunk)
@@ -246,7 +261,7 @@ def _joined(chunks: Iterable[bytes]) -> bytes:
 
 
 def rechunked(chunks: Iterable[bytes]) -> Iterator[bytes]:
-    """The same bytes in pieces of CHUNK_BYTES."""
+    """Yield the same data in chunks of CHUNK_BYTES."""
     gathered = bytearray()
     for chunk in chunks:
         gathered += chunk

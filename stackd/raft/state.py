@@ -1,7 +1,6 @@
-"""What a sequence of log records amounts to: position, term and vote, commit index, snapshot. Pure.
+"""The state derived from a sequence of WAL records: last position, term, vote, commit index and snapshot. No I/O.
 
-Writer and recovery note the same records in the same object, so a record that recovery would refuse is refused before it
-is written.
+The WAL writer and recovery apply records through the same class, so a record that recovery would reject is never written.
 """
 
 from __future__ import annotations
@@ -17,20 +16,20 @@ from stackd.raft.frame import Kind, Record
 
 @dataclass(frozen=True, slots=True, order=True)
 class Position:
-    """A place in the log: an entry's index and term. The place before the first entry is (0, 0)."""
+    """The index and term of a log entry. The position before the first entry is (0, 0)."""
 
     index: int = 0
     term: int = 0
 
 
 class _Opening(StoredRecord):
-    """The body of a segment's START record: all that the segments before it would have told."""
+    """The body of a segment's START record, which summarizes the state of all earlier segments."""
 
     term: int
     vote: str
     commit: int
     terms: tuple[tuple[int, int], ...]
-    """The snapshot's index and term, then the index and term of each entry that began a term since."""
+    """The (index, term) of the snapshot, followed by that of the first entry of each later term."""
 
 
 _decode_opening = decoder(_Opening).decode
@@ -38,7 +37,7 @@ _decode_opening = decoder(_Opening).decode
 
 @dataclass(slots=True)
 class LogState:
-    """The log's state after the records noted so far. `term` and `vote` are the member's, not an entry's."""
+    """The log state after the records applied so far. `term` and `vote` are the member's current term and vote."""
 
     last: Position = Position()
     snapshot: Position = Position()
@@ -46,19 +45,19 @@ class LogState:
     vote: str = ""
     commit: int = 0
     _terms: list[Position] = field(default_factory=lambda: [Position()])
-    """The snapshot, then the first entry of each term since. Short: it grows with elections, not with entries."""
+    """Positions of the snapshot and of the first entry of each later term. Grows with elections, not with entries."""
 
     @classmethod
     def opened_by(cls, start: Record) -> LogState:
-        """The state that a segment's START record describes."""
+        """Return the log state stored in a segment's START record."""
         opening = _decode_opening(start.body)
         terms = [Position(index, term) for index, term in opening.terms]
         if not terms:
-            raise ValueError("the opening record names no snapshot")
+            raise ValueError("the START record has no snapshot position")
         return cls(Position(start.index, start.term), terms[0], opening.term, opening.vote, opening.commit, terms)
 
     def opening(self) -> Record:
-        """The START record of a segment that follows."""
+        """Return the START record for the next segment."""
         terms = tuple((start.index, start.term) for start in self._terms)
         body = _Opening(term=self.term, vote=self.vote, commit=self.commit, terms=terms)
         return Record(Kind.START, self.last.index, self.last.term, encode(body))
@@ -67,13 +66,13 @@ class LogState:
         return LogState(self.last, self.snapshot, self.term, self.vote, self.commit, self._terms.copy())
 
     def term_of(self, index: int) -> int:
-        """The term of the entry at `index`. Raises ValueError if the log doesn't reach there."""
+        """Return the term of the entry at `index`. Raises ValueError if the index is outside the log."""
         if not self._terms[0].index <= index <= self.last.index:
-            raise ValueError(f"the log doesn't hold entry {index}")
+            raise ValueError(f"entry {index} is not in the log")
         return self._terms[bisect_right(self._terms, index, key=lambda start: start.index) - 1].term
 
     def note(self, record: Record) -> None:
-        """Take `record` as the next one. Raises ValueError, saying why, if it can't follow."""
+        """Apply the next WAL record. Raises ValueError if it is inconsistent with the current state."""
         match record.kind:
             case Kind.ENTRY | Kind.MEMBERS:
                 self._note_entry(record.index, record.term)
@@ -81,7 +80,7 @@ class LogState:
                 self._note_truncation(record.index)
             case Kind.VOTE:
                 if record.term < self.term:
-                    raise ValueError(f"term {record.term} follows term {self.term}")
+                    raise ValueError(f"the term decreases from {self.term} to {record.term}")
                 self.term, self.vote = record.term, record.body.decode()
             case Kind.COMMIT:
                 if record.index > self.last.index:
@@ -91,32 +90,34 @@ class LogState:
                 self._note_snapshot(Position(record.index, record.term))
             case Kind.START:
                 if record != self.opening():
-                    raise ValueError("the segment doesn't follow the one before it")
+                    raise ValueError("the segment's START record does not match the previous segment")
             case Kind.CHUNK | Kind.END:
-                raise ValueError("a snapshot's record has no place in a log")
+                raise ValueError("unexpected snapshot record in the log")
             case _:
                 assert_never(record.kind)
 
     def _note_entry(self, index: int, term: int) -> None:
         if index != self.last.index + 1 or term < self.last.term:
-            raise ValueError(f"entry {index} of term {term} follows entry {self.last.index} of term {self.last.term}")
+            raise ValueError(f"entry {index} of term {term} cannot follow entry {self.last.index} of term {self.last.term}")
         if term != self.last.term:
             self._terms.append(Position(index, term))
         self.last = Position(index, term)
 
     def _note_truncation(self, index: int) -> None:
         if not self.commit < index <= self.last.index:
-            raise ValueError(f"entries from {index} on are void, but {self.commit} is committed and {self.last.index} the last")
+            raise ValueError(
+                f"cannot truncate the log at entry {index}: commit index is {self.commit}, last index is {self.last.index}"
+            )
         self.last = Position(index - 1, self.term_of(index - 1))
         while self._terms[-1].index > self.last.index:
             self._terms.pop()
 
     def _note_snapshot(self, position: Position) -> None:
         if position.index < self.snapshot.index:
-            raise ValueError(f"a snapshot at {position.index} follows one at {self.snapshot.index}")
+            raise ValueError(f"the snapshot index decreases from {self.snapshot.index} to {position.index}")
         if position.index <= self.last.index and self.term_of(position.index) != position.term:
-            raise ValueError(f"a snapshot of term {position.term} replaces entry {position.index} of another term")
-        if position.index > self.last.index:  # installed from another member: it replaces the whole log
+            raise ValueError(f"a snapshot of term {position.term} does not match the term of entry {position.index}")
+        if position.index > self.last.index:  # a snapshot from the leader replaces the whole log
             self.last = position
         self.snapshot = position
         self.commit = max(self.commit, position.index)

@@ -1,6 +1,6 @@
-"""Opens a member's directory: log, snapshot, and what the two together amount to.
+"""Opens a member's Raft storage by loading its WAL and snapshot and checking them against each other.
 
-Everything is read and checked before anything is changed. What a crash interrupted is ended here.
+Everything is read and verified before anything is modified. Operations that a crash interrupted are completed here.
 """
 
 from __future__ import annotations
@@ -26,56 +26,57 @@ from stackd.raft.wal import Log
 
 @dataclass(frozen=True, slots=True)
 class Storage:
-    """What a member has on disk, opened."""
+    """The opened journal and snapshots of a Raft member."""
 
     journal: Journal
     snapshots: Snapshots
     content: bytes | None
-    """Of the snapshot, if there is one."""
+    """Content of the latest snapshot, or None if there is none."""
 
 
 @dataclass(frozen=True, slots=True)
 class History:
-    """What a directory tells: a snapshot, who the members were at its place, and the entries that follow it."""
+    """A read-only view of a Raft directory: the snapshot, the membership at the snapshot, and the later entries."""
 
     snapshot: SnapshotReader | None
     membership: Membership
     entries: list[LogEntry]
     told: Membership
-    """What this member was told when it joined, which holds until the log has come that far."""
+    """The membership received on joining, which applies until the log catches up with it."""
 
     @property
     def position(self) -> Position:
-        """Of the snapshot."""
+        """Return the snapshot's position, or (0, 0) if there is no snapshot."""
         return self.snapshot.position if self.snapshot else Position()
 
     @property
     def last_membership(self) -> Membership:
-        """Who the members are where the log ends."""
+        """Return the membership in effect at the end of the log."""
         bodies = [entry.data for entry in self.entries if entry.kind == Kind.MEMBERS]
         latest: Membership = decode_membership(bodies[-1]) if bodies else self.membership
         return latest if latest.is_newer_than(self.told) else self.told
 
 
 def read_history(disk: Disk, keys: Keyring, identity: Identity, initial: Membership) -> History:
-    """Read the directory of a member and change nothing in it. Raises as `open_storage` does."""
+    """Read a Raft directory without modifying it. Raises the errors of `open_storage`."""
     try:
         recovered = read_log(disk, keys, identity)
         snapshot = Snapshots(disk, keys, identity).reader(recovered.state.snapshot.index)
         _check_together(disk.path_of(""), snapshot.position if snapshot else Position(), recovered)
         return History(snapshot, *_history(snapshot, recovered, initial), initial)
     except OSError as exc:
-        raise StorageFailed(f"can't read {disk.path_of('')}: {reason(exc)}") from exc
+        raise StorageFailed(f"cannot read {disk.path_of('')}: {reason(exc)}") from exc
 
 
 def open_storage(
     disk: Disk, keys: Keyring, identity: Identity, initial: Membership, settings: Settings = DEFAULT_SETTINGS
 ) -> Storage:
-    """Open the directory of a member. `initial` is the membership as long as neither log nor snapshot tells one.
+    """Open a member's WAL and snapshot. `initial` is the membership to use if neither contains one.
 
-    Raises StackdError with a code of recovery.py, snapshot.py or frame.py, raft.snapshot.missing, raft.log.behind_snapshot,
-    raft.membership.damaged or raft.feature_level.newer, having changed nothing; StorageFailed if the directory can't be read
-    or written."""
+    Raises StackdError, without changing anything, with a code from recovery.py, snapshot.py or frame.py, or with
+    raft.snapshot.missing, raft.log.behind_snapshot, raft.membership.damaged or raft.feature_level.newer. Raises StorageFailed
+    if the directory cannot be read or written.
+    """
     snapshots = Snapshots(disk, keys, identity)
     try:
         recovered = read_log(disk, keys, identity)
@@ -91,12 +92,15 @@ def open_storage(
         snapshots.remove_received()
         remove_temporary(disk)
     except OSError as exc:
-        raise StorageFailed(f"can't read {disk.path_of('')}: {reason(exc)}") from exc
+        raise StorageFailed(f"cannot read {disk.path_of('')}: {reason(exc)}") from exc
     return Storage(Journal(log, at, entries, membership, initial), snapshots, snapshot.content if snapshot else None)
 
 
 def _check_together(where: str, at: Position, recovered: Recovered) -> None:
-    """Log and snapshot must meet. The snapshot may be newer than the log knows: a crash came between the two."""
+    """Check that there is no gap between the snapshot and the log.
+
+    After a crash, the snapshot may be newer than the one recorded in the WAL.
+    """
     if at.index < recovered.state.snapshot.index:
         why = f"the snapshot at entry {recovered.state.snapshot.index} is missing in {where}"
         raise StackdError("raft.snapshot.missing", why, hint=FROM_BACKUP)
@@ -108,7 +112,7 @@ def _check_together(where: str, at: Position, recovered: Recovered) -> None:
 def _history(
     snapshot: Snapshot | SnapshotReader | None, recovered: Recovered, initial: Membership
 ) -> tuple[Membership, list[LogEntry]]:
-    """Who the members are at the snapshot, and the entries that follow it."""
+    """Return the membership at the snapshot and the log entries after it."""
     at = snapshot.position.index if snapshot else 0
     entries = []
     for entry in recovered.entries:
@@ -122,6 +126,6 @@ def _history(
         for body in recovered.memberships.values():
             decode_membership(body)
     except msgspec.DecodeError as exc:
-        why = f"what the directory says about the members can't be read: {exc}"
+        why = f"cannot decode the membership stored in the Raft directory: {exc}"
         raise StackdError("raft.membership.damaged", why, hint=FROM_BACKUP) from exc
     return membership, [entry for entry in entries if entry.index > at]

@@ -1,13 +1,12 @@
-"""One connection to another member: TLS over a socket that never blocks, and frames of bytes in both directions.
+"""A connection to a Raft peer: length-prefixed frames over TLS on a non-blocking socket.
 
     frame    length (4 bytes, big-endian)  payload
 
-It knows nothing of who may be at the other end (`transport.py`) and has no time of its own: whoever owns it calls it when
-the socket is ready, and closes it after a `StreamBroken`. A length above the limit breaks the stream before anything is read on
-the word of it.
+A stream neither authorizes peers (see `transport.py`) nor keeps timers. Its owner calls it when the socket is ready, and closes
+it after `StreamBroken`. A length above the limit breaks the stream before the payload is buffered.
 
-TLS works in memory, and the socket is given what it made and asked for what it needs. `ssl.SSLSocket` would make two calls to
-read each record of 16 KiB and one to write it, and wake the other end as often.
+TLS runs on memory BIOs. `ssl.SSLSocket` would make two system calls to read each 16 KiB record and one to write it, and would
+wake the peer as often.
 """
 
 from __future__ import annotations
@@ -25,33 +24,33 @@ from typing import Any
 from stackd.base.errors import Retry, StackdError
 
 READ_BYTES = 1024 * 1024
-"""Read from one stream before the others have their turn."""
+"""Maximum bytes read from one stream before other streams are served."""
 
 SILENT_PEER_MS = 3000
-"""What was sent and isn't acknowledged by the other host in this time breaks the stream (TCP_USER_TIMEOUT, RFC 5482)."""
+"""The stream breaks if sent data stays unacknowledged for this long (TCP_USER_TIMEOUT, RFC 5482)."""
 
 _JOINED_BYTES = 64 * 1024
-"""Small frames are put together up to this size: one TLS record for many."""
+"""Small frames are coalesced up to this size, so that they share TLS records."""
 
 _SEALED_BYTES = 256 * 1024
-"""Sealed before the socket is asked to take it: the other end opens it while we go on."""
+"""Bytes encrypted before each socket write, so that the peer can decrypt while we keep encrypting."""
 
 _CHUNK_BYTES = 128 * 1024
-"""Asked of the socket at a time."""
+"""Maximum bytes requested in one `recv` call."""
 
 _LENGTH_BYTES = 4
 _TLS_RECORD_BYTES = 16 * 1024
 
 
 class StreamBroken(StackdError):
-    """The connection can't go on."""
+    """A connection to a Raft peer has failed and must be closed."""
 
     def __init__(self, code: str, message: str) -> None:
         super().__init__(code, message, retry=Retry.LATER)
 
 
 class Phase(enum.Enum):
-    """How far a stream has come; it only moves forward."""
+    """The setup phase of a stream. Phases only move forward."""
 
     CONNECTING = "connecting"
     HANDSHAKE = "handshake"
@@ -59,7 +58,7 @@ class Phase(enum.Enum):
 
 
 class Stream:
-    """A stream that dials (`connected=False`: a connect is under way) or was accepted. The socket doesn't block."""
+    """A non-blocking TLS stream of frames, inbound or outbound. `connected=False` means that the TCP connect is in progress."""
 
     def __init__(self, raw: socket.socket, context: ssl.SSLContext, *, connected: bool, dialled: bool) -> None:
         _prepare(raw)
@@ -73,25 +72,25 @@ class Stream:
         self._outbox: deque[bytes] = deque()
         self._outbox_bytes = 0
         self._sending = memoryview(b"")
-        """Sealed, and not yet taken by the socket."""
+        """Encrypted data that the socket has not accepted yet."""
         self._waits_to_write = not connected
 
     @property
     def interest(self) -> int:
-        """What to wait for, as `select.epoll` has it."""
+        """Return the epoll event mask to wait for on this stream's socket."""
         return select.EPOLLIN | (select.EPOLLOUT if self._waits_to_write else 0)
 
     @property
     def queued_bytes(self) -> int:
-        """What `send` was given and the socket has not taken."""
+        """Return the number of bytes queued by `send` and not yet written to the socket."""
         return self._outbox_bytes + len(self._sending)
 
     def certificate(self) -> Mapping[str, Any]:
-        """The other side's certificate, verified, as `ssl.SSLSocket.getpeercert` has it."""
+        """Return the peer's verified certificate, in the format of `ssl.SSLSocket.getpeercert`."""
         return self._tls.getpeercert() or {}
 
     def advance(self) -> bool:
-        """Go on with connect and handshake; True once TLS is up. Raises StreamBroken."""
+        """Continue the TCP connect and TLS handshake, and return True once both are complete. Raises StreamBroken."""
         if self.phase is Phase.CONNECTING:
             error = self._raw.getsockopt(socket.SOL_SOCKET, socket.SO_ERROR)
             if error:
@@ -102,7 +101,7 @@ class Stream:
         return self.phase is Phase.OPEN
 
     def send(self, payload: bytes) -> None:
-        """Queue `payload`, and write at once what the socket takes. Raises StreamBroken."""
+        """Queue `payload` as a frame, and write as much as the socket accepts. Raises StreamBroken."""
         self._outbox.append(len(payload).to_bytes(_LENGTH_BYTES))
         self._outbox.append(payload)
         self._outbox_bytes += _LENGTH_BYTES + len(payload)
@@ -110,7 +109,7 @@ class Stream:
             self.flush()
 
     def flush(self) -> None:
-        """Write what the socket takes. Raises StreamBroken."""
+        """Write as much queued data as the socket accepts. Raises StreamBroken."""
         try:
             self._write()
             while self.phase is Phase.OPEN and self._outbox and not self._waits_to_write:
@@ -121,18 +120,21 @@ class Stream:
             raise _broken(exc) from exc
 
     def receive(self) -> None:
-        """Take in what has arrived. When nothing more will come, `end` says why: what came before is still in `frames`."""
+        """Read and decrypt the available data.
+
+        If the connection has ended, store the reason in `error`. Frames received earlier are still available from `frames`.
+        """
         if self.end is not None:
             return
         taken = 0
         try:
-            self._open_records()  # they may have come with the end of the handshake
+            self._open_records()  # records may have arrived with the end of the handshake
             while taken < READ_BYTES and (size := self._read()):
                 taken += size
                 self._open_records()
                 if size < _CHUNK_BYTES:
-                    break  # most likely all there is; if not, epoll tells
-            if self._sealed.pending:  # an answer of TLS's own
+                    break  # probably drained; otherwise epoll reports the socket again
+            if self._sealed.pending:  # the TLS layer has its own response to send
                 self.flush()
         except StreamBroken as broken:
             self.end = broken
@@ -140,14 +142,16 @@ class Stream:
             self.end = _broken(exc)
 
     def frames(self, limit: int, *, most: int = sys.maxsize) -> list[bytes]:
-        """The next payloads that are here whole. Raises StreamBroken for one above `limit` bytes."""
+        """Remove and return the complete frames received so far. Raises StreamBroken if a frame exceeds `limit` bytes."""
         frames: list[bytes] = []
         at, size = 0, len(self._inbox)
-        with memoryview(self._inbox) as inbox:  # a slice of the bytearray itself would be one copy more
+        with memoryview(self._inbox) as inbox:  # slicing the bytearray itself would make an extra copy
             while size - at >= _LENGTH_BYTES and len(frames) < most:
                 length = int.from_bytes(inbox[at : at + _LENGTH_BYTES])
                 if length > limit:
-                    raise StreamBroken("raft.peer.garbage", f"it sent a frame of {length} bytes; {limit} are the most")
+                    raise StreamBroken(
+                        "raft.peer.garbage", f"the peer sent a frame of {length} bytes, which exceeds the limit of {limit}"
+                    )
                 end = at + _LENGTH_BYTES + length
                 if end > size:
                     break
@@ -157,7 +161,7 @@ class Stream:
         return frames
 
     def close(self) -> None:
-        """Without TLS's farewell: it would have to be waited for."""
+        """Close the socket without a TLS close_notify exchange, which would require waiting."""
         try:
             self._raw.close()
         except OSError:
@@ -176,20 +180,20 @@ class Stream:
         self.flush()
 
     def _tell_why(self) -> None:
-        """TLS has an alert for the other side, if that still listens."""
+        """Send the pending TLS alert to the peer, ignoring errors."""
         try:
             self._write()
         except OSError:
             pass
 
     def _read(self) -> int:
-        """Hand TLS what has arrived, up to a chunk; returns how many bytes. Raises OSError, and StreamBroken at the end."""
+        """Feed one chunk from the socket to TLS and return its size. Raises OSError, or StreamBroken at EOF."""
         try:
             data = self._raw.recv(_CHUNK_BYTES)
         except BlockingIOError:
             return 0
         if not data:
-            raise StreamBroken("raft.peer.closed", "it closed the connection")
+            raise StreamBroken("raft.peer.closed", "the peer closed the connection")
         return self._arrived.write(data)
 
     def _open_records(self) -> None:
@@ -197,10 +201,10 @@ class Stream:
             while self._arrived.pending or self._tls.pending():
                 self._inbox += self._tls.read(_TLS_RECORD_BYTES)
         except ssl.SSLWantReadError:
-            pass  # the rest of a record is to come
+            pass  # the rest of the TLS record has not arrived yet
 
     def _write(self) -> None:
-        """Hand the socket what is sealed, as far as it takes it. Raises OSError."""
+        """Write encrypted data until the socket would block. Raises OSError."""
         self._waits_to_write = False
         try:
             while self._sending or self._sealed.pending:
@@ -211,7 +215,7 @@ class Stream:
             self._waits_to_write = True
 
     def _next_piece(self) -> bytes | bytearray:
-        """Several small frames at once, or one large one as it is."""
+        """Dequeue the next data to encrypt: several small frames coalesced, or one large payload without copying."""
         if len(self._outbox[0]) >= _JOINED_BYTES:
             piece: bytes | bytearray = self._outbox.popleft()
         else:
@@ -226,7 +230,7 @@ def _prepare(raw: socket.socket) -> None:
     raw.setblocking(False)
     raw.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
     raw.setsockopt(socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT, SILENT_PEER_MS)
-    # Between followers nothing is sent for hours; the kernel finds out whether the other host is still there.
+    # Connections between followers can be idle for hours, so use TCP keepalive to detect a dead host.
     raw.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
     raw.setsockopt(socket.IPPROTO_TCP, socket.TCP_KEEPIDLE, 2)
     raw.setsockopt(socket.IPPROTO_TCP, socket.TCP_KEEPINTVL, 1)
@@ -234,13 +238,13 @@ def _prepare(raw: socket.socket) -> None:
 
 def _broken(error: OSError) -> StreamBroken:
     if isinstance(error, ssl.SSLCertVerificationError):
-        return StreamBroken("raft.peer.untrusted", f"its certificate is not trusted: {error.verify_message}")
+        return StreamBroken("raft.peer.untrusted", f"the peer's certificate is not trusted: {error.verify_message}")
     if isinstance(error, ssl.SSLError) and "ALERT" in (error.reason or ""):
         return StreamBroken(
-            "raft.peer.refused", f"it refused our certificate: {(error.reason or '').lower().replace('_', ' ')}"
+            "raft.peer.refused", f"the peer refused our certificate: {(error.reason or '').lower().replace('_', ' ')}"
         )
     if isinstance(error, (ssl.SSLEOFError, ssl.SSLZeroReturnError)):
-        return StreamBroken("raft.peer.closed", "it closed the connection")
+        return StreamBroken("raft.peer.closed", "the peer closed the connection")
     if isinstance(error, ssl.SSLError):
-        return StreamBroken("raft.peer.garbage", f"what it sent is no TLS: {(error.reason or str(error)).lower()}")
-    return StreamBroken("raft.peer.closed", error.strerror or "the connection is gone")
+        return StreamBroken("raft.peer.garbage", f"the peer sent invalid TLS data: {(error.reason or str(error)).lower()}")
+    return StreamBroken("raft.peer.closed", error.strerror or "the connection was lost")

@@ -1,4 +1,4 @@
-"""What a node gives back: what became of a request, and what has happened since it was last asked."""
+"""Results of a Raft node: tickets for individual requests, and the batched output of its ticks."""
 
 from __future__ import annotations
 
@@ -10,7 +10,9 @@ from stackd.raft.entry import Entry
 
 
 class Ticket:
-    """A request to a node. Done when `index` or `error` is set; nothing is called back. Once done, it is in an output."""
+    """A handle for a request to a Raft node. It is done once `index` or `error` is set, and then appears in
+    `NodeOutput.done`.
+    """
 
     __slots__ = ("error", "index")
 
@@ -25,10 +27,10 @@ class Ticket:
 
 @dataclass(slots=True)
 class Output:
-    """What has happened, in order."""
+    """The results that a Raft node has published, in order."""
 
     items: list[Entry | Installed] = field(default_factory=list)
-    """Committed, each once."""
+    """Committed entries and installed snapshots, each reported once."""
     roles: list[Leadership] = field(default_factory=list)
-    """Changes of role. Leading is told after the entry that opened the term, and all before it, are in `items`."""
+    """Leadership changes. Becoming leader is reported only after all entries up to the term's no-op are in `items`."""
     done: list[Ticket] = field(default_factory=list)

@@ -1,7 +1,7 @@
-"""Leadership on its way to another member, by the will of who has it (Ongaro's thesis, section 3.10).
+"""Leadership transfer (Ongaro's thesis, section 3.10).
 
-The leader stops deciding, waits until the other one has its whole log, and asks it to campaign at once. If that one
-doesn't take over in time, for whatever reason, the leader goes on.
+The leader stops accepting proposals, waits until the target has its whole log, and sends it TimeoutNow. If the target does not
+take over in time, the leader resumes.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ from stackd.raft.ticket import Ticket
 
 
 class Transfer:
-    """At most one under way."""
+    """Runs one leadership transfer at a time."""
 
     def __init__(
         self, me: str, raft: Hardened, journal: Journal, leader_term: LeaderTerm, clock: Callable[[], float], settings: Settings
@@ -38,24 +38,27 @@ class Transfer:
         return self._until if self._ticket else math.inf
 
     def begin(self, to: str, connected: Set[str]) -> Ticket:
-        """Raises Refused("raft.transfer.impossible")."""
+        """Start a transfer to `to`, or to the most up-to-date connected voter. Raises Refused("raft.transfer.impossible")."""
         voters = self._journal.membership.voter_ids & connected - {self._me}
         target = to or max(sorted(voters), key=self._raft.match_index, default="")
         if not target:
-            raise Refused("raft.transfer.impossible", "no other voting member is connected")
+            raise Refused("raft.transfer.impossible", "cannot transfer leadership: no other voting member is connected")
         if target not in voters:
-            raise Refused("raft.transfer.impossible", f"{target} is not another voting member that is connected")
+            raise Refused(
+                "raft.transfer.impossible",
+                f"cannot transfer leadership to {target}: the target must be another connected voting member",
+            )
         self._ticket, self._target, self._asked = Ticket(), target, False
         self._until = self._clock() + self._patience_seconds
         self._leader_term.suspend()
         return self._ticket
 
     def go_on(self) -> None:
-        """Ask the target once it has everything; give up when it has taken too long."""
+        """Send TimeoutNow once the target has caught up, or abort the transfer after the timeout."""
         if self._ticket is None:
             return
         if self._clock() >= self._until:
-            error = Unavailable("raft.transfer.failed", f"{self._target} did not take over in time")
+            error = Unavailable("raft.transfer.failed", f"leadership transfer to {self._target} timed out")
             self._leader_term.refuse(self._ticket, error)
             self._ticket = None
             self._leader_term.resume()
@@ -64,7 +67,7 @@ class Transfer:
             self._raft.hand_over(self._target)
 
     def end(self) -> None:
-        """This member leads no longer: that is what was asked for."""
+        """Complete the pending transfer, if any, now that this member is no longer the leader."""
         if self._ticket is not None:
             self._leader_term.answer(self._ticket, self._journal.last.index)
             self._ticket = None

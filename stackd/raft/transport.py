@@ -1,19 +1,17 @@
-"""The members' network: one mutual-TLS stream between each two of them (`peers.Peers`).
+"""The Raft transport: one mutual TLS connection between each pair of members. Implements `peers.Peers`.
 
-Of two members the one with the lower id dials; the other one does so too when it has waited for a while, since the lower one
-may not know that it is there. Should both have dialled, the stream from the lower one stays. A new stream that the same side
-has dialled replaces the old one.
+The member with the lower node ID dials. The other member also dials after a delay, because the lower one may not know about it.
+If both connect, the connection dialled by the lower ID wins. A new connection dialled by the same side replaces the old one.
 
-Who is at the other end is said by its certificate, which must be of the node that was dialled, or of any node of the cluster;
-what the first frame, the `Hello`, says has to agree with it. So an address is only where to look: a member that isn't at its
-own is looked for at those that this one was told besides, and members that have all moved find each other again.
+A peer is identified by its certificate, which must match the dialled node or, for an inbound connection, belong to the cluster.
+Its `Hello` must agree with the certificate. Addresses are therefore only hints: a peer that is not at its own address is tried
+at the fallback addresses, so members find each other even if all of them have moved.
 
-Everything runs in the thread that calls `poll`: sockets never block, and names are looked up in threads of their own, so
-neither a silent address nor a silent name server holds up the others. Connections that live keep the certificate with which
-they began; new ones ask the factories again, so certificates rotate without a stream being cut.
+Everything runs in the thread that calls `poll`. Sockets are non-blocking and DNS lookups use a thread pool, so an unresponsive
+peer or name server delays no other peer. Each new connection gets a fresh TLS context and existing ones are unaffected, so
+certificates rotate without disconnecting.
 
-It doesn't find out whether the other member is well: that is the node's own heartbeat. It only sees to it that a connection
-whose other end is gone doesn't stay.
+The transport only detects dead connections. Raft's own heartbeats determine whether a peer is healthy.
 """
 
 from __future__ import annotations
@@ -43,34 +41,36 @@ log = logging.getLogger(__name__)
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class TransportLimits:
-    """Settings of the transport."""
+    """Timeouts and limits of the Raft transport."""
 
     opening_seconds: float = 3.0
-    """From dialling or accepting until the hello: longer than a slow handshake, shorter than anyone's patience."""
+    """Timeout from dialling or accepting until the Hello arrives. It allows for a slow TLS handshake."""
     first_retry_seconds: float = 0.05
-    """Until a lost member is dialled again; doubled at each attempt, and shortened at random by up to a half."""
+    """Initial redial delay. It doubles with each attempt, and random jitter shortens it by up to half."""
     longest_retry_seconds: float = 1.0
-    """How long a member that comes back waits at the most: it can't dial those with a lower id."""
+    """Maximum redial delay, which bounds how long a restarted member waits to be dialled by peers with a lower ID."""
     higher_waits_seconds: float = 1.0
-    """How long who has the higher id waits to be dialled."""
+    """How long the member with the higher node ID waits to be dialled before it dials the peer itself."""
     lasting_seconds: float = 5.0
-    """A stream that lived so long was a good one: the next attempt is the first again."""
+    """A connection that lasted this long resets the redial backoff."""
     strangers: int = 32
-    """Accepted connections that have not said who they are yet. One more takes the place of the first of them: silent ones
-    can't keep members out, who are done in milliseconds."""
+    """Maximum number of inbound connections that are still handshaking.
+
+    A new connection evicts the oldest, so idle connections cannot lock out real members, whose handshakes take milliseconds.
+    """
     queued_bytes: int = MAX_QUEUED_BYTES
     accept_pause_seconds: float = 1.0
-    """After an accept that failed, for want of file descriptors most likely: it would fail again at once."""
+    """Pause after a failed accept. The usual cause is file descriptor exhaustion, so an immediate retry would fail too."""
 
 
 DEFAULT_TRANSPORT_LIMITS = TransportLimits()
 
 REFUSALS_KNOWN = 64
-"""Who was turned away, and why, is logged once for each of so many."""
+"""Number of recent (address, reason) pairs remembered so that repeated connection rejections are logged only once."""
 
 
 class TlsPeers:
-    """`peers.Peers` over TCP. It owns `listener`."""
+    """An implementation of `peers.Peers` over TCP with mutual TLS. Takes ownership of `listener`."""
 
     def __init__(
         self,
@@ -83,8 +83,7 @@ class TlsPeers:
         clock: Callable[[], float] = time.monotonic,
         chance: random.Random | None = None,
     ) -> None:
-        """`elsewhere` are more addresses ("host:port") at which members may be: who isn't found at its own is looked for
-        there."""
+        """Initialize the transport. `fallback_addresses` ("host:port") are tried for peers not found at their own address."""
         self._hello = hello
         self._listener = listener
         self._credentials = credentials
@@ -96,12 +95,12 @@ class TlsPeers:
         self._opening: dict[int, Opening] = {}
         self._open: dict[int, tuple[str, Stream]] = {}
         self._watched: dict[int, int] = {}
-        """What `_epoll` waits for, by file descriptor."""
+        """The event mask registered with `_epoll`, by file descriptor."""
         self._events: list[PeerEvent] = []
         self._resolver = Resolver(self.wake)
         self._epoll = select.epoll()
         self._bell = select.epoll()
-        """What ends a rest."""
+        """The epoll set used by `idle`, which watches only the listener and the wakeup eventfd."""
         self._wake_lock = threading.Lock()
         self._wake_fd = os.eventfd(0, os.EFD_NONBLOCK | os.EFD_CLOEXEC)
         self._woken = False
@@ -112,9 +111,9 @@ class TlsPeers:
         listener.setblocking(False)
         for waiting in (self._epoll, self._bell):
             waiting.register(listener.fileno(), select.EPOLLIN)
-            waiting.register(self._wake_fd, select.EPOLLIN | select.EPOLLET)  # told once of each write, so nobody reads it
+            waiting.register(self._wake_fd, select.EPOLLIN | select.EPOLLET)  # edge-triggered: no need to read it
 
-    # -- the port
+    # -- The Peers interface
 
     def send(self, peer: str, message: bytes) -> None:
         link = self._links.get(peer)
@@ -123,7 +122,7 @@ class TlsPeers:
         stream = link.stream
         try:
             if stream.queued_bytes + len(message) > self._limits.queued_bytes:
-                raise StreamBroken("raft.peer.slow", f"it doesn't read: {stream.queued_bytes} bytes wait for it")
+                raise StreamBroken("raft.peer.slow", f"the peer is not reading: {stream.queued_bytes} bytes are queued")
             stream.send(message)
             self._watch(stream)
         except StreamBroken as broken:
@@ -175,14 +174,14 @@ class TlsPeers:
 
     @property
     def last_refusal(self) -> str:
-        """Why the last connection that somebody made to here was turned away, for people."""
+        """Return the reason why the last inbound connection was rejected."""
         return self._last_refusal
 
     def troubles(self) -> dict[str, str]:
-        """Why there is no stream to a member, for people. May be called from any thread."""
+        """Return the last connection error of each disconnected peer, for display. Thread-safe."""
         return {peer: link.trouble for peer, link in list(self._links.items()) if link.trouble}
 
-    # -- one round of poll
+    # -- One iteration of poll
 
     def _wait_seconds(self, until: float | None, due: float | None) -> float | None:
         if self._events:
@@ -202,14 +201,14 @@ class TlsPeers:
                 self._exchange(*self._open[fd], mask)
 
     def _do_what_is_due(self) -> float | None:
-        """Dial, give up what takes too long, accept again. Returns when there is something to do next."""
+        """Redial peers, time out handshakes and resume accepting. Return the next deadline, or None."""
         lacking = [(peer, link) for peer, link in self._links.items() if link.stream is None]
         if not lacking and not self._opening and self._accept_again is None:
             return None
         now = self._clock()
         self._dial_resolved(now)
         for opening in [opening for opening in self._opening.values() if opening.until <= now]:
-            self._give_up(opening, StreamBroken("raft.peer.unreachable", "it doesn't answer"))
+            self._give_up(opening, StreamBroken("raft.peer.unreachable", "the connection attempt timed out"))
         for peer, link in lacking:
             if link.is_to_dial and link.next_dial <= now:
                 self._dial(peer, link, now)
@@ -220,7 +219,7 @@ class TlsPeers:
         ends = [opening.until for opening in self._opening.values()]
         return min((*dials, *ends, *filter(None, [self._accept_again])), default=None)
 
-    # -- opening streams
+    # -- Establishing connections
 
     def _least_wait_seconds(self, peer: str) -> float:
         return 0.0 if self._hello.node < peer else self._limits.higher_waits_seconds
@@ -238,7 +237,7 @@ class TlsPeers:
             self._connect(peer, link, address, now)
 
     def _place_of(self, link: Link) -> str:
-        """Where to dial it: its own address and, in turn, those where nobody has been found."""
+        """Return the next address to dial, cycling through the peer's own address and the unused fallback addresses."""
         assert link.address is not None
         found = {other.address for other in self._links.values() if other.stream is not None}
         places = (link.address, *(place for place in self._elsewhere if place not in found))
@@ -252,7 +251,9 @@ class TlsPeers:
                 if addresses:
                     self._connect(peer, link, addresses[link.attempts % len(addresses)], now)
                 else:
-                    self._fail_to_dial(peer, link, StreamBroken("raft.peer.unreachable", f"nobody knows the name in {name}"))
+                    self._fail_to_dial(
+                        peer, link, StreamBroken("raft.peer.unreachable", f"cannot resolve the host name in {name}")
+                    )
 
     def _is_opening(self, peer: str) -> bool:
         return any(opening.dialled == peer for opening in self._opening.values())
@@ -270,20 +271,20 @@ class TlsPeers:
             self._watch(stream)
 
     def _accept(self) -> None:
-        """Take in who waits. No more at a time than may be strangers: the others are served in between."""
+        """Accept pending connections, up to the handshake limit per call, so that established peers are not starved."""
         for _ in range(self._limits.strangers):
             try:
                 raw, place = self._listener.accept()
             except BlockingIOError:
                 return
             except OSError as exc:
-                log.warning("can't accept connections for a moment reason=%s", exc.strerror)
+                log.warning("failed to accept a Raft connection, pausing: reason=%s", exc.strerror)
                 self._epoll.unregister(self._listener.fileno())
                 self._accept_again = self._clock() + self._limits.accept_pause_seconds
                 return
             strangers = [opening for opening in self._opening.values() if opening.dialled is None]
             if len(strangers) >= self._limits.strangers:
-                self._give_up(strangers[0], StreamBroken("raft.peer.closed", "too many connections say nothing"))
+                self._give_up(strangers[0], StreamBroken("raft.peer.closed", "too many incomplete handshakes"))
             self._welcome(raw, place[0])
 
     def _welcome(self, raw: socket.socket, caller: str) -> None:
@@ -318,7 +319,7 @@ class TlsPeers:
             self._give_up(opening, broken)
 
     def _join(self, opening: Opening, hello: Hello) -> None:
-        """The stream is open. One that was there before is gone, and nothing more of it is heard."""
+        """Register a connection whose handshake is complete, closing any previous connection to the same peer."""
         peer, stream, dialled = hello.node, opening.stream, opening.dialled is not None
         link = self._links.setdefault(peer, Link(None))
         if link.stream is not None:
@@ -330,23 +331,23 @@ class TlsPeers:
             link.dialling = False
         self._open[stream.fd] = (peer, stream)
         self._events.append(Connected(peer, hello))
-        log.info("connected peer=%s", peer)
+        log.info("connected to Raft peer: peer=%s", peer)
         self._deliver(peer, stream)
 
     def _check_supersedes(self, link: Link, dialled: bool, peer: str) -> None:
-        """Of two streams the one from the side that dials first stays; both sides see it so."""
+        """Reject a duplicate connection unless it wins. Both sides prefer the connection dialled by the lower node ID."""
         if dialled != link.was_dialled and dialled != (self._hello.node < peer):
-            raise StreamBroken("raft.peer.closed", "there is a stream to it already")
+            raise StreamBroken("raft.peer.closed", "already connected to this peer")
 
-    # -- open streams
+    # -- Established connections
 
     def _exchange(self, peer: str, stream: Stream, mask: int) -> None:
-        if mask & ~select.EPOLLOUT:  # something to read, or an end
+        if mask & ~select.EPOLLOUT:  # readable, hung up or failed
             stream.receive()
         self._deliver(peer, stream)
 
     def _deliver(self, peer: str, stream: Stream) -> None:
-        """Report what has arrived, and go on sending."""
+        """Queue events for the received frames, and flush pending output."""
         try:
             self._events += [Received(peer, frame) for frame in stream.frames(MAX_MESSAGE_BYTES)]
             if stream.end is not None:
@@ -365,10 +366,10 @@ class TlsPeers:
             self._epoll.modify(stream.fd, interest)
         self._watched[stream.fd] = interest
 
-    # -- ends
+    # -- Closing connections
 
     def _lose(self, peer: str, stream: Stream, broken: StackdError) -> None:
-        """An open stream is gone."""
+        """Close a broken connection, and schedule a redial if the peer has an address."""
         if stream.fd not in self._open:
             return
         link = self._drop(peer, stream)
@@ -388,7 +389,7 @@ class TlsPeers:
         return link
 
     def _give_up(self, opening: Opening, broken: StackdError) -> None:
-        """A stream did not come to be."""
+        """Close a connection whose handshake failed, then schedule a redial or log the rejection."""
         del self._opening[opening.stream.fd]
         self._close(opening.stream)
         link = self._links.get(opening.dialled or opening.name)
@@ -400,7 +401,7 @@ class TlsPeers:
             self._refuse(broken.message, opening.caller, opening.name)
 
     def _cut(self, peer: str, link: Link) -> None:
-        """It is no peer any more, or has another address."""
+        """Close all connections to a peer that was removed or whose address changed."""
         for opening in [opening for opening in self._opening.values() if peer in (opening.dialled, opening.name)]:
             del self._opening[opening.stream.fd]
             self._close(opening.stream)
@@ -418,18 +419,24 @@ class TlsPeers:
         self._retry(peer, link, error)
 
     def _retry(self, peer: str, link: Link, error: StackdError) -> None:
-        """Say why there is no stream, once, and dial after a while. That it isn't elsewhere either is nothing to tell."""
+        """Schedule a redial with backoff, and log the error if it is new. Failures at fallback addresses are not logged."""
         delay = min(self._limits.longest_retry_seconds, self._limits.first_retry_seconds * 2.0 ** min(link.attempts, 16))
         link.attempts += 1
         link.next_dial = self._clock() + max(self._least_wait_seconds(peer), delay * (0.5 + self._chance.random() / 2))
         trouble = f"{error.message} [{error.code}]"
         if trouble != link.trouble and link.place in ("", link.address):
             link.trouble = trouble
-            log.warning("no connection peer=%s address=%s code=%s reason=%s", peer, link.address, error.code, error.message)
+            log.warning(
+                "no connection to Raft peer: peer=%s address=%s code=%s reason=%s",
+                peer,
+                link.address,
+                error.code,
+                error.message,
+            )
 
     def _refuse(self, why: str, caller: str, name: str = "") -> None:
-        """Say it once of each who comes again and again."""
+        """Log a rejected inbound connection, once per address and reason."""
         self._last_refusal = why
         if (caller, why) not in self._refused:
             self._refused.append((caller, why))
-            log.warning("turned a connection away address=%s node=%s reason=%s", caller, name, why)
+            log.warning("rejected a Raft connection: address=%s node=%s reason=%s", caller, name, why)

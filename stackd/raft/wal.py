@@ -1,14 +1,15 @@
-"""The write-ahead log: what this member must not forget, on disk before anyone hears of it.
+"""The write-ahead log (WAL), which makes Raft state durable before it is acknowledged.
 
-A log is a row of numbered segments. A segment appears under its name only when its opening record is on the medium, and
-it is complete before the next one appears; so only the last segment can end in a torn write, or in zeros: room made in
-advance. Its opening record repeats the log's position, vote, commit index and snapshot, so the segments before it can be
-deleted once a snapshot covers their entries. Reading back is `recovery.py`.
+The log is a sequence of numbered segments. A segment is renamed into place only when its START record is durable, and is
+complete before the next one appears. So only the last segment can end in a torn write or in preallocated zeros. The START
+record repeats the log position, vote, commit index and snapshot, so earlier segments can be deleted once a snapshot covers
+their entries. `recovery.py` reads the log back.
 
-Invariants: what is appended is written at once and on the medium after the next `sync`; a member that has others sends its
-entries to them between the two. After a write that failed the file is cut back to where that write began. After a sync that
-failed the log refuses everything until the process starts again.
-A log is used from one thread at a time, and keeps no entries in memory.
+Invariants: records are written immediately and are durable after the next `sync`; a leader sends its entries to followers
+between the two. After a failed write, the file is truncated to where that write began. After a failed sync, the log rejects
+every operation until the process restarts.
+
+The log is not thread-safe, and keeps no entries in memory.
 """
 
 from __future__ import annotations
@@ -24,32 +25,34 @@ from stackd.raft.sealing import Keyring, Sealer
 from stackd.raft.state import LogState
 
 SEGMENT_BYTES = 4 * 1024 * 1024
-"""A segment past this size is followed by a new one. It bounds what a restart reads in vain below the snapshot."""
+"""Size at which a new WAL segment is started. It bounds how much data below the snapshot a restart has to read."""
 
 ROOM_WRITES = 32
-"""Room is made in advance for so many writes of the present one's size, within these bounds. Making it takes a moment, but it
-is rare; small writes make little, so that a full disk is noticed soon."""
+"""Space is preallocated for this many writes of the current size, within the two bounds below.
+
+Preallocation is slow but rare. Small writes preallocate little, so a full disk is noticed early.
+"""
 LEAST_ROOM_BYTES = 128 * 1024
 ROOM_PART = 2
-"""At the most one part in so many of a segment: the rest of it may never be written."""
+"""At most 1/N of a segment is preallocated at once, because the space may never be used."""
 
-FREE_SPACE = "free some space on that disk; what was acknowledged is kept, and writing then goes on by itself"
+FREE_SPACE = "free some space on that disk; no acknowledged data was lost, and writes will resume automatically"
 
 
 class LogUnusable(Unavailable):
-    """A sync failed, so nobody knows what is on the medium; only reading it again at a restart tells."""
+    """A WAL sync failed, so the on-disk state is unknown until the log is read back after a restart."""
 
     def __init__(self, cause: str) -> None:
         self.cause = cause
         super().__init__(
             "raft.log.unusable",
-            f"the log could not be synced to disk: {cause}",
-            hint="check the disk, then restart the daemon: it reads back what really is there",
+            f"failed to sync the Raft log to disk: {cause}",
+            hint="check the disk, then restart the daemon to reload the log",
         )
 
 
 class Log:
-    """An open log. Made with `create` (a new one) or `resume` (one that `recovery.read_log` has read)."""
+    """An open write-ahead log. Use `create` to initialize a new log, and `resume` to open one read by `recovery.read_log`."""
 
     def __init__(
         self,
@@ -84,8 +87,11 @@ class Log:
     def resume(
         cls, disk: Disk, keys: Keyring, identity: Identity, recovered: Recovered, *, segment_bytes: int = SEGMENT_BYTES
     ) -> Log:
-        """Go on with the log that was read: cut a torn tail, and make sure that what was read is on the medium, since the
-        process before may have died between write and sync. Raises StorageFailed."""
+        """Reopen a recovered log for appending. Raises StorageFailed.
+
+        Truncates a torn tail and syncs the last segment, because the previous process may have died between a write and its
+        sync.
+        """
         last = recovered.segments[-1].name
         try:
             file = disk.extend(last)
@@ -94,30 +100,31 @@ class Log:
             for name in recovered.leftovers:
                 disk.remove(name)
         except OSError as exc:
-            raise StorageFailed(f"can't go on with {disk.path_of(last)}: {reason(exc)}") from exc
+            raise StorageFailed(f"cannot reopen {disk.path_of(last)} for writing: {reason(exc)}") from exc
         return cls(disk, keys, identity, recovered, file, segment_bytes=segment_bytes)
 
     @property
     def state(self) -> LogState:
-        """The state of what is written; of what is on the medium after a `sync`. Not to be changed."""
+        """Return the state of the written records, which is durable after `sync`. The caller must not modify it."""
         return self._state
 
     @property
     def unsynced(self) -> bool:
-        """Whether something is written that may not be on the medium."""
+        """Return True if data has been written since the last sync."""
         return self._synced_bytes < self._bytes
 
     def append(self, records: Sequence[Record]) -> int:
-        """`write` and `sync`: returns once the records are on the medium. Raises as those do."""
+        """Write and sync `records`, and return their size in bytes. Raises the errors of `write` and `sync`."""
         size = self.write(records)
         self.sync()
         return size
 
     def write(self, records: Sequence[Record]) -> int:
-        """Write `records`; returns how many bytes they took. A crash before the next `sync` may lose them.
+        """Write `records` and return their size in bytes. A crash before the next `sync` may lose them.
 
-        Raises StorageFailed if they could not be written (then the log is as before and may be tried again), LogUnusable if
-        nobody knows what is on the medium, ValueError for records that can't follow (nothing is written)."""
+        Raises StorageFailed if the write fails (the log is unchanged, and the write may be retried), LogUnusable if the on-disk
+        state is unknown, or ValueError if the records are inconsistent with the log (nothing is written).
+        """
         if self._failed:
             raise LogUnusable(self._failed)
         ahead = self._state.copy()
@@ -136,26 +143,28 @@ class Log:
         return len(data)
 
     def sync(self) -> None:
-        """Return once all that was written is on the medium. Raises LogUnusable."""
+        """Make all written records durable. Raises LogUnusable."""
         if self._failed:
             raise LogUnusable(self._failed)
         if self.unsynced:
             self._sync()
 
     def drop_through(self, index: int) -> None:
-        """Forget the entries up to `index`, which a snapshot on the medium holds. Raises as `append` does, and ValueError
-        if the log never had that entry."""
+        """Discard the entries up to `index`, which a durable snapshot covers.
+
+        Raises the errors of `append`, or ValueError if the entry is not in the log.
+        """
         self.append([Record(Kind.SNAPSHOT, index, self._state.term_of(index))])
         self.remove_before(index)
 
     def remove_before(self, index: int) -> None:
-        """Remove the segments whose entries a snapshot at `index` covers; the log on the medium says so already."""
+        """Delete the segments covered by the snapshot at `index`, which must already be recorded durably in the log."""
         try:
             while len(self._segments) > 1 and self._segments[0].last_index <= index:
                 self._disk.remove(self._segments[0].name)
                 del self._segments[0]
         except OSError:
-            pass  # they are in nobody's way: tried again after the next snapshot, or removed at the next start
+            pass  # harmless: retried after the next snapshot or at the next start
 
     def close(self) -> None:
         self._file.close()
@@ -172,20 +181,23 @@ class Log:
             write_all(self._file, data)
         except OSError as exc:
             self._cut_back()
-            raise StorageFailed(f"can't write the log: {reason(exc)}", hint=FREE_SPACE) from exc
+            raise StorageFailed(f"cannot write the Raft log: {reason(exc)}", hint=FREE_SPACE) from exc
 
     def _make_room(self, written: int) -> None:
-        """Put zeros behind what was just written. A write into a file that grows makes the sync wait for the file system's own
-        journal, and for what others have in there; one that takes the place of something waits for its own bytes alone."""
+        """Preallocate zeros after the data that was just written.
+
+        Syncing a write that grows the file waits for the file system's journal, including other processes' changes. Syncing an
+        overwrite waits only for its own data.
+        """
         size = min(max(ROOM_WRITES * written, LEAST_ROOM_BYTES), self._segment_bytes // ROOM_PART)
         try:
             self._file.reserve(size)
         except OSError:
-            pass  # the disk is full: then the file grows with each write, as far as it can
+            pass  # the disk is full, so let the file grow with each write for as long as it can
         self._room_until = self._bytes + size
 
     def _cut_back(self) -> None:
-        """Remove what a failed write left. Synced, or a crash could bring back an entry that was reported as failed."""
+        """Truncate the remains of a failed write, and sync so that a crash cannot bring back an entry reported as failed."""
         try:
             self._cut()
         except OSError as exc:
@@ -194,7 +206,7 @@ class Log:
         self._sync()
 
     def _cut(self) -> None:
-        """Let the file end with its last record."""
+        """Truncate the segment at the end of its last record."""
         self._file.truncate(self._bytes)
         self._room_until = self._bytes
 
@@ -202,22 +214,21 @@ class Log:
         try:
             self._file.sync()
         except OSError as exc:
-            # After a failed sync Linux drops the dirty pages and reports success next time: trying again would acknowledge
-            # what was never written. What is on the medium is unknown, so nothing may build on it.
+            # After a failed fsync, Linux drops the dirty pages and reports success next time, so a retry would acknowledge data
+            # that was never written. The on-disk state is unknown, so the log must stop.
             self._failed = reason(exc)
             raise LogUnusable(self._failed) from exc
         self._synced_bytes = self._bytes
 
     def _begin_segment(self) -> None:
-        """Go on in a new file. The one before ends with its last record, on the medium, and stays open until the new one has
-        its name."""
+        """Start a new segment. The previous one is truncated and synced, and stays open until the new one is in place."""
         segment, sealer = Segment(self._segments[-1].number + 1), self._keys.current
         try:
             self._cut()
             self._sync()
             file, size = _new_segment(self._disk, sealer, self._identity, segment, self._state)
         except OSError as exc:
-            raise StorageFailed(f"can't begin a new log segment: {reason(exc)}", hint=FREE_SPACE) from exc
+            raise StorageFailed(f"cannot create a new Raft log segment: {reason(exc)}", hint=FREE_SPACE) from exc
         self._file.close()
         self._file, self._bytes, self._synced_bytes, self._room_until = file, size, size, size
         self._segments.append(segment)
@@ -226,7 +237,7 @@ class Log:
         try:
             self._disk.sync_names()
         except OSError as exc:
-            self._failed = reason(exc)  # the name may vanish in a crash, and with it all that would be written there
+            self._failed = reason(exc)  # a crash could lose the directory entry, and with it the whole segment
             raise LogUnusable(self._failed) from exc
 
 
@@ -235,13 +246,15 @@ def _header(number: int, identity: Identity, sealer: Sealer) -> Header:
 
 
 def _new_segment(disk: Disk, sealer: Sealer, identity: Identity, segment: Segment, state: LogState) -> tuple[DiskFile, int]:
-    """A file with header and opening record, on the medium before it gets its name. Returns it with its size; the name
-    itself is not synced yet. Raises OSError, having left nothing."""
+    """Create a segment with its header and START record, sync it, and rename it into place. Return the file and its size.
+
+    The caller must sync the directory. Raises OSError, and leaves no partial file.
+    """
     header = _header(segment.number, identity, sealer)
     opening = header.encode()
     opening += Codec(header, sealer).encode(state.opening(), len(opening), 0)
     temporary = segment.name + TEMPORARY
-    if temporary in disk.names():  # an attempt that a crash, or an error, ended before it could be removed
+    if temporary in disk.names():  # left by a crash or by a failed cleanup
         disk.remove(temporary)
     file = disk.create(temporary)
     try:

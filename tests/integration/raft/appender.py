@@ -1,6 +1,6 @@
-"""A process that proposes numbers until it is killed, and prints each one that was acknowledged: `appender.py DATA_DIR`.
+"""A helper process that proposes numbers until it is killed, and prints each acknowledged one: `appender.py DATA_DIR`.
 
-At its start it prints everything that it found, on one line; a snapshot is taken every 200 numbers.
+At startup it prints all recovered numbers on one line. It takes a snapshot every 200 entries.
 """
 
 from __future__ import annotations

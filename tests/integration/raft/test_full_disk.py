@@ -1,4 +1,4 @@
-"""On a file system that is really full: writes are refused, the state stands, and writing goes on when there is room."""
+"""Tests of a Raft member on a real full file system: writes fail, the state is kept, and writes resume when space is freed."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ pytestmark = pytest.mark.needs("root")
 
 @pytest.fixture
 def small_disk(tmp_path: Path) -> Iterator[Path]:
-    """A file system of 1 MiB."""
+    """Mount a 1 MiB tmpfs and yield its path."""
     path = tmp_path / "small"
     path.mkdir()
     subprocess.run(["mount", "-t", "tmpfs", "-o", "size=1m", "tmpfs", str(path)], check=True)
@@ -37,7 +37,7 @@ def a_member(path: Path) -> ClusterMember:
 
 
 def fill(path: Path) -> Path:
-    """Take all the room there is."""
+    """Fill the file system with a ballast file, and return the file's path."""
     ballast = path / "ballast"
     with ballast.open("wb", buffering=0) as file:
         try:
@@ -48,7 +48,7 @@ def fill(path: Path) -> Path:
     return ballast
 
 
-def test_a_full_disk_refuses_keeps_the_state_and_goes_on_when_space_is_freed(small_disk: Path) -> None:
+def test_raft_member_rejects_writes_on_a_full_disk_and_resumes_when_space_is_freed(small_disk: Path) -> None:
     async def story() -> None:
         member = a_member(small_disk)
         await member.start()
@@ -56,14 +56,14 @@ def test_a_full_disk_refuses_keeps_the_state_and_goes_on_when_space_is_freed(sma
         ballast = fill(small_disk)
         acknowledged, refused = [b"before"], []
         for number in range(20):
-            data = b"%d" % number + b"x" * 20_000  # six of them fit into the room that the log has made in advance
+            data = b"%d" % number + b"x" * 20_000  # six of these fit in the WAL's preallocated space
             try:
                 await member.propose(data, 1)
                 acknowledged.append(data)
             except StorageFailed as error:
                 refused.append(error.message)
         assert len(refused) > 10
-        assert set(refused) == {"can't write the log: No space left on device"}
+        assert set(refused) == {"cannot write the Raft log: No space left on device"}
         with pytest.raises(StorageFailed):
             await member.take_snapshot(SnapshotView(2, lambda: iter([b"x" * 100_000])))
         ballast.unlink()
@@ -79,7 +79,7 @@ def test_a_full_disk_refuses_keeps_the_state_and_goes_on_when_space_is_freed(sma
     asyncio.run(story())
 
 
-def test_a_directory_cannot_be_created_on_a_full_disk_but_can_when_there_is_room(small_disk: Path) -> None:
+def test_raft_directory_creation_fails_on_a_full_disk_and_succeeds_after_space_is_freed(small_disk: Path) -> None:
     ballast = fill(small_disk)
     with pytest.raises(StackdError):
         a_member(small_disk)

@@ -1,4 +1,4 @@
-"""A real process, killed without warning in the middle of its writes, loses nothing that it acknowledged."""
+"""Tests that a real Raft process loses no acknowledged entry when it receives SIGKILL while writing."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ ROUNDS = 8
 
 
 def run_and_kill(data_dir: Path, acknowledgements: int) -> tuple[list[int], list[int]]:
-    """Run an appender until it has acknowledged so many numbers, kill it, and return what it found and acknowledged."""
+    """Kill an appender after the given number of acknowledgements, and return its recovered and acknowledged numbers."""
     process = subprocess.Popen([sys.executable, str(APPENDER), str(data_dir)], stdout=subprocess.PIPE, text=True)
     try:
         assert process.stdout is not None
@@ -31,7 +31,7 @@ def run_and_kill(data_dir: Path, acknowledgements: int) -> tuple[list[int], list
     return [int(number) for number in found], [int(line) for line in lines if line.endswith("\n")]
 
 
-def test_nothing_acknowledged_is_lost_when_the_process_is_killed(tmp_path: Path) -> None:
+def test_raft_member_keeps_acknowledged_entries_after_sigkill(tmp_path: Path) -> None:
     chance = random.Random(7)
     acknowledged: set[int] = set()
     for _ in range(ROUNDS):
@@ -42,7 +42,7 @@ def test_nothing_acknowledged_is_lost_when_the_process_is_killed(tmp_path: Path)
     assert len(acknowledged) > 200
 
 
-def test_the_lock_names_the_process_and_ends_with_it(tmp_path: Path) -> None:
+def test_directory_lock_reports_the_holder_pid_and_is_released_when_it_dies(tmp_path: Path) -> None:
     data_dir = tmp_path / "data"
     process = subprocess.Popen([sys.executable, str(APPENDER), str(data_dir)], stdout=subprocess.PIPE, text=True)
     try:

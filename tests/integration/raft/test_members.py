@@ -1,4 +1,4 @@
-"""Members with their threads and real disks, over streams in one process: they keep the contract of consensus together."""
+"""Tests of several `ClusterMember` instances with real threads and disks, connected in memory within one process."""
 
 from __future__ import annotations
 
@@ -26,19 +26,19 @@ from tests.support.raft.streams import Network
 
 WAIT_SECONDS = 40.0
 CALM: dict[str, Any] = {"election_min_seconds": 1.5, "election_max_seconds": 2.0}
-"""On a busy machine a sync takes longer than an election usually waits, and nobody here expects another leader."""
+"""Long election timeouts. On a busy machine, a slow sync would otherwise trigger an election that the tests do not expect."""
 THREE = Membership(epoch=0, voters=pairs({name: f"{name}:1" for name in "abc"}))
 
 
 @dataclass
 class Running:
-    """A started member and what it has told so far."""
+    """A started member, with the entries and leadership changes that it has reported."""
 
     name: str
     member: ClusterMember
     items: list[Entry | Installed] = field(default_factory=list)
     leads: int = 0
-    """The term it leads; 0 when it doesn't."""
+    """The term in which this member is the leader, or 0."""
 
     @property
     def data(self) -> list[bytes]:
@@ -54,7 +54,7 @@ class Running:
 
 
 class Cluster:
-    """Members in one loop."""
+    """A set of Raft members that share one event loop."""
 
     def __init__(self, path: Path, group: asyncio.TaskGroup, settings: Settings) -> None:
         self.network = Network()
@@ -92,7 +92,7 @@ class Cluster:
         return max(self.running.values(), key=lambda running: running.leads)
 
     async def write(self, *data: bytes) -> None:
-        """Have the leader commit these. On a busy machine it may just have lost that role: then nothing was written."""
+        """Commit `data` through the leader, retrying if leadership has just changed on a busy machine."""
         while True:
             leader = await self.leader()
             try:
@@ -120,7 +120,7 @@ def run(story: Callable[[], Awaitable[None]]) -> None:
     asyncio.run(asyncio.wait_for(story(), 100))  # type: ignore[arg-type]
 
 
-def test_what_is_acknowledged_is_on_every_member_in_one_order(tmp_path: Path) -> None:
+def test_raft_cluster_applies_acknowledged_entries_in_the_same_order_on_every_member(tmp_path: Path) -> None:
     async def story() -> None:
         async with a_cluster(tmp_path) as cluster:
             written = [b"%d" % number for number in range(500)]
@@ -131,7 +131,7 @@ def test_what_is_acknowledged_is_on_every_member_in_one_order(tmp_path: Path) ->
     run(story)
 
 
-def test_when_the_leader_stops_another_leads_and_it_comes_back_as_a_follower(tmp_path: Path) -> None:
+def test_stopped_raft_leader_is_replaced_and_rejoins_as_a_follower(tmp_path: Path) -> None:
     async def story() -> None:
         async with a_cluster(tmp_path) as cluster:
             await cluster.write(b"1")
@@ -145,7 +145,7 @@ def test_when_the_leader_stops_another_leads_and_it_comes_back_as_a_follower(tmp
     run(story)
 
 
-def test_a_leader_that_is_cut_off_answers_its_proposers(tmp_path: Path) -> None:
+def test_partitioned_raft_leader_fails_its_pending_proposals(tmp_path: Path) -> None:
     async def story() -> None:
         async with a_cluster(tmp_path) as cluster:
             await cluster.write(b"1")
@@ -166,7 +166,7 @@ def test_a_leader_that_is_cut_off_answers_its_proposers(tmp_path: Path) -> None:
     run(story)
 
 
-def test_a_member_that_was_away_for_long_gets_a_snapshot(tmp_path: Path) -> None:
+def test_lagging_raft_member_catches_up_from_a_snapshot(tmp_path: Path) -> None:
     async def story() -> None:
         content = bytes(range(256)) * 4096
         async with a_cluster(tmp_path, settings=Settings(kept_entries=0)) as cluster:
@@ -188,7 +188,7 @@ def test_a_member_that_was_away_for_long_gets_a_snapshot(tmp_path: Path) -> None
     run(story)
 
 
-def test_members_come_and_go_while_the_cluster_works(tmp_path: Path) -> None:
+def test_raft_members_can_be_added_and_removed_while_the_cluster_accepts_writes(tmp_path: Path) -> None:
     async def story() -> None:
         async with a_cluster(tmp_path) as cluster:
             await cluster.write(b"1")
@@ -203,7 +203,7 @@ def test_members_come_and_go_while_the_cluster_works(tmp_path: Path) -> None:
             while not ("d" in members and members["d"].is_voter):
                 members = {member.node: member for member in await leader.member.members()}
             assert members[leader.name].is_leader
-            await cluster.write(b"2")  # what came before it, the change of the members too, is committed with it
+            await cluster.write(b"2")  # this also commits the earlier membership change
             await leader.member.remove(gone)
             error = await asyncio.wait_for(cluster.running[gone].member.ended(), WAIT_SECONDS)
             assert error.code == "raft.member.removed"
@@ -216,7 +216,7 @@ def test_members_come_and_go_while_the_cluster_works(tmp_path: Path) -> None:
     run(story)
 
 
-def test_leadership_is_handed_over_without_a_lost_write(tmp_path: Path) -> None:
+def test_leadership_transfer_loses_no_writes(tmp_path: Path) -> None:
     async def story() -> None:
         async with a_cluster(tmp_path) as cluster:
             acknowledged: list[bytes] = []
@@ -246,8 +246,8 @@ def test_leadership_is_handed_over_without_a_lost_write(tmp_path: Path) -> None:
     run(story)
 
 
-def test_an_idle_cluster_sleeps(tmp_path: Path) -> None:
-    """Nothing polls: a member wakes for heartbeats, and alone not at all."""
+def test_idle_raft_cluster_sends_few_messages(tmp_path: Path) -> None:
+    """Check that idle members wake only for heartbeats and do not poll."""
 
     async def story() -> None:
         async with a_cluster(tmp_path) as cluster:

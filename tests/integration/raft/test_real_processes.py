@@ -1,4 +1,4 @@
-"""Real processes that are killed, cut off and starved lose nothing that they acknowledged, and end up alike."""
+"""Chaos tests: real Raft processes that are killed, partitioned and starved lose no acknowledged write, and converge."""
 
 from __future__ import annotations
 
@@ -15,12 +15,12 @@ CHAOS_SECONDS = 12.0
 pytestmark = pytest.mark.needs("root", "net")
 
 
-def test_nothing_acknowledged_is_lost_in_chaos(tmp_path: Path) -> None:
+def test_raft_chaos_run_loses_no_acknowledged_write(tmp_path: Path) -> None:
     figures = asyncio.run(run(seed=7, seconds=CHAOS_SECONDS, directory=tmp_path))
-    assert int(str(figures["acknowledged"])) > 20  # a busy machine writes little
+    assert int(str(figures["acknowledged"])) > 20  # a busy machine completes few writes
 
 
-def test_the_check_finds_a_lost_write_and_a_register_that_is_none(tmp_path: Path) -> None:
+def test_chaos_checker_detects_lost_writes_and_non_linearizable_histories(tmp_path: Path) -> None:
     async def story() -> None:
         recorder = Recorder()
         async with prepared(tmp_path) as ground:

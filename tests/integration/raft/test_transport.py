@@ -1,4 +1,6 @@
-"""Members over loopback with mutual TLS: ordered, exactly once, one stream per pair; strangers and garbage get nowhere."""
+"""Tests of the mutual TLS Raft transport over loopback: ordered delivery, one connection per pair, and rejection of bad
+peers.
+"""
 
 from __future__ import annotations
 
@@ -29,13 +31,15 @@ WAIT_SECONDS = 60.0
 CALM = TransportLimits(
     opening_seconds=WAIT_SECONDS, higher_waits_seconds=WAIT_SECONDS, first_retry_seconds=0.01, longest_retry_seconds=0.05
 )
-"""Who is lost is dialled again soon, but nobody gives up a handshake, or dials as well: on a busy machine these take longer
-than a second, and there would be further streams."""
+"""Transport limits with fast redials but long handshake and dial-back timeouts.
+
+On a busy machine, a handshake can take over a second, and the default timeouts would cause extra connections.
+"""
 
 
 @dataclass
 class Member:
-    """A member whose events are kept."""
+    """A transport endpoint that records its events."""
 
     name: str
     peers: TlsPeers
@@ -53,13 +57,13 @@ class Member:
         return bool(changes) and isinstance(changes[-1], Connected)
 
     def connected(self) -> set[str]:
-        """Those that it has a stream to."""
+        """Return the IDs of the currently connected peers."""
         last = {event.peer: event for event in self.events if not isinstance(event, Received)}
         return {peer for peer, event in last.items() if isinstance(event, Connected)}
 
 
 class Network:
-    """Members on the loopback, all polled by this thread."""
+    """A set of transport endpoints on loopback, all polled by the test's thread."""
 
     def __init__(self, directory: Path) -> None:
         self.authority = Authority(directory)
@@ -84,13 +88,13 @@ class Network:
         return self.members[-1]
 
     def introduce(self) -> None:
-        """Everybody is to be connected with everybody."""
+        """Give every member the addresses of all the others."""
         addresses = {member.name: member.address for member in self.members}
         for member in self.members:
             member.peers.set_peers(addresses)
 
     def pair(self) -> tuple[Member, Member]:
-        """Two connected members."""
+        """Create two members and wait until they are connected."""
         one, two = self.member("a"), self.member("b")
         self.introduce()
         self.until(lambda: one.is_connected() and two.is_connected())
@@ -104,7 +108,7 @@ class Network:
                 member.events += member.peers.poll(0.002)
 
     def restart(self, member: Member) -> Member:
-        """The same member as a new process."""
+        """Close a member and recreate it on the same port, simulating a process restart."""
         member.peers.close()
         self.members.remove(member)
         return self.member(member.name, port=int(member.address.rpartition(":")[2]))
@@ -120,7 +124,7 @@ def network(tmp_path: Path) -> Iterator[Network]:
             member.peers.close()
 
 
-def test_messages_arrive_in_order_and_once_in_both_directions(network: Network) -> None:
+def test_transport_delivers_messages_once_and_in_order_in_both_directions(network: Network) -> None:
     one, two = network.pair()
     chance = random.Random(1)
     there = [chance.randbytes(chance.choice([0, 1, 50, 70_000, 300_000])) for _ in range(60)]
@@ -135,7 +139,7 @@ def test_messages_arrive_in_order_and_once_in_both_directions(network: Network) 
     assert (one.connections(), two.connections()) == (1, 1)
 
 
-def test_five_members_have_one_stream_between_each_two(network: Network) -> None:
+def test_transport_opens_exactly_one_connection_per_pair_of_members(network: Network) -> None:
     members = [network.member(name) for name in "abcde"]
     network.introduce()
     network.until(lambda: all(member.connections() == 4 for member in members))
@@ -149,7 +153,7 @@ def test_five_members_have_one_stream_between_each_two(network: Network) -> None
 
 
 @pytest.mark.parametrize("restarted", [0, 1], ids=["the one that dials", "the one that listens"])
-def test_after_a_restart_the_old_stream_ends_before_the_new_one_begins(network: Network, restarted: int) -> None:
+def test_transport_reports_disconnect_before_reconnect_when_a_peer_restarts(network: Network, restarted: int) -> None:
     pair = network.pair()
     stays, goes = pair[1 - restarted], pair[restarted]
     goes.peers.send(stays.name, b"before")
@@ -165,7 +169,7 @@ def test_after_a_restart_the_old_stream_ends_before_the_new_one_begins(network: 
     assert again.messages() == [b"after"]
 
 
-def test_what_waits_for_a_lost_stream_is_dropped(network: Network) -> None:
+def test_transport_drops_queued_messages_when_the_connection_is_lost(network: Network) -> None:
     one, two = network.pair()
     for _ in range(40):
         one.peers.send("b", bytes(200_000))
@@ -176,7 +180,7 @@ def test_what_waits_for_a_lost_stream_is_dropped(network: Network) -> None:
     network.until(lambda: again.messages() == [b"new"])
 
 
-def test_a_member_that_is_no_peer_any_more_is_cut_off_once_and_heard_if_it_comes_again(network: Network) -> None:
+def test_transport_disconnects_a_removed_peer_but_accepts_its_next_inbound_connection(network: Network) -> None:
     one, two = network.pair()
     two.peers.set_peers({})
     network.until(lambda: one.connections() == 2 and two.connections() == 2)
@@ -186,7 +190,7 @@ def test_a_member_that_is_no_peer_any_more_is_cut_off_once_and_heard_if_it_comes
 
 
 @pytest.mark.parametrize("knows", [0, 1], ids=["the lower id knows", "the higher id knows"])
-def test_a_member_that_the_other_does_not_know_reaches_it(network: Network, knows: int) -> None:
+def test_transport_connects_when_only_one_side_knows_the_other(network: Network, knows: int) -> None:
     limits = dataclasses.replace(CALM, higher_waits_seconds=0.1)
     pair = network.member("a", limits=limits), network.member("b", limits=limits)
     pair[knows].peers.set_peers({pair[1 - knows].name: pair[1 - knows].address})
@@ -200,7 +204,7 @@ def test_a_member_that_the_other_does_not_know_reaches_it(network: Network, know
     assert [member.connections() for member in pair] == [1, 1]
 
 
-def test_members_none_of_whom_is_where_it_was_find_each_other_at_the_addresses_that_they_are_told(network: Network) -> None:
+def test_transport_finds_moved_peers_at_the_fallback_addresses(network: Network) -> None:
     ports = {name: free_port() for name in "abc"}
     places = [f"127.0.0.1:{port}" for port in ports.values()]
     members = [network.member(name, port=port, elsewhere=places) for name, port in ports.items()]
@@ -215,7 +219,7 @@ def test_members_none_of_whom_is_where_it_was_find_each_other_at_the_addresses_t
     network.until(lambda: all(len(member.connected()) == 2 for member in members))
 
 
-def test_of_two_streams_the_one_that_the_lower_id_dialled_stays(network: Network) -> None:
+def test_transport_keeps_one_connection_when_both_peers_dial_at_once(network: Network) -> None:
     eager = dataclasses.replace(CALM, higher_waits_seconds=0.0)
     for _ in range(5):
         pair = network.member("a", limits=eager), network.member("b", limits=eager)
@@ -233,7 +237,7 @@ def test_of_two_streams_the_one_that_the_lower_id_dialled_stays(network: Network
         network.members.clear()
 
 
-def test_those_who_stay_are_not_disturbed_by_a_change_of_peers(network: Network) -> None:
+def test_set_peers_keeps_connections_to_unchanged_peers(network: Network) -> None:
     one, two = network.pair()
     three = network.member("c")
     network.introduce()
@@ -247,7 +251,7 @@ def test_those_who_stay_are_not_disturbed_by_a_change_of_peers(network: Network)
 
 
 def refused(network: Network, stranger: Member) -> tuple[str, str]:
-    """Why neither side takes the other: a member that dials `stranger`, and one that it dials."""
+    """Return the errors reported by a member that dials the bad peer and by a member that the bad peer dials."""
     lower, higher = network.member("a"), network.member("z")
     network.introduce()
     network.until(lambda: stranger.name in lower.peers.troubles() and bool(higher.peers.last_refusal))
@@ -255,7 +259,7 @@ def refused(network: Network, stranger: Member) -> tuple[str, str]:
     return lower.peers.troubles()[stranger.name], higher.peers.last_refusal
 
 
-def test_a_certificate_of_another_authority_is_refused(network: Network, tmp_path: Path) -> None:
+def test_transport_rejects_a_certificate_from_another_ca(network: Network, tmp_path: Path) -> None:
     (tmp_path / "other").mkdir()
     stranger = network.member("m", credentials=Authority(tmp_path / "other").credentials("m"))
     dialling, dialled = refused(network, stranger)
@@ -263,50 +267,50 @@ def test_a_certificate_of_another_authority_is_refused(network: Network, tmp_pat
     assert "certificate" in dialled or "alert" in dialled
 
 
-def test_an_expired_certificate_is_refused(network: Network) -> None:
+def test_transport_rejects_an_expired_certificate(network: Network) -> None:
     expired = network.authority.credentials("m", valid=datetime.timedelta(minutes=-1))
     dialling, dialled = refused(network, network.member("m", credentials=expired))
     assert "expired [raft.peer.untrusted]" in dialling
     assert "expired" in dialled
 
 
-def test_the_certificate_of_another_node_is_refused(network: Network) -> None:
+def test_transport_rejects_the_certificate_of_another_node(network: Network) -> None:
     dialling, dialled = refused(network, network.member("m", credentials=network.authority.credentials("n")))
-    assert "node n answers at the address of m [raft.peer.wrong_node]" in dialling
-    assert "its certificate is that of n" in dialled
+    assert "connected to node n at the address of node m [raft.peer.wrong_node]" in dialling
+    assert "its certificate is for node n" in dialled
 
 
-def test_a_hello_that_contradicts_the_certificate_is_refused(network: Network) -> None:
+def test_transport_rejects_a_hello_that_does_not_match_the_certificate(network: Network) -> None:
     dialling, dialled = refused(network, network.member("m", hello=Hello(node="q", cluster="cluster1")))
     assert "[raft.peer.wrong_node]" in dialling
-    assert "says it is node q" in dialled
+    assert "claims to be node q" in dialled
 
 
-def test_a_node_of_another_cluster_is_refused(network: Network) -> None:
+def test_transport_rejects_a_node_of_another_cluster(network: Network) -> None:
     dialling, dialled = refused(network, network.member("m", hello=Hello(node="m", cluster="cluster2")))
     assert "[raft.peer.other_cluster]" in dialling
     assert "cluster2" in dialled
 
 
-def test_another_version_of_the_protocol_is_refused(network: Network) -> None:
+def test_transport_rejects_another_protocol_version(network: Network) -> None:
     dialling, dialled = refused(network, network.member("m", hello=Hello(node="m", cluster="cluster1", protocol=2)))
     assert "[raft.peer.protocol]" in dialling
     assert "version 2" in dialled
 
 
-def test_a_context_that_does_not_demand_certificates_is_never_used(network: Network) -> None:
+def test_transport_refuses_a_tls_context_that_does_not_require_certificates(network: Network) -> None:
     lax = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     lax.check_hostname = False
     lax.verify_mode = ssl.CERT_NONE
     credentials = Credentials(to_dial=lambda: lax, to_accept=lambda: lax, name_of=common_name)
     member = network.member("a", credentials=credentials)
     member.peers.set_peers({"b": "127.0.0.1:9"})
-    with pytest.raises(ValueError, match="demand a certificate"):
+    with pytest.raises(ValueError, match="require a certificate"):
         member.peers.poll(0.1)
 
 
 class Raw:
-    """A program that has the certificate of "a" and speaks TLS, but as it likes."""
+    """A raw TLS client with the certificate of node "a", which can send arbitrary bytes."""
 
     def __init__(self, network: Network, member: Member) -> None:
         authority = network.authority
@@ -334,13 +338,13 @@ class Raw:
         self.tls.sendall(len(payload).to_bytes(4) + payload)
 
     def vanish(self) -> None:
-        """Be gone without a farewell, as a machine that lost its power."""
+        """Close the socket without sending FIN or RST, simulating a power failure."""
         self.tls.setsockopt(socket.IPPROTO_TCP, TCP_REPAIR, 1)
         self.tls.close()
 
 
 TCP_REPAIR = 19
-"""From linux/tcp.h: a socket that is closed in this mode sends nothing."""
+"""Socket option from linux/tcp.h. Closing a socket in repair mode sends no packets."""
 
 HELLO = encode(Hello(node="a", cluster="cluster1"))
 
@@ -350,11 +354,11 @@ HELLO = encode(Hello(node="a", cluster="cluster1"))
     [
         (b"\xff\xff\xff\xff", "frame of 4294967295 bytes"),
         (b"\x00\x00\x20\x00", "frame of 8192 bytes"),
-        (b"\0\0\0\1x", "no hello"),
+        (b"\0\0\0\1x", "not a hello"),
     ],
-    ids=["huge", "larger than a hello", "no hello"],
+    ids=["huge", "larger than a hello", "not a hello"],
 )
-def test_a_bad_greeting_is_cut_off_before_anything_is_read(network: Network, greeting: bytes, why: str) -> None:
+def test_transport_rejects_an_oversized_or_invalid_hello_frame(network: Network, greeting: bytes, why: str) -> None:
     member = network.member("b")
     member.peers.set_peers({"a": "127.0.0.1:9"})
     raw = Raw(network, member)
@@ -364,7 +368,7 @@ def test_a_bad_greeting_is_cut_off_before_anything_is_read(network: Network, gre
     raw.tls.close()
 
 
-def test_an_oversized_frame_ends_the_stream_after_what_was_whole(network: Network) -> None:
+def test_transport_closes_the_connection_on_an_oversized_frame(network: Network) -> None:
     member = network.member("b")
     member.peers.set_peers({"a": "127.0.0.1:9"})
     raw = Raw(network, member)
@@ -378,7 +382,7 @@ def test_an_oversized_frame_ends_the_stream_after_what_was_whole(network: Networ
 
 
 @pytest.mark.needs("root")
-def test_a_connection_whose_other_end_vanished_does_not_stay(network: Network) -> None:
+def test_transport_detects_a_peer_that_vanished_without_closing_the_connection(network: Network) -> None:
     member = network.member("b")
     member.peers.set_peers({"a": "127.0.0.1:9"})
     raw = Raw(network, member)
@@ -389,14 +393,14 @@ def test_a_connection_whose_other_end_vanished_does_not_stay(network: Network) -
     assert member.connections() == 1
 
 
-def test_a_message_of_the_largest_size_passes(network: Network) -> None:
+def test_transport_delivers_a_message_of_the_maximum_size(network: Network) -> None:
     one, two = network.pair()
     message = random.Random(1).randbytes(MAX_MESSAGE_BYTES)
     one.peers.send("b", message)
     network.until(lambda: two.messages() == [message])
 
 
-def test_what_is_no_tls_at_all_is_turned_away_and_logged_once_with_its_address(
+def test_transport_rejects_non_tls_connections_and_logs_the_address_once(
     network: Network, caplog: pytest.LogCaptureFixture
 ) -> None:
     member = network.member("b")
@@ -404,19 +408,20 @@ def test_what_is_no_tls_at_all_is_turned_away_and_logged_once_with_its_address(
     for _ in range(2):
         with socket.create_connection((host, int(port))) as connection:
             connection.sendall(b"GET / HTTP/1.1\r\n\r\n")
-            network.until(lambda connection=connection: bool(select.select([connection], [], [], 0)[0]))  # it was closed
-    assert "no TLS" in member.peers.last_refusal
-    assert caplog.text.count("turned a connection away address=127.0.0.1 ") == 1
+            # wait until the member closes it
+            network.until(lambda connection=connection: bool(select.select([connection], [], [], 0)[0]))
+    assert "invalid TLS data" in member.peers.last_refusal
+    assert caplog.text.count("rejected a Raft connection: address=127.0.0.1 ") == 1
 
 
 def silent(member: Member, number: int) -> list[socket.socket]:
-    """Strangers that say nothing."""
+    """Open TCP connections to the member that never send anything."""
     host, _, port = member.address.rpartition(":")
     return [socket.create_connection((host, int(port))) for _ in range(number)]
 
 
 def closed(connections: list[socket.socket]) -> int:
-    """How many of them were closed by the member."""
+    """Return how many of the connections the member has closed."""
     count = 0
     for connection in connections:
         connection.setblocking(False)
@@ -429,7 +434,7 @@ def closed(connections: list[socket.socket]) -> int:
     return count
 
 
-def test_strangers_that_say_nothing_are_closed_after_a_while_and_are_never_many(network: Network) -> None:
+def test_transport_limits_and_times_out_idle_unauthenticated_connections(network: Network) -> None:
     patient = network.member("b", limits=TransportLimits(opening_seconds=10 * WAIT_SECONDS, strangers=3))
     hurried = network.member("c", limits=TransportLimits(opening_seconds=0.3))
     many, few = silent(patient, 8), silent(hurried, 3)
@@ -438,7 +443,7 @@ def test_strangers_that_say_nothing_are_closed_after_a_while_and_are_never_many(
         connection.close()
 
 
-def test_a_peer_that_does_not_read_is_disconnected_when_too_much_waits(network: Network) -> None:
+def test_transport_disconnects_a_peer_when_its_send_queue_is_full(network: Network) -> None:
     slow = dataclasses.replace(CALM, queued_bytes=1_000_000, first_retry_seconds=30.0, longest_retry_seconds=30.0)
     one, two = network.member("a", limits=slow), network.member("b", limits=slow)
     network.introduce()
@@ -453,14 +458,14 @@ def test_a_peer_that_does_not_read_is_disconnected_when_too_much_waits(network: 
     one.peers.send("b", b"dropped")
 
 
-def test_a_silent_address_and_a_silent_name_hold_nobody_up(network: Network) -> None:
+def test_unresponsive_or_unresolvable_peers_do_not_block_the_transport(network: Network) -> None:
     one, two = network.member("a", limits=dataclasses.replace(CALM, opening_seconds=2.0)), network.member("b")
     silent = socket.socket()
     silent.bind(("127.0.0.1", 0))
     silent.listen(0)
     host, port = silent.getsockname()
     waiting = [socket.socket() for _ in range(4)]
-    for connection in waiting:  # the queue of the listener is full: further connects get no answer
+    for connection in waiting:  # fill the listen backlog so that further connects hang
         connection.setblocking(False)
         connection.connect_ex((host, port))
     one.peers.set_peers({"b": two.address, "c": f"{host}:{port}", "d": "nobody.invalid:1", "e": "no port"})
@@ -473,20 +478,20 @@ def test_a_silent_address_and_a_silent_name_hold_nobody_up(network: Network) -> 
         longest = max(longest, time.monotonic() - before)
         two.events += two.peers.poll(0.01)
     assert one.connections() == 1
-    assert longest < 2.0, "it has waited for somebody who doesn't answer"
+    assert longest < 2.0, "poll blocked on an unresponsive peer"
     network.until(lambda: set(one.peers.troubles()) == {"c", "d", "e"})
     for connection in (silent, *waiting):
         connection.close()
 
 
-def test_a_name_is_looked_up(network: Network) -> None:
+def test_transport_resolves_a_peer_host_name(network: Network) -> None:
     one, two = network.member("a"), network.member("b")
     one.peers.set_peers({"b": two.address.replace("127.0.0.1", "localhost")})
     two.peers.set_peers({"a": one.address})
     network.until(lambda: one.is_connected() and two.is_connected())
 
 
-def test_certificates_rotate_without_a_stream_being_cut(network: Network) -> None:
+def test_certificate_rotation_keeps_existing_raft_connections(network: Network) -> None:
     issued = [network.authority.credentials("a")]
     asked = []
 
@@ -508,7 +513,7 @@ def test_certificates_rotate_without_a_stream_being_cut(network: Network) -> Non
     assert asked[-1] == 2
 
 
-def test_poll_waits_until_woken_or_until_its_time_is_over(network: Network) -> None:
+def test_transport_poll_blocks_until_wake_or_timeout(network: Network) -> None:
     member = network.member("a")
     start = time.monotonic()
     assert member.peers.poll(0.05) == []
@@ -523,12 +528,12 @@ def test_poll_waits_until_woken_or_until_its_time_is_over(network: Network) -> N
     member.peers.wake()
 
 
-def test_a_rest_leaves_what_arrives_to_the_next_poll_and_ends_when_woken(network: Network) -> None:
+def test_transport_idle_leaves_messages_for_the_next_poll_and_ends_on_wake(network: Network) -> None:
     one, two = network.pair()
     two.peers.send("a", b"later")
     start = time.monotonic()
     while one.peers.rest(0.05) and time.monotonic() - start < 0.05:
-        pass  # woken before: the first time it returns at once
+        pass  # an earlier wakeup makes the first call return immediately
     assert time.monotonic() - start >= 0.05
     assert list(one.peers.poll(0.0)) == [Received("b", b"later")]
     timer = threading.Timer(0.05, one.peers.wake)
@@ -538,11 +543,11 @@ def test_a_rest_leaves_what_arrives_to_the_next_poll_and_ends_when_woken(network
     timer.join()
 
 
-def test_nobody_rests_while_a_stream_is_being_opened_or_is_lost(network: Network) -> None:
+def test_transport_does_not_idle_during_a_handshake_or_while_a_peer_is_disconnected(network: Network) -> None:
     one, two = network.pair()
     assert one.peers.rest(0.0)
     stranger = socket.create_connection(("127.0.0.1", int(one.address.rpartition(":")[2])))
-    assert one.peers.rest(WAIT_SECONDS)  # until it comes
+    assert one.peers.rest(WAIT_SECONDS)  # returns when the connection arrives
     one.peers.poll(0.0)
     assert not one.peers.rest(WAIT_SECONDS)
     stranger.close()
@@ -553,7 +558,7 @@ def test_nobody_rests_while_a_stream_is_being_opened_or_is_lost(network: Network
     assert not one.peers.rest(WAIT_SECONDS)
 
 
-def test_a_context_that_cannot_be_made_is_a_trouble_and_not_the_end(network: Network) -> None:
+def test_transport_reports_a_tls_context_error_and_retries(network: Network) -> None:
     def none() -> ssl.SSLContext:
         raise StackdError("security.certificate.missing", "there is no certificate")
 

@@ -1,4 +1,4 @@
-"""A member that died anywhere comes back with every entry it acknowledged: from its snapshot, its log, or both."""
+"""Property test: after a crash at any point, a Raft member recovers every acknowledged entry from its snapshot and log."""
 
 from __future__ import annotations
 
@@ -15,12 +15,12 @@ from tests.support.builders.raft import a_disk_with_a_log, a_member
 from tests.support.raft.memory_disk import Crash, MemoryDisk, Step
 
 Proposals = int
-"""So many proposals at once; 0 stands for a snapshot of what is there."""
+"""A test step: the number of concurrent proposals, or 0 to take a snapshot."""
 
 
 @dataclass
 class Life:
-    """One run of a member: what it proposed in which order, and the journal's length at each acknowledgement."""
+    """One run of a member: its proposals in order, and the number of disk operations at each acknowledgement."""
 
     disk: MemoryDisk
     proposed: list[bytes] = field(default_factory=list)
@@ -52,7 +52,7 @@ async def propose(life: Life, to: object) -> None:
 
 
 async def comes_back_with(disk: MemoryDisk) -> list[bytes]:
-    """What a member started on `disk` has, snapshot and log together."""
+    """Start a member on `disk` and return the data recovered from its snapshot and log."""
     member = a_member(disk)
     snapshot = await member.start()
     have = msgspec.msgpack.decode(snapshot, type=list[bytes]) if snapshot else []
@@ -69,7 +69,7 @@ def crashes(journal: list) -> Iterator[MemoryDisk]:  # type: ignore[type-arg]
 
 @settings(max_examples=15, deadline=None, suppress_health_check=[HealthCheck.too_slow])
 @given(st.lists(st.sampled_from([0, 0, 1, 1, 3, 8]), min_size=1, max_size=7))
-def test_a_member_that_died_at_any_write_has_everything_it_acknowledged(steps: list[Proposals]) -> None:
+def test_raft_member_recovers_all_acknowledged_entries_after_a_crash_at_any_write(steps: list[Proposals]) -> None:
     life = Life(a_disk_with_a_log())
     created = len(life.disk.journal)
 

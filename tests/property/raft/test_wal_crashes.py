@@ -1,4 +1,4 @@
-"""Whatever was written and wherever the machine died: a log reads back as what it acknowledged, and maybe a little more."""
+"""Property tests: after a crash at any point, the WAL contains every acknowledged record, and possibly a few later ones."""
 
 from __future__ import annotations
 
@@ -16,18 +16,18 @@ from tests.support.builders.raft import a_disk_with_a_log, open_log, read
 from tests.support.raft.memory_disk import Crash, MemoryDisk, Step
 
 SEGMENT_BYTES = 600
-"""Small, so that histories cross segments."""
+"""A small segment size, so that the generated histories span several segments."""
 
 NO_EXPLAIN = (Phase.explicit, Phase.reuse, Phase.generate, Phase.shrink)
-"""Explaining a failure traces every line, which takes minutes here."""
+"""Hypothesis phases without `explain`, which traces every line and takes minutes here."""
 
 Facts = tuple[tuple[Entry, ...], int, int, str, int]
-"""Entries after the snapshot, snapshot index, term, vote, commit index."""
+"""The observable WAL state: entries after the snapshot, snapshot index, term, vote and commit index."""
 
 
 @dataclass
 class Model:
-    """What a log is, in the plainest words."""
+    """A minimal reference model of the write-ahead log."""
 
     entries: list[Entry] = field(default_factory=list)
     snapshot: int = 0
@@ -58,15 +58,15 @@ class Model:
 
 @dataclass
 class History:
-    """A log's life: its disk, and after each acknowledged step the journal's length and the facts then."""
+    """A generated WAL history: the disk and, for each acknowledged step, the disk operation count and the expected state."""
 
     disk: MemoryDisk
     acknowledged: list[tuple[int, Facts]]
     between: list[list[Facts]]
-    """The facts after each single record of the step that follows the acknowledged one of the same place."""
+    """For each acknowledged step, the intermediate states after each record of the next step."""
 
     def allowed_after(self, operations: int) -> list[Facts]:
-        """What a crash after so many operations of the disk may leave."""
+        """Return the WAL states that are valid after a crash following `operations` disk operations."""
         at = max(number for number, (length, _) in enumerate(self.acknowledged) if length <= operations)
         return [self.acknowledged[at][1], *self.between[at]]
 
@@ -117,7 +117,7 @@ def steps(draw: st.DrawFn, model: Model) -> list[Record]:
 
 
 def crashes(disk: MemoryDisk, operations: int) -> Iterator[MemoryDisk]:
-    """What may be found after a crash at that point."""
+    """Yield the disk states that a crash after `operations` disk operations can leave."""
     journal = disk.journal[:operations]
     yield MemoryDisk.after_crash(journal, Crash(keep_unsynced=True))
     yield MemoryDisk.after_crash(journal, Crash(keep_unsynced=False))
@@ -137,7 +137,7 @@ def facts_of(recovered: Recovered) -> Facts:
     max_examples=40, deadline=None, phases=NO_EXPLAIN, suppress_health_check=[HealthCheck.too_slow, HealthCheck.data_too_large]
 )
 @given(histories())
-def test_a_crash_at_any_write_loses_nothing_acknowledged_and_the_log_goes_on(history: History) -> None:
+def test_wal_keeps_acknowledged_records_and_stays_writable_after_a_crash_at_any_write(history: History) -> None:
     created = history.acknowledged[0][0]
     for operations in range(created, len(history.disk.journal) + 1):
         allowed = history.allowed_after(operations)
@@ -154,7 +154,7 @@ def test_a_crash_at_any_write_loses_nothing_acknowledged_and_the_log_goes_on(his
     max_examples=8, deadline=None, phases=NO_EXPLAIN, suppress_health_check=[HealthCheck.too_slow, HealthCheck.data_too_large]
 )
 @given(histories(), st.integers(0, 7))
-def test_a_flipped_bit_is_refused_or_takes_only_the_last_write(history: History, bit: int) -> None:
+def test_wal_bit_flip_is_detected_or_loses_only_the_last_write(history: History, bit: int) -> None:
     disk = history.disk
     allowed = history.acknowledged[-1][1]
     before_last = [history.acknowledged[-2][1], *history.between[-2]]

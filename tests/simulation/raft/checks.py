@@ -1,7 +1,7 @@
-"""What must hold in every history, checked while it happens. A violation is an exception that says what broke.
+"""Raft safety invariants, checked continuously during a simulation. A failed check raises `Violation`.
 
-Entries that any member applied are agreed on for ever; what was acknowledged is among them, what was refused is not, and
-nothing is there twice; a term has one leader; nobody votes twice in it; nothing that was committed is taken back.
+An applied entry never changes. Acknowledged commands are applied exactly once, and rejected commands never. Each term has at
+most one leader, each member votes at most once per term, and commits are never undone.
 """
 
 from __future__ import annotations
@@ -19,13 +19,15 @@ from tests.simulation.raft.machine import Machine, Put, read_command
 
 
 class Violation(BaseException):
-    """The cluster did what it must never do. It may come up in the middle of a node's tick, and a node survives no mere
-    Exception but notes it as a defect of its own: so it isn't one."""
+    """A Raft invariant was violated.
+
+    This derives from BaseException because it can be raised inside `Node.tick`, which catches every Exception.
+    """
 
 
 @dataclass(slots=True)
 class Agreed:
-    """An entry that some member has applied, and the digest of the history that ends with it."""
+    """An entry that some member has applied, with the digest of the log up to it."""
 
     entry: Entry
     digest: bytes
@@ -34,27 +36,27 @@ class Agreed:
 
 @dataclass(slots=True)
 class Checks:
-    """All that has been seen of one cluster."""
+    """The observations made of one simulated cluster, and the invariant checks on them."""
 
     agreed: list[Agreed] = field(default_factory=list)
-    """The entry at index N at N - 1."""
+    """The applied entries; entry N is at position N - 1."""
     acknowledged: dict[str, int] = field(default_factory=dict)
-    """Value of the command to its index."""
+    """Log index of each acknowledged command, by command value."""
     refused: set[str] = field(default_factory=set)
     index_of: dict[str, int] = field(default_factory=dict)
     leader_of: dict[tuple[int, int], str] = field(default_factory=dict)
-    """By epoch and term."""
+    """The leader of each (epoch, term)."""
     vote_of: dict[tuple[str, int, int], str] = field(default_factory=dict)
-    """By voter, epoch and term."""
+    """The candidate chosen by each (voter, epoch, term)."""
     commit_of: dict[tuple[str, int], int] = field(default_factory=dict)
     last_vote: dict[str, tuple[int, str]] = field(default_factory=dict)
     promised: dict[str, tuple[int, int]] = field(default_factory=dict)
-    """The last entry, as term and index, that a member said it had."""
+    """The (term, index) of the last entry that each member acknowledged."""
     lost: set[str] = field(default_factory=set)
-    """Commands that were agreed on, and given up by a recovery."""
+    """Committed commands that a quorum recovery discarded."""
     lost_keys: set[str] = field(default_factory=set)
     level: int = 1
-    """The highest feature level of any leader's membership."""
+    """The highest feature level seen in any leader's membership."""
 
     def saw_message(self, sender: Host, receiver: str, message: bytes) -> None:
         decoded = decode_message(message)
@@ -74,8 +76,10 @@ class Checks:
         self.last_vote[voter] = max((message.term, candidate), self.last_vote.get(voter, (0, "")))
 
     def saw_start(self, host: Host, node: Node) -> None:
-        """What `host` has told others must be what it knows after a crash. The end of its log may have been replaced, but
-        only by entries of a later term."""
+        """Check that a restarted host still has the vote and the entries that it acknowledged.
+
+        The tail of its log may have been replaced, but only by entries of a later term.
+        """
         self._saw_restored(host)
         term, candidate = self.last_vote.get(host.name, (0, ""))
         vote = node._raft._SyncObj__votedForNodeId or ""
@@ -85,8 +89,10 @@ class Checks:
             raise Violation(f"{host.name} had {self.promised[host.name]} (term, index) in its log, and starts with {node.last}")
 
     def agrees_up_to(self, history: History) -> int:
-        """The last entry up to which a log is what was agreed on. Two logs that have the same term at one index are the same
-        up to there."""
+        """Return the last index at which a log matches the committed history.
+
+        By the Log Matching Property, two logs with the same term at an index are identical up to that index.
+        """
         found = history.position.index
         for entry in history.entries:
             if entry.index <= len(self.agreed) and self.agreed[entry.index - 1].entry.term == entry.term:
@@ -94,7 +100,7 @@ class Checks:
         return found
 
     def give_up(self, after: int) -> None:
-        """A recovery has lost what was agreed on after an entry. Nobody may come with it any more."""
+        """Record that a quorum recovery discarded the entries after index `after`. They must never reappear."""
         for lost in self.agreed[after:]:
             command = read_command(lost.entry)
             if command is not None:
@@ -105,7 +111,7 @@ class Checks:
         del self.agreed[after:]
 
     def forget(self, name: str) -> None:
-        """A member is emptied and joins anew."""
+        """Forget the votes and acknowledgements of a member that is wiped and rejoins."""
         self.last_vote.pop(name, None)
         self.promised.pop(name, None)
 
@@ -117,7 +123,9 @@ class Checks:
             raise Violation(f"{first} and {host.name} both lead term {role.term}")
 
     def saw_commit(self, host: Host, index: int, *, undone: bool) -> None:
-        """What could not be written is `undone` as by a crash; then only what was applied must stay committed."""
+        """Check that the commit index never decreases. If a failed write was `undone`, it may fall back to the applied
+        index.
+        """
         life = (host.name, host.lives)
         before = host.machine.index if undone else self.commit_of.get(life, 0)
         if index < before:
@@ -125,7 +133,7 @@ class Checks:
         self.commit_of[life] = index
 
     def saw_applied(self, host: Host, entry: Entry) -> None:
-        """`host` is about to apply `entry`."""
+        """Apply `entry` on `host`, and check it against the entries that other members applied."""
         if entry.index != host.machine.index + 1:
             raise Violation(f"{host.name} applies entry {entry.index} after entry {host.machine.index}")
         command = host.machine.apply(entry)
@@ -136,7 +144,7 @@ class Checks:
             self._agree(host, entry, command)
 
     def saw_installed(self, host: Host, installed: Installed) -> None:
-        """`host` replaces its state by a snapshot."""
+        """Install a snapshot on `host`, and check that it moves the state forward."""
         if installed.index <= host.machine.index:
             raise Violation(f"{host.name} goes back from entry {host.machine.index} to a snapshot at {installed.index}")
         host.machine = Machine(installed.content)
@@ -145,7 +153,7 @@ class Checks:
         self._saw_restored(host)
 
     def _saw_restored(self, host: Host) -> None:
-        """`host` has taken its state from a snapshot, of its own or of another member."""
+        """Check that the state `host` loaded from a snapshot matches the committed history."""
         self._check_readable(host)
         index = host.machine.index
         if index > len(self.agreed):
@@ -190,8 +198,10 @@ class Checks:
             raise Violation(f"{host.name} acknowledges {value} at {index}; it is at {self.index_of.get(value)}")
 
     def saw_running(self, nodes: dict[str, Node]) -> None:
-        """What the newest leader believes of its followers must be so. (A look inside: it shows some mistakes long before
-        they cost an entry.)"""
+        """Check the newest leader's match indexes against its followers' logs.
+
+        This inspects internal state, and finds some bugs long before they lose an entry.
+        """
         newest = max(nodes, key=lambda name: (nodes[name].leads, nodes[name].term), default="")
         if not newest or not nodes[newest].leads:
             return
@@ -204,7 +214,7 @@ class Checks:
                 raise Violation(f"{newest} believes that the log of {name} is its own up to {index}; it ends at {node.last}")
 
     def saw_level(self, hosts: dict[str, Host], membership: Membership) -> None:
-        """The level goes up only after everyone has shown that it can read that."""
+        """Check that the feature level rises only after every member has supported it."""
         if membership.feature_level > self.level:
             self.level = membership.feature_level
             unable = [name for name in membership.addresses if name in hosts and hosts[name].highest_level < self.level]
@@ -217,7 +227,7 @@ class Checks:
 
 
 def _same_term(one: Node, other: Node, index: int) -> bool:
-    """Whether two logs have the same entry at `index`, as far as they still have it."""
+    """Return True unless both logs still have an entry at `index` and the terms differ."""
     terms = {one._journal.term_at(index), other._journal.term_at(index)} - {None}
     return len(terms) < 2
 

@@ -1,4 +1,4 @@
-"""Those who use a simulated cluster: each reads and writes a few keys, one operation at a time, and keeps a record of it."""
+"""Simulated clients. Each reads and writes a few keys, one operation at a time, and records its history."""
 
 from __future__ import annotations
 
@@ -15,18 +15,20 @@ from tests.simulation.raft.linearizability import Operation, Read, Write
 from tests.simulation.raft.machine import Put, encode
 
 PATIENCE_SECONDS = (0.15, 1.5)
-"""A client waits one of these for an answer; then it doesn't know, and goes on. Whoever waits long at a leader that was cut
-off sees nothing of what happens then."""
+"""Client timeouts, chosen at random per request. After a timeout, the outcome is unknown.
+
+The short one keeps clients from being stuck on a partitioned leader while the rest of the cluster moves on.
+"""
 
 KEY_SECONDS = 1.5
-"""So long clients use the same keys: short histories are quick to check."""
+"""How long clients use the same keys. Short per-key histories are fast to check for linearizability."""
 
 THINK_SECONDS = 0.06
 LARGE_BYTES = 20_000
 
 
 class Outcome(enum.Enum):
-    """What a client knows of a write."""
+    """The outcome of a write, as seen by the client."""
 
     DONE = enum.auto()
     REFUSED = enum.auto()
@@ -34,7 +36,7 @@ class Outcome(enum.Enum):
 
 
 class Client:
-    """One client. `history` is what it did and was told."""
+    """A simulated client. `history` records its operations and their results."""
 
     def __init__(self, cluster: Cluster, number: int) -> None:
         self.history: list[Operation] = []
@@ -62,7 +64,7 @@ class Client:
             self._write(host)
 
     def _choose_host(self) -> Host | None:
-        """The leader, mostly; sometimes anyone, who may believe to lead."""
+        """Return a host for the next request: usually a leader, and sometimes any running host."""
         running = [host for host, _ in self._cluster.running()]
         leading = [host for host, node in self._cluster.running() if node.leads]
         choices = leading if leading and self._random.random() < 0.9 else running
@@ -76,7 +78,7 @@ class Client:
         return f"{self._name}-{self._count}"
 
     def _burst(self, host: Host) -> None:
-        """Many writes at once whose outcome the client doesn't wait for, some of them large."""
+        """Propose a burst of writes, some of them large, without waiting for their results."""
         for _ in range(self._random.randint(2, 12)):
             size = self._random.randrange(LARGE_BYTES) if self._random.random() < 0.1 else 0
             self._propose(host, Put("bulk", self._new_value(), bytes(size)), lambda outcome: None)
@@ -120,13 +122,13 @@ class Client:
                 self._cluster.checks.saw_refusal(command.value)
                 answered(Outcome.REFUSED)
 
-        if host.node is None:  # it crashed a moment ago
+        if host.node is None:  # the host has just crashed
             answered(Outcome.REFUSED)
         else:
             self._cluster.ask(host, lambda node: node.propose(encode(at_level_of(node, command)), node.term), told)
 
     def _patiently(self, answered: Callable[..., None]) -> Callable[..., None]:
-        """Pass on the first answer, or Outcome.UNKNOWN when patience ends; then think, and do the next thing."""
+        """Wrap a callback to receive the first response, or Outcome.UNKNOWN on timeout, then schedule the next operation."""
         waiting = [True]
 
         def once(*answer: object) -> None:
@@ -140,5 +142,5 @@ class Client:
 
 
 def at_level_of(node: Node, command: Put) -> Put:
-    """In the newest form that everyone can read."""
+    """Return `command` tagged with the cluster's current feature level."""
     return replace(command, level=node.membership.feature_level)

@@ -1,7 +1,7 @@
-"""Virtual time for members that are driven from outside: a heap of what happens when. No asyncio, no threads.
+"""Virtual time for the Raft simulation: a heap of scheduled callbacks, without asyncio or threads.
 
-Things of one instant happen in the order in which they were asked for. Each purpose has random numbers of its own, drawn
-from the seed and its name, so that one more draw here changes nothing there.
+Callbacks due at the same time run in the order in which they were scheduled. Each purpose has its own random generator, derived
+from the seed, so an extra draw in one component does not affect the others.
 """
 
 from __future__ import annotations
@@ -12,7 +12,7 @@ from random import Random
 
 
 class VirtualTime:
-    """The clock and the agenda of one simulated cluster."""
+    """The virtual clock and event queue of a simulated cluster."""
 
     def __init__(self, seed: int) -> None:
         self.seed = seed
@@ -24,7 +24,7 @@ class VirtualTime:
         return Random(f"{self.seed}/{purpose}")
 
     def at(self, time: float, act: Callable[[], None]) -> None:
-        """Do `act` at `time`, or now if that has passed."""
+        """Schedule a callback at `time`, or immediately if that time has passed."""
         self._asked += 1
         heapq.heappush(self._agenda, (max(time, self.now), self._asked, act))
 

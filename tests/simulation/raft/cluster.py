@@ -1,4 +1,4 @@
-"""A simulated cluster: hosts, the network between them, those who use it, and the checks that watch all of it."""
+"""A simulated Raft cluster: its hosts, network and invariant checks."""
 
 from __future__ import annotations
 
@@ -18,28 +18,28 @@ from tests.simulation.raft.host import Host
 from tests.simulation.raft.network import Network
 
 SUPERVISE_SECONDS = 0.1
-"""Between two looks at all hosts."""
+"""Interval at which the supervisor checks and restarts hosts."""
 
 UNUSABLE = "raft.log.unusable"
-"""How a member fails whose disk does; a restart may help."""
+"""Error code of a member whose disk failed. A restart may fix it."""
 
 BOOT_SECONDS = 0.01
 
 REMOVED = "raft.member.removed"
-"""How a member fails that isn't one any more."""
+"""Error code of a member that was removed from the cluster."""
 
 TOO_OLD = "raft.feature_level.newer"
-"""How a member fails, or refuses to start, whose software is older than what the cluster uses."""
+"""Error code of a member whose software is too old for the cluster's feature level."""
 
 NEWEST_LEVEL = 2
-"""Of the software. Some machines have the one before, at times."""
+"""Feature level of the newest simulated software. Some hosts temporarily run the previous level."""
 
 TRACE_LENGTH = 60
 
 
 @dataclass(slots=True)
 class Waiting:
-    """Somebody waits for a ticket of one life of a host; `answer` is told the ticket, or None if that life has ended."""
+    """A request pending in one run of a host's process. `answer` receives the ticket, or None if the process exits."""
 
     life: int
     ticket: Ticket
@@ -48,7 +48,7 @@ class Waiting:
 
 @dataclass(slots=True)
 class Cluster:
-    """Everything of one seed. `settings` are those of its nodes."""
+    """The simulated cluster for one seed. `settings` applies to all of its nodes."""
 
     seed: int
     founders: int
@@ -76,16 +76,16 @@ class Cluster:
         self._supervise()
 
     def note(self, text: str) -> None:
-        """Into the trace that a failure prints."""
+        """Append a line to the trace that is printed on failure."""
         self.trace.append(f"{self.time.now:8.4f} {text}")
 
     def next_event(self) -> int:
-        """A place in the one order of all calls and returns."""
+        """Return the next sequence number in the global order of calls and returns."""
         self._events += 1
         return self._events
 
     def when_someone_votes(self, then: Callable[[Host], None]) -> None:
-        """Call `then`, once, a moment after the next vote was sent."""
+        """Call `then` once, shortly after the next vote is sent."""
         self._on_vote = then
 
     def _watch(self, sender: str, receiver: str, message: bytes) -> None:
@@ -94,10 +94,10 @@ class Cluster:
             then, self._on_vote = self._on_vote, None
             self.time.after(self._random.uniform(0.0, 0.05), lambda: then(self.hosts[sender]))
 
-    # -- hosts
+    # -- Hosts
 
     def add_host(self, name: str, initial: Membership, feature_level: int, former_lives: int = 0) -> Host:
-        """A new machine; its process starts at once."""
+        """Create a host and start its process."""
         settings = replace(self.settings, feature_level=feature_level)
         host = self.hosts[name] = Host(self.time, self.network, name, settings, initial, self._observe)
         host.lives = former_lives
@@ -106,7 +106,7 @@ class Cluster:
         return host
 
     def crash(self, host: Host, *, silently: bool, down_seconds: float) -> None:
-        """Kill the process, or if `silently` the machine; it starts again after a while."""
+        """Kill a host's process, or cut its power if `silently` is set, and restart it after `down_seconds`."""
         host.down_until = self.time.now + down_seconds
         if host.node is not None:
             self.note(f"{host.name} {'loses power' if silently else 'is killed'}")
@@ -114,14 +114,14 @@ class Cluster:
         self.time.at(host.down_until + BOOT_SECONDS, lambda: self._start_if_down(host))
 
     def retire(self, host: Host) -> None:
-        """The machine is gone for good."""
+        """Shut down a host permanently."""
         host.retired = True
         if host.node is not None:
             self.note(f"{host.name} is lost")
             host.end(silently=True)
 
     def set_software(self, host: Host, feature_level: int) -> None:
-        """Restart the process with another version of the software."""
+        """Restart a host's process with software of another feature level."""
         if host.feature_level == feature_level:
             return
         self.note(f"{host.name} gets software of level {feature_level}")
@@ -129,8 +129,11 @@ class Cluster:
         self.crash(host, silently=False, down_seconds=0.0)
 
     def recover(self) -> None:
-        """Every machine loses power. One is made the only member, mostly one that has all that was agreed on; what it lacks is
-        given up. Of the others some come back, who don't know, but too few to go on by themselves: the rest is lost."""
+        """Simulate quorum loss and recovery: cut power to all hosts, then force one of them to be the only member.
+
+        The survivor usually has all committed entries; any that it lacks are discarded. A minority of the other hosts restart,
+        unaware of the recovery, and the rest are lost.
+        """
         hosts = [host for host in self.hosts.values() if not host.retired]
         for host in hosts:
             if host.node is not None:
@@ -155,7 +158,7 @@ class Cluster:
         self.crash(one, silently=True, down_seconds=0.0)
 
     def _too_few_to_elect(self, hosts: list[Host]) -> list[Host]:
-        """The first of `hosts` that are no majority of any membership that one of them has heard of."""
+        """Return a subset of `hosts` that is not a quorum in any membership known to them."""
         found: list[Host] = []
         for host in hosts:
             names = {one.name for one in (*found, host)}
@@ -180,11 +183,11 @@ class Cluster:
                 raise Violation(f"{host.name} can't start from what was left to it: {host.refusal.message}")
 
     def unanswered(self) -> list[str]:
-        """Hosts that somebody waits for."""
+        """Return the names of the hosts with pending requests."""
         return [name for name, waiting in self._waiting.items() if waiting]
 
     def _supervise(self) -> None:
-        """Start what has stopped, as a service manager does, and look at everything."""
+        """Restart stopped hosts, as a service manager would, and run the periodic checks."""
         for host in list(self.hosts.values()):
             node = host.node
             if node is not None and node.failure is not None:
@@ -202,7 +205,7 @@ class Cluster:
         self.time.after(SUPERVISE_SECONDS, self._supervise)
 
     def _start_new_members(self) -> None:
-        """Who joins is told by the leader who the members are. One that was a member before a recovery has been emptied."""
+        """Start hosts for newly added members, using the leader's membership. Members from before a recovery are wiped."""
         leader = self.leader()
         if leader is None or leader.node is None:
             return
@@ -216,7 +219,7 @@ class Cluster:
                 self.add_host(name, leader.node.membership, NEWEST_LEVEL, former.lives)
 
     def next_name(self) -> str:
-        """For the next host: two that were asked to join under one name would be one member."""
+        """Return a unique name for a new host. Two hosts with one name would be the same member."""
         self._names += 1
         return f"m{self._names}"
 
@@ -226,12 +229,12 @@ class Cluster:
                 yield host, host.node
 
     def leader(self) -> Host | None:
-        """The running host that believes to lead the highest term of the last epoch."""
+        """Return the running host that claims leadership with the highest epoch and term, or None."""
         leaders = [(node.membership.epoch, node.term, host.name) for host, node in self.running() if node.leads]
         return self.hosts[max(leaders)[2]] if leaders else None
 
     def ask(self, host: Host, request: Callable[[Node], Ticket], answer: Callable[[Ticket | None], None]) -> None:
-        """Ask the process on `host` something; `answer` gets the ticket when it is done, or None if the process ends."""
+        """Submit a request to a host. The callback receives the completed ticket, or None if the process exits first."""
         node = host.node
         assert node is not None
         asked: list[Ticket] = []
@@ -244,7 +247,7 @@ class Cluster:
             self._waiting[host.name].append(Waiting(host.lives, asked[0], answer))
             host.soon()
 
-    # -- what is seen
+    # -- Observation
 
     def _observe(self, host: Host, output: Output) -> None:
         node = host.node
@@ -282,7 +285,7 @@ class Cluster:
 
 
 def _memberships_on(host: Host) -> list[Membership]:
-    """All that it has heard of."""
+    """Return every membership stored on a host's disk."""
     history = host.history()
     bodies = [entry.data for entry in history.entries if entry.kind == Kind.MEMBERS]
     return [history.membership, history.told, *map(decode_membership, bodies)]

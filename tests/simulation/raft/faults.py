@@ -1,6 +1,6 @@
-"""What goes wrong in a simulated cluster, at random, until it is healed.
+"""Random fault injection for the Raft simulation.
 
-Each kind is one method; `counts` says how often each has happened, so that a test can tell that none is forgotten.
+Each kind of fault is a method. `counts` records how often each occurred, so that a test can check that all are exercised.
 """
 
 from __future__ import annotations
@@ -18,16 +18,16 @@ from tests.simulation.raft.network import Conditions
 T = TypeVar("T")
 
 MEAN_SECONDS = 0.5
-"""Between two faults."""
+"""Mean interval between faults."""
 
 MAX_HOSTS = 8
 
 
 class Faults:
-    """Faults come from the moment it is made until `heal`."""
+    """Injects random faults into a cluster from construction until `heal` is called."""
 
     def __init__(self, cluster: Cluster, favourite: str = "") -> None:
-        """With a `favourite` that kind comes more often than any other."""
+        """Start injecting faults. The kind named by `favourite` occurs more often than any other."""
         self.counts: Counter[str] = Counter()
         self._cluster = cluster
         self._random = cluster.time.random("faults")
@@ -65,13 +65,13 @@ class Faults:
         ]
         self.kinds = {kind.__name__: kind for _, kind in kinds}
         self._weights = [weight for weight, _ in kinds]
-        # Each seed has a few favourites: histories that differ more find more than an even mixture does.
+        # Bias each seed toward a few kinds of fault: diverse runs find more bugs than a uniform mix.
         self._favourites = [favourite, favourite] if favourite else []
         self._favourites += self._random.sample(sorted(self.kinds), 6)
         self._later()
 
     def heal(self) -> None:
-        """From now on nothing goes wrong, and what was broken is repaired."""
+        """Stop injecting faults, and repair the network, disks and software versions."""
         self._is_active = False
         cluster = self._cluster
         cluster.note("-- all is healed")
@@ -81,7 +81,7 @@ class Faults:
             host.repair_disk()
             host.down_until = 0.0
             if host.is_of_the_past:
-                cluster.retire(host)  # it is stopped at last, and emptied
+                cluster.retire(host)  # a host from before a recovery is finally stopped and wiped
             elif host.feature_level < NEWEST_LEVEL:
                 cluster.set_software(host, NEWEST_LEVEL)
 
@@ -96,7 +96,7 @@ class Faults:
         else:
             name = self._random.choices(list(self.kinds), self._weights)[0]
         self.kinds[name]()
-        # Two leaders at a time, of whom one doesn't know it yet: let it be so for a while.
+        # Leave time for a deposed leader and its successor to coexist.
         self._later(1.0 if name == self.leader_is_cut_off.__name__ else 0.0)
 
     def _did(self, kind: str, details: str = "") -> None:
@@ -104,7 +104,7 @@ class Faults:
         self._cluster.note(f"-- {kind.replace('_', ' ')} {details}")
 
     def _some(self, choices: list[T], most: int) -> list[T]:
-        """At least one and at most `most` of them, if there are any."""
+        """Return a random sample of between 1 and `most` items, or [] if there are no choices."""
         return self._random.sample(choices, min(len(choices), self._random.randint(1, max(1, most))))
 
     def _any_host(self) -> Host:
@@ -116,7 +116,7 @@ class Faults:
     def _down_seconds(self) -> float:
         return self._random.choice([0.05, 0.3, 2.0])
 
-    # -- network
+    # -- Network faults
 
     def network_heals(self) -> None:
         self._did("network_heals")
@@ -129,7 +129,7 @@ class Faults:
         self._lose_between({one}, set(self._names()) - {one})
 
     def leader_is_cut_off(self) -> None:
-        """Alone, or with some that are too few; it may not know yet that others elect another."""
+        """Partition the leader, alone or with a minority, so that the majority can elect a new leader without its knowledge."""
         if leader := self._cluster.leader():
             others = [name for name in self._names() if name != leader.name]
             kept = self._random.sample(others, self._random.randint(0, max(0, len(others) - 1) // 2))
@@ -149,7 +149,7 @@ class Faults:
         self._cluster.network.lose(set(lost))
 
     def a_bridge_remains(self) -> None:
-        """Some pairs can't talk, though all are connected through others."""
+        """Cut the links between some pairs of hosts, creating a partial partition."""
         pairs = list(combinations(self._names(), 2))
         lost = self._some(pairs, len(pairs) - len(self._names()) + 1)
         self._did("a_bridge_remains", str(lost))
@@ -174,7 +174,7 @@ class Faults:
         self._did("queues_are_short")
         self._cluster.network.conditions.queue_bytes = self._random.choice([2_000, 30_000])
 
-    # -- processes and machines
+    # -- Process and machine faults
 
     def process_is_killed(self) -> None:
         host = self._any_host()
@@ -197,14 +197,14 @@ class Faults:
             self._cluster.crash(host, silently=True, down_seconds=self._down_seconds())
 
     def crash_while_writing(self) -> None:
-        """Sometimes more than one, at about the same time: a batch is on its way to all of them."""
+        """Crash one or more hosts during their next few disk operations, while a batch is being replicated."""
         hosts = list(self._cluster.hosts.values())
         for host in self._some(hosts, len(hosts)):
             self._did("crash_while_writing", host.name)
             host.trouble.operations_until_crash = self._random.randrange(6)
 
     def voter_is_killed(self) -> None:
-        """Two candidates of one term, and who has voted for the first dies of it and is back before the second one asks."""
+        """Arrange two candidates in one term, and restart a voter between their vote requests."""
         leader = self._cluster.leader()
         if leader is None or len(self._cluster.hosts) < 5:
             return
@@ -215,7 +215,7 @@ class Faults:
         candidates[0].trouble.sync_seconds = 0.15
         self._cluster.time.after(3.0, candidates[0].repair_disk)
         for host in candidates:
-            host.pause(1.2)  # the others are too few to elect without them; then both wake up at the same time
+            host.pause(1.2)  # the others lack a quorum without these two, which then wake up together
 
     def process_stands_still(self) -> None:
         host, seconds = self._any_host(), self._random.choice([0.1, 0.5, 2.0])
@@ -228,12 +228,12 @@ class Faults:
         self._did("clock_runs_wrong", f"{host.name} x{host.clock_rate:.3f}")
 
     def snapshots_are_large(self) -> None:
-        """No fault, but it takes a while to write one, and several pieces to send it."""
+        """Pad snapshots so that they take time to write and need several chunks to send."""
         self._did("snapshots_are_large")
         for host in self._cluster.hosts.values():
             host.snapshot_padding_bytes = self._random.choice([0, 300_000, 3_000_000])
 
-    # -- disks
+    # -- Disk faults
 
     def disk_is_slow(self) -> None:
         host = self._any_host()
@@ -253,7 +253,7 @@ class Faults:
         host.trouble.error_chance = self._random.choice([0.02, 0.5])
         self._cluster.time.after(self._random.uniform(0.2, 1.0), host.repair_disk)
 
-    # -- the cluster's own changes
+    # -- Membership and leadership changes
 
     def leadership_is_transferred(self) -> None:
         if host := self._cluster.leader():
@@ -262,7 +262,7 @@ class Faults:
             self._ask(host, lambda node: node.transfer_leadership(to))
 
     def member_is_added(self) -> None:
-        """It starts when it is one: see `Cluster`."""
+        """Add a new member. The cluster's supervisor starts its host once it is in the membership."""
         if (leader := self._cluster.leader()) and self._present() < MAX_HOSTS:
             name = self._cluster.next_name()
             self._did("member_is_added", name)
@@ -275,7 +275,7 @@ class Faults:
             self._ask(leader, lambda node: node.remove(name))
 
     def many_are_removed(self) -> None:
-        """An operator removes, at once, who seems to be gone."""
+        """Request several member removals at once, as an operator might after an outage."""
         if leader := self._cluster.leader():
             names = [name for name in self._names() if name != leader.name]
             self._did("many_are_removed")
@@ -284,24 +284,24 @@ class Faults:
             for name in self._some(names, len(names)):
                 self._ask(leader, lambda node, name=name: node.remove(name))
 
-    # -- versions, keys, and the end of a majority
+    # -- Upgrades, key rotation and quorum loss
 
     def software_is_upgraded(self) -> None:
-        """On one machine after the other, as operators do, or on all of them."""
+        """Upgrade some or all hosts to the newest feature level."""
         hosts = list(self._cluster.hosts.values())
         for host in self._some(hosts, len(hosts)):
             self._did("software_is_upgraded", host.name)
             self._cluster.set_software(host, NEWEST_LEVEL)
 
     def software_is_taken_back(self) -> None:
-        """Whether the cluster is at the newer level or not: then this member must not take part."""
+        """Downgrade a host temporarily. If the cluster is already at the newer level, the host must not participate."""
         host = self._any_host()
         self._did("software_is_taken_back", host.name)
         self._cluster.set_software(host, NEWEST_LEVEL - 1)
         self._cluster.time.after(self._random.uniform(0.5, 3.0), lambda: self._cluster.set_software(host, NEWEST_LEVEL))
 
     def key_is_rotated(self) -> None:
-        """While the process runs, or as it is started again."""
+        """Rotate a host's log key, either while it runs or across a restart."""
         host = self._any_host()
         self._did("key_is_rotated", host.name)
         if self._random.random() < 0.3:
@@ -309,8 +309,9 @@ class Faults:
         host.rotate_key()
 
     def quorum_is_lost(self) -> None:
-        """For good. An operator goes on with one machine, and adds others: new ones, or former members that run on as if
-        nothing had happened."""
+        """Lose the quorum permanently, recover on one host, then add new hosts or former members that are unaware of the
+        recovery.
+        """
         self._did("quorum_is_lost")
         self._cluster.recover()
         for seconds in (0.5, 1.0, 1.5):

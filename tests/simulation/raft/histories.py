@@ -1,4 +1,6 @@
-"""One seed: a cluster, its users, everything that goes wrong, and then the peace in which all must be well again."""
+"""Runs one seed of the Raft simulation: clients and random faults, then a fault-free period in which the cluster must
+recover.
+"""
 
 from __future__ import annotations
 
@@ -16,17 +18,17 @@ from tests.simulation.raft.machine import Put, encode
 
 TROUBLE_SECONDS = 10.0
 PEACE_SECONDS = 10.0
-"""So long after the faults a leader must be there, everyone caught up, and a write committed."""
+"""Time allowed after the last fault to elect a leader, catch up every member and commit a write."""
 
 CLIENTS = 5
 
 MAX_ENTRIES_BESIDE_A_SNAPSHOT = 100
-"""So many may be committed while a snapshot is being written."""
+"""Maximum number of entries expected to commit while a snapshot is being written."""
 
 
 @dataclass(frozen=True, slots=True)
 class Report:
-    """What a history was made of."""
+    """Statistics of one simulation run."""
 
     seed: int
     counts: Counter[str]
@@ -36,11 +38,11 @@ class Report:
 
 
 class HistoryFailed(Exception):
-    """A history broke a promise. The message has the seed, the end of the trace, and how to see it again."""
+    """A simulation run violated an invariant. The message has the seed, the end of the trace and a command to reproduce it."""
 
 
 def run(seed: int, favourite: str = "") -> Report:
-    """`favourite` is a kind of fault that is to come often. Raises HistoryFailed."""
+    """Run the simulation for `seed`, favouring the fault kind `favourite` if given. Raises HistoryFailed."""
     cluster = Cluster(seed, *_shape(seed))
     try:
         return _run(cluster, favourite)
@@ -52,7 +54,7 @@ def run(seed: int, favourite: str = "") -> Report:
 
 
 def _shape(seed: int) -> tuple[int, Settings]:
-    """How many members there are, and how they are set: small limits, so that what is rare in life happens here."""
+    """Return the cluster size and settings for a seed. Limits are small, so that rare code paths run often."""
     random = Random(f"{seed}/shape")
     return random.choice([1, 3, 3, 3, 4, 5]), Settings(
         snapshot_entries=random.choice([20, 60, 10_000]),
@@ -83,12 +85,12 @@ def _run(cluster: Cluster, favourite: str) -> Report:
 
 
 def _wait_for_peace(cluster: Cluster) -> None:
-    """A leader, every member with all that was agreed on during the faults and a vote, the newest level, and a new write."""
+    """Wait until there is a leader, all members are caught-up voters at the newest feature level, and a new write commits."""
     agreed, until = len(cluster.checks.agreed), cluster.time.now + PEACE_SECONDS
     written: list[int] = []
     while missing := _missing_for_peace(cluster, agreed) or (not written and "a new write"):
         if cluster.time.now >= until:
-            raise Violation(f"{PEACE_SECONDS:.0f} s after the faults there is no peace: {missing} is missing")
+            raise Violation(f"{PEACE_SECONDS:.0f} s after the last fault, still waiting for: {missing}")
         if missing == "a new write":
             _write(cluster, written)
         cluster.time.run_until(cluster.time.now + 0.1)
@@ -125,19 +127,19 @@ def _write(cluster: Cluster, written: list[int]) -> None:
 
 
 def _check_all_equal(cluster: Cluster) -> None:
-    """Nothing moves any more: every member has everything, and nobody still waits for an answer."""
+    """Check that every member has applied all entries and that no request is pending."""
     leader, agreed = cluster.leader(), len(cluster.checks.agreed)
     if leader is None or leader.node is None:
-        raise Violation("the leader went away in peace")
+        raise Violation("the leader was lost after the faults had ended")
     for name in leader.node.membership.addresses:
         if cluster.hosts[name].machine.index != agreed:
             raise Violation(f"{name} stays at entry {cluster.hosts[name].machine.index} of {agreed}")
     if waiting := cluster.unanswered():
-        raise Violation(f"nobody answers what was asked of {', '.join(waiting)}")
+        raise Violation(f"requests are still pending on {', '.join(waiting)}")
 
 
 def _check_all_bounded(cluster: Cluster) -> None:
-    """What a member keeps in memory doesn't grow with the length of its history."""
+    """Check that each member's in-memory state is bounded, regardless of the length of the run."""
     settings = cluster.settings
     for host, node in cluster.running():
         journal = node._journal

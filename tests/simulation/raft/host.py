@@ -1,7 +1,7 @@
-"""A simulated machine: its disk, the process on it while it runs, and what can happen to both.
+"""A simulated host: its disk, its Raft process, and the faults that can affect them.
 
-The process is the real `Node` on a `MemoryDisk`, called when something has arrived for it or when it asked to be. Its clock
-moves on during a tick by what the disk takes, so what it sends after a slow sync departs after that sync.
+The process is a real `Node` on a `MemoryDisk`, ticked when a message arrives or a timer is due. Its clock advances during a
+tick by the simulated disk latency, so messages sent after a slow sync leave after that sync.
 """
 
 from __future__ import annotations
@@ -29,11 +29,11 @@ CLUSTER = "simulated"
 
 
 class Crash(BaseException):
-    """The process ends here. Nothing in it may catch this, as nothing can catch a kill."""
+    """A simulated crash. It derives from BaseException so that the code under test cannot catch it, like SIGKILL."""
 
 
 class HostDisk:
-    """What is wrong with a host's disk at present. It is asked before each operation on it."""
+    """The current faults of a host's disk, applied before each disk operation."""
 
     def __init__(self, random: Random) -> None:
         self.sync_seconds = 0.0005
@@ -58,7 +58,7 @@ class HostDisk:
 
 
 class Host:
-    """One machine. `observe` is called after each tick with what the node put out; it may raise a violation."""
+    """A simulated machine. `observe` receives the node's output after each tick, and may raise `Violation`."""
 
     def __init__(
         self,
@@ -74,21 +74,21 @@ class Host:
         self.machine = Machine(None)
         self.lives = 0
         self.refusal: StackdError | None = None
-        """Why the last start failed."""
+        """The error from the last failed start."""
         self.trouble = HostDisk(time.random(f"disk/{name}"))
         self.disk = MemoryDisk()
         self._snapshotting = False
         self.busy_until = self.down_until = 0.0
         self.retired = False
         self.is_of_the_past = False
-        """Whether its cluster was given up while it was away."""
+        """True if the cluster was recovered without this host, which still belongs to the old epoch."""
         self.clock_rate = 1.0
         self.snapshot_padding_bytes = 0
         self.keys = PlainKeys()
         self.feature_level = settings.feature_level
-        """What its software can read; a restart may change it."""
+        """Feature level of the host's software. A restart may change it."""
         self.highest_level = 0
-        """The highest that it ever had."""
+        """Highest feature level that this host has ever run."""
         self._settings = settings
         self._initial = initial
         self._time = time
@@ -100,10 +100,10 @@ class Host:
         self._next_tick: float | None = None
         Log.create(self.disk, self.keys, self._identity)
 
-    # -- the process
+    # -- The process
 
     def start(self) -> bool:
-        """Start the process; False if it refused to (`refusal`), or crashed at once."""
+        """Start the process. Return False if it crashed or failed to start, which sets `refusal`."""
         self.lives += 1
         self.highest_level = max(self.highest_level, self.feature_level)
         self.refusal = None
@@ -135,7 +135,7 @@ class Host:
         return True
 
     def end(self, *, silently: bool) -> None:
-        """The process is gone, and if `silently` the whole machine. The disk keeps what it has."""
+        """Kill the process or, if `silently` is set, cut the machine's power. The disk keeps the data that would survive."""
         self.node = None
         self._next_tick = None
         self._network.leave(self.name, silently=silently)
@@ -144,31 +144,31 @@ class Host:
         self.disk.capacity_bytes = capacity_bytes
 
     def fill_disk(self, free_bytes: int) -> None:
-        """From now on there is room for so much, and no more."""
+        """Limit the disk to `free_bytes` of additional data."""
         self.disk.capacity_bytes = self.disk.used_bytes() + free_bytes
 
     def repair_disk(self) -> None:
-        """There is room, and nothing fails or takes long."""
+        """Remove the disk's capacity limit, errors and delays."""
         self.disk.capacity_bytes = None
         self.trouble.heal()
 
     @property
     def has_bad_disk(self) -> bool:
-        """Whether writes may fail at present."""
+        """Return True if disk writes can currently fail."""
         return self.disk.capacity_bytes is not None or self.trouble.error_chance > 0
 
     def rotate_key(self) -> None:
-        """Seal what is written from now on with another key; keys that nothing needs any more are forgotten."""
+        """Switch to a new log key, and drop the keys that no file uses."""
         self.keys.rotate()
-        if not self._snapshotting:  # what is being written has no name yet
+        if not self._snapshotting:  # the snapshot being written is still a temporary file
             self.keys.forget_unused(self.disk)
 
     def history(self) -> History:
-        """What the disk of a machine that is down tells."""
+        """Read the snapshot and log from the disk of a stopped host."""
         return read_history(self.disk, self.keys, self._identity, self._initial)
 
     def recover(self) -> None:
-        """An operator makes this member, which is down, the only one of the cluster. It may crash meanwhile."""
+        """Force this stopped member to be the cluster's only member, possibly crashing and retrying on the way."""
         self.trouble.operations_until_crash = self._random.choice([None, 0, 1, 2, 3])
         self.disk.fail = self.trouble.before
         try:
@@ -179,25 +179,25 @@ class Host:
         self.trouble.heal()
 
     def close(self) -> None:
-        """Stop the process as a person does."""
+        """Stop the process cleanly."""
         if self.node is not None:
             node, self.node = self.node, None
             node.close()
             self.end(silently=False)
 
     def pause(self, seconds: float) -> None:
-        """Nothing of the process runs for a while."""
+        """Suspend the process for `seconds`."""
         self.busy_until = max(self.busy_until, self._time.now + seconds)
 
     def clock(self) -> float:
         return (self._time.now + self.trouble.spent_seconds) * self.clock_rate
 
     def _departure(self) -> float:
-        """When, by the world's clock, what the process sends now leaves it."""
+        """Return the virtual time at which a message sent now leaves the host, including disk delays in this tick."""
         return self._time.now + self.trouble.spent_seconds
 
     def act(self, work: Callable[[], None]) -> bool:
-        """Do `work` in the process; False if it crashed meanwhile. What it took keeps the process busy."""
+        """Run `work` in the process, which stays busy for the disk time used. Return False if the process crashed."""
         self.trouble.spent_seconds = 0.0
         try:
             work()
@@ -209,14 +209,14 @@ class Host:
             self.trouble.spent_seconds = 0.0
         return True
 
-    # -- ticks
+    # -- Ticks
 
     def soon(self) -> None:
-        """There is something for the node to do."""
+        """Schedule a tick almost immediately."""
         self._plan(self._random.uniform(0.0, 0.0005))
 
     def _plan(self, delay: float | None) -> None:
-        """See to it that the node is called in `delay` seconds at the latest."""
+        """Ensure that the node is ticked within `delay` seconds."""
         if delay is None:
             return
         due = max(self._time.now + delay, self.busy_until)
@@ -234,7 +234,7 @@ class Host:
             self.tick()
 
     def tick(self) -> None:
-        """One turn of the node, and of the consumer of what it puts out."""
+        """Tick the node once and pass its output to the observer."""
         node = self.node
         assert node is not None
         if self.act(node.tick):
@@ -242,7 +242,7 @@ class Host:
         if self.node is node:
             self._plan(node.due_in())
 
-    # -- snapshots, as a thread beside the node takes them
+    # -- Snapshots, simulating a background thread
 
     def snapshot_if_due(self) -> None:
         node = self.node
@@ -266,7 +266,7 @@ class Host:
         self._time.after(self._random.uniform(0.0, 0.2), write)
 
     def _beside(self, node: Node, work: Callable[[], None], then: Callable[[], None]) -> None:
-        """Do a part of a snapshot, and later `then`; a disk that refuses ends the attempt. It keeps nobody else waiting."""
+        """Run one step of a background snapshot without blocking the node, then schedule `then`. A disk error aborts it."""
         busy_until = self.busy_until
 
         def attempt() -> None:

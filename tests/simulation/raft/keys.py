@@ -1,7 +1,7 @@
-"""The keys of simulated machines. They hide nothing: a seed's time goes into other things.
+"""Fake encryption keys for simulated hosts. They do not encrypt, which keeps the simulation fast.
 
-But a sealer notices what was moved, and what was sealed with another key, as a real one does; and the ring rotates and
-forgets as the one of `stackd.security.keyring` does, so that what survives a rotation is really tried.
+Like a real sealer, they detect data that was moved or sealed with another key. The keyring can rotate and drop keys, so the
+simulation exercises logs that use several keys.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ _TAG_BYTES = 28
 
 
 class PlainSealer:
-    """One key."""
+    """A fake sealer that appends a checksum of its key ID and the associated data."""
 
     def __init__(self, number: int) -> None:
         self.key_id = f"plain{number}"
@@ -35,7 +35,7 @@ class PlainSealer:
 
 
 class PlainKeys:
-    """The ring of one machine; it outlives the process, as the key file does."""
+    """The keyring of a simulated host. Like a key file, it survives process restarts."""
 
     def __init__(self) -> None:
         self._rotations = 0
@@ -50,13 +50,13 @@ class PlainKeys:
         return self._sealers.get(key_id)
 
     def rotate(self) -> None:
-        """Seal with a new key from the next file on."""
+        """Switch to a new key for all later files."""
         self._rotations += 1
         self._current = PlainSealer(self._rotations)
         self._sealers[self._current.key_id] = self._current
 
     def forget_unused(self, disk: MemoryDisk) -> None:
-        """Keep those that a file on `disk` is sealed with, and the current one."""
+        """Drop every key except the current one and those used by files on `disk`."""
         kept = {self._current.key_id, *_key_ids(disk)}
         self._sealers = {key_id: sealer for key_id, sealer in self._sealers.items() if key_id in kept}
 

@@ -1,10 +1,10 @@
-"""Is a history of reads and writes linearizable? The search of Wing and Gong (1993), with Lowe's memory of what it has seen.
+"""A linearizability checker for reads and writes, using the search of Wing and Gong (1993) with Lowe's memoization.
 
-A history is linearizable if its operations can be put in one order that a single register could have served, and in which
-no operation comes before another that had returned before it was called. Registers are independent of each other, so each
-key is searched on its own. A write whose outcome is unknown may have happened at any time after its call, or never.
+A history is linearizable if its operations have a total order that is valid for a single register and respects real time. Keys
+are independent, so each is checked separately. A write with an unknown outcome may take effect at any time after its call, or
+never.
 
-The search takes exponential time in the worst case: histories should have few concurrent operations for each key.
+The search is exponential in the worst case, so histories should have few concurrent operations per key.
 """
 
 from __future__ import annotations
@@ -14,26 +14,26 @@ from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass
 
 NEVER = 1 << 62
-"""The return of an operation that has not returned."""
+"""Return time of an operation that never returned."""
 
 
 @dataclass(frozen=True, slots=True)
 class Write:
-    """Someone wrote `value`."""
+    """A write of `value` to a register."""
 
     value: str
 
 
 @dataclass(frozen=True, slots=True)
 class Read:
-    """Someone read and was told `value`; None stands for a key that nobody has written."""
+    """A read that returned `value`. None means that the key had never been written."""
 
     value: str | None
 
 
 @dataclass(frozen=True, slots=True)
 class Operation:
-    """One operation on `key`. `called` and `returned` are places in one order of all calls and returns; no two are equal."""
+    """An operation on `key`. `called` and `returned` are unique positions in the global order of calls and returns."""
 
     key: str
     action: Write | Read
@@ -42,7 +42,7 @@ class Operation:
 
 
 def why_not_linearizable(history: Iterable[Operation]) -> str | None:
-    """None if the history is linearizable, else a sentence with the shortest part of it that is not."""
+    """Return None if the history is linearizable, or else a description of its shortest non-linearizable prefix."""
     by_key: dict[str, list[Operation]] = defaultdict(list)
     for operation in history:
         by_key[operation.key].append(operation)
@@ -54,7 +54,7 @@ def why_not_linearizable(history: Iterable[Operation]) -> str | None:
 
 
 def _that_matter(operations: Sequence[Operation]) -> Iterator[Operation]:
-    """All but the writes of unknown outcome that nobody has seen: leaving them out is always a way to explain them."""
+    """Yield all operations except unobserved writes with an unknown outcome, which can be assumed never to have happened."""
     seen = {operation.action.value for operation in operations if isinstance(operation.action, Read)}
     for operation in operations:
         if operation.returned != NEVER or operation.action.value in seen:
@@ -62,7 +62,10 @@ def _that_matter(operations: Sequence[Operation]) -> Iterator[Operation]:
 
 
 def _has_an_order(operations: Sequence[Operation]) -> bool:
-    """`operations` are sorted by their calls. Depth first; a place is what has been ordered, and the value it leaves."""
+    """Return True if the operations, sorted by call time, have a linearization.
+
+    The search is depth first. A state is a bitmask of the ordered operations and the register's value.
+    """
     must = sum(1 << place for place, operation in enumerate(operations) if operation.returned != NEVER)
     start: tuple[int, str | None] = (0, None)
     to_visit, seen = [start], {start}
@@ -82,7 +85,7 @@ def _has_an_order(operations: Sequence[Operation]) -> bool:
 
 
 def _may_come_next(operations: Sequence[Operation], ordered: int) -> list[int]:
-    """The operations left that were called before any other one left had returned."""
+    """Return the indexes of the unordered operations that were called before any other unordered one returned."""
     found = []
     first_return = NEVER
     for place, operation in enumerate(operations):
@@ -95,7 +98,7 @@ def _may_come_next(operations: Sequence[Operation], ordered: int) -> list[int]:
 
 
 def _shortest_bad_part(operations: Sequence[Operation]) -> str:
-    """The operations up to the first return that no order explains, the last ones only: what came before is background."""
+    """Describe the last few operations of the shortest prefix that is not linearizable."""
     returns = sorted(operation.returned for operation in operations if operation.returned != NEVER)
     for end in returns:
         part = [

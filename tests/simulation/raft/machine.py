@@ -1,7 +1,6 @@
-"""What the simulated members replicate: a table of keys, and a digest of everything that ever led to it.
+"""The replicated state machine of the Raft simulation: a key-value table and a digest of its whole history.
 
-The digest chains all applied entries, through snapshots too: two members that have applied the same index and differ in
-anything, ever, differ in it.
+The digest chains all applied entries, including across snapshots, so any divergence between two members shows in it.
 """
 
 from __future__ import annotations
@@ -14,8 +13,10 @@ from stackd.raft.entry import Entry
 
 
 class Put(msgspec.Struct, frozen=True, array_like=True):
-    """The only command. `value` is unique, so it also names the command; `padding` makes it large; `level` is the feature level
-    that whoever reads it must have."""
+    """A command that sets a key. Each `value` is unique, so it also identifies the command.
+
+    `padding` makes the entry larger, and `level` is the feature level required to read it.
+    """
 
     key: str
     value: str
@@ -37,21 +38,21 @@ encode = msgspec.msgpack.Encoder().encode
 
 
 def read_command(entry: Entry) -> Put | None:
-    """The command, if the entry holds one."""
+    """Decode the command in an entry, or return None for an empty entry."""
     return _decode_put(entry.data) if entry.data else None
 
 
 class Machine:
-    """The state at `index`."""
+    """The key-value state after applying entry `index`."""
 
     def __init__(self, snapshot: bytes | None) -> None:
         content = _decode_content(snapshot) if snapshot else _Content(0, b"", {}, 1, b"")
         self.index, self.digest, self.table = content.index, content.digest, content.table
         self.level = content.level
-        """The highest of what was applied."""
+        """Highest feature level of any applied command."""
 
     def apply(self, entry: Entry) -> Put | None:
-        """Returns the command, if the entry holds one."""
+        """Apply an entry and return its command, or None for an empty entry."""
         chained = self.digest + entry.index.to_bytes(8, "little") + entry.term.to_bytes(8, "little") + entry.data
         self.digest = hashlib.blake2b(chained, digest_size=16).digest()
         self.index = entry.index
@@ -63,5 +64,5 @@ class Machine:
         return command
 
     def snapshot(self, padding_bytes: int) -> bytes:
-        """The state, made larger so that it takes several pieces to send."""
+        """Encode the state, with padding so that sending it takes several chunks."""
         return encode(_Content(self.index, self.digest, self.table, self.level, bytes(padding_bytes)))

@@ -1,9 +1,9 @@
-"""The network between simulated members: ordered streams that are slow, that stall, and that break.
+"""The simulated network between Raft members: ordered streams that can be slow, stall or break.
 
-It keeps what `stackd.raft.peers` promises (order, exactly once while connected, all of an old stream before the next one)
-and does all the harm that this leaves room for, as a TCP stream would: packets that don't get through in one direction
-arrive late and in a burst, or never, because one side gives the stream up; the other side notices later, and until then
-talks to nobody. A process that was killed leaves what it had sent; a machine without power says nothing at all.
+It keeps the guarantees of `stackd.raft.peers` (ordered, exactly-once delivery while connected, and no overlap between streams)
+and otherwise misbehaves as TCP can. Messages blocked in one direction arrive late in a burst, or never if one side times out;
+the other side then stays half-open until it notices. Data sent by a killed process is still delivered, but a machine that loses
+power just goes silent.
 """
 
 from __future__ import annotations
@@ -17,15 +17,15 @@ from stackd.raft.peers import MAX_MESSAGE_BYTES, Connected, Disconnected, Hello,
 from tests.simulation.raft.clock import VirtualTime
 
 DIAL_SECONDS = 0.05
-"""A try to connect comes at most so long after it could succeed."""
+"""Maximum delay before a connection is attempted once it has become possible."""
 
 GIVE_UP_SECONDS = (0.3, 4.0)
-"""How long a side waits for a silent stream before it gives it up: some time between these."""
+"""Bounds of the random time after which one side closes a silent stream."""
 
 
 @dataclass(slots=True)
 class Conditions:
-    """How the wires are at present. `lost` are the directions in which nothing gets through."""
+    """The current network conditions. `lost` contains the (sender, receiver) pairs whose traffic is blocked."""
 
     slowest_seconds: float = 0.01
     bytes_per_second: float = 50e6
@@ -35,7 +35,7 @@ class Conditions:
 
 @dataclass(slots=True)
 class Way:
-    """One direction of a stream. `overdue` messages were due while nothing got through."""
+    """One direction of a stream. `overdue` counts the messages that became due while it was blocked."""
 
     under_way: deque[bytes] = field(default_factory=deque)
     last_due: float = 0.0
@@ -45,7 +45,7 @@ class Way:
 
 @dataclass(slots=True)
 class Stream:
-    """One connection. `open_at` are the sides that believe in it; `ways` are named by their senders."""
+    """A simulated connection. `open_at` contains the sides that consider it open; `ways` is keyed by sender."""
 
     sides: tuple[str, str]
     open_at: set[str]
@@ -56,7 +56,7 @@ class Stream:
 
 
 class Network:
-    """All wires of one cluster. `watch` sees every message that is sent."""
+    """The simulated network of one cluster. `watch` is called for every message sent."""
 
     def __init__(self, time: VirtualTime) -> None:
         self.conditions = Conditions()
@@ -68,14 +68,14 @@ class Network:
         self._dialing = False
 
     def join(self, hello: Hello, wake: Callable[[], None], departure: Callable[[], float]) -> SimulatedPeers:
-        """A member's process has started; `wake` is called when something has arrived for it."""
+        """Attach a started process to the network. `wake` is called when an event arrives for it."""
         peers = SimulatedPeers(self, hello, wake, departure)
         self._peers[hello.node] = peers
         self.dial()
         return peers
 
     def leave(self, name: str, *, silently: bool) -> None:
-        """The process is gone. What it had sent still arrives; then its streams end, or stay half-open if `silently`."""
+        """Detach a dead process. Its sent messages still arrive; then its streams close, or stay half-open if `silently`."""
         self._peers.pop(name).closed = True
         for stream in [stream for stream in self._streams.values() if name in stream.open_at]:
             stream.open_at.discard(name)
@@ -86,7 +86,7 @@ class Network:
                 self._time.at(stream.ways[name].last_due + 1e-6, partial(self._end, stream, name))
 
     def lose(self, directions: set[tuple[str, str]]) -> None:
-        """From now on nothing gets through in these directions, and all else does."""
+        """Block traffic for exactly these (sender, receiver) pairs, and unblock all others."""
         self.conditions.lost = directions
         for stream in list(self._streams.values()):
             for sender, way in stream.ways.items():
@@ -100,12 +100,12 @@ class Network:
         self.dial()
 
     def reset(self, one: str, other: str) -> None:
-        """Break their stream, as a firewall's reset does; what was under way is gone."""
+        """Reset the stream between two members, as a firewall would. Messages in flight are lost."""
         stream = self._streams.get(frozenset((one, other)))
         for side in sorted(stream.open_at) if stream else ():
             self._close_side(stream, side)
 
-    # -- for SimulatedPeers
+    # -- Used by SimulatedPeers
 
     def send(self, sender: str, receiver: str, message: bytes, departs: float) -> None:
         assert len(message) <= MAX_MESSAGE_BYTES, f"{sender} sends a message of {len(message)} bytes"
@@ -122,14 +122,16 @@ class Network:
             self._due(stream, sender, departs + len(message) / self.conditions.bytes_per_second)
 
     def dial(self) -> None:
-        """Connect, a little later, those of whom one wants the other and can reach it. A member may be wanted by a leader of
-        whom it has never heard: it was away when that one joined."""
+        """Schedule connections between reachable members where at least one side lists the other as a peer.
+
+        One side is enough, because a member that was offline may not know a leader that joined in the meantime.
+        """
         if not self._dialing:
             self._dialing = True
             self._time.after(self._random.uniform(0.1, 1.0) * DIAL_SECONDS, self._connect_all)
 
     def cut_unwanted(self, name: str) -> None:
-        """`name` has changed its mind about whom to talk with."""
+        """Close the streams to members that `name` no longer lists as peers."""
         wanted = self._peers[name].wanted
         for stream in list(self._streams.values()):
             if name in stream.open_at and stream.other(name) not in wanted:
@@ -137,7 +139,7 @@ class Network:
                     self._close_side(stream, side)
         self.dial()
 
-    # -- streams
+    # -- Streams
 
     def _connect_all(self) -> None:
         self._dialing = False
@@ -160,7 +162,7 @@ class Network:
             self._peers[name].happened(Connected(peer, self._peers[peer].hello))
 
     def _due(self, stream: Stream, sender: str, departs: float) -> None:
-        """The oldest message that is under way arrives some time after `departs`, and not before one that was due earlier."""
+        """Schedule delivery of the oldest in-flight message at a random time after `departs`, preserving order."""
         way = stream.ways[sender]
         arrival = departs + self._random.uniform(0.0002, self.conditions.slowest_seconds)
         way.last_due = max(arrival, way.last_due + 1e-6)
@@ -178,7 +180,7 @@ class Network:
         self._peers[receiver].happened(Received(sender, message))
 
     def _end(self, stream: Stream, sender: str) -> None:
-        """The sender's process is gone, and its last words have arrived, if they could."""
+        """Close the receiver's side after a dead sender's last message, or let it time out if the link is blocked."""
         receiver = stream.other(sender)
         if (sender, receiver) in self.conditions.lost:
             self._give_up_later(stream, receiver)
@@ -186,7 +188,7 @@ class Network:
             self._close_side(stream, receiver)
 
     def _give_up_later(self, stream: Stream, side: str) -> None:
-        """A silent stream is given up by each side at a time of its own, unless it is heard again before."""
+        """Close one side of a silent stream after a random timeout, unless the stream recovers first."""
         self._time.after(self._random.uniform(*GIVE_UP_SECONDS), lambda: self._give_up(stream, side))
 
     def _give_up(self, stream: Stream, side: str) -> None:
@@ -207,7 +209,7 @@ class Network:
 
 
 class SimulatedPeers:
-    """The `Peers` of one process. `happened` events wait here until they are polled."""
+    """The `Peers` implementation of one simulated process. Events are queued until they are polled."""
 
     def __init__(self, network: Network, hello: Hello, wake: Callable[[], None], departure: Callable[[], float]) -> None:
         self.hello = hello
@@ -234,7 +236,7 @@ class SimulatedPeers:
             self._network.cut_unwanted(self.hello.node)
 
     def poll(self, timeout: float | None) -> Sequence[PeerEvent]:
-        """Never waits: the world calls the node when something has happened."""
+        """Return the queued events without waiting. The simulator ticks the node when an event arrives."""
         events = list(self._events)
         self._events.clear()
         return events

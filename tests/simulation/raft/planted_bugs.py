@@ -1,8 +1,7 @@
-"""Mistakes that a careful person could make, each in one place of the node. The simulation has to find every one.
+"""Deliberate bugs in the Raft node, which the simulation must detect (mutation tests).
 
-Some take away what protects against the library's own behaviour, which then shows again; others are mistakes of our own
-kind. A bug is a function that puts it in for as long as its monkeypatch lives. Defects that take a history so rare that
-random ones don't come by it are told as scenarios: `tests/unit/raft/test_audit_*.py`.
+Some remove a workaround for a pysyncobj defect; others are plausible mistakes in stackd's own code. Each bug is a function that
+applies a monkeypatch. Defects too rare for random runs are covered by the scenarios in `tests/unit/raft/test_audit_*.py`.
 """
 
 from __future__ import annotations
@@ -27,7 +26,7 @@ FOREVER = 1 << 60
 
 
 def late_batches_truncate(patch: pytest.MonkeyPatch) -> None:
-    """The library's way to take entries: it cuts the log behind the entry before the batch, whatever follows."""
+    """Inject pysyncobj's behaviour of always truncating the log after the entry that precedes a batch."""
 
     def take(self: Hardened, peer: str, message: Append) -> None:
         self._answered_round = message.round
@@ -45,7 +44,7 @@ def late_batches_truncate(patch: pytest.MonkeyPatch) -> None:
 
 
 def entries_are_committed_unverified(patch: pytest.MonkeyPatch) -> None:
-    """As in the library, with everything but a batch that follows."""
+    """Inject pysyncobj's behaviour of accepting the leader's commit index even when the logs do not match."""
     refuse = Hardened._refuse_entries
 
     def refuse_and_commit(self: Hardened, peer: str, message: Append, next_index: int) -> None:
@@ -76,7 +75,7 @@ def _campaign_at_once(self: Hardened) -> None:
 
 
 def absent_members_do_not_count(patch: pytest.MonkeyPatch) -> None:
-    """The majority is one of those who are connected."""
+    """Inject a bug that computes the majority from the connected members only."""
 
     connected, disconnected = Hardened.connected, Hardened.disconnected
 
@@ -106,7 +105,7 @@ def answers_leave_before_the_sync(patch: pytest.MonkeyPatch) -> None:
 
 
 def a_leader_acknowledges_by_itself(patch: pytest.MonkeyPatch) -> None:
-    """As soon as the entry is in its own file."""
+    """Inject a bug that acknowledges an entry as soon as the leader has written it locally."""
 
     def written(self: LeaderTerm) -> None:
         for index in self._unwritten:
@@ -121,7 +120,7 @@ def failed_writes_are_not_undone(patch: pytest.MonkeyPatch) -> None:
 
 
 def proposers_are_forgotten(patch: pytest.MonkeyPatch) -> None:
-    """The library never answers those whose leader stepped down."""
+    """Inject pysyncobj's behaviour of leaving proposals pending forever when the leader steps down."""
     end = LeaderTerm.end
 
     def end_silently(self: LeaderTerm, why: str, leader: str) -> None:
@@ -132,18 +131,18 @@ def proposers_are_forgotten(patch: pytest.MonkeyPatch) -> None:
 
 
 def reads_trust_old_answers(patch: pytest.MonkeyPatch) -> None:
-    """Those of a majority that has another leader by now."""
+    """Inject a bug that confirms reads with stale responses from a majority that may have a new leader."""
     answered = Reads.answered
     patch.setattr(Reads, "answered", lambda self, peer, number: answered(self, peer, FOREVER))
 
 
 def leaders_speak_before_they_know(patch: pytest.MonkeyPatch) -> None:
-    """Leadership is announced, and reads are answered, before the entry that opens the term is applied."""
+    """Inject a bug that announces leadership and serves reads before the term's no-op entry is applied."""
     patch.setattr(Hardened, "opened_at", lambda self: 0)
 
 
 def members_change_many_at_a_time(patch: pytest.MonkeyPatch) -> None:
-    """The library's rule against it is dead code."""
+    """Inject pysyncobj's behaviour of allowing concurrent membership changes; its own check is dead code."""
     patch.setattr(Changes, "_check_settled", lambda self: None)
 
 
@@ -152,13 +151,13 @@ def levels_go_up_before_everyone_can(patch: pytest.MonkeyPatch) -> None:
 
 
 def nobody_looks_at_the_level(patch: pytest.MonkeyPatch) -> None:
-    """A member whose software was taken back goes on with what it can't read."""
+    """Inject a bug that lets a downgraded member process entries above its feature level."""
     for module in (changes, installation, storage):
         patch.setattr(module, "check_level", lambda membership, readable: None)
 
 
 def a_new_key_seals_the_old_segment(patch: pytest.MonkeyPatch) -> None:
-    """As soon as there is one; the file's header names the one before."""
+    """Inject a bug that uses a new key in the current segment, whose header still names the old key."""
     write = Log.write
 
     def write_sealed_anew(self: Log, records: Sequence[Record]) -> int:
@@ -170,7 +169,7 @@ def a_new_key_seals_the_old_segment(patch: pytest.MonkeyPatch) -> None:
 
 
 def epochs_do_not_count(patch: pytest.MonkeyPatch) -> None:
-    """Who hasn't heard of a recovery is listened to as if there had been none."""
+    """Inject a bug that accepts messages from members that missed a quorum recovery."""
     receive = Node._receive
 
     def receive_from_anyone(self: Node, peer: str, data: bytes) -> None:
@@ -181,7 +180,7 @@ def epochs_do_not_count(patch: pytest.MonkeyPatch) -> None:
 
 
 SHOWN_BY = {epochs_do_not_count: "quorum_is_lost"}
-"""Some bugs matter only after one kind of fault: then histories with many of it are enough."""
+"""The fault kind to favour for each bug that shows only after that kind of fault."""
 
 BUGS = (
     late_batches_truncate,

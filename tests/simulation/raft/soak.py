@@ -1,7 +1,7 @@
-"""Many histories of consensus, one seed each: `make soak-raft SEED=1 COUNT=1000`.
+"""Runs the Raft simulation for a range of seeds: `make soak-raft SEED=1 COUNT=1000`.
 
-Prints the range and the commit first, then each failing seed as it is found, and at the end what happened and how long it
-took. Exits with 1 if a seed failed.
+Prints the range and the commit, each failing seed as it is found, and finally statistics and the elapsed time. Exits with
+status 1 if any seed failed.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ REPORT_EVERY = 100
 
 
 def attempt(seed: int) -> raft_histories.Report | str:
-    """The report of one seed, or why it failed."""
+    """Run one seed and return its report, or the failure message."""
     try:
         return raft_histories.run(seed)
     except raft_histories.HistoryFailed as failure:
@@ -28,7 +28,7 @@ def attempt(seed: int) -> raft_histories.Report | str:
 
 
 def quieten() -> None:
-    """Members say a lot about the faults they meet."""
+    """Disable logging, because the injected faults produce many warnings."""
     logging.disable(logging.CRITICAL)
 
 
@@ -38,11 +38,11 @@ def commit() -> str:
 
 
 @click.command()
-@click.option("--seed", default=1, help="The first one.")
+@click.option("--seed", default=1, help="First seed to run.")
 @click.option("--count", default=1000)
-@click.option("--jobs", default=1, help="Processes that share the range.")
+@click.option("--jobs", default=1, help="Number of worker processes.")
 def main(seed: int, count: int, jobs: int) -> None:
-    """Run COUNT histories from SEED on."""
+    """Run the Raft simulation for COUNT seeds, starting at SEED."""
     started = time.monotonic()
     print(f"seeds {seed} to {seed + count - 1} at commit {commit()}", flush=True)
     failed, entries, acknowledged, faults = 0, 0, 0, Counter[str]()

@@ -1,4 +1,4 @@
-"""The engine's histories on the real consensus: what holds on the model of it holds on nodes."""
+"""Runs the engine's simulation on real Raft nodes instead of the consensus model."""
 
 from __future__ import annotations
 
@@ -16,10 +16,10 @@ SEEDS = range(10)
 
 
 @pytest.mark.parametrize("seed", SEEDS, ids=lambda seed: f"seed-{seed}")
-def test_a_history_of_the_engine_ends_well_on_nodes(
+def test_engine_simulation_converges_on_real_raft_nodes(
     seed: int, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
-    caplog.set_level("CRITICAL")  # a history is full of faults
+    caplog.set_level("CRITICAL")  # the injected faults produce many warnings
     ensembles: list[NodeEnsemble] = []
 
     def make(*arguments: object) -> NodeEnsemble:

@@ -1,4 +1,4 @@
-"""The checker accepts what one register could have done, and rejects what it could not: it must be able to fail."""
+"""Tests that the linearizability checker accepts valid register histories and rejects invalid ones."""
 
 from __future__ import annotations
 
@@ -48,17 +48,17 @@ BAD = {
 
 
 @pytest.mark.parametrize("history", GOOD.values(), ids=GOOD.keys())
-def test_a_history_that_a_register_could_have_is_accepted(history: list[Operation]) -> None:
+def test_checker_accepts_linearizable_histories(history: list[Operation]) -> None:
     assert why_not_linearizable(history) is None
 
 
 @pytest.mark.parametrize("history", BAD.values(), ids=BAD.keys())
-def test_a_history_that_no_register_could_have_is_rejected(history: list[Operation]) -> None:
+def test_checker_rejects_non_linearizable_histories(history: list[Operation]) -> None:
     assert why_not_linearizable(history)
 
 
 def by_trying_all_orders(history: list[Operation]) -> bool:
-    """The definition, word for word."""
+    """Check linearizability by brute force, following the definition."""
     return any(
         explains(order)
         for count in range(len(history) + 1)
@@ -78,7 +78,7 @@ def explains(order: tuple[Operation, ...]) -> bool:
     return True
 
 
-def test_the_search_agrees_with_the_definition_on_small_histories() -> None:
+def test_linearizability_checker_agrees_with_brute_force_on_small_histories() -> None:
     random = Random(1)
     verdicts = set()
     for _ in range(400):
@@ -97,6 +97,6 @@ def test_the_search_agrees_with_the_definition_on_small_histories() -> None:
     assert verdicts == {True, False}
 
 
-def test_the_reason_names_the_operations() -> None:
+def test_linearizability_failure_message_lists_the_operations() -> None:
     reason = why_not_linearizable([wrote("a", 1, 2), wrote("b", 3, 4), read("a", 5, 6), wrote("c", 7, 8)])
     assert reason == "no order of these operations on 'k' explains them: write a [1-2], write b [3-4], read a [5-6]"

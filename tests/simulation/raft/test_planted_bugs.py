@@ -1,4 +1,4 @@
-"""The simulation can fail: with any one of these mistakes in the node, it does, within a few seeds."""
+"""Tests that the Raft simulation detects each deliberately injected bug within a limited number of seeds."""
 
 from __future__ import annotations
 
@@ -10,14 +10,14 @@ from tests.simulation.raft import histories as raft_histories
 from tests.simulation.raft import planted_bugs
 
 SEEDS = 100
-"""Most are found by one of the first five; a stale read takes twenty or more."""
+"""Maximum seeds per bug. Most bugs are found within five seeds; a stale read takes twenty or more."""
 
 
 @pytest.mark.parametrize("plant", planted_bugs.BUGS, ids=lambda plant: plant.__name__)
-def test_the_simulation_finds_a_planted_bug(
+def test_raft_simulation_detects_each_injected_bug(
     plant: Callable[[pytest.MonkeyPatch], None], monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
-    caplog.set_level("CRITICAL")  # a broken member says a lot
+    caplog.set_level("CRITICAL")  # a buggy member logs many errors
     plant(monkeypatch)
     with pytest.raises(raft_histories.HistoryFailed):
         run_all(planted_bugs.SHOWN_BY.get(plant, ""))

@@ -1,6 +1,6 @@
-"""Random histories of a cluster in which everything fails: nothing acknowledged is lost, and in the end all is well.
+"""Randomized Raft simulation with fault injection: no acknowledged write is lost, and the cluster always recovers.
 
-Each seed is a history of its own. A failure prints its seed, what happened last, and how to see it again.
+A failure prints its seed, the last events and a command to reproduce it.
 """
 
 from __future__ import annotations
@@ -20,16 +20,16 @@ happened: Counter[str] = Counter()
 
 
 @pytest.mark.parametrize("seed", SEEDS, ids=lambda seed: f"seed-{seed}")
-def test_a_cluster_loses_nothing_and_recovers(seed: int) -> None:
+def test_simulated_raft_cluster_loses_no_writes_and_recovers_from_faults(seed: int) -> None:
     happened.update(raft_histories.run(seed).counts)
 
 
-def test_every_kind_of_fault_has_happened() -> None:
-    """Runs after the histories of this module; a kind that never happens tests nothing."""
+def test_raft_simulation_exercised_every_kind_of_fault() -> None:
+    """Check the fault counts of the seeds above, which must run first. A fault that never occurs tests nothing."""
     if not happened:
         pytest.skip("no history was run")
     assert set(happened) == set(Faults(Cluster(0, 3, Settings())).kinds)
 
 
-def test_a_seed_always_tells_the_same_history() -> None:
+def test_raft_simulation_is_deterministic_for_a_seed() -> None:
     assert raft_histories.run(7) == raft_histories.run(7)

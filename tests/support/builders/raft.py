@@ -1,4 +1,4 @@
-"""Short ways to members, logs and disks for tests."""
+"""Test builders for Raft members, logs and in-memory disks."""
 
 from __future__ import annotations
 
@@ -41,7 +41,7 @@ def entries_of(records: Sequence[Record]) -> list[Entry]:
 
 
 def a_member(disk: MemoryDisk, **settings: int) -> ClusterMember:
-    """The only member of a cluster."""
+    """Return the member of a single-member cluster on `disk`."""
     return ClusterMember(disk, SEALER, US, settings=Settings(**{"feature_level": 1, **settings}))  # type: ignore[arg-type]
 
 

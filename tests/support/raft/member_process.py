@@ -1,14 +1,14 @@
-"""One member of a cluster as a process of its own, for benchmarks and chaos: `python -m tests.support.raft.member_process SETTINGS`.
+"""A Raft member process for benchmarks and chaos tests: `python -m tests.support.raft.member_process SETTINGS`.
 
-The replicated state is a dictionary. Its front speaks gRPC over TLS, with msgpack in place of protocol buffers:
+The replicated state is a dictionary, served by gRPC over TLS with MessagePack instead of protocol buffers:
 
-    Put     [[key, value], ...] -> index                all of them in one entry
+    Put     [[key, value], ...] -> index                all pairs in one entry
     Get     key -> value or null                        linearizable
     Status  null -> Status
-    Keys    null -> [key, ...]                          of this replica, as it is now
-    Do      Order -> null                               take a snapshot, break the disk, keep the interpreter busy
+    Keys    null -> [key, ...]                          from this replica's current state
+    Do      ControlRequest -> null                      take a snapshot, break the disk, or hog the GIL
 
-Errors are gRPC statuses whose detail begins with our code. The process ends by itself when its member can't go on.
+Errors are gRPC statuses whose detail begins with the stackd error code. The process exits if its member fails.
 """
 
 from __future__ import annotations
@@ -50,15 +50,15 @@ CLUSTER = "cluster1"
 SERVICE = "stackd.bench.Kv"
 UNLIMITED = [("grpc.max_receive_message_length", -1), ("grpc.max_send_message_length", -1)]
 SWITCH_SECONDS = 0.0002
-"""How long a busy thread keeps the interpreter from the others. A write changes threads several times on its way."""
+"""The GIL switch interval. It is short because each write passes through several threads."""
 _GIVEN_UP = 3
-"""The exit code of a member that can't go on."""
+"""Exit code of a process whose Raft member has failed."""
 
 Change = tuple[str, bytes]
 
 
 class Settings(msgspec.Struct, kw_only=True):
-    """What a member is told at its start. `members` has everybody's address as the others reach it."""
+    """Startup settings of a member process. `members` maps each member to the address at which its peers reach it."""
 
     name: str
     directory: str
@@ -72,7 +72,7 @@ class Settings(msgspec.Struct, kw_only=True):
 
 
 class Status(msgspec.Struct, kw_only=True):
-    """What a member says of itself. `digest` is of the whole state at `applied`."""
+    """The status reported by a member process. `digest` covers the whole state at index `applied`."""
 
     name: str
     term: int
@@ -82,12 +82,12 @@ class Status(msgspec.Struct, kw_only=True):
     digest: str
     rss_mb: int
     ready_seconds: float
-    """From the member's start until it had applied all that its log held and led; 0 as long as it has not."""
+    """Seconds from startup until the member was leader and had applied its whole log, or 0 until then."""
     snapshotting: bool
 
 
 class Order(msgspec.Struct, kw_only=True):
-    """What a test wants: a snapshot now; syncs that fail or wait; a thread that keeps the interpreter busy."""
+    """A test's request to take a snapshot, make syncs fail or stall, or start a CPU-bound thread."""
 
     snapshot: bool = False
     fail_syncs: bool = False
@@ -96,7 +96,7 @@ class Order(msgspec.Struct, kw_only=True):
 
 
 class TroubledFile:
-    """A file whose syncs fail or wait as its disk is told."""
+    """A file wrapper whose syncs fail or stall according to its disk's settings."""
 
     def __init__(self, file: DiskFile, disk: TroubledDisk) -> None:
         self._file = file
@@ -115,7 +115,7 @@ class TroubledFile:
 
 
 class TroubledDisk:
-    """The real disk below, until told otherwise."""
+    """A wrapper around a real disk that can inject sync failures and delays."""
 
     def __init__(self, disk: Disk) -> None:
         self.fail_syncs = False
@@ -137,7 +137,7 @@ class TroubledDisk:
 
 
 class Dictionary:
-    """The replicated state, and those who wait for it to reach an index."""
+    """The replicated key-value state, with futures that wait for it to reach an index."""
 
     def __init__(self) -> None:
         self.index = 0
@@ -192,7 +192,7 @@ def _chunks(values: dict[str, bytes]) -> Iterable[bytes]:
 
 
 class Front:
-    """The member, its state, and what clients may ask."""
+    """A gRPC key-value server on top of a Raft member."""
 
     def __init__(self, name: str, member: ClusterMember, disk: TroubledDisk) -> None:
         self._name = name
@@ -204,7 +204,7 @@ class Front:
         self._snapshot: asyncio.Task[None] | None = None
 
     async def run(self, serve: str, credentials: grpc.ServerCredentials) -> None:
-        """Until the member ends."""
+        """Serve requests until the Raft member fails."""
         began = time.monotonic()
         content = await self._member.start()
         if content is not None:
@@ -308,7 +308,7 @@ def _answering(call: Callable[[bytes], Awaitable[Any]]) -> Callable[[bytes, grpc
 
 
 async def run(settings: Settings) -> None:
-    """Be the member until it ends."""
+    """Run the Raft member and its gRPC server until the member fails."""
     directory = Path(settings.directory)
     lock = DirectoryLock.acquire(directory)
     key = directory / "key"
@@ -336,7 +336,7 @@ async def run(settings: Settings) -> None:
 
 
 def main() -> int:
-    """A member that has ended by itself can't go on: whoever started it decides what then."""
+    """Run the member, and return a nonzero exit code once it fails. The parent process decides whether to restart it."""
     sys.setswitchinterval(SWITCH_SECONDS)
     asyncio.run(run(msgspec.json.decode(sys.argv[1], type=Settings)))
     return _GIVEN_UP

@@ -1,8 +1,8 @@
-"""The reference model of consensus: one member whose disk is a Python object.
+"""An in-memory, single-member reference implementation of `Consensus`.
 
-It passes the same contract tests as the real members and serves the simulator and engine tests: no threads, no I/O, and
-time only through asyncio, so it is deterministic under a virtual clock. It shows nothing about durability; `MemoryLog`
-simply survives.
+It passes the same contract tests as real members, and is used by the simulator and engine tests. It has no threads or I/O, and
+gets time only from asyncio, so it is deterministic under a virtual clock. It does not model durability: `MemoryLog` always
+survives.
 """
 
 from __future__ import annotations
@@ -17,12 +17,12 @@ from stackd.raft.consensus import Installed, Leadership, NotLeader, OutcomeUnkno
 from stackd.raft.entry import Entry, StorageFailed, check_size
 
 RETRY_SECONDS = 0.5
-"""Between two attempts to lead while the log is full."""
+"""Interval between attempts to become leader while the log is full."""
 
 
 @dataclass
 class MemoryLog:
-    """What survives a restart: hand the same one to the next MemoryConsensus. `full` makes every write fail."""
+    """The state that survives a restart; pass it to the next MemoryConsensus. If `full` is set, every write fails."""
 
     term: int = 0
     snapshot_index: int = 0
@@ -36,10 +36,10 @@ class MemoryLog:
 
 
 class MemoryConsensus:
-    """One member over a MemoryLog. `delay_seconds` passes between a proposal and its commit.
+    """A single Raft member backed by a MemoryLog. Each proposal commits after `delay_seconds`.
 
-    `step_down` and `lead` play an election that others won and this member won back; `install` that it was too far behind;
-    `crash` is a kill: proposals under way end with OutcomeUnknown and are not in the log.
+    `step_down` and `lead` simulate losing and regaining leadership, and `install` simulates a snapshot from the leader. `crash`
+    simulates SIGKILL: pending proposals fail with OutcomeUnknown and are not in the log.
     """
 
     def __init__(self, log: MemoryLog, *, delay_seconds: float = 0.0, snapshot_entries: int = 10_000) -> None:
@@ -66,17 +66,17 @@ class MemoryConsensus:
             self.lead()
 
     def lead(self) -> None:
-        """Win an election: a new term opens with its empty entry."""
+        """Become the leader of a new term and append its no-op entry."""
         self._log.term += 1
         self._append(b"")
         self._role.announce(Leadership(self._log.term, is_leader=True))
 
     def step_down(self) -> None:
-        """Lose leadership of the present term."""
+        """Give up leadership of the current term."""
         self._role.announce(Leadership(self._log.term, is_leader=False))
 
     def install(self, index: int, content: bytes) -> None:
-        """Be sent another member's snapshot."""
+        """Simulate receiving a snapshot from the leader."""
         self._log.snapshot, self._log.snapshot_index, self._log.entries = content, index, []
         self._committed.put(Installed(index, content))
 
@@ -117,7 +117,7 @@ class MemoryConsensus:
         self.crash()
 
     def crash(self) -> None:
-        """Stop at once, as a killed process does."""
+        """Stop the member immediately, as if its process were killed."""
         self._open = False
         self._committed.end()
         self._role.end()
@@ -130,6 +130,6 @@ class MemoryConsensus:
 
     def _check_leads(self, term: int) -> None:
         if not self._open:
-            raise Unavailable("raft.closed", "the member is not running")
+            raise Unavailable("raft.closed", "the Raft member is not running")
         if self._role.present != Leadership(term, is_leader=True):
             raise StorageFailed("the log is full") if self._waits_for_room else NotLeader()

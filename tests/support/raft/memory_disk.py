@@ -1,11 +1,11 @@
-"""An in-memory disk that can fill up, fail and crash: the disk of tests and of the simulator.
+"""An in-memory disk for tests and the simulator, which can fill up, fail and crash.
 
-It records every operation, and can show the disk as a crash after any of them would leave it: with all that was written
-(a killed process), with nothing that wasn't synced (the least a power cut leaves), or with part of it (a torn write).
-A file's content is durable after its own sync; a name is durable after the directory's.
+It records every operation and can reproduce the state after a crash at any point: with all written data (a killed process),
+with only synced data (the worst power failure), or with part of the unsynced data (a torn write). File content is durable after
+the file is synced; a name is durable after the directory is synced.
 
-There are two ways to crash. `after_crash` plays recorded operations again up to any of them, to try each place in turn.
-`after_kill` and `after_power_cut` leave a running disk as it is and show what the next process finds; they cost no replay.
+`after_crash` replays recorded operations, so a test can try every crash point. `after_kill` and `after_power_cut` copy the
+current state without a replay, and leave the original disk unchanged.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ from typing import assert_never
 
 
 class Step(enum.Enum):
-    """An operation on the disk that changes something."""
+    """The kind of a mutating disk operation."""
 
     CREATE = "create"
     WRITE = "write"
@@ -32,8 +32,7 @@ class Step(enum.Enum):
 
 @dataclass(frozen=True, slots=True)
 class Operation:
-    """One recorded operation. `inode` is a file's number whatever its name; `size` is that of a truncation, `offset` where
-    a write begins."""
+    """A recorded disk operation. `inode` identifies the file; `size` applies to a truncation and `offset` to a write."""
 
     step: Step
     inode: int = 0
@@ -46,10 +45,10 @@ class Operation:
 
 @dataclass(frozen=True, slots=True)
 class Crash:
-    """What a crash leaves of the unsynced part.
+    """Describes how much unsynced data survives a crash.
 
-    `keep_unsynced=False` drops all of it: names, sizes and content go back to what was synced. `torn` keeps that many
-    bytes of the last write only; `tail` is what the medium shows after them.
+    `keep_unsynced=False` reverts names, sizes and content to their synced state. `torn` keeps only that many bytes of the last
+    write, followed by the garbage in `tail`.
     """
 
     keep_unsynced: bool = True
@@ -59,8 +58,10 @@ class Crash:
 
 @dataclass(slots=True)
 class _Inode:
-    """A file. The medium holds the first `synced` bytes of `content`, and behind them `old`: what has been cut or overwritten
-    since the last sync."""
+    """An in-memory file. Its durable data is the first `synced` bytes of `content`, followed by `old`.
+
+    `old` holds the bytes that were truncated or overwritten since the last sync.
+    """
 
     content: bytearray = field(default_factory=bytearray)
     synced: int = 0
@@ -78,12 +79,15 @@ class _Inode:
         del self.content[size:]
 
     def durable(self) -> bytes:
-        """The least that a power cut leaves."""
+        """Return the file's content as of its last sync."""
         return bytes(self.content[: self.synced]) + self.old
 
     def torn(self, random: Random) -> bytes:
-        """What a power cut may leave: of what wasn't synced, nothing, all, a part, or all with a hole in it, since pages
-        reach the medium in any order. Where the new is missing there is the old, or zeros where nothing was."""
+        """Return a random content that a power failure could leave.
+
+        Pages reach the disk in any order, so the unsynced data may be absent, complete, partial or have a hole. Missing ranges
+        contain the old data, or zeros.
+        """
         new, old = self.content[self.synced :], self.old
         outcome = random.randrange(4)
         if outcome == 0:
@@ -97,7 +101,7 @@ class _Inode:
         return bytes(self.content[: self.synced] + new)
 
     def _leave(self, offset: int) -> None:
-        """From `offset` on the content is not that of the medium any more."""
+        """Mark the content from `offset` onward as unsynced, remembering the durable bytes."""
         if offset < self.synced:
             self.old = bytes(self.content[offset : self.synced]) + self.old
             self.synced = offset
@@ -107,8 +111,10 @@ _NAMING = (Step.CREATE, Step.RENAME, Step.REMOVE)
 
 
 class MemoryDisk:
-    """A directory in memory. `capacity_bytes` makes it full; `fail` is asked before each operation: it may raise OSError, or
-    note that the operation takes its time."""
+    """An in-memory directory. `capacity_bytes` limits its size.
+
+    `fail` is called before each operation, and may raise OSError or record a simulated delay.
+    """
 
     def __init__(self) -> None:
         self.journal: list[Operation] = []
@@ -121,7 +127,7 @@ class MemoryDisk:
 
     @classmethod
     def after_crash(cls, journal: list[Operation], crash: Crash) -> MemoryDisk:
-        """The disk that a machine finds which crashed after the last operation of `journal`."""
+        """Return the disk as it would be after a crash following the last operation in `journal`."""
         disk = cls()
         torn = crash.torn if journal and journal[-1].step is Step.WRITE else None
         for operation in journal[:-1] if torn is not None else journal:
@@ -134,12 +140,14 @@ class MemoryDisk:
         return disk.after_kill()
 
     def after_kill(self) -> MemoryDisk:
-        """The disk that is found when the process died and the machine did not."""
+        """Return the disk as it would be after a process crash, with all written data."""
         return self._found(dict(self._names), lambda inode: bytes(inode.content))
 
     def after_power_cut(self, random: Random) -> MemoryDisk:
-        """A disk that may be found when the machine died: `random` chooses what of the unsynced part reached the medium.
-        Names reach it in the order in which they were changed."""
+        """Return the disk as it could be after a power failure, with a random part of the unsynced data.
+
+        Directory changes persist in the order in which they were made.
+        """
         names = dict(self._synced_names)
         for operation in self._unsynced_namings[: random.randint(0, len(self._unsynced_namings))]:
             _change_name(names, operation)
@@ -179,20 +187,20 @@ class MemoryDisk:
         self._record(Operation(Step.SYNC_NAMES))
 
     def overwrite(self, name: str, content: bytes) -> None:
-        """Change a file behind everyone's back, as a failing medium or a careless person does."""
+        """Replace a file's content without recording an operation, to simulate corruption or tampering."""
         inode = self._inodes[self._named(name)]
         inode.content = bytearray(content)
         inode.sync()
 
     def used_bytes(self) -> int:
-        """What `capacity_bytes` is compared with."""
+        """Return the total size of all files, which `capacity_bytes` limits."""
         return sum(len(self._inodes[number].content) for number in set(self._names.values()))
 
     def size(self, inode: int) -> int:
         return len(self._inodes[inode].content)
 
     def write(self, inode: int, offset: int, data: bytes) -> int:
-        """Write as much as there is room for: what takes the place of something needs none."""
+        """Write as much of `data` as fits and return the byte count. Overwriting existing bytes needs no space."""
         if self.capacity_bytes is not None:
             data = data[: max(0, self.size(inode) - offset + self.capacity_bytes - self.used_bytes())]
             if not data:
@@ -233,12 +241,12 @@ class MemoryDisk:
                 self._synced_names = dict(self._names)
                 self._unsynced_namings.clear()
             case Step.RENAME | Step.REMOVE:
-                pass  # only names change
+                pass  # these change only names
             case _:
                 assert_never(operation.step)
 
     def _found(self, names: dict[str, int], content: Callable[[_Inode], bytes]) -> MemoryDisk:
-        """A disk with `names`. What is there is there: the rest of the machine's memory is gone."""
+        """Return a new disk with the given names and contents, all of it synced."""
         found = MemoryDisk()
         found._names, found._synced_names = names, dict(names)
         for inode in names.values():

@@ -1,9 +1,7 @@
-"""The real consensus in the place of its model: what `stackd.raft.ensemble.Ensemble` is to the engine's simulation, with a
-`Node` for each member.
+"""A drop-in replacement for the `stackd.raft.ensemble.Ensemble` model that runs a real `Node` for each member.
 
-Nodes are driven by the loop of the simulation, in its virtual time; messages arrive in the same instant, in order. What is
-asked of an ensemble (cut a member off, fill its disk, let another one lead) happens to these members as it would to real
-ones. A member that crashes loses power every other time, and with it what was not synced.
+The nodes run on the simulation's event loop in virtual time, and messages arrive instantly and in order. Partitions, full disks
+and leadership changes affect them as they would real members. Half of all crashes are power failures, which lose unsynced data.
 """
 
 from __future__ import annotations
@@ -31,17 +29,17 @@ from tests.support.raft.memory_disk import MemoryDisk
 CLUSTER = "simulated"
 
 HEARTBEAT_SECONDS = 0.5
-"""Everything takes five times as long as in life: a history has minutes of virtual time, and most of it is heartbeats."""
+"""A heartbeat interval several times the default, because a run spans minutes of virtual time and is mostly heartbeats."""
 
 
 class NodeEnsemble:
-    """All members, and the streams between them."""
+    """A cluster of real Raft nodes and the in-memory streams between them."""
 
     def __init__(self, names: Sequence[str], chance: random.Random, pace: Pace) -> None:
         self.names = names
         self.chance = chance
         self.failures: list[str] = []
-        """Members that ended by themselves, and why: none may."""
+        """Errors of members that stopped unexpectedly. Tests require this list to stay empty."""
         self.settings = Settings(
             feature_level=1,
             heartbeat_seconds=HEARTBEAT_SECONDS,
@@ -59,13 +57,13 @@ class NodeEnsemble:
         self._full: set[str] = set()
 
     def member(self, name: str) -> NodeMember:
-        """The next life of a member, from what the one before left on its disk."""
+        """Create a new instance of a member, with the disk that its previous instance left."""
         member = self._members[name] = NodeMember(self, name)
         return member
 
     @property
     def leader(self) -> str:
-        """Who leads the highest term; "" if nobody does."""
+        """Return the name of the leader with the highest term, or "" if there is none."""
         leaders = [(member.term, name) for name, member in self._members.items() if member.leads]
         return max(leaders)[1] if leaders else ""
 
@@ -74,34 +72,34 @@ class NodeEnsemble:
         return max(member.node.commit_index for member in self._members.values())
 
     def cut(self, name: str) -> None:
-        """Separate a member from all others."""
+        """Partition a member from all other members."""
         self._cut.add(name)
         self.connect()
 
     def join(self, name: str) -> None:
-        """End the separation."""
+        """Heal a member's partition."""
         self._cut.discard(name)
         self.connect()
 
     def set_full(self, name: str, full: bool) -> None:
-        """Make a member's disk refuse every write, or take them again."""
+        """Make all writes to a member's disk fail, or succeed again."""
         (self._full.add if full else self._full.discard)(name)
         self.disks[name].capacity_bytes = 0 if full else None
 
     def depose(self, successor: str = "") -> None:
-        """Ask the leader to let another one lead. One that is alone goes on."""
+        """Ask the leader to transfer leadership. A sole member remains the leader."""
         if self.leader:
             member = self._members[self.leader]
-            member.ask(lambda: member.node.transfer_leadership(successor)).cancel()  # whether it succeeds or not
+            member.ask(lambda: member.node.transfer_leadership(successor)).cancel()  # the result is ignored
 
     def campaign(self, name: str) -> None:
-        """Let a member try to be elected now."""
+        """Make a member start an election now."""
         self._members[name].campaign()
 
-    # -- for the members
+    # -- Used by the members
 
     def connect(self) -> None:
-        """Make the streams that can be, and break those that can't."""
+        """Connect the pairs of members that can reach each other, and disconnect the others."""
         for at, one in enumerate(self.names):
             for other in self.names[at + 1 :]:
                 ends = [self._members.get(one), self._members.get(other)]
@@ -114,14 +112,14 @@ class NodeEnsemble:
         self._members[receiver].happened(Received(sender, message))
 
     def left_by(self, name: str, disk: MemoryDisk) -> None:
-        """A member has crashed."""
+        """Keep a crashed member's disk for its next instance, and close its streams."""
         self.disks[name] = disk.after_power_cut(self.chance) if self.chance.random() < 0.5 else disk.after_kill()
         self.set_full(name, name in self._full)
         self.connect()
 
 
 class NodeMember:
-    """One life of one member: the `Consensus` port over a node, and its peers."""
+    """One run of a member: implements `Consensus` on top of a `Node`, and also serves as that node's `Peers`."""
 
     def __init__(self, ensemble: NodeEnsemble, name: str) -> None:
         self.name = name
@@ -148,7 +146,7 @@ class NodeMember:
 
     @property
     def leads(self) -> bool:
-        """Whether the member believes that it leads."""
+        """Return True if the member believes that it is the leader."""
         return self.is_open and self._role.present.is_leader
 
     @property
@@ -159,7 +157,7 @@ class NodeMember:
     def known_leader(self) -> str:
         return self.node.leader if self.is_open else ""
 
-    # -- as `Consensus`
+    # -- The Consensus interface
 
     async def start(self) -> bytes | None:
         content = self.node.open()
@@ -198,7 +196,7 @@ class NodeMember:
         self.crash()
 
     def crash(self) -> None:
-        """Stop at once, as a killed process does."""
+        """Stop the member immediately, as if its process were killed."""
         if not self.is_open:
             return
         self.is_open = False
@@ -206,34 +204,34 @@ class NodeMember:
             self._next.cancel()
         for future in self._futures.values():
             if not future.done():
-                future.set_exception(Unavailable("raft.closed", "the member is not running"))
+                future.set_exception(Unavailable("raft.closed", "the Raft member is not running"))
         self._committed.end()
         self._role.end()
         self._ensemble.left_by(self.name, self._disk)
 
     def ask(self, request: Callable[[], Ticket]) -> asyncio.Future[int]:
-        """What becomes of a request to the node."""
+        """Submit a request to the node, and return a future for its result."""
         future: asyncio.Future[int] = asyncio.get_running_loop().create_future()
         if self.is_open:
             self._futures[request()] = future
             self._soon()
         else:
-            future.set_exception(Unavailable("raft.closed", "the member is not running"))
+            future.set_exception(Unavailable("raft.closed", "the Raft member is not running"))
         return future
 
     def campaign(self) -> None:
-        """Don't wait for the election timeout."""
+        """Start an election without waiting for the election timeout."""
         self.node._raft.campaign()
         self._soon()
 
-    # -- as `Peers`
+    # -- The Peers interface
 
     def send(self, peer: str, message: bytes) -> None:
         if peer in self._streams:
             self._ensemble.send(self.name, peer, message)
 
     def set_peers(self, addresses: Mapping[str, str]) -> None:
-        """All are connected with all."""
+        """Do nothing: the ensemble connects every pair of members."""
 
     def poll(self, timeout: float | None) -> Sequence[PeerEvent]:
         events, self._events = self._events, []
@@ -242,7 +240,7 @@ class NodeMember:
     def wake(self) -> None:
         self._soon()
 
-    # -- what happens to it
+    # -- Events
 
     def set_stream(self, peer: str, *, is_up: bool) -> None:
         if is_up and peer not in self._streams:
@@ -297,5 +295,5 @@ def _settle(future: asyncio.Future[int] | None, ticket: Ticket) -> None:
     if ticket.index is not None:
         future.set_result(ticket.index)
     else:
-        error: StackdError = ticket.error or Unavailable("raft.closed", "the member is not running")
+        error: StackdError = ticket.error or Unavailable("raft.closed", "the Raft member is not running")
         future.set_exception(error)

@@ -1,4 +1,4 @@
-"""Nodes in virtual time, driven step by step, over streams that a test cuts and joins. Nothing is lost on a whole one."""
+"""Raft nodes stepped in virtual time, over lossless streams that a test can cut and restore."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ def membership_of(names: str) -> Membership:
 
 
 class Host:
-    """One node with its disk and its end of the network, over its restarts."""
+    """A Raft node with its disk and network endpoint, which persist across restarts."""
 
     def __init__(self, cluster: Nodes, name: str, initial: Membership, settings: Settings) -> None:
         self.name = name
@@ -60,7 +60,7 @@ class Host:
         self.roles: list[Leadership] = []
 
     def restart(self, *, kill: bool = True) -> None:
-        """Be killed, or lose power, and start again with what is left."""
+        """Simulate SIGKILL or a power failure, then restart the node from its disk."""
         for peer in list(self.streams):
             self._cluster.cut(self.name, peer)
         self.events = []
@@ -75,10 +75,10 @@ class Host:
 
     @property
     def data(self) -> list[bytes]:
-        """What was proposed and is applied here since the start."""
+        """Return the non-empty entry data applied since this node last started."""
         return [item.data for item in self.items if isinstance(item, Entry) and item.data]
 
-    # -- as `Peers`
+    # -- The Peers interface
 
     def send(self, peer: str, message: bytes) -> None:
         self.sent.append(message)
@@ -100,7 +100,7 @@ class Host:
 
 
 class Nodes:
-    """Nodes that know each other from the start; more can be made with `host`."""
+    """A test cluster of Raft nodes with a shared initial membership. `host` adds more nodes."""
 
     def __init__(self, names: str, **settings: float) -> None:
         self.now = 1000.0
@@ -133,11 +133,11 @@ class Nodes:
     def run_until(self, is_so: Callable[[], bool], seconds: float = 10.0) -> None:
         until = self.now + seconds
         while not is_so():
-            assert self.now < until, f"it didn't come about within {seconds} s"
+            assert self.now < until, f"the condition was not met within {seconds} s"
             self.run(STEP_SECONDS)
 
     def lead(self) -> Host:
-        """The leader, as soon as there is exactly one."""
+        """Run until there is exactly one leader, and return it."""
         self.run_until(lambda: len(self._leaders()) == 1)
         return self._leaders()[0]
 
@@ -146,7 +146,7 @@ class Nodes:
         return [host for host in self.hosts.values() if host is not leader]
 
     def isolate(self, *names: str) -> None:
-        """Cut these off from everyone; whoever isn't named is reachable again."""
+        """Partition each named node from all others, and reconnect the rest."""
         self._cut_off = set(names)
 
     def cut(self, one: str, other: str) -> None:
@@ -155,14 +155,14 @@ class Nodes:
             self.hosts[name].events.append(Disconnected(peer))
 
     def write(self, *data: bytes) -> None:
-        """Have the leader commit these."""
+        """Propose `data` on the leader and run until it is committed."""
         leader = self.lead()
         tickets = [leader.node.propose(one, leader.node.term) for one in data]
         self.run_until(lambda: all(ticket.is_done for ticket in tickets))
         assert [ticket.error for ticket in tickets] == [None] * len(data)
 
     def compact(self, host: Host, content: bytes = b"state") -> int:
-        """Have a node write a snapshot of all that it has applied; returns its place."""
+        """Make a node snapshot its applied state, and return the snapshot's index."""
         job = host.node.begin_snapshot(host.node.applied_index)
         assert job is not None
         job.write([content])

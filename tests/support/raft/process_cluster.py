@@ -1,4 +1,4 @@
-"""A cluster of member processes (`raft_member.py`), and a client that talks to them as to any gRPC service."""
+"""A cluster of Raft member processes (`member_process.py`), and a gRPC client for them."""
 
 from __future__ import annotations
 
@@ -33,7 +33,7 @@ _CHANNEL_OPTIONS = [
 
 
 class Lost(Exception):
-    """The call failed; `code` is ours, or gRPC's word. Only with `unknown` may what was asked for have happened."""
+    """A failed call, with a stackd error code or gRPC status. It may have taken effect only if `unknown` is set."""
 
     def __init__(self, code: str, *, unknown: bool) -> None:
         super().__init__(code)
@@ -42,7 +42,7 @@ class Lost(Exception):
 
 
 class Channel:
-    """A TLS channel that calls methods with bytes."""
+    """A gRPC channel over TLS with raw byte requests and responses."""
 
     def __init__(self, address: str, authority: Authority) -> None:
         certificate, key = authority.issue("client")
@@ -53,7 +53,7 @@ class Channel:
         self._methods: dict[str, Any] = {}
 
     async def call(self, method: str, request: bytes, seconds: float = CALL_SECONDS) -> bytes:
-        """Raises Lost."""
+        """Call a unary method and return the response bytes. Raises CallFailed."""
         if method not in self._methods:
             self._methods[method] = self._channel.unary_unary(method)
         try:
@@ -69,7 +69,7 @@ class Channel:
 
 
 class KvClient:
-    """Asks one member."""
+    """A key-value client for one member process."""
 
     def __init__(self, channel: Channel) -> None:
         self.channel = channel
@@ -96,7 +96,7 @@ class KvClient:
 
 
 class MemberProcess:
-    """One member: a process that can be killed and started again on its directory. `enter` comes before its command."""
+    """A Raft member process that can be killed and restarted on the same directory. `enter` prefixes its command line."""
 
     def __init__(self, settings: Settings, authority: Authority, enter: Sequence[str] = (), log: Path | None = None) -> None:
         self.settings = settings
@@ -115,11 +115,11 @@ class MemberProcess:
 
     @property
     def has_given_up(self) -> bool:
-        """Whether it ended, and not because it was killed."""
+        """Return True if the process exited with an error by itself, rather than being killed."""
         return self._process is not None and (self._process.poll() or 0) > 0
 
     def start(self) -> None:
-        """Start it, unless it runs."""
+        """Start the process unless it is already running."""
         if self.is_running:
             return
         Path(self.settings.directory).mkdir(exist_ok=True)
@@ -134,18 +134,18 @@ class MemberProcess:
             self._process = subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=log, stderr=log)
 
     def kill(self) -> None:
-        """kill -9, and wait until it is gone."""
+        """Send SIGKILL and wait for the process to exit."""
         if self._process is not None:
             self._process.kill()
             self._process.wait()
 
     def said(self) -> str:
-        """The end of what it wrote, for people."""
+        """Return the tail of the process's log, for failure messages."""
         return self._log.read_text(errors="replace")[-2000:] if self._log.exists() else ""
 
 
 class Cluster:
-    """Members with their processes; leaving the block kills them."""
+    """An async context manager that starts member processes and kills them on exit."""
 
     def __init__(self, members: Sequence[MemberProcess]) -> None:
         self.members = list(members)
@@ -164,15 +164,17 @@ class Cluster:
             await member.kv.channel.close()
 
     async def leader(self, seconds: float = START_SECONDS) -> MemberProcess:
-        """Who leads the highest term, as soon as somebody leads. Raises TimeoutError."""
-        return await until(self._leader, seconds, lambda: "nobody leads: " + "".join(member.said() for member in self.members))
+        """Wait for a leader, and return the one with the highest term. Raises TimeoutError."""
+        return await until(
+            self._leader, seconds, lambda: "no leader was elected: " + "".join(member.said() for member in self.members)
+        )
 
     async def _leader(self) -> MemberProcess | None:
         found = [(status.term, member) for member in self.members if (status := await status_of(member)) and status.leads]
         return max(found, key=lambda one: one[0])[1] if found else None
 
     async def agreed(self, seconds: float = START_SECONDS) -> list[Status]:
-        """The statuses of all members once all have applied the same. Raises TimeoutError."""
+        """Wait until all members have applied the same state, and return their statuses. Raises TimeoutError."""
         seen: list[Status | None] = []
 
         async def same() -> list[Status] | None:
@@ -185,7 +187,7 @@ class Cluster:
 
 
 async def status_of(member: MemberProcess, *, digest: bool = False) -> Status | None:
-    """None if it doesn't answer."""
+    """Return the member's status, or None if it does not respond."""
     try:
         return await member.kv.status(digest=digest) if member.is_running else None
     except Lost:
@@ -193,7 +195,7 @@ async def status_of(member: MemberProcess, *, digest: bool = False) -> Status | 
 
 
 async def until(look: Callable[[], Awaitable[T | None]], seconds: float, why: Callable[[], str]) -> T:
-    """What `look` finds, as soon as it finds something. Raises TimeoutError, saying why."""
+    """Poll a function until it returns a value other than None, and return that value. Raises TimeoutError."""
     end = time.monotonic() + seconds
     while (found := await look()) is None:
         if time.monotonic() > end:

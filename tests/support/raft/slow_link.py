@@ -1,6 +1,6 @@
-"""A slow link: forwards TCP connections, and holds back what it forwards: `python -m tests.support.raft.slow_link LISTEN TARGET`.
+"""A TCP proxy that adds latency: `python -m tests.support.raft.slow_link LISTEN TARGET`.
 
-It reads from its input how many seconds each piece is to be held back, one number a line, and ends with its input.
+Each line on stdin sets the delay in seconds. The proxy exits when stdin is closed.
 """
 
 from __future__ import annotations
@@ -12,7 +12,7 @@ _PIECE_BYTES = 64 * 1024
 
 
 class Relay:
-    """Forwards to `target`; `delay_seconds` may change at any time, and never changes the order."""
+    """Forwards connections to `target` with a delay. Changing `delay_seconds` never reorders data."""
 
     def __init__(self, target: str) -> None:
         self.delay_seconds = 0.0
@@ -48,12 +48,12 @@ class Relay:
                 break
             await asyncio.sleep(max(0.0, due - loop.time()))
             if target.is_closing():
-                continue  # what is left is taken and dropped
+                continue  # discard the remaining data
             try:
                 target.write(data)
                 await target.drain()
             except OSError:
-                pass  # the other direction ends too
+                pass  # the other direction will fail too
         target.transport.abort()
 
 

@@ -1,6 +1,6 @@
-"""Members in one process, each with its thread: the peers of one are queues of the others. For tests of `ClusterMember`.
+"""An in-process network for `ClusterMember` tests, which connects the members' threads through queues.
 
-Streams are whole or cut, as a test says; nothing is delayed or lost on one that stands.
+A test can cut and restore streams. A connected stream never delays or loses messages.
 """
 
 from __future__ import annotations
@@ -12,7 +12,7 @@ from stackd.raft.peers import Connected, Disconnected, Hello, PeerEvent, Receive
 
 
 class Network:
-    """Who is connected with whom: members that both want it and that no test has cut off."""
+    """Connects each pair of members that list each other as peers and are not isolated."""
 
     def __init__(self) -> None:
         self._lock = threading.Lock()
@@ -21,14 +21,14 @@ class Network:
         self.messages = 0
 
     def join(self, name: str, *, feature_level: int = 1) -> LocalPeers:
-        """The peers of a member that starts, or starts again."""
+        """Return a new `Peers` object for a member that is starting or restarting."""
         with self._lock:
             peers = LocalPeers(self, Hello(node=name, cluster="cluster1", feature_level=feature_level))
             self._peers[name] = peers
         return peers
 
     def isolate(self, *names: str) -> None:
-        """Cut these off from everyone, themselves included; whoever isn't named is reachable again."""
+        """Partition each named member from all others, and reconnect the rest."""
         with self._lock:
             self._isolated = set(names)
             self._settle()
@@ -57,7 +57,7 @@ class Network:
 
 
 class LocalPeers:
-    """The peers of one member. It satisfies `peers.Peers`."""
+    """The in-process `peers.Peers` implementation of one member."""
 
     def __init__(self, network: Network, hello: Hello) -> None:
         self.hello = hello
@@ -90,7 +90,7 @@ class LocalPeers:
     def close(self) -> None:
         self.set_peers({})
 
-    # -- for the network, which holds its lock
+    # -- Called by the network, with its lock held
 
     def open(self, other: LocalPeers) -> None:
         self.streams.add(other.hello.node)

@@ -1,4 +1,4 @@
-"""What the scenarios of the audit need of a cluster, whoever's members it has. Everything happens by hand."""
+"""The manually driven cluster interface that the pysyncobj audit scenarios use, for both stock and hardened members."""
 
 from __future__ import annotations
 
@@ -7,14 +7,14 @@ from dataclasses import dataclass
 from typing import Any
 
 TICK_SECONDS = 0.15
-"""Above the interval at which a leader sends, so each tick of a leader sends something."""
+"""Virtual time per tick. It is long enough for a leader to send a message on every tick."""
 
 MAX_IN_FLIGHT = 1000
 
 
 @dataclass
 class Outcome:
-    """What the proposer was told: "", "committed", or "failed", and then why."""
+    """The result of a proposal. `state` is "" (pending), "committed" or "failed"; `why` is the failure reason."""
 
     state: str = ""
     why: str = ""
@@ -22,7 +22,7 @@ class Outcome:
 
 @dataclass(frozen=True)
 class Flight:
-    """A message on its way. Its `kind` is one of append, snapshot, ack, vote, granted, and others that no scenario names."""
+    """A message in flight. The kinds that scenarios use are append, snapshot, ack, vote and granted."""
 
     sender: str
     receiver: str
@@ -35,7 +35,7 @@ def all_of_them(flight: Flight) -> bool:
 
 
 class Cluster:
-    """Members that act when a scenario says so; what they send stays in `in_flight` until it is carried."""
+    """A manually driven Raft cluster. Sent messages stay in `in_flight` until the scenario delivers them."""
 
     is_stock = False
 
@@ -45,35 +45,35 @@ class Cluster:
         self.members: dict[str, Any] = {}
         self.connections: set[tuple[str, str]] = set()
         self.errors: list[Exception] = []
-        """What escaped from a member; the library's own thread would log it and go on."""
+        """Exceptions raised by members. The library's own thread would log them and continue."""
 
-    # -- to be overridden
+    # -- Implemented by subclasses
 
     def tick(self, name: str) -> None:
         raise AssertionError("to be overridden")
 
     def hand_over(self, flight: Flight) -> None:
-        """Let the receiver have it, whatever has happened since."""
+        """Deliver a message to its receiver, regardless of the current connections."""
         raise AssertionError("to be overridden")
 
     def tell_connection(self, name: str, peer: str, *, is_up: bool) -> None:
-        """Tell `name` that its connection with `peer` is up, or down."""
+        """Notify member `name` that its connection to `peer` is up or down."""
         raise AssertionError("to be overridden")
 
     def begin_snapshot(self, name: str) -> None:
-        """The member has begun to write a snapshot, and is not ready yet."""
+        """Start writing a snapshot on a member without finishing it."""
         raise AssertionError("to be overridden")
 
     def compact(self, name: str) -> None:
-        """The member takes a snapshot and drops its log below it."""
+        """Make a member take a snapshot and compact its log."""
         raise AssertionError("to be overridden")
 
     def campaign(self, name: str) -> None:
-        """The member's election timeout has passed."""
+        """Expire a member's election timeout."""
         raise AssertionError("to be overridden")
 
     def propose(self, name: str, data: bytes, then: Callable[[], None] | None = None) -> Outcome:
-        """`then` is what the proposer does when told; it may raise."""
+        """Propose `data` on a member. The completion callback `then` may raise."""
         raise AssertionError("to be overridden")
 
     def leads(self, name: str) -> bool:
@@ -89,55 +89,55 @@ class Cluster:
         raise AssertionError("to be overridden")
 
     def voters(self, name: str) -> set[str]:
-        """The members whose votes count, as `name` knows them."""
+        """Return the voters in the membership known to member `name`."""
         raise AssertionError("to be overridden")
 
     def add_member(self, leader: str, name: str) -> None:
-        """Ask the leader to take `name` in."""
+        """Ask the leader to add `name` to the cluster."""
         raise AssertionError("to be overridden")
 
     def remove_member(self, leader: str, name: str) -> Outcome:
-        """Ask the leader to take `name` out."""
+        """Ask the leader to remove `name` from the cluster."""
         raise AssertionError("to be overridden")
 
     def request_to_add(self, sender: str, receiver: str, name: str) -> Flight:
-        """What a member that doesn't lead may say to have `name` taken in."""
+        """Return a message in which a follower asks the leader to add `name`."""
         raise AssertionError("to be overridden")
 
     def use_newest_version(self, leader: str) -> None:
-        """Ask the leader to let all use what the newest software can."""
+        """Ask the leader to switch the cluster to the newest software version."""
         raise AssertionError("to be overridden")
 
     def restart(self, name: str) -> None:
-        """The member's process ends and begins again, told what it was told at first."""
+        """Restart a member with its original startup configuration."""
         raise AssertionError("to be overridden")
 
     def transfer(self, leader: str, to: str) -> None:
-        """Ask the leader to let `to` lead."""
+        """Ask the leader to transfer leadership to `to`."""
         raise AssertionError("to be overridden")
 
     def vote_request(self, sender: str, receiver: str, term: int) -> Flight:
-        """A request for a vote of a candidate with an empty log."""
+        """Return a vote request from a candidate with an empty log."""
         raise AssertionError("to be overridden")
 
     def granted_vote(self, sender: str, receiver: str, term: int) -> Flight:
         raise AssertionError("to be overridden")
 
     def poison(self, value: bytes) -> None:
-        """Whoever applies `value` from now on raises."""
+        """Make applying `value` raise an exception on every member."""
         raise AssertionError("to be overridden")
 
     def counted(self, leader: str, follower: str) -> int:
-        """Up to which entry the leader believes the follower's log to be as its own."""
+        """Return the leader's match index for a follower."""
         raise AssertionError("to be overridden")
 
     def applied(self, name: str) -> list[bytes]:
         raise AssertionError("to be overridden")
 
-    # -- the same for all
+    # -- Shared helpers
 
     def carry(self, allowed: Callable[[Flight], bool] = all_of_them, rounds: int = 500) -> list[Flight]:
-        """Deliver what is in flight, and what that causes; returns what was not `allowed`, in order."""
+        """Deliver in-flight messages and their responses, and return those that `allowed` rejected, in order."""
         held = []
         for _ in range(rounds):
             if not self.in_flight:
@@ -150,7 +150,7 @@ class Cluster:
         return held
 
     def pass_time(self, ticks: int = 6, allowed: Callable[[Flight], bool] = all_of_them) -> list[Flight]:
-        """Ticks of all members, each followed by the messages; returns those that were held back."""
+        """Tick every member `ticks` times, delivering messages after each tick. Return the messages that were held back."""
         held = []
         for _ in range(ticks):
             self.now += TICK_SECONDS
@@ -160,13 +160,13 @@ class Cluster:
         return held
 
     def elect(self, name: str, allowed: Callable[[Flight], bool] = all_of_them) -> None:
-        """The member campaigns, and wins."""
+        """Make a member campaign, and assert that it wins the election."""
         self.campaign(name)
         self.carry(allowed)
         assert self.leads(name)
 
     def send(self, sender: str, receiver: str, kind: str, message: Any) -> None:
-        """As a transport does: what has no connection is dropped."""
+        """Queue a message, or drop it if there is no connection, as a transport would."""
         if len(self.in_flight) >= MAX_IN_FLIGHT:
             raise OverflowError("nobody can carry so much")
         if (sender, receiver) in self.connections:
@@ -178,7 +178,7 @@ class Cluster:
             self.tell_connection(*pair, is_up=True)
 
     def cut(self, one: str, other: str) -> None:
-        """Break a connection; what is in flight on it is lost."""
+        """Close the connection between two members and drop its in-flight messages."""
         for pair in ((one, other), (other, one)):
             self.connections.discard(pair)
             self.tell_connection(*pair, is_up=False)

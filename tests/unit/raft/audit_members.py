@@ -1,4 +1,4 @@
-"""The two kinds of members that each scenario of the audit runs on."""
+"""Parametrizes each pysyncobj audit scenario over stock and hardened members."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Our members, driven by hand like the stock ones: `audit_stock.py` says what for."""
+"""The audit cluster built from stackd's hardened Raft nodes. See `audit_stock.py` for its purpose."""
 
 from __future__ import annotations
 
@@ -32,14 +32,14 @@ _KINDS = {
 
 
 class NoElections(Random):
-    """Election timeouts that never end: a scenario says who campaigns."""
+    """A random generator that makes election timeouts effectively infinite, so that the scenario chooses the candidates."""
 
     def uniform(self, a: float, b: float) -> float:
         return 1e12
 
 
 class HandPeers:
-    """Puts messages into the cluster's list instead of sending them, and hands over what the scenario carries."""
+    """A `Peers` implementation that queues messages in the cluster for the scenario to deliver."""
 
     def __init__(self, me: str, cluster: OurCluster) -> None:
         self.me = me
@@ -65,7 +65,7 @@ class HandPeers:
 
 
 class Member:
-    """One node with its disk and what it has put out."""
+    """A hardened Raft node with its disk and applied values."""
 
     def __init__(self, name: str, cluster: OurCluster, initial: Membership, disk: MemoryDisk, feature_level: int) -> None:
         self.disk = disk
@@ -95,7 +95,7 @@ class Member:
 
 
 class OurCluster(Cluster):
-    """Members of ours. `newer` have a software that knows one feature level more than that of the others."""
+    """An audit cluster of hardened nodes. Members named in `newer` support one more feature level than the others."""
 
     def __init__(self, monkeypatch: pytest.MonkeyPatch, names: str = "ABC", *, newer: str = "", **conf: Any) -> None:
         super().__init__()
@@ -113,7 +113,7 @@ class OurCluster(Cluster):
         return Member(name, self, self.initial, disk, 1 + (name in self.newer))
 
     def restart(self, name: str, disk: MemoryDisk | None = None) -> None:
-        """What goes on with what `disk` holds; by default with what a kill leaves."""
+        """Restart a member from `disk`, or by default from its own disk after a simulated SIGKILL."""
         self.isolate(name)
         self.members[name] = self._member(name, disk or self.members[name].disk.after_kill())
         self.rejoin(name)
@@ -145,7 +145,7 @@ class OurCluster(Cluster):
         self.tick(flight.receiver)
 
     def hand_over_at_once(self, flights: list[Flight]) -> None:
-        """All of them in one tick of the receivers."""
+        """Deliver all the messages so that each receiver handles them in a single tick."""
         for flight in flights:
             self.members[flight.receiver].peers.events.append(Received(flight.sender, flight.message))
         for receiver in sorted({flight.receiver for flight in flights}):
@@ -175,11 +175,11 @@ class OurCluster(Cluster):
         return outcome
 
     def request_to_add(self, sender: str, receiver: str, name: str) -> Flight:
-        """There is no such message: it is what the stock library's would be."""
+        """Return the equivalent of pysyncobj's add request. stackd's protocol has no such message."""
         return Flight(sender, receiver, "request", msgspec.msgpack.encode({"type": "apply_command", "command": name}))
 
     def use_newest_version(self, leader: str) -> None:
-        """It does so by itself, as soon as everyone can."""
+        """Do nothing: the leader raises the feature level automatically once every member supports it."""
 
     def transfer(self, leader: str, to: str) -> None:
         self.node(leader).transfer_leadership(to)
@@ -216,7 +216,7 @@ class OurCluster(Cluster):
         return set(self.node(name).membership.voter_ids)
 
     def poison(self, value: bytes) -> None:
-        """Nothing is applied inside a node: what the consumer makes of an entry is not its business."""
+        """Do nothing: a node only publishes entries, so an error in the consumer cannot affect it."""
 
     def vote_request(self, sender: str, receiver: str, term: int) -> Flight:
         message = AskVote(epoch=0, term=term, last_index=0, last_term=0)

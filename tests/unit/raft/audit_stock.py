@@ -1,7 +1,7 @@
-"""The library as it comes, driven by hand: in-memory transport, virtual time, elections only when a test asks for one.
+"""The audit cluster built from unmodified (stock) pysyncobj, with an in-memory transport, virtual time and manual elections.
 
-`tests/unit/raft/test_audit_*.py` tell each defect of the audit once, as a scenario over a `Cluster`, and run it on this
-one, where it must show, and on our own (`audit_ours.py`), where it must not.
+`tests/unit/raft/test_audit_*.py` describe each pysyncobj defect as a scenario. The defect must appear on this cluster and must
+not appear on stackd's hardened nodes (`audit_ours.py`).
 """
 
 from __future__ import annotations
@@ -32,11 +32,11 @@ _KINDS = {
 
 
 class Name(Node):
-    """A member's node id."""
+    """A pysyncobj node identified by its name."""
 
 
 class Wire(Transport):
-    """Puts messages into the cluster's list instead of sending them."""
+    """A pysyncobj transport that queues messages in the cluster for the scenario to deliver."""
 
     def __init__(self, member: SyncObj, me: Node, others: set[Node], cluster: StockCluster) -> None:
         super().__init__(member, me, others)
@@ -63,7 +63,7 @@ class Wire(Transport):
 
 
 class Values(SyncObj):
-    """The replicated object: a list of what was put into it."""
+    """A replicated list of values, built on stock pysyncobj."""
 
     def __init__(self, me: Node, others: list[Node], conf: SyncObjConf, cluster: StockCluster) -> None:
         super().__init__(me, others, conf, nodeClass=Name, transportClass=lambda *args: Wire(*args, cluster))
@@ -79,7 +79,7 @@ class Values(SyncObj):
 
 
 class EarlyValues(Values):
-    """The same, made in the order in which one makes things without a second thought: first its state, then the library's."""
+    """A variant of `Values` that sets its state before calling the library's constructor, which is an easy mistake."""
 
     def __init__(self, me: Node, others: list[Node], conf: SyncObjConf, cluster: StockCluster) -> None:
         self.values = []
@@ -87,8 +87,10 @@ class EarlyValues(Values):
 
 
 class StockCluster(Cluster):
-    """Members of the stock library. With a `directory` they have journals of their own in it; `newer` have a software that
-    knows one version more than that of the others."""
+    """An audit cluster of stock pysyncobj members.
+
+    With `directory`, each member has a file journal there. Members named in `newer` support one more code version.
+    """
 
     is_stock = True
     member_class: ClassVar[type[Values]] = Values

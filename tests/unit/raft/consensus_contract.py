@@ -1,4 +1,4 @@
-"""What every form of consensus promises, as tests. A form's test class inherits them and says how it is started."""
+"""Contract tests for every `Consensus` implementation. A test class inherits them and defines how to create a member."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ async def next_role(member: Consensus) -> Leadership:
 
 
 async def next_term(member: Consensus) -> int:
-    """The term that the member leads, as soon as it does."""
+    """Wait until the member is the leader, and return its term."""
     async for role in member.leadership():
         if role.is_leader:
             return role.term
@@ -30,30 +30,30 @@ async def next_term(member: Consensus) -> int:
 
 
 async def take_entries(entries: AsyncIterator[Entry], count: int) -> list[Entry]:
-    """The next `count` entries."""
+    """Return the next `count` committed entries."""
     async with asyncio.timeout(WAIT_SECONDS):
         return [await anext(entries) for _ in range(count)]
 
 
 def content(entries: list[Entry]) -> list[bytes]:
-    """What was proposed, without the entries that open terms."""
+    """Return the data of the entries, skipping the no-op entries that start terms."""
     return [entry.data for entry in entries if entry.data]
 
 
 class ConsensusContract:
-    """Inherit, and override `storage` and `new_member`."""
+    """Contract tests for `Consensus`. Subclasses override `storage` and `new_member`."""
 
     def storage(self) -> object:
-        """Something empty that outlives a member."""
+        """Return empty storage that persists across member restarts."""
         raise AssertionError("to be overridden")
 
     def new_member(self, storage: object) -> Consensus:
-        """A member that isn't started yet, over `storage`."""
+        """Return an unstarted member that uses `storage`."""
         raise AssertionError("to be overridden")
 
     @asynccontextmanager
     async def running(self, storage: object) -> AsyncIterator[tuple[Consensus, bytes | None, int]]:
-        """A started member with the snapshot it found and its term."""
+        """Start a member, and yield it with its snapshot content and term."""
         member = self.new_member(storage)
         snapshot = await member.start()
         try:
@@ -68,7 +68,7 @@ class ConsensusContract:
     async def _tell(self, story: Callable[[object], Awaitable[None]]) -> None:
         await story(self.storage())
 
-    def test_a_started_member_leads_a_term_that_opens_with_an_empty_entry(self) -> None:
+    def test_started_member_becomes_leader_and_commits_a_no_op_entry(self) -> None:
         async def story(storage: object) -> None:
             async with self.running(storage) as (member, snapshot, term):
                 assert snapshot is None
@@ -77,7 +77,7 @@ class ConsensusContract:
 
         self.run(story)
 
-    def test_proposals_are_committed_in_the_order_of_their_indexes(self) -> None:
+    def test_proposals_are_committed_in_index_order(self) -> None:
         async def story(storage: object) -> None:
             async with self.running(storage) as (member, _, term):
                 committed = member.committed()
@@ -88,7 +88,7 @@ class ConsensusContract:
 
         self.run(story)
 
-    def test_concurrent_proposals_each_get_an_index_of_their_own(self) -> None:
+    def test_concurrent_proposals_get_distinct_indexes(self) -> None:
         async def story(storage: object) -> None:
             async with self.running(storage) as (member, _, term):
                 proposed = [b"%d" % number for number in range(200)]
@@ -100,7 +100,7 @@ class ConsensusContract:
 
         self.run(story)
 
-    def test_a_proposal_of_another_term_is_refused(self) -> None:
+    def test_proposal_for_another_term_raises_not_leader(self) -> None:
         async def story(storage: object) -> None:
             async with self.running(storage) as (member, _, term):
                 for other in (term - 1, term + 1):
@@ -110,7 +110,7 @@ class ConsensusContract:
 
         self.run(story)
 
-    def test_an_entry_above_the_limit_is_refused_and_one_at_the_limit_is_not(self) -> None:
+    def test_propose_accepts_an_entry_at_the_size_limit_and_rejects_a_larger_one(self) -> None:
         async def story(storage: object) -> None:
             async with self.running(storage) as (member, _, term):
                 with pytest.raises(StackdError) as refused:
@@ -120,7 +120,7 @@ class ConsensusContract:
 
         self.run(story)
 
-    def test_the_read_barrier_covers_every_acknowledged_write(self) -> None:
+    def test_read_barrier_covers_every_acknowledged_write(self) -> None:
         async def story(storage: object) -> None:
             async with self.running(storage) as (member, _, term):
                 index = await member.propose(b"a", term)
@@ -128,7 +128,7 @@ class ConsensusContract:
 
         self.run(story)
 
-    def test_a_restart_replays_every_entry_and_opens_a_higher_term(self) -> None:
+    def test_restarted_member_replays_all_entries_and_starts_a_higher_term(self) -> None:
         async def story(storage: object) -> None:
             async with self.running(storage) as (member, _, first_term):
                 for data in (b"a", b"b"):
@@ -142,7 +142,7 @@ class ConsensusContract:
 
         self.run(story)
 
-    def test_a_restart_after_a_snapshot_gives_its_content_and_what_follows_it(self) -> None:
+    def test_restarted_member_returns_the_snapshot_and_replays_later_entries(self) -> None:
         async def story(storage: object) -> None:
             async with self.running(storage) as (member, _, term):
                 for data in (b"a", b"b", b"c"):
@@ -157,7 +157,7 @@ class ConsensusContract:
 
         self.run(story)
 
-    def test_an_older_snapshot_does_not_replace_a_newer_one(self) -> None:
+    def test_take_snapshot_does_not_replace_a_newer_snapshot(self) -> None:
         async def story(storage: object) -> None:
             async with self.running(storage) as (member, _, term):
                 for data in (b"a", b"b"):
@@ -169,7 +169,7 @@ class ConsensusContract:
 
         self.run(story)
 
-    def test_a_cancelled_proposal_does_not_disturb_the_others(self) -> None:
+    def test_cancelling_a_proposal_does_not_affect_later_proposals(self) -> None:
         async def story(storage: object) -> None:
             async with self.running(storage) as (member, _, term):
                 cancelled = asyncio.ensure_future(member.propose(b"cancelled", term))
@@ -181,7 +181,7 @@ class ConsensusContract:
 
         self.run(story)
 
-    def test_closing_ends_the_streams_and_refuses_proposals(self) -> None:
+    def test_closing_a_member_ends_its_iterators_and_rejects_proposals(self) -> None:
         async def story(storage: object) -> None:
             async with self.running(storage) as (member, _, term):
                 roles, entries = member.leadership(), member.committed()
@@ -193,7 +193,7 @@ class ConsensusContract:
 
         self.run(story)
 
-    def test_a_proposal_under_way_at_the_close_is_written_or_its_outcome_is_unknown(self) -> None:
+    def test_proposal_pending_at_close_is_either_durable_or_not_acknowledged(self) -> None:
         async def story(storage: object) -> None:
             async with self.running(storage) as (member, _, term):
                 proposal = asyncio.ensure_future(member.propose(b"a", term))
@@ -210,13 +210,13 @@ class ConsensusContract:
 
 
 class AloneContract(ConsensusContract):
-    """What a member promises besides, if it has no others. (Among others one that can't write lets another one lead.)"""
+    """Additional contract tests for a single-member cluster, where no other member can take over from a full disk."""
 
     def set_full(self, storage: object, full: bool) -> None:
-        """Make every write to `storage` fail, or work again."""
+        """Make every write to `storage` fail, or succeed again."""
         raise AssertionError("to be overridden")
 
-    def test_a_full_disk_refuses_proposals_and_serves_again_when_there_is_room(self) -> None:
+    def test_member_rejects_proposals_on_a_full_disk_and_resumes_when_space_is_freed(self) -> None:
         async def story(storage: object) -> None:
             async with self.running(storage) as (member, _, term):
                 await member.propose(b"a", term)
@@ -233,7 +233,7 @@ class AloneContract(ConsensusContract):
 
         self.run(story)
 
-    def test_a_member_that_starts_on_a_full_disk_has_all_it_knew_refuses_and_leads_as_soon_as_there_is_room(self) -> None:
+    def test_member_started_on_a_full_disk_replays_its_log_and_leads_once_space_is_freed(self) -> None:
         async def story(storage: object) -> None:
             async with self.running(storage) as (member, _, term):
                 await member.propose(b"a", term)

@@ -1,4 +1,4 @@
-"""Defects of the stock library in what it tells proposers and how it applies: each shows there, and not on our members."""
+"""Defects of stock pysyncobj in applying entries and reporting results, and proof that stackd's nodes lack them."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from tests.unit.raft.audit_stock import EarlyValues, StockCluster
 
 
 @both
-def test_only_stock_applies_an_entry_again_when_its_proposer_raises(
+def test_only_stock_pysyncobj_reapplies_an_entry_when_its_callback_raises(
     new_cluster: NewCluster, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     cluster = new_cluster(monkeypatch, "A")
@@ -31,7 +31,7 @@ def test_only_stock_applies_an_entry_again_when_its_proposer_raises(
 
 
 @both
-def test_only_stock_stops_for_ever_at_an_entry_that_cannot_be_applied(
+def test_only_stock_pysyncobj_stalls_forever_on_an_entry_that_fails_to_apply(
     new_cluster: NewCluster, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     cluster = new_cluster(monkeypatch, "A")
@@ -45,7 +45,7 @@ def test_only_stock_stops_for_ever_at_an_entry_that_cannot_be_applied(
 
 
 @both
-def test_only_stock_never_answers_a_proposer_whose_leader_stepped_down(
+def test_only_stock_pysyncobj_leaves_proposals_pending_when_the_leader_steps_down(
     new_cluster: NewCluster, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     cluster = new_cluster(monkeypatch)
@@ -59,10 +59,10 @@ def test_only_stock_never_answers_a_proposer_whose_leader_stepped_down(
 
 
 @both
-def test_only_stock_applies_twice_what_follows_a_version_that_it_does_not_know(
+def test_only_stock_pysyncobj_applies_entries_twice_after_an_unknown_version(
     new_cluster: NewCluster, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Ours goes to a higher feature level when every member knows it: `test_node_members.py`."""
+    """stackd raises the feature level only when every member supports it; see `test_node_members.py`."""
     cluster = new_cluster(monkeypatch, newer="A")
     cluster.elect("A")
     cluster.pass_time()
@@ -74,16 +74,16 @@ def test_only_stock_applies_twice_what_follows_a_version_that_it_does_not_know(
 
 
 class EarlyCluster(StockCluster):
-    """Its members have the state before they are initialised."""
+    """A stock cluster whose members set their state before the library is initialized."""
 
     member_class = EarlyValues
 
 
 @pytest.mark.parametrize("new_cluster", [EarlyCluster, OurCluster], ids=["stock", "ours"])
-def test_only_a_stock_snapshot_lacks_what_was_set_before_the_library_was_initialised(
+def test_only_stock_pysyncobj_snapshots_omit_attributes_set_before_init(
     new_cluster: NewCluster, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Its snapshot is whatever attributes came later. Ours is what its consumer writes."""
+    """A stock snapshot contains only the attributes set after `__init__`. In stackd, the consumer writes the content."""
     cluster = new_cluster(monkeypatch)
     cluster.elect("A")
     cluster.pass_time()
@@ -98,9 +98,8 @@ def test_only_a_stock_snapshot_lacks_what_was_set_before_the_library_was_initial
     assert (b"a" not in cluster.applied("C")) == cluster.is_stock
 
 
-def test_a_snapshot_of_the_next_leader_does_not_answer_for_an_entry_of_ours(monkeypatch: pytest.MonkeyPatch) -> None:
-    """A mistake of our own, once: the leader that was cut off learns in one tick that it leads no longer, and what is at the
-    index that its proposer waits for."""
+def test_snapshot_from_a_new_leader_does_not_acknowledge_the_old_leaders_proposal(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Regression test: a partitioned leader learns in one tick that it is deposed and that its proposal's index is taken."""
     cluster = OurCluster(monkeypatch)
     cluster.elect("A")
     cluster.pass_time()

@@ -1,4 +1,4 @@
-"""Defects of the stock library in elections: each shows there, and not on our members."""
+"""Defects of stock pysyncobj in elections, and proof that stackd's nodes lack them."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from tests.unit.raft.audit_members import NewCluster, both
 
 
 @both
-def test_only_stock_counts_the_vote_of_one_member_twice(new_cluster: NewCluster, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_only_stock_pysyncobj_counts_a_duplicate_vote_twice(new_cluster: NewCluster, monkeypatch: pytest.MonkeyPatch) -> None:
     cluster = new_cluster(monkeypatch, "ABCDE")
     cluster.campaign("A")
     asked = cluster.carry(lambda flight: flight.kind != "vote")
@@ -19,7 +19,7 @@ def test_only_stock_counts_the_vote_of_one_member_twice(new_cluster: NewCluster,
 
 
 @both
-def test_only_stock_lets_a_member_with_an_empty_log_depose_a_healthy_leader(
+def test_only_stock_pysyncobj_lets_a_candidate_with_an_empty_log_depose_the_leader(
     new_cluster: NewCluster, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     cluster = new_cluster(monkeypatch)
@@ -30,10 +30,10 @@ def test_only_stock_lets_a_member_with_an_empty_log_depose_a_healthy_leader(
 
 
 @both
-def test_only_stock_lets_a_member_that_was_cut_off_depose_a_healthy_leader(
+def test_only_stock_pysyncobj_lets_a_partitioned_member_depose_a_healthy_leader(
     new_cluster: NewCluster, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """It hears from B, but not from the leader: it campaigns, and its term goes up each time."""
+    """C can reach B but not the leader, so it campaigns repeatedly and increments its term each time."""
     cluster = new_cluster(monkeypatch)
     cluster.elect("A")
     cluster.pass_time()
@@ -49,7 +49,7 @@ def test_only_stock_lets_a_member_that_was_cut_off_depose_a_healthy_leader(
 
 
 @both
-def test_only_a_stock_leader_without_its_majority_goes_on_for_half_a_minute(
+def test_only_stock_pysyncobj_keeps_leading_long_after_losing_its_quorum(
     new_cluster: NewCluster, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     cluster = new_cluster(monkeypatch)
@@ -61,10 +61,10 @@ def test_only_a_stock_leader_without_its_majority_goes_on_for_half_a_minute(
 
 
 @both
-def test_only_stock_leaves_a_deposed_leader_without_an_answer_to_its_heartbeats(
+def test_only_stock_pysyncobj_ignores_heartbeats_from_a_deposed_leader(
     new_cluster: NewCluster, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Nothing of the new leader reaches the old one, so only an answer from the others can tell it that its time is over."""
+    """The old leader cannot reach the new one, so only a follower's response can tell it that its term is over."""
     cluster = new_cluster(monkeypatch)
     cluster.elect("A")
     cluster.pass_time()
@@ -78,10 +78,10 @@ def test_only_stock_leaves_a_deposed_leader_without_an_answer_to_its_heartbeats(
 
 
 @both
-def test_only_stock_takes_proposals_while_it_hands_its_leadership_over(
+def test_only_stock_pysyncobj_accepts_proposals_during_a_leadership_transfer(
     new_cluster: NewCluster, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """What it takes then is in the way of the next leader, or lost."""
+    """Entries accepted during a transfer either delay the next leader or are lost."""
     cluster = new_cluster(monkeypatch)
     cluster.elect("A")
     cluster.pass_time()

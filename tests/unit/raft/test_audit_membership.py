@@ -1,4 +1,4 @@
-"""Defects of the stock library in changes of the membership: each shows there, and not on our members."""
+"""Defects of stock pysyncobj in membership changes, and proof that stackd's nodes lack them."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from tests.unit.raft.audit_ours import OurCluster
 
 
 @both
-def test_only_stock_takes_in_many_members_at_once_without_a_commit(
+def test_only_stock_pysyncobj_allows_several_uncommitted_membership_changes(
     new_cluster: NewCluster, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     cluster = new_cluster(monkeypatch)
@@ -27,7 +27,7 @@ def test_only_stock_takes_in_many_members_at_once_without_a_commit(
 
 
 @both
-def test_only_stock_takes_in_a_member_because_a_follower_says_so(
+def test_only_stock_pysyncobj_adds_a_member_at_a_followers_request(
     new_cluster: NewCluster, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     cluster = new_cluster(monkeypatch)
@@ -39,10 +39,10 @@ def test_only_stock_takes_in_a_member_because_a_follower_says_so(
 
 
 @both
-def test_only_stock_begins_again_with_members_that_were_removed_long_ago(
+def test_only_stock_pysyncobj_restores_removed_members_after_a_restart(
     new_cluster: NewCluster, monkeypatch: pytest.MonkeyPatch, tmp_path: Path
 ) -> None:
-    """It takes up each change anew when it applies it again, and until then counts with those that it was told at first."""
+    """Stock pysyncobj uses its initial membership after a restart, until it has replayed every change."""
     cluster = new_cluster(monkeypatch, "ABCD", directory=tmp_path)
     cluster.elect("A")
     cluster.pass_time()
@@ -55,10 +55,10 @@ def test_only_stock_begins_again_with_members_that_were_removed_long_ago(
 
 
 @both
-def test_only_stock_does_not_say_why_it_does_not_remove_the_leader(
+def test_only_stock_pysyncobj_gives_no_specific_error_for_removing_the_leader(
     new_cluster: NewCluster, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Neither can remove it: the rest would have to go on without the one that counts their votes."""
+    """Both implementations refuse to remove the leader, which has to count the acknowledgements for the change."""
     cluster = new_cluster(monkeypatch)
     cluster.elect("A")
     cluster.pass_time()
@@ -70,7 +70,7 @@ def test_only_stock_does_not_say_why_it_does_not_remove_the_leader(
 
 
 @both
-def test_only_stock_leaves_a_former_leader_that_was_removed_in_the_belief_that_it_is_a_member(
+def test_only_stock_pysyncobj_never_tells_a_former_leader_that_it_was_removed(
     new_cluster: NewCluster, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     cluster = new_cluster(monkeypatch)
@@ -85,7 +85,7 @@ def test_only_stock_leaves_a_former_leader_that_was_removed_in_the_belief_that_i
     assert ("A" in cluster.voters("A")) == cluster.is_stock
 
 
-def test_a_member_of_ours_that_was_removed_ends_and_says_so(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_removed_raft_node_stops_with_a_member_removed_error(monkeypatch: pytest.MonkeyPatch) -> None:
     cluster = OurCluster(monkeypatch)
     cluster.elect("B")
     cluster.pass_time()

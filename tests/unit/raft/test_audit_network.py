@@ -1,4 +1,4 @@
-"""Defects of the stock library in what it sends and reads: each shows there, and not on our members."""
+"""Defects of stock pysyncobj in sending and parsing messages, and proof that stackd's nodes lack them."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ from tests.unit.raft.audit_members import NewCluster, both
 
 
 @both
-def test_only_stock_floods_a_follower_while_its_snapshot_is_being_written(
+def test_only_stock_pysyncobj_floods_a_follower_while_writing_a_snapshot(
     new_cluster: NewCluster, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     cluster = new_cluster(monkeypatch)
@@ -36,7 +36,7 @@ def test_only_stock_floods_a_follower_while_its_snapshot_is_being_written(
 
 
 class Trap:
-    """Unpickled, it makes a file: it could do anything."""
+    """An object that creates a directory when unpickled, to demonstrate code execution."""
 
     def __init__(self, path: Path) -> None:
         self.path = path
@@ -45,8 +45,8 @@ class Trap:
         return os.mkdir, (str(self.path),)
 
 
-def test_the_stock_library_runs_what_a_stranger_sends(tmp_path: Path) -> None:
-    """Ours reads nothing but the forms of `message.py`, and that only from members whose certificate was checked."""
+def test_stock_pysyncobj_unpickles_data_from_unauthenticated_peers(tmp_path: Path) -> None:
+    """stackd decodes only the types in `message.py`, and only from peers with a verified certificate."""
     connection = TcpConnection(createPoller("auto"))
     data = zlib.compress(pickle.dumps(Trap(tmp_path / "trap"), protocol=2))
     connection._TcpConnection__readBuffer = struct.pack("i", len(data)) + data

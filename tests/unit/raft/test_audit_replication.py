@@ -1,4 +1,4 @@
-"""Defects of the stock library in replication: each shows there, and not on our members."""
+"""Defects of stock pysyncobj in log replication, and proof that stackd's nodes lack them."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ def link(kind: str, sender: str, receiver: str) -> Callable[[Flight], bool]:
 
 
 def lose_leadership(cluster: Cluster, name: str) -> None:
-    """Cut `name` off until it gives up."""
+    """Partition the leader `name` until it steps down, then reconnect it."""
     cluster.isolate(name)
     cluster.pass_time(210, lambda flight: False)
     assert not cluster.leads(name)
@@ -23,7 +23,7 @@ def lose_leadership(cluster: Cluster, name: str) -> None:
 
 
 @both
-def test_only_stock_counts_a_late_acknowledgement_of_another_term(
+def test_only_stock_pysyncobj_counts_an_acknowledgement_from_an_old_term(
     new_cluster: NewCluster, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     cluster = new_cluster(monkeypatch)
@@ -43,7 +43,9 @@ def test_only_stock_counts_a_late_acknowledgement_of_another_term(
 
 
 @both
-def test_only_stock_truncates_its_log_for_a_late_copy(new_cluster: NewCluster, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_only_stock_pysyncobj_truncates_its_log_on_a_delayed_duplicate_append(
+    new_cluster: NewCluster, monkeypatch: pytest.MonkeyPatch
+) -> None:
     cluster = new_cluster(monkeypatch)
     cluster.elect("A")
     cluster.pass_time()
@@ -68,7 +70,7 @@ def test_only_stock_truncates_its_log_for_a_late_copy(new_cluster: NewCluster, m
 
 
 @both
-def test_only_stock_acknowledges_writes_that_the_cluster_never_had_while_a_snapshot_arrives(
+def test_only_stock_pysyncobj_acknowledges_lost_writes_while_receiving_a_snapshot(
     new_cluster: NewCluster, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     cluster = new_cluster(monkeypatch)
@@ -98,7 +100,7 @@ def test_only_stock_acknowledges_writes_that_the_cluster_never_had_while_a_snaps
 
 @pytest.mark.parametrize("size", [100_000, 2 * 65536 - 64, 16 * 65536 - 64])
 @both
-def test_only_stock_stumbles_over_entries_that_barely_fill_its_chunks(
+def test_only_stock_pysyncobj_raises_on_entries_near_a_multiple_of_its_chunk_size(
     size: int, new_cluster: NewCluster, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     cluster = new_cluster(monkeypatch)
@@ -111,7 +113,7 @@ def test_only_stock_stumbles_over_entries_that_barely_fill_its_chunks(
 
 
 @both
-def test_only_stock_sends_again_what_is_under_way_when_an_earlier_entry_is_acknowledged(
+def test_only_stock_pysyncobj_resends_in_flight_entries_after_an_acknowledgement(
     new_cluster: NewCluster, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     cluster = new_cluster(monkeypatch)

@@ -1,4 +1,4 @@
-"""Defects of the stock library in what it keeps on disk: each shows there, and not in our log and snapshots."""
+"""Defects of stock pysyncobj in persistence, and proof that stackd's WAL and snapshots lack them."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ from tests.unit.raft.audit_stock import StockCluster
 
 
 class CountingMap(mmap.mmap):
-    """A mapped file that counts how often it was brought to the medium."""
+    """An mmap that counts its flushes."""
 
     flushes = 0
 
@@ -44,8 +44,8 @@ def indexes(journal: FileJournal) -> list[int]:
     return [entry[1] for entry in journal[:]]
 
 
-def test_the_stock_journal_brings_nothing_to_the_medium(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """`test_an_acknowledged_write_survives_the_loss_of_what_was_not_synced` shows that ours does."""
+def test_stock_pysyncobj_journal_never_syncs_to_disk(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """For stackd's behaviour, see `test_acknowledged_write_survives_losing_unsynced_data`."""
     synced: list[int] = []
     CountingMap.flushes = 0
     monkeypatch.setattr(pysyncobj.journal.mmap, "mmap", CountingMap)
@@ -58,7 +58,7 @@ def test_the_stock_journal_brings_nothing_to_the_medium(tmp_path: Path, monkeypa
     assert (CountingMap.flushes, synced) == (0, [])
 
 
-def test_an_acknowledged_write_survives_the_loss_of_what_was_not_synced(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_acknowledged_write_survives_losing_unsynced_data(monkeypatch: pytest.MonkeyPatch) -> None:
     cluster = OurCluster(monkeypatch)
     cluster.elect("A")
     outcome = cluster.propose("A", b"kept")
@@ -69,8 +69,8 @@ def test_an_acknowledged_write_survives_the_loss_of_what_was_not_synced(monkeypa
         assert b"kept" in [entry.data for entry in read_log(left, SEALER, Identity("audit", name)).entries]
 
 
-def test_a_kill_during_the_stock_compaction_drops_entries(tmp_path: Path) -> None:
-    """`test_a_crash_at_any_point_of_a_compaction_drops_nothing` shows that ours doesn't."""
+def test_stock_pysyncobj_loses_entries_when_killed_during_compaction(tmp_path: Path) -> None:
+    """For stackd's behaviour, see `test_crash_during_log_compaction_loses_no_entries`."""
     journal = a_journal(tmp_path / "journal", 10)
     add, added = journal.add, []
 
@@ -89,7 +89,7 @@ def test_a_kill_during_the_stock_compaction_drops_entries(tmp_path: Path) -> Non
     assert indexes(FileJournal(str(tmp_path / "journal"))) == [5, 6]
 
 
-def test_a_crash_at_any_point_of_a_compaction_drops_nothing(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_crash_during_log_compaction_loses_no_entries(monkeypatch: pytest.MonkeyPatch) -> None:
     cluster = OurCluster(monkeypatch, "A")
     cluster.pass_time(1)
     values = [b"a", b"b", b"c"]
@@ -110,8 +110,8 @@ def test_a_crash_at_any_point_of_a_compaction_drops_nothing(monkeypatch: pytest.
             assert again.applied("A") == values
 
 
-def test_the_stock_journal_forgets_its_term_when_the_file_is_damaged(tmp_path: Path) -> None:
-    """Ours refuses to start: `test_wal.py` and `test_directory.py`."""
+def test_stock_pysyncobj_forgets_its_term_when_the_metadata_file_is_corrupt(tmp_path: Path) -> None:
+    """stackd refuses to start instead; see `test_wal.py` and `test_directory.py`."""
     journal = a_journal(tmp_path / "journal", 1)
     journal.setCurrentTerm(7, "B")
     assert FileJournal(str(tmp_path / "journal")).getCurrentTerm() == 7
@@ -120,23 +120,21 @@ def test_the_stock_journal_forgets_its_term_when_the_file_is_damaged(tmp_path: P
     assert (again.getCurrentTerm(), again.getVotedForNodeId()) == (0, None)
 
 
-def test_a_stock_commit_index_behind_a_lost_tail_commits_what_nobody_agreed_on(
+def test_stock_pysyncobj_keeps_a_commit_index_beyond_the_end_of_a_truncated_log(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """In our log a commit record can't name an entry that isn't there: `test_wal.py`."""
+    """In stackd's WAL, a COMMIT record cannot refer to a missing entry; see `test_wal.py`."""
     journal = a_journal(tmp_path / "journal", 5)
     journal.setRaftCommitIndex(5)
     journal.onOneSecondTimer()
-    journal.deleteEntriesFrom(2)  # what a power cut does to pages that were not synced
+    journal.deleteEntriesFrom(2)  # simulates a power failure that drops unsynced pages
     cluster = StockCluster(monkeypatch, "AB", journalFile=str(tmp_path / "journal"), fullDumpFile=str(tmp_path / "dump"))
     assert cluster.last_index("A") == 2
     assert cluster.commit_index("A") == 5
 
 
-def test_the_stock_library_loses_what_it_compacted_when_it_has_no_dump_file(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    """Ours drops nothing before the snapshot is on the medium: `test_a_crash_at_any_point_of_a_compaction_drops_nothing`."""
+def test_stock_pysyncobj_loses_compacted_entries_without_a_dump_file(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """stackd compacts only after the snapshot is durable; see `test_crash_during_log_compaction_loses_no_entries`."""
     paths = {"journalFile": str(tmp_path / "journal")}
     cluster = StockCluster(monkeypatch, "A", **paths)
     cluster.elect("A")
@@ -153,8 +151,8 @@ def test_the_stock_library_loses_what_it_compacted_when_it_has_no_dump_file(
     assert again.applied("A") == []
 
 
-def test_a_restarted_stock_member_votes_again_in_the_same_term(monkeypatch: pytest.MonkeyPatch) -> None:
-    """With its default journal. `test_a_vote_is_not_forgotten_by_a_restart` shows that ours doesn't."""
+def test_stock_pysyncobj_votes_twice_in_one_term_after_a_restart(monkeypatch: pytest.MonkeyPatch) -> None:
+    """This uses the default journal. For stackd's behaviour, see `test_raft_node_does_not_vote_twice_after_a_restart`."""
     granted = []
     for candidate in ("B", "C"):
         cluster = StockCluster(monkeypatch)
@@ -164,7 +162,7 @@ def test_a_restarted_stock_member_votes_again_in_the_same_term(monkeypatch: pyte
     assert granted == ["B", "C"]
 
 
-def test_a_vote_is_not_forgotten_by_a_restart(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_raft_node_does_not_vote_twice_after_a_restart(monkeypatch: pytest.MonkeyPatch) -> None:
     cluster = OurCluster(monkeypatch)
     granted = []
     for candidate in ("B", "C"):
@@ -175,8 +173,8 @@ def test_a_vote_is_not_forgotten_by_a_restart(monkeypatch: pytest.MonkeyPatch) -
     assert granted == ["B"]
 
 
-def test_the_stock_library_acknowledges_a_snapshot_that_it_could_not_load(monkeypatch: pytest.MonkeyPatch) -> None:
-    """`test_a_snapshot_that_cannot_be_written_is_not_acknowledged` shows that ours doesn't."""
+def test_stock_pysyncobj_acknowledges_a_snapshot_that_it_failed_to_load(monkeypatch: pytest.MonkeyPatch) -> None:
+    """For stackd's behaviour, see `test_follower_does_not_acknowledge_a_snapshot_that_it_failed_to_write`."""
     cluster = StockCluster(monkeypatch)
     cluster.elect("A")
     cluster.pass_time()
@@ -187,7 +185,7 @@ def test_the_stock_library_acknowledges_a_snapshot_that_it_could_not_load(monkey
     assert [answer["success"] for answer in answers] == [True]
 
 
-def test_a_snapshot_that_cannot_be_written_is_not_acknowledged(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_follower_does_not_acknowledge_a_snapshot_that_it_failed_to_write(monkeypatch: pytest.MonkeyPatch) -> None:
     cluster = a_cluster_whose_leader_has_to_send_a_snapshot(monkeypatch)
 
     def fail(operation: Operation) -> None:
@@ -201,8 +199,8 @@ def test_a_snapshot_that_cannot_be_written_is_not_acknowledged(monkeypatch: pyte
     assert cluster.applied("C") == []
 
 
-def test_a_snapshot_is_acknowledged_when_it_is_on_the_medium(monkeypatch: pytest.MonkeyPatch) -> None:
-    """The same without the error: or the test before would show nothing."""
+def test_follower_acknowledges_a_snapshot_once_it_is_durable(monkeypatch: pytest.MonkeyPatch) -> None:
+    """This is the control case for the previous test, without the disk error."""
     cluster = a_cluster_whose_leader_has_to_send_a_snapshot(monkeypatch)
     cluster.rejoin("C")
     assert [message for message in told_by(cluster, "C") if isinstance(message, Appended) and message.success]
@@ -210,7 +208,7 @@ def test_a_snapshot_is_acknowledged_when_it_is_on_the_medium(monkeypatch: pytest
 
 
 def a_cluster_whose_leader_has_to_send_a_snapshot(monkeypatch: pytest.MonkeyPatch) -> OurCluster:
-    """C is cut off and has nothing; A leads and has compacted its log."""
+    """Return a cluster in which leader A has compacted its log, and C is partitioned with an empty log."""
     cluster = OurCluster(monkeypatch)
     cluster.isolate("C")
     cluster.elect("A")
@@ -222,7 +220,7 @@ def a_cluster_whose_leader_has_to_send_a_snapshot(monkeypatch: pytest.MonkeyPatc
 
 
 def told_by(cluster: OurCluster, name: str) -> list[AnyMessage]:
-    """What `name` sends while some time passes."""
+    """Run the cluster for a few ticks and return the messages that `name` sent."""
     told = []
 
     def noted(flight: Flight) -> bool:
@@ -234,8 +232,8 @@ def told_by(cluster: OurCluster, name: str) -> list[AnyMessage]:
     return told
 
 
-def test_an_older_snapshot_takes_the_stock_library_back_in_time(monkeypatch: pytest.MonkeyPatch) -> None:
-    """`test_an_older_snapshot_is_refused` shows that it doesn't take us."""
+def test_stock_pysyncobj_reverts_its_state_on_receiving_an_older_snapshot(monkeypatch: pytest.MonkeyPatch) -> None:
+    """For stackd's behaviour, see `test_follower_ignores_a_snapshot_older_than_its_state`."""
     cluster = StockCluster(monkeypatch)
     cluster.elect("A")
     cluster.propose("A", b"a")
@@ -253,7 +251,7 @@ def test_an_older_snapshot_takes_the_stock_library_back_in_time(monkeypatch: pyt
     assert cluster.applied("B") == [b"a"]
 
 
-def test_an_older_snapshot_is_refused(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_follower_ignores_a_snapshot_older_than_its_state(monkeypatch: pytest.MonkeyPatch) -> None:
     cluster = a_cluster_whose_leader_has_to_send_a_snapshot(monkeypatch)
     cluster.rejoin("C")
     pieces = []
@@ -274,13 +272,13 @@ def test_an_older_snapshot_is_refused(monkeypatch: pytest.MonkeyPatch) -> None:
     assert cluster.last_index("C") == cluster.last_index("A")
 
 
-def test_the_stock_library_forks_to_write_a_snapshot(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """A child of a threaded process that keeps its sockets. Nothing in `stackd/raft` forks."""
+def test_stock_pysyncobj_forks_to_write_a_snapshot(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Forking a threaded process is unsafe, and the child inherits its sockets. Nothing in `stackd/raft` forks."""
     forks: list[int] = []
 
     def fork() -> int:
         forks.append(1)
-        return 1  # as if we were the parent
+        return 1  # act as the parent process
 
     monkeypatch.setattr(os, "fork", fork)
     monkeypatch.setattr(os, "waitpid", lambda pid, options: (pid, 0))

@@ -1,4 +1,4 @@
-"""A backup holds the whole state or is refused; a restored or recovered member is alone, in an epoch of its own."""
+"""Tests of Raft backup files, restoring from a backup, and recovery from quorum loss."""
 
 from __future__ import annotations
 
@@ -56,7 +56,7 @@ def restored(backup: Path, path: Path, keys: Keyring = SEALER, member: str = "me
 
 
 async def state_of(path: Path, keys: Keyring = SEALER) -> tuple[bytes | None, list[bytes]]:
-    """Snapshot and entries that a member which starts on the directory finds."""
+    """Start a member on the directory, and return its snapshot content and entry data."""
     directory = open_directory(path, keys, US)
     member = ClusterMember(directory.disk, keys, directory.identity, settings=Settings(feature_level=THREE.feature_level))
     snapshot = await member.start()
@@ -64,7 +64,7 @@ async def state_of(path: Path, keys: Keyring = SEALER) -> tuple[bytes | None, li
     return snapshot, [entry.data async for entry in member.committed() if entry.data]
 
 
-def test_a_backup_gives_back_what_was_put_in(backup: Path) -> None:
+def test_backup_round_trips_its_contents(backup: Path) -> None:
     assert read(backup) == (b"".join(STATE), list(TAIL))
     assert key_file_in(backup) == KEY_FILE
     assert backup.stat().st_mode & 0o777 == 0o600
@@ -72,7 +72,7 @@ def test_a_backup_gives_back_what_was_put_in(backup: Path) -> None:
         assert (opened.identity, opened.position, opened.membership) == (US, Position(7, 2), THREE)
 
 
-def test_a_backup_never_replaces_a_file(backup: Path) -> None:
+def test_write_backup_does_not_overwrite_an_existing_file(backup: Path) -> None:
     before = backup.read_bytes()
     with pytest.raises(StackdError) as refused:
         write_backup(backup, WHOLE, BACKUP_SEALER, b"")
@@ -80,7 +80,7 @@ def test_a_backup_never_replaces_a_file(backup: Path) -> None:
     assert backup.read_bytes() == before
 
 
-def test_a_backup_that_cannot_be_written_leaves_nothing(tmp_path: Path) -> None:
+def test_failed_backup_write_leaves_no_file(tmp_path: Path) -> None:
     def failing() -> object:
         yield b"some"
         raise StackdError("engine.fault", "the state can't be encoded")
@@ -93,7 +93,7 @@ def test_a_backup_that_cannot_be_written_leaves_nothing(tmp_path: Path) -> None:
     assert refused.value.code == "raft.backup.not_written"
 
 
-def test_a_restored_directory_has_the_state_under_a_new_name_and_in_a_new_epoch(backup: Path, tmp_path: Path) -> None:
+def test_restore_creates_a_single_member_cluster_with_a_new_node_id_and_epoch(backup: Path, tmp_path: Path) -> None:
     identity = restored(backup, tmp_path / "raft")
     assert identity == Identity("cluster1", "member9")
     history = read_history(open_directory(tmp_path / "raft", SEALER, US).disk, SEALER, identity, THREE)
@@ -101,7 +101,7 @@ def test_a_restored_directory_has_the_state_under_a_new_name_and_in_a_new_epoch(
     assert asyncio.run(state_of(tmp_path / "raft")) == (b"".join(STATE), [b"eight"])
 
 
-def test_a_backup_of_a_cluster_that_has_no_snapshot_yet_is_restored_from_its_entries(tmp_path: Path) -> None:
+def test_backup_without_a_snapshot_is_restored_from_its_entries(tmp_path: Path) -> None:
     entries = [Record(Kind.ENTRY, index, 1, b"%d" % index) for index in range(1, 1000)]
     write_backup(tmp_path / "b", Content(US, Position(), THREE, (), entries), BACKUP_SEALER, b"")
     restored(tmp_path / "b", tmp_path / "raft")
@@ -110,7 +110,7 @@ def test_a_backup_of_a_cluster_that_has_no_snapshot_yet_is_restored_from_its_ent
     assert found == [entry.body for entry in entries]
 
 
-def test_nothing_is_restored_over_something(backup: Path, tmp_path: Path) -> None:
+def test_restore_rejects_a_non_empty_directory(backup: Path, tmp_path: Path) -> None:
     path = tmp_path / "raft"
     path.mkdir()
     (path / "note").write_text("mine")
@@ -121,7 +121,7 @@ def test_nothing_is_restored_over_something(backup: Path, tmp_path: Path) -> Non
 
 
 def refusal(path: Path, target: Path) -> str:
-    """How a backup is refused; nothing may be left where it should have gone."""
+    """Return the error code of a failed restore, after checking that it left nothing behind."""
     with pytest.raises(StackdError) as refused:
         restored(path, target)
     assert not is_created(target)
@@ -129,7 +129,7 @@ def refusal(path: Path, target: Path) -> str:
     return refused.value.code
 
 
-def test_a_truncated_backup_is_refused_wherever_it_was_cut(backup: Path, tmp_path: Path) -> None:
+def test_restore_rejects_a_backup_truncated_at_any_offset(backup: Path, tmp_path: Path) -> None:
     whole = backup.read_bytes()
     codes = set()
     for size in [*range(0, 400, 7), 100_000, 300_000, len(whole) - 70, len(whole) - 1]:
@@ -138,7 +138,7 @@ def test_a_truncated_backup_is_refused_wherever_it_was_cut(backup: Path, tmp_pat
     assert codes == {"raft.backup.foreign", "raft.file.damaged_header", "raft.backup.damaged"}
 
 
-def test_a_damaged_backup_is_refused_wherever_it_was_damaged(backup: Path, tmp_path: Path) -> None:
+def test_restore_rejects_a_backup_corrupted_at_any_offset(backup: Path, tmp_path: Path) -> None:
     whole = backup.read_bytes()
     keys = range(HEADER_BYTES + 4, HEADER_BYTES + 4 + len(KEY_FILE))
     for at in [at for at in [*range(HEADER_BYTES, 400, 11), 200_000, 450_000, len(whole) - 1] if at not in keys]:
@@ -148,26 +148,26 @@ def test_a_damaged_backup_is_refused_wherever_it_was_damaged(backup: Path, tmp_p
     assert refusal(backup, tmp_path / "raft") == "raft.backup.damaged"
 
 
-def test_a_backup_of_a_newer_version_is_refused_as_such(backup: Path, tmp_path: Path) -> None:
+def test_restore_rejects_a_backup_with_a_newer_format_version(backup: Path, tmp_path: Path) -> None:
     whole = backup.read_bytes()
     backup.write_bytes(whole[:8] + (99).to_bytes(2, "little") + whole[10:])
     assert refusal(backup, tmp_path / "raft") == "raft.file.newer_version"
 
 
-def test_what_is_no_backup_is_refused_as_such(tmp_path: Path) -> None:
+def test_restore_rejects_a_missing_file_or_one_that_is_not_a_backup(tmp_path: Path) -> None:
     (tmp_path / "b").write_text("hello" * 100)
     assert refusal(tmp_path / "b", tmp_path / "raft") == "raft.backup.foreign"
     assert refusal(tmp_path / "missing", tmp_path / "raft") == "raft.backup.unreadable"
 
 
-def test_a_backup_of_another_cluster_does_not_open(backup: Path, tmp_path: Path) -> None:
+def test_restore_rejects_a_backup_encrypted_with_another_cluster_key(backup: Path, tmp_path: Path) -> None:
     with pytest.raises(StackdError) as refused:
         restore(backup, tmp_path / "raft", SEALER, RootKey(b"o" * 32).sealer(Purpose.BACKUP), "member9")
     assert refused.value.code == "raft.backup.other_key"
 
 
 def a_used_directory(path: Path, keys: Keyring = SEALER) -> Path:
-    """One with a snapshot and entries behind it."""
+    """Create a Raft directory with a snapshot and later entries."""
 
     async def use() -> None:
         directory = open_directory(path, keys, US)
@@ -187,7 +187,7 @@ def content(path: Path) -> dict[str, bytes]:
     return {file.name: file.read_bytes() for file in path.iterdir()}
 
 
-def test_the_backup_of_a_stopped_member_holds_all_it_knows_and_changes_nothing(tmp_path: Path) -> None:
+def test_offline_backup_contains_the_full_state_and_leaves_the_directory_unchanged(tmp_path: Path) -> None:
     path = a_used_directory(tmp_path / "raft")
     before = content(path)
     write_backup(tmp_path / "b", content_of(path, SEALER, Membership.sole("member1")), BACKUP_SEALER, KEY_FILE)
@@ -196,8 +196,8 @@ def test_the_backup_of_a_stopped_member_holds_all_it_knows_and_changes_nothing(t
     assert asyncio.run(state_of(tmp_path / "again")) == (b"state: a b", [b"c"])
 
 
-def test_a_disaster_is_over_with_the_backup_alone(tmp_path: Path) -> None:
-    """Machine and keys are gone; there is the file, and, as autolock was on, the unlock key."""
+def test_autolocked_cluster_can_be_restored_from_only_the_backup_and_unlock_key(tmp_path: Path) -> None:
+    """The host and its key file are lost; only the backup file and the unlock key remain."""
     (tmp_path / "old").mkdir()
     keys = NodeKeys.create(tmp_path / "old" / "key")
     unlock_key = keys.lock()
@@ -214,7 +214,7 @@ def test_a_disaster_is_over_with_the_backup_alone(tmp_path: Path) -> None:
     assert asyncio.run(state_of(tmp_path / "new" / "raft", again.log)) == (b"state: a b", [b"c"])
 
 
-def test_recovering_from_a_lost_quorum_keeps_everything_and_leaves_this_member_alone(tmp_path: Path) -> None:
+def test_quorum_recovery_keeps_the_log_and_makes_this_node_the_only_member(tmp_path: Path) -> None:
     path = a_used_directory(tmp_path / "raft")
     alone = recover(path, SEALER, THREE, "new:1")
     assert alone == Membership(epoch=5, voters=(("member1", "new:1"),), feature_level=2, index=5)
@@ -223,7 +223,7 @@ def test_recovering_from_a_lost_quorum_keeps_everything_and_leaves_this_member_a
     assert asyncio.run(state_of(path)) == (b"state: a b", [b"c"])
 
 
-def test_each_recovery_begins_another_epoch_and_the_address_stays_if_none_is_given(tmp_path: Path) -> None:
+def test_quorum_recovery_increments_the_epoch_and_keeps_the_address_by_default(tmp_path: Path) -> None:
     path = a_used_directory(tmp_path / "raft")
     assert recover(path, SEALER, THREE).addresses == {"member1": "a:1"}
     assert recover(path, SEALER, THREE) == Membership(epoch=6, voters=(("member1", "a:1"),), feature_level=2, index=6)
@@ -234,7 +234,7 @@ def cut(path: Path) -> None:
 
 
 @pytest.mark.parametrize("damage", [cut, lambda path: (path / "identity.json").unlink()], ids=["log", "identity"])
-def test_a_directory_that_cannot_be_read_is_neither_backed_up_nor_recovered(
+def test_backup_and_recovery_fail_on_a_corrupt_directory_without_changing_it(
     tmp_path: Path, damage: Callable[[Path], None]
 ) -> None:
     path = a_used_directory(tmp_path / "raft")

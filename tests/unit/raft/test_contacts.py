@@ -1,4 +1,4 @@
-"""A member whose software is too old is not spoken to, and one that is itself too old takes nothing in that it can't read."""
+"""Tests of feature level checks between Raft peers: outdated peers are ignored, and an outdated node stops."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from tests.support.raft.nodes import Host, Nodes, membership_of
 
 
 def a_follower(feature_level: int) -> Host:
-    """`b`, of three, which is connected with `a` and with `c`, whose software is of level 1."""
+    """Return follower `b` of a three-member cluster, connected to `a` (feature level 2) and `c` (feature level 1)."""
     host = Nodes("").host("b", membership_of("abc"), feature_level=feature_level)
     for peer, level in (("a", 2), ("c", 1)):
         host.events.append(Connected(peer, Hello(node=peer, cluster="cluster1", feature_level=level)))
@@ -20,14 +20,14 @@ def a_follower(feature_level: int) -> Host:
 
 
 def goes_to_level_2() -> Received:
-    """The leader's word for it."""
+    """Return the leader's AppendEntries message that raises the cluster to feature level 2."""
     said = membership_of("abc").at_level(2).said_at(1)
     entry = LogEntry(encode(said), 1, 1, int(Kind.MEMBERS))
     message = Append(epoch=0, term=1, previous_index=0, previous_term=0, commit=0, round=0, entries=(entry,))
     return Received("a", encode_message(message))
 
 
-def test_when_the_level_goes_up_a_member_that_is_too_old_is_not_heard_any_more() -> None:
+def test_raft_node_ignores_an_outdated_peer_when_the_feature_level_rises() -> None:
     host = a_follower(feature_level=2)
     host.events.append(goes_to_level_2())
     host.tick()
@@ -35,7 +35,7 @@ def test_when_the_level_goes_up_a_member_that_is_too_old_is_not_heard_any_more()
     assert host.node.connected == {"a"}
 
 
-def test_a_member_that_is_too_old_for_the_level_ends_and_writes_nothing_of_it() -> None:
+def test_outdated_raft_node_stops_without_storing_the_higher_feature_level() -> None:
     host = a_follower(feature_level=1)
     host.events.append(goes_to_level_2())
     host.tick()

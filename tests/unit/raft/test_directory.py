@@ -1,4 +1,4 @@
-"""A data directory has one user, exists whole or not at all, and is refused when it isn't what it should be."""
+"""Tests of the Raft directory: locking, atomic creation, and rejection of invalid directories."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ from tests.support.builders.raft import SEALER, US
 
 
 def code_of_opening(path: Path) -> str:
-    """How the directory is refused; nothing in it may have changed."""
+    """Return the error code from opening the directory, after checking that the attempt changed nothing."""
     before = {file.name: file.read_bytes() for file in path.iterdir()} if path.is_dir() else {}
     with pytest.raises(StackdError) as refused:
         open_directory(path, SEALER, US)
@@ -24,7 +24,7 @@ def code_of_opening(path: Path) -> str:
     return refused.value.code
 
 
-def test_a_new_directory_is_whole_and_keeps_its_identity(tmp_path: Path) -> None:
+def test_new_raft_directory_has_an_empty_log_and_keeps_its_identity(tmp_path: Path) -> None:
     path = tmp_path / "raft"
     assert not is_created(path)
     assert open_directory(path, SEALER, US).identity == US
@@ -35,7 +35,7 @@ def test_a_new_directory_is_whole_and_keeps_its_identity(tmp_path: Path) -> None
     assert os.listdir(tmp_path) == ["raft"]
 
 
-def test_a_creation_that_was_interrupted_starts_anew(tmp_path: Path) -> None:
+def test_interrupted_raft_directory_creation_is_restarted(tmp_path: Path) -> None:
     unfinished = tmp_path / "raft.new"
     unfinished.mkdir()
     (unfinished / "identity.json").write_bytes(b"{")
@@ -43,33 +43,33 @@ def test_a_creation_that_was_interrupted_starts_anew(tmp_path: Path) -> None:
     assert os.listdir(tmp_path) == ["raft"]
 
 
-def test_a_directory_without_identity_is_refused(tmp_path: Path) -> None:
+def test_raft_directory_without_an_identity_file_is_rejected(tmp_path: Path) -> None:
     path = tmp_path / "raft"
     open_directory(path, SEALER, US)
     (path / "identity.json").unlink()
     assert code_of_opening(path) == "raft.directory.incomplete"
 
 
-def test_a_damaged_identity_is_refused(tmp_path: Path) -> None:
+def test_raft_directory_with_a_corrupt_identity_file_is_rejected(tmp_path: Path) -> None:
     path = tmp_path / "raft"
     open_directory(path, SEALER, US)
     (path / "identity.json").write_bytes(b'{"format": 1, "cluster"')
     assert code_of_opening(path) == "raft.directory.damaged_identity"
 
 
-def test_a_directory_of_a_newer_version_is_refused(tmp_path: Path) -> None:
+def test_raft_directory_from_a_newer_version_is_rejected(tmp_path: Path) -> None:
     path = tmp_path / "raft"
     open_directory(path, SEALER, US)
     (path / "identity.json").write_bytes(b'{"format": 2, "cluster": "c", "member": "m"}')
     assert code_of_opening(path) == "raft.directory.newer_version"
 
 
-def test_a_file_in_place_of_the_directory_is_refused(tmp_path: Path) -> None:
+def test_regular_file_in_place_of_the_raft_directory_is_rejected(tmp_path: Path) -> None:
     (tmp_path / "raft").write_text("a file")
     assert code_of_opening(tmp_path / "raft") == "raft.directory.unusable"
 
 
-def test_the_log_of_another_directory_is_refused(tmp_path: Path) -> None:
+def test_raft_log_copied_from_another_cluster_is_rejected(tmp_path: Path) -> None:
     ours = open_directory(tmp_path / "ours", SEALER, US)
     open_directory(tmp_path / "theirs", SEALER, Identity("cluster2", "member1"))
     shutil.copy(tmp_path / "theirs" / "log-0000000000000001", tmp_path / "ours" / "log-0000000000000001")
@@ -78,7 +78,7 @@ def test_the_log_of_another_directory_is_refused(tmp_path: Path) -> None:
     assert refused.value.code == "raft.file.other_cluster"
 
 
-def test_a_directory_in_use_is_refused_and_the_user_named(tmp_path: Path) -> None:
+def test_locking_a_locked_data_directory_fails_with_the_holder_pid(tmp_path: Path) -> None:
     lock = DirectoryLock.acquire(tmp_path / "data")
     with pytest.raises(StackdError) as refused:
         DirectoryLock.acquire(tmp_path / "data")
@@ -88,7 +88,7 @@ def test_a_directory_in_use_is_refused_and_the_user_named(tmp_path: Path) -> Non
     DirectoryLock.acquire(tmp_path / "data").release()
 
 
-def test_a_directory_that_cannot_be_made_is_refused(tmp_path: Path) -> None:
+def test_locking_fails_when_the_data_directory_cannot_be_created(tmp_path: Path) -> None:
     (tmp_path / "file").write_text("")
     with pytest.raises(StackdError) as refused:
         DirectoryLock.acquire(tmp_path / "file" / "data")

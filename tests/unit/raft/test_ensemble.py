@@ -1,4 +1,4 @@
-"""The model with several members keeps the contract, alone and in company, and plays what happens to leaders."""
+"""Tests of the multi-member consensus model: the `Consensus` contract, elections, partitions and crashes."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ def an_ensemble(members: int = 3, seed: int = 1) -> Ensemble:
 
 
 class OnEnsemble(ConsensusContract):
-    """The contract over an ensemble, of which m1 is looked at."""
+    """The consensus contract tests, run against member m1 of the model cluster."""
 
     def run(self, story: Callable[[object], Awaitable[None]]) -> None:
         run(self._tell(story))
@@ -42,7 +42,7 @@ class TestEnsembleOfOne(OnEnsemble, AloneContract):
 
 
 class TestLeaderAmongThree(OnEnsemble):
-    """The leader of three members, of whom the other two come and go with it."""
+    """The contract tests for the leader of a three-member model, whose followers start and stop with it."""
 
     def storage(self) -> Ensemble:
         return an_ensemble(3)
@@ -64,7 +64,7 @@ class TestLeaderAmongThree(OnEnsemble):
 
 
 async def three() -> tuple[Ensemble, dict[str, EnsembleMember]]:
-    """Three members of whom m1 leads term 1."""
+    """Return a three-member model cluster in which m1 is the leader of term 1."""
     ensemble = an_ensemble()
     members = {name: ensemble.member(name) for name in ensemble.names}
     for member in members.values():
@@ -73,7 +73,7 @@ async def three() -> tuple[Ensemble, dict[str, EnsembleMember]]:
     return ensemble, members
 
 
-def test_three_members_elect_one_by_themselves() -> None:
+def test_consensus_model_elects_one_leader_among_three_members() -> None:
     async def story() -> None:
         ensemble = an_ensemble()
         members = [ensemble.member(name) for name in ensemble.names]
@@ -86,7 +86,7 @@ def test_three_members_elect_one_by_themselves() -> None:
     run(story())
 
 
-def test_followers_hear_of_every_entry_in_order_and_late() -> None:
+def test_consensus_model_followers_receive_all_entries_in_order_after_a_delay() -> None:
     async def story() -> None:
         _, members = await three()
         for data in (b"a", b"b", b"c"):
@@ -97,7 +97,7 @@ def test_followers_hear_of_every_entry_in_order_and_late() -> None:
     run(story())
 
 
-def test_another_member_leads_soon_after_the_leader_has_crashed() -> None:
+def test_consensus_model_elects_a_new_leader_after_the_leader_crashes() -> None:
     async def story() -> None:
         ensemble, members = await three()
         await members["m1"].propose(b"a", 1)
@@ -111,7 +111,7 @@ def test_another_member_leads_soon_after_the_leader_has_crashed() -> None:
     run(story())
 
 
-def test_a_leader_that_is_cut_off_acknowledges_nothing_and_steps_down() -> None:
+def test_consensus_model_partitioned_leader_commits_nothing_and_steps_down() -> None:
     async def story() -> None:
         ensemble, members = await three()
         ensemble.cut("m1")
@@ -129,7 +129,7 @@ def test_a_leader_that_is_cut_off_acknowledges_nothing_and_steps_down() -> None:
     run(story())
 
 
-def test_what_a_former_leader_proposes_does_not_hold_up_the_present_one() -> None:
+def test_consensus_model_stale_leader_proposal_does_not_block_the_new_leader() -> None:
     async def story() -> None:
         ensemble, members = await three()
         ensemble.cut("m1")
@@ -143,7 +143,7 @@ def test_what_a_former_leader_proposes_does_not_hold_up_the_present_one() -> Non
     run(story())
 
 
-def test_a_barrier_of_a_leader_that_is_cut_off_waits_until_it_knows() -> None:
+def test_consensus_model_read_barrier_waits_while_the_leader_is_partitioned() -> None:
     async def story() -> None:
         ensemble, members = await three()
         ensemble.cut("m1")
@@ -156,7 +156,7 @@ def test_a_barrier_of_a_leader_that_is_cut_off_waits_until_it_knows() -> None:
     run(story())
 
 
-def test_without_a_majority_nobody_leads_and_with_it_somebody_does() -> None:
+def test_consensus_model_has_a_leader_only_while_a_majority_is_running() -> None:
     async def story() -> None:
         ensemble, members = await three()
         members["m2"].crash()
@@ -171,7 +171,7 @@ def test_without_a_majority_nobody_leads_and_with_it_somebody_does() -> None:
     run(story())
 
 
-def test_what_a_crashed_leader_proposed_is_found_by_the_next_one_or_lost() -> None:
+def test_consensus_model_may_keep_or_lose_a_crashed_leaders_proposal() -> None:
     async def proposed(seed: int) -> bool:
         ensemble, members = await three()
         ensemble.chance.seed(seed)
@@ -186,7 +186,7 @@ def test_what_a_crashed_leader_proposed_is_found_by_the_next_one_or_lost() -> No
     assert {run(proposed(seed)) for seed in range(8)} == {True, False}
 
 
-def test_a_deposed_leader_hears_that_it_leads_no_more() -> None:
+def test_consensus_model_notifies_a_deposed_leader() -> None:
     async def story() -> None:
         ensemble, members = await three()
         ensemble.depose("m2")
@@ -198,7 +198,7 @@ def test_a_deposed_leader_hears_that_it_leads_no_more() -> None:
     run(story())
 
 
-def test_a_member_restarts_from_its_own_disk_and_hears_the_rest() -> None:
+def test_consensus_model_member_restarts_from_its_disk_and_catches_up() -> None:
     async def story() -> None:
         ensemble, members = await three()
         await members["m1"].propose(b"a", 1)
@@ -213,7 +213,7 @@ def test_a_member_restarts_from_its_own_disk_and_hears_the_rest() -> None:
     run(story())
 
 
-def test_a_proposal_is_answered_also_when_the_loop_fires_its_timer_a_little_early() -> None:
+def test_consensus_model_commits_a_proposal_when_its_timer_fires_early() -> None:
     async def story() -> None:
         ensemble = an_ensemble(1)
         member = ensemble.member("m1")

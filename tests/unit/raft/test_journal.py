@@ -1,4 +1,4 @@
-"""The journal in memory says what the file says, or will: also after truncations, failures, snapshots and restarts."""
+"""Tests that the in-memory Raft journal stays consistent with the WAL across truncations, failures, snapshots and restarts."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ ALONE = Membership.sole("member1")
 
 
 def a_journal(disk: MemoryDisk, count: int = 0) -> Journal:
-    """With `count` entries of term 1, on the medium."""
+    """Return a journal with `count` durable entries of term 1."""
     journal = opened(disk)
     journal.setCurrentTerm(1, None)
     for index in range(1, count + 1):
@@ -45,7 +45,7 @@ def a_change(index: int, member: str) -> bytes:
     return encode(ALONE.with_member(member, f"{member}:1").said_at(index))
 
 
-def test_entries_term_and_vote_are_there_after_a_restart() -> None:
+def test_journal_restores_entries_term_and_vote_after_a_restart() -> None:
     disk = a_disk_with_a_log()
     journal = a_journal(disk, 2)
     journal.setCurrentTerm(5, "member2")
@@ -55,7 +55,7 @@ def test_entries_term_and_vote_are_there_after_a_restart() -> None:
     assert (again.getCurrentTerm(), again.getVotedForNodeId()) == (5, "member2")
 
 
-def test_a_write_that_fails_is_undone() -> None:
+def test_journal_roll_back_undoes_a_failed_write() -> None:
     disk = a_disk_with_a_log()
     journal = a_journal(disk, 3)
     before = told(journal)
@@ -75,7 +75,7 @@ def test_a_write_that_fails_is_undone() -> None:
     assert told(opened(disk.after_kill())) == told(journal)
 
 
-def test_a_truncation_is_there_after_a_restart() -> None:
+def test_journal_truncation_survives_a_restart() -> None:
     disk = a_disk_with_a_log()
     journal = a_journal(disk, 3)
     journal.deleteEntriesFrom(2)
@@ -84,7 +84,7 @@ def test_a_truncation_is_there_after_a_restart() -> None:
     assert told(opened(disk.after_kill())) == [(1, 1, b"1"), (2, 2, b"x")]
 
 
-def test_what_is_committed_is_never_cut_off() -> None:
+def test_journal_refuses_to_truncate_committed_entries() -> None:
     journal = a_journal(a_disk_with_a_log(), 3)
     journal.setRaftCommitIndex(2)
     journal.deleteEntriesFrom(3)
@@ -93,7 +93,7 @@ def test_what_is_committed_is_never_cut_off() -> None:
     assert refused.value.code == "raft.log.contradicted"
 
 
-def test_the_membership_is_that_of_the_last_entry_that_names_one() -> None:
+def test_journal_membership_comes_from_the_last_membership_entry() -> None:
     disk = a_disk_with_a_log()
     journal = a_journal(disk, 1)
     journal.add(a_change(2, "member2"), 2, 1, Kind.MEMBERS)
@@ -106,7 +106,7 @@ def test_the_membership_is_that_of_the_last_entry_that_names_one() -> None:
     assert journal.membership.learner_ids == {"member2"}
 
 
-def test_what_a_joining_member_was_told_holds_until_its_log_has_come_so_far() -> None:
+def test_journal_uses_the_join_membership_until_the_log_catches_up() -> None:
     told_at_joining = ALONE.with_member("member9", "member9:1").said_at(3)
     journal = open_storage(a_disk_with_a_log(), SEALER, US, told_at_joining).journal
     for index, member in ((1, "member2"), (2, "member3")):
@@ -117,7 +117,7 @@ def test_what_a_joining_member_was_told_holds_until_its_log_has_come_so_far() ->
     assert journal.membership.learner_ids == {"member4"}
 
 
-def test_a_compacted_journal_keeps_some_entries_in_memory_and_finds_the_rest_by_position() -> None:
+def test_journal_compaction_keeps_the_configured_number_of_entries_in_memory() -> None:
     disk = a_disk_with_a_log()
     journal = a_journal(disk, 20)
     storage = open_storage(disk.after_kill(), SEALER, US, ALONE)
@@ -131,7 +131,7 @@ def test_a_compacted_journal_keeps_some_entries_in_memory_and_finds_the_rest_by_
     assert journal.last == Position(20, 1)
 
 
-def test_a_batch_is_bounded_in_bytes_but_never_empty_and_only_has_what_is_written() -> None:
+def test_journal_batch_is_limited_in_bytes_and_contains_only_written_entries() -> None:
     journal = a_journal(a_disk_with_a_log(), 0)
     for index in range(1, 6):
         journal.add(b"x" * 100, index, 1)
@@ -142,14 +142,14 @@ def test_a_batch_is_bounded_in_bytes_but_never_empty_and_only_has_what_is_writte
     assert journal.written_index == 5
 
 
-def test_the_first_entry_of_a_contradicted_term_is_found_but_never_below_what_is_committed() -> None:
+def test_journal_first_of_term_never_returns_a_committed_index() -> None:
     journal = a_journal(a_disk_with_a_log(), 6)
     assert journal.first_of_term(6) == 1
     journal.setRaftCommitIndex(4)
     assert journal.first_of_term(6) == 5
 
 
-def test_what_an_undone_write_put_back_is_not_committed_by_what_had_taken_its_place() -> None:
+def test_journal_roll_back_does_not_mark_restored_entries_as_committed() -> None:
     disk = a_disk_with_a_log()
     journal = a_journal(disk, 3)
     journal.deleteEntriesFrom(3)
@@ -163,7 +163,7 @@ def test_what_an_undone_write_put_back_is_not_committed_by_what_had_taken_its_pl
     assert journal.getRaftCommitIndex() == 2
 
 
-def test_a_compaction_does_not_count_as_the_write_of_what_was_added_before_it() -> None:
+def test_journal_compaction_does_not_mark_pending_entries_as_written() -> None:
     journal = a_journal(a_disk_with_a_log(), 5)
     journal.add(b"unwritten", 6, 1)
     journal.compact(Position(4, 1), kept_entries=0)

@@ -1,4 +1,4 @@
-"""Keys rotate while the log is in use: new files are sealed with the new key, and older ones stay readable."""
+"""Tests of a WAL with several log keys: new files use the newest key, and older files stay readable."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ from stackd.security.keyring import NodeKeys
 from tests.support.builders.raft import US, an_entry, entries_of
 
 
-def test_a_rotated_key_seals_the_next_segment_and_the_log_reads_as_one(tmp_path: Path) -> None:
+def test_wal_starts_a_new_segment_for_a_new_key_and_reads_all_segments(tmp_path: Path) -> None:
     keys = NodeKeys.create(tmp_path / "key")
     disk = open_directory(tmp_path / "raft", keys.log, US).disk
     log = Log.resume(disk, keys.log, US, read_log(disk, keys.log, US))
@@ -35,8 +35,8 @@ def test_a_rotated_key_seals_the_next_segment_and_the_log_reads_as_one(tmp_path:
     assert len(again.log.key_ids()) == 3
 
 
-def test_what_a_crash_left_of_a_new_segment_is_in_nobodys_way(tmp_path: Path) -> None:
-    """A recovery goes on with the log without the start that would have removed it."""
+def test_wal_replaces_a_temporary_segment_left_by_a_crash(tmp_path: Path) -> None:
+    """Quorum recovery appends to the log without the normal startup that removes temporary files."""
     keys = NodeKeys.create(tmp_path / "key")
     disk = open_directory(tmp_path / "raft", keys.log, US).disk
     log = Log.resume(disk, keys.log, US, read_log(disk, keys.log, US))
@@ -47,7 +47,7 @@ def test_what_a_crash_left_of_a_new_segment_is_in_nobodys_way(tmp_path: Path) ->
     assert disk.names() == ["identity.json", "log-0000000000000001", "log-0000000000000002"]
 
 
-def test_an_old_key_is_forgotten_once_a_snapshot_has_taken_its_files_away(tmp_path: Path) -> None:
+def test_old_log_key_is_removed_once_compaction_deletes_its_files(tmp_path: Path) -> None:
     keys = NodeKeys.create(tmp_path / "key")
     path = tmp_path / "raft"
     disk = open_directory(path, keys.log, US).disk
@@ -67,7 +67,7 @@ def test_an_old_key_is_forgotten_once_a_snapshot_has_taken_its_files_away(tmp_pa
     assert Snapshots(disk, keys.log, US).latest() is not None
 
 
-def test_a_file_whose_key_is_gone_is_refused_by_its_name(tmp_path: Path) -> None:
+def test_wal_with_a_missing_key_is_rejected_with_the_key_id(tmp_path: Path) -> None:
     keys = NodeKeys.create(tmp_path / "key")
     disk = open_directory(tmp_path / "raft", keys.log, US).disk
     sealed_with = keys.log.current.key_id

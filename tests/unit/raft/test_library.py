@@ -1,4 +1,4 @@
-"""The library is the one that the overrides were written for, and does nothing that they must keep it from."""
+"""Tests that the installed pysyncobj matches the version that the overrides target, and that it never uses pickle."""
 
 from __future__ import annotations
 
@@ -26,34 +26,34 @@ READ_FOR_THE_OVERRIDES = {
     "fast_queue.py": "8477fe5fdf36d9766df933310d3d66ee953d1afc195b1e6482b3a1498fc517bd",
     "version.py": "0b8426a8b52ecf874193897d26c4214acbd85335145ea9ff17e27a22b1132943",
 }
-"""The files whose behaviour `hardened.py` and `library.py` rely on, with the SHA-256 of what was read."""
+"""SHA-256 digests of the reviewed pysyncobj source files that `hardened.py` and `library.py` depend on."""
 
 
 @pytest.mark.parametrize("name", READ_FOR_THE_OVERRIDES)
-def test_the_library_s_source_is_the_one_that_the_overrides_were_written_for(name: str) -> None:
+def test_pysyncobj_source_matches_the_reviewed_digests(name: str) -> None:
     found = hashlib.sha256((SOURCE / name).read_bytes()).hexdigest()
-    assert found == READ_FOR_THE_OVERRIDES[name], f"{name} has changed: read it again, and every override with it"
+    assert found == READ_FOR_THE_OVERRIDES[name], f"{name} has changed: review it and every override"
 
 
-def test_every_override_of_a_private_part_replaces_something_that_is_there() -> None:
+def test_every_private_override_exists_in_pysyncobj() -> None:
     private = [name for name in vars(Hardened) if name.startswith(("_SyncObj__", "_onTick", "_check"))]
     callables = [name for name in private if callable(getattr(Hardened, name))]
     assert callables
     assert [name for name in callables if not hasattr(pysyncobj.syncobj.SyncObj, name)] == []
 
 
-def test_what_is_changed_in_the_library_is_changed_for_us_alone() -> None:
+def test_pysyncobj_patches_affect_only_the_private_module_copy() -> None:
     assert pysyncobj.syncobj.SyncObj is not library.SyncObj
     assert pysyncobj.syncobj.pickle is not library._module.pickle
 
 
-def test_our_code_never_names_pickle_but_to_refuse_it() -> None:
+def test_no_stackd_module_imports_pickle() -> None:
     package = Path(library.__file__).parents[1]
     using = [path.name for path in package.rglob("*.py") if re.search(r"^\s*(import|from) +c?pickle", path.read_text(), re.M)]
     assert using == []
 
 
-def test_nothing_is_pickled_in_a_cluster_s_life(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_raft_cluster_never_uses_pickle(monkeypatch: pytest.MonkeyPatch) -> None:
     def refuse(*args: object, **kwargs: object) -> None:
         raise AssertionError("something was pickled or unpickled")
 
@@ -73,6 +73,6 @@ def test_nothing_is_pickled_in_a_cluster_s_life(monkeypatch: pytest.MonkeyPatch)
     assert away.node.applied_index == nodes.lead().node.applied_index
 
 
-def test_asking_the_library_for_pickle_is_an_error() -> None:
+def test_pickle_is_disabled_in_the_private_pysyncobj_copy() -> None:
     with pytest.raises(RuntimeError):
         library._module.pickle.loads(b"")

@@ -1,4 +1,4 @@
-"""A member that is alone keeps the contract, writes in groups, and stops when its disk can't be trusted."""
+"""Tests of a single-member `ClusterMember`: the `Consensus` contract, group commit, snapshots and disk failures."""
 
 from __future__ import annotations
 
@@ -39,7 +39,7 @@ def syncs(disk: MemoryDisk) -> int:
     return sum(operation.step is Step.SYNC for operation in disk.journal)
 
 
-def test_proposals_that_arrive_during_a_write_share_the_next_sync() -> None:
+def test_concurrent_proposals_share_a_wal_sync() -> None:
     async def story() -> None:
         disk = a_disk_with_a_log()
         member = a_member(disk)
@@ -52,7 +52,7 @@ def test_proposals_that_arrive_during_a_write_share_the_next_sync() -> None:
     asyncio.run(story())
 
 
-def test_a_batch_is_bounded_in_bytes() -> None:
+def test_proposal_batches_are_limited_by_batch_bytes() -> None:
     async def story() -> None:
         disk = a_disk_with_a_log()
         member = a_member(disk, batch_bytes=1000)
@@ -65,7 +65,7 @@ def test_a_batch_is_bounded_in_bytes() -> None:
     asyncio.run(story())
 
 
-def test_more_proposals_than_the_disk_can_take_are_refused() -> None:
+def test_member_rejects_proposals_above_the_pending_limit() -> None:
     async def story() -> None:
         member = a_member(a_disk_with_a_log(), waiting_proposals=2)
         await member.start()
@@ -77,7 +77,7 @@ def test_more_proposals_than_the_disk_can_take_are_refused() -> None:
     asyncio.run(story())
 
 
-def test_after_a_failed_sync_nothing_is_accepted_until_a_restart() -> None:
+def test_member_rejects_all_requests_after_a_failed_sync_until_restarted() -> None:
     async def story() -> None:
         disk = a_disk_with_a_log()
         member = a_member(disk)
@@ -105,7 +105,7 @@ def test_after_a_failed_sync_nothing_is_accepted_until_a_restart() -> None:
     asyncio.run(story())
 
 
-def test_a_snapshot_is_due_after_enough_entries_or_enough_bytes() -> None:
+def test_snapshot_is_due_after_enough_entries_or_bytes() -> None:
     async def story() -> None:
         member = a_member(a_disk_with_a_log(), snapshot_entries=5, snapshot_bytes=10_000)
         await member.start()
@@ -123,7 +123,7 @@ def test_a_snapshot_is_due_after_enough_entries_or_enough_bytes() -> None:
     asyncio.run(story())
 
 
-def test_a_snapshot_that_failed_is_not_due_again_at_the_next_entry() -> None:
+def test_failed_snapshot_is_retried_only_after_a_delay() -> None:
     async def story() -> None:
         disk = a_disk_with_a_log()
         member = a_member(disk, snapshot_entries=1, snapshot_retry_entries=3)
@@ -142,7 +142,7 @@ def test_a_snapshot_that_failed_is_not_due_again_at_the_next_entry() -> None:
     asyncio.run(story())
 
 
-def test_entries_are_accepted_while_a_snapshot_is_being_written() -> None:
+def test_member_accepts_proposals_while_writing_a_snapshot() -> None:
     async def story() -> None:
         disk = a_disk_with_a_log()
         member = a_member(disk)
@@ -165,7 +165,7 @@ def test_entries_are_accepted_while_a_snapshot_is_being_written() -> None:
     asyncio.run(story())
 
 
-def test_a_snapshot_removes_the_one_before_and_the_log_below() -> None:
+def test_snapshot_removes_the_previous_snapshot_and_covered_segments() -> None:
     async def story() -> None:
         disk = a_disk_with_a_log()
         member = a_member(disk, segment_bytes=500)
@@ -206,7 +206,7 @@ def a_disk_with_a_snapshot() -> MemoryDisk:
 
 
 def refusal(disk: MemoryDisk) -> str:
-    """The code with which a member refuses to start; it must have changed nothing."""
+    """Return the error code of a failed member start, after checking that the disk is unchanged."""
     before = {name: disk.read(name) for name in disk.names()}
     with pytest.raises(StackdError) as refused:
         start_and_close(disk)
@@ -214,19 +214,19 @@ def refusal(disk: MemoryDisk) -> str:
     return refused.value.code
 
 
-def test_a_log_whose_snapshot_is_missing_is_refused() -> None:
+def test_member_refuses_to_start_when_its_snapshot_is_missing() -> None:
     disk = a_disk_with_a_snapshot()
     disk.remove("snapshot-0000000000000002")
     assert refusal(disk) == "raft.snapshot.missing"
 
 
-def test_a_log_that_ends_before_its_snapshot_is_refused() -> None:
+def test_member_refuses_to_start_when_the_log_ends_before_the_snapshot() -> None:
     disk = a_disk_with_a_snapshot()
     disk.overwrite(last_segment(disk), a_disk_with_a_log().read("log-0000000000000001"))
     assert refusal(disk) == "raft.log.behind_snapshot"
 
 
-def test_a_damaged_snapshot_is_refused_whichever_byte_is_damaged() -> None:
+def test_member_refuses_to_start_when_any_snapshot_byte_is_corrupt() -> None:
     disk = a_disk_with_a_snapshot()
     name = "snapshot-0000000000000002"
     whole = disk.read(name)
@@ -238,7 +238,7 @@ def test_a_damaged_snapshot_is_refused_whichever_byte_is_damaged() -> None:
         assert refusal(disk).startswith(("raft.snapshot.damaged", "raft.file."))
 
 
-def test_a_start_removes_what_a_crash_left_half_written() -> None:
+def test_member_start_removes_temporary_files_left_by_a_crash() -> None:
     disk = a_disk_with_a_snapshot()
     disk.create("snapshot-0000000000000009.tmp")
     disk.create("log-0000000000000002.tmp")
@@ -246,7 +246,7 @@ def test_a_start_removes_what_a_crash_left_half_written() -> None:
     assert not [name for name in disk.names() if name.endswith(".tmp")]
 
 
-def test_a_log_can_be_opened_after_each_of_many_restarts() -> None:
+def test_member_starts_a_new_term_on_each_of_many_restarts() -> None:
     disk = a_disk_with_a_log()
     for _ in range(20):
         start_and_close(disk)

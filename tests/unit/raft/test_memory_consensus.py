@@ -1,4 +1,4 @@
-"""The reference model keeps the contract, and plays elections and crashes."""
+"""Tests of `MemoryConsensus`: the `Consensus` contract, simulated elections and crashes."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ class TestMemoryConsensus(AloneContract):
         storage.full = full
 
 
-def test_followers_of_leadership_see_it_lost_and_won_back() -> None:
+def test_memory_consensus_reports_losing_and_regaining_leadership() -> None:
     async def story() -> None:
         member = MemoryConsensus(MemoryLog())
         await member.start()
@@ -43,7 +43,7 @@ def test_followers_of_leadership_see_it_lost_and_won_back() -> None:
     asyncio.run(story())
 
 
-def test_a_crash_leaves_proposals_under_way_unknown_and_out_of_the_log() -> None:
+def test_memory_consensus_crash_drops_pending_proposals_with_outcome_unknown() -> None:
     async def story() -> None:
         log = MemoryLog()
         member = MemoryConsensus(log, delay_seconds=0.01)
@@ -60,7 +60,7 @@ def test_a_crash_leaves_proposals_under_way_unknown_and_out_of_the_log() -> None
     asyncio.run(story())
 
 
-def test_a_snapshot_is_due_after_the_set_number_of_entries() -> None:
+def test_memory_consensus_snapshot_is_due_after_the_configured_entry_count() -> None:
     async def story() -> None:
         member = MemoryConsensus(MemoryLog(), snapshot_entries=3)
         await member.start()

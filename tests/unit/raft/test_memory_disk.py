@@ -1,4 +1,4 @@
-"""The disk of tests loses exactly what a real one may lose: a test that trusts it must not be told too much or too little."""
+"""Tests that `MemoryDisk` loses exactly the data that a real disk can lose in a crash."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ MANY = 200
 
 
 def found_after_power_cuts(disk: MemoryDisk) -> set[tuple[str, bytes] | None]:
-    """Name and content of the only file, as many power cuts leave it; None where there is no file."""
+    """Return every (name, content) of the only file over many simulated power failures, with None if the file is missing."""
     found = set()
     for seed in range(MANY):
         after = disk.after_power_cut(Random(seed))
@@ -30,30 +30,30 @@ def a_disk_with(synced: bytes) -> MemoryDisk:
     return disk
 
 
-def test_what_was_synced_survives_a_power_cut() -> None:
+def test_memory_disk_keeps_synced_data_after_a_power_cut() -> None:
     assert found_after_power_cuts(a_disk_with(b"synced")) == {("file", b"synced")}
 
 
-def test_of_what_was_not_synced_any_beginning_may_survive_and_holes_read_as_zeros() -> None:
+def test_memory_disk_power_cut_may_keep_a_prefix_of_unsynced_data_or_leave_holes() -> None:
     disk = a_disk_with(b"s")
     disk.extend("file").write(b"ab")
     contents = {found[1] for found in found_after_power_cuts(disk) if found}
     assert contents == {b"s", b"sa", b"sab", b"s\0b", b"sa\0", b"s\0\0"}
 
 
-def test_a_killed_process_loses_nothing_that_it_wrote() -> None:
+def test_memory_disk_keeps_unsynced_data_after_a_process_kill() -> None:
     disk = a_disk_with(b"s")
     disk.extend("file").write(b"ab")
     assert disk.after_kill().read("file") == b"sab"
 
 
-def test_a_truncation_that_was_not_synced_may_be_undone() -> None:
+def test_memory_disk_power_cut_may_undo_an_unsynced_truncation() -> None:
     disk = a_disk_with(b"abcd")
     disk.extend("file").truncate(2)
     assert found_after_power_cuts(disk) == {("file", b"abcd"), ("file", b"ab")}
 
 
-def test_a_name_that_was_not_synced_may_be_lost_though_its_content_was_synced() -> None:
+def test_memory_disk_power_cut_may_lose_a_synced_file_in_an_unsynced_directory() -> None:
     disk = MemoryDisk()
     file = disk.create("file")
     file.write(b"x")
@@ -61,7 +61,7 @@ def test_a_name_that_was_not_synced_may_be_lost_though_its_content_was_synced() 
     assert found_after_power_cuts(disk) == {("file", b"x"), None}
 
 
-def test_names_reach_the_medium_in_the_order_of_their_changes() -> None:
+def test_memory_disk_persists_directory_changes_in_order() -> None:
     disk = a_disk_with(b"old")
     new = disk.create("new")
     new.write(b"new")
@@ -72,21 +72,21 @@ def test_names_reach_the_medium_in_the_order_of_their_changes() -> None:
     assert left == {("file",), ("file", "new"), ("file", "renamed"), ("renamed",)}
 
 
-def test_what_a_crash_left_is_there_also_after_the_next_one() -> None:
+def test_memory_disk_data_that_survived_one_crash_survives_the_next() -> None:
     disk = a_disk_with(b"s")
     disk.extend("file").write(b"ab")
     after = disk.after_kill()
     assert found_after_power_cuts(after) == {("file", b"sab")}
 
 
-def test_a_crash_does_not_touch_the_disk_of_the_one_who_looks() -> None:
+def test_memory_disk_crash_copy_is_independent_of_the_original() -> None:
     disk = a_disk_with(b"s")
     disk.extend("file").write(b"ab")
     disk.after_kill().extend("file").write(b"more")
     assert disk.read("file") == b"sab"
 
 
-def test_room_that_was_reserved_reads_as_zeros_and_is_taken_by_the_next_write() -> None:
+def test_memory_disk_preallocated_space_reads_as_zeros_until_overwritten() -> None:
     disk = a_disk_with(b"s")
     file = disk.extend("file")
     file.reserve(4)
@@ -97,7 +97,7 @@ def test_room_that_was_reserved_reads_as_zeros_and_is_taken_by_the_next_write() 
     assert contents == {b"s\0\0\0\0", b"sa\0\0\0", b"s\0b\0\0", b"sab\0\0"}
 
 
-def test_a_full_disk_takes_what_was_reserved_and_nothing_more() -> None:
+def test_full_memory_disk_accepts_writes_only_into_preallocated_space() -> None:
     disk = a_disk_with(b"s")
     file = disk.extend("file")
     file.reserve(4)

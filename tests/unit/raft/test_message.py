@@ -1,4 +1,4 @@
-"""Messages come back as they were sent, and nothing else comes back as one."""
+"""Tests of Raft message encoding: valid messages round-trip, and all other input is rejected."""
 
 from __future__ import annotations
 
@@ -56,12 +56,12 @@ def an_append(*entries: LogEntry, previous_index: int = 4, previous_term: int = 
 
 
 @pytest.mark.parametrize("message", MESSAGES, ids=lambda message: type(message).__name__)
-def test_a_message_comes_back_as_it_was_sent(message: AnyMessage) -> None:
+def test_raft_message_round_trips(message: AnyMessage) -> None:
     assert decode_message(encode_message(message)) == message
 
 
 @pytest.mark.parametrize("message", MESSAGES, ids=lambda message: type(message).__name__)
-def test_a_message_that_is_cut_short_or_too_long_is_refused(message: AnyMessage) -> None:
+def test_truncated_or_padded_raft_message_is_rejected(message: AnyMessage) -> None:
     whole = encode_message(message)
     for broken in [whole[:size] for size in range(len(whole))] + [whole + b"\0"]:
         with pytest.raises(StackdError):
@@ -81,14 +81,14 @@ BAD_BATCHES = {
 
 
 @pytest.mark.parametrize("data", BAD_BATCHES.values(), ids=BAD_BATCHES.keys())
-def test_what_no_member_would_say_is_refused(data: bytes) -> None:
+def test_raft_message_with_invalid_entries_or_numbers_is_rejected(data: bytes) -> None:
     with pytest.raises(StackdError) as refused:
         decode_message(data)
     assert refused.value.code == "raft.message.malformed"
 
 
 def read_or_refused(data: bytes) -> bool:
-    """Whether one of the two comes of it; any other exception is the test's failure."""
+    """Return True if `data` decodes or is rejected as malformed. Any other exception fails the test."""
     try:
         decode_message(data)
     except StackdError as error:
@@ -97,12 +97,12 @@ def read_or_refused(data: bytes) -> bool:
 
 
 @given(st.binary(max_size=200))
-def test_garbage_is_refused_and_raises_nothing_else(data: bytes) -> None:
+def test_decode_message_raises_only_malformed_errors_for_random_bytes(data: bytes) -> None:
     assert read_or_refused(data)
 
 
 @given(st.sampled_from(MESSAGES), st.data())
-def test_a_changed_byte_is_refused_or_makes_another_message(message: AnyMessage, data: st.DataObject) -> None:
+def test_raft_message_with_a_changed_byte_decodes_or_is_rejected_as_malformed(message: AnyMessage, data: st.DataObject) -> None:
     whole = bytearray(encode_message(message))
     whole[data.draw(st.integers(0, len(whole) - 1))] = data.draw(st.integers(0, 255))
     assert read_or_refused(bytes(whole))

@@ -1,4 +1,4 @@
-"""A node elects, replicates, reads and comes back, in virtual time; and says of each request what became of it."""
+"""Tests of the Raft node in virtual time: elections, replication, reads, restarts and request results."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ def fail_syncs(operation: Operation) -> None:
         raise OSError(errno.EIO, "input/output error")
 
 
-def test_three_nodes_elect_one_leader_and_agree_on_what_it_proposes() -> None:
+def test_three_raft_nodes_elect_one_leader_and_replicate_its_entries() -> None:
     nodes = Nodes("abc")
     nodes.write(b"1", b"2", b"3")
     nodes.run(0.3)
@@ -28,14 +28,14 @@ def test_three_nodes_elect_one_leader_and_agree_on_what_it_proposes() -> None:
     assert sum(host.node.leads for host in nodes.hosts.values()) == 1
 
 
-def test_leading_is_told_after_the_entry_that_opens_the_term() -> None:
+def test_leadership_is_announced_after_the_no_op_entry_is_applied() -> None:
     nodes = Nodes("abc")
     leader = nodes.lead()
     assert leader.items == [Entry(1, 1, b"")]
     assert leader.roles == [Leadership(1, is_leader=True)]
 
 
-def test_a_follower_refuses_proposals_and_reads_and_names_the_leader() -> None:
+def test_follower_rejects_proposals_and_reads_and_names_the_leader() -> None:
     nodes = Nodes("abc")
     leader, follower = nodes.lead(), nodes.followers()[0]
     nodes.run(0.2)
@@ -44,13 +44,13 @@ def test_a_follower_refuses_proposals_and_reads_and_names_the_leader() -> None:
         assert leader.name in ticket.error.message
 
 
-def test_a_proposal_of_an_earlier_term_is_refused() -> None:
+def test_leader_rejects_a_proposal_for_an_earlier_term() -> None:
     nodes = Nodes("abc")
     leader = nodes.lead()
     assert isinstance(leader.node.propose(b"1", leader.node.term - 1).error, NotLeader)
 
 
-def test_a_leader_that_is_cut_off_steps_down_and_leaves_its_proposals_unknown() -> None:
+def test_partitioned_leader_steps_down_and_fails_proposals_with_outcome_unknown() -> None:
     nodes = Nodes("abc")
     nodes.write(b"1")
     old = nodes.lead()
@@ -62,7 +62,7 @@ def test_a_leader_that_is_cut_off_steps_down_and_leaves_its_proposals_unknown() 
     assert old.roles[-1] == Leadership(1, is_leader=False)
 
 
-def test_what_a_cut_off_leader_had_is_replaced_by_what_the_others_agreed_on() -> None:
+def test_partitioned_leaders_uncommitted_entries_are_overwritten_when_it_rejoins() -> None:
     nodes = Nodes("abc")
     nodes.write(b"1")
     old = nodes.lead()
@@ -75,7 +75,7 @@ def test_what_a_cut_off_leader_had_is_replaced_by_what_the_others_agreed_on() ->
     assert [host.data for host in nodes.hosts.values()] == [[b"1", b"2"]] * 3
 
 
-def test_a_node_that_was_away_does_not_depose_the_leader_on_coming_back() -> None:
+def test_reconnecting_follower_does_not_depose_the_leader() -> None:
     nodes = Nodes("abc")
     leader, away = nodes.lead(), nodes.followers()[0]
     nodes.isolate(away.name)
@@ -86,7 +86,7 @@ def test_a_node_that_was_away_does_not_depose_the_leader_on_coming_back() -> Non
     assert leader.node.term == away.node.term == 1
 
 
-def test_when_the_leader_dies_another_leads_well_within_a_second() -> None:
+def test_new_leader_is_elected_within_a_second_of_a_leader_crash() -> None:
     nodes = Nodes("abc")
     old = nodes.lead()
     nodes.run(0.5)
@@ -96,7 +96,7 @@ def test_when_the_leader_dies_another_leads_well_within_a_second() -> None:
     assert nodes.now - died_at < 0.6
 
 
-def test_all_nodes_restarted_at_once_have_everything_that_was_acknowledged() -> None:
+def test_acknowledged_entries_survive_a_power_cut_on_all_nodes() -> None:
     nodes = Nodes("abc")
     nodes.write(b"1", b"2")
     for host in nodes.hosts.values():
@@ -106,7 +106,7 @@ def test_all_nodes_restarted_at_once_have_everything_that_was_acknowledged() -> 
     assert [host.data for host in nodes.hosts.values()] == [[b"1", b"2"]] * 3
 
 
-def test_a_vote_is_remembered_over_a_restart() -> None:
+def test_raft_vote_survives_a_restart() -> None:
     nodes = Nodes("abc")
     nodes.lead()
     for host in nodes.hosts.values():
@@ -115,7 +115,7 @@ def test_a_vote_is_remembered_over_a_restart() -> None:
         assert host.node._journal.getVotedForNodeId() is not None
 
 
-def test_nothing_leaves_a_follower_before_it_is_on_its_medium() -> None:
+def test_follower_sends_no_acknowledgement_before_its_wal_is_synced() -> None:
     nodes = Nodes("abc")
     leader, follower = nodes.lead(), nodes.followers()[0]
     nodes.run(0.3)
@@ -127,7 +127,7 @@ def test_nothing_leaves_a_follower_before_it_is_on_its_medium() -> None:
     assert isinstance(follower.node.failure, LogUnusable)
 
 
-def test_a_leader_whose_sync_fails_ends_and_another_one_takes_over() -> None:
+def test_leader_stops_after_a_failed_sync_and_another_node_takes_over() -> None:
     nodes = Nodes("abc")
     nodes.write(b"1")
     old = nodes.lead()
@@ -141,7 +141,7 @@ def test_a_leader_whose_sync_fails_ends_and_another_one_takes_over() -> None:
     nodes.write(b"4")
 
 
-def test_a_leader_with_a_full_disk_refuses_and_lets_another_one_lead() -> None:
+def test_leader_with_a_full_disk_rejects_the_proposal_and_steps_down() -> None:
     nodes = Nodes("abc")
     nodes.write(b"1")
     old = nodes.lead()
@@ -156,7 +156,7 @@ def test_a_leader_with_a_full_disk_refuses_and_lets_another_one_lead() -> None:
     assert [host.data for host in nodes.hosts.values()] == [[b"1", b"3"]] * 3
 
 
-def test_a_follower_with_a_full_disk_acknowledges_nothing_and_catches_up_when_there_is_room() -> None:
+def test_follower_with_a_full_disk_catches_up_when_space_is_freed() -> None:
     nodes = Nodes("abc")
     follower = nodes.followers()[0]
     follower.disk.capacity_bytes = 0
@@ -169,7 +169,7 @@ def test_a_follower_with_a_full_disk_acknowledges_nothing_and_catches_up_when_th
     assert follower.node.failure is None
 
 
-def test_a_read_waits_until_a_majority_confirms_that_the_leader_still_leads() -> None:
+def test_linearizable_read_waits_for_a_majority_to_confirm_leadership() -> None:
     nodes = Nodes("abc")
     nodes.write(b"1")
     leader = nodes.lead()
@@ -180,7 +180,7 @@ def test_a_read_waits_until_a_majority_confirms_that_the_leader_still_leads() ->
     assert ticket.index == 2
 
 
-def test_reads_of_one_tick_share_a_round() -> None:
+def test_reads_in_one_tick_share_a_read_index_round() -> None:
     nodes = Nodes("abc")
     leader = nodes.lead()
     nodes.run(0.3)
@@ -191,7 +191,7 @@ def test_reads_of_one_tick_share_a_round() -> None:
     assert leader.node._replication.round == before + 1
 
 
-def test_a_leader_at_rest_awaits_nothing_until_it_is_asked_for_something() -> None:
+def test_leader_is_idle_only_while_no_request_is_pending() -> None:
     nodes = Nodes("abc")
     leader = nodes.lead()
     nodes.run(0.3)
@@ -205,7 +205,7 @@ def test_a_leader_at_rest_awaits_nothing_until_it_is_asked_for_something() -> No
         nodes.run(0.3)
 
 
-def test_a_leader_awaits_those_who_are_behind_but_nobody_who_is_away() -> None:
+def test_leader_is_idle_with_a_disconnected_follower_but_not_a_lagging_one() -> None:
     nodes = Nodes("abc")
     leader, away = nodes.lead(), nodes.followers()[0]
     nodes.isolate(away.name)
@@ -220,7 +220,7 @@ def test_a_leader_awaits_those_who_are_behind_but_nobody_who_is_away() -> None:
     assert leader.node.awaits_nothing
 
 
-def test_entries_go_out_in_batches_without_waiting_for_each_answer() -> None:
+def test_leader_sends_many_entries_in_one_append_message() -> None:
     nodes = Nodes("abc")
     leader = nodes.lead()
     nodes.run(0.3)
@@ -232,7 +232,7 @@ def test_entries_go_out_in_batches_without_waiting_for_each_answer() -> None:
     assert [len(message.entries) for message in appends] == [500, 500]
 
 
-def test_a_slow_follower_is_sent_no_more_than_a_window() -> None:
+def test_leader_limits_unacknowledged_bytes_to_a_slow_follower() -> None:
     nodes = Nodes("abc")
     leader, slow = nodes.lead(), nodes.followers()[0]
     nodes.run(0.3)
@@ -245,7 +245,7 @@ def test_a_slow_follower_is_sent_no_more_than_a_window() -> None:
     assert 4_000_000 < to_slow < 6_000_000
 
 
-def test_a_node_of_an_older_term_is_told_so() -> None:
+def test_message_from_an_older_term_gets_a_stale_term_response() -> None:
     nodes = Nodes("abc")
     leader = nodes.lead()
     nodes.run(0.2)
@@ -256,7 +256,7 @@ def test_a_node_of_an_older_term_is_told_so() -> None:
     assert Behind(epoch=0, term=1) in map(decode_message, leader.sent)
 
 
-def test_messages_of_another_epoch_are_not_heard() -> None:
+def test_raft_node_ignores_messages_from_another_epoch() -> None:
     nodes = Nodes("abc")
     leader = nodes.lead()
     nodes.run(0.2)
@@ -266,7 +266,7 @@ def test_messages_of_another_epoch_are_not_heard() -> None:
 
 
 @pytest.mark.parametrize("garbage", [b"", b"\x00", b"\xc1" * 100, b"\x93\x05\x00\x00"])
-def test_garbage_is_dropped_and_changes_nothing(garbage: bytes) -> None:
+def test_raft_node_drops_malformed_messages(garbage: bytes) -> None:
     nodes = Nodes("abc")
     leader = nodes.lead()
     nodes.run(0.2)
@@ -275,7 +275,7 @@ def test_garbage_is_dropped_and_changes_nothing(garbage: bytes) -> None:
     assert leader.node.failure is None
 
 
-def test_a_leader_that_contradicts_what_is_committed_ends_the_node() -> None:
+def test_raft_node_stops_when_a_leader_conflicts_with_committed_entries() -> None:
     nodes = Nodes("abc")
     nodes.write(b"1", b"2")
     nodes.run(0.3)
@@ -287,7 +287,7 @@ def test_a_leader_that_contradicts_what_is_committed_ends_the_node() -> None:
     assert victim.node.failure.code == "raft.log.contradicted"
 
 
-def test_a_closed_node_answers_what_is_under_way() -> None:
+def test_closing_a_raft_node_fails_pending_proposals() -> None:
     nodes = Nodes("abc")
     leader = nodes.lead()
     ticket = leader.node.propose(b"1", leader.node.term)

@@ -1,4 +1,4 @@
-"""Nodes keep the contract of consensus, alone and as the leader of three, in virtual time."""
+"""Runs the `Consensus` contract tests on real Raft nodes in virtual time, alone and as the leader of three."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from tests.unit.raft.consensus_contract import AloneContract, ConsensusContract,
 
 
 class OnNodes(ConsensusContract):
-    """The contract over nodes, of which m1 is looked at."""
+    """The consensus contract tests, run against node m1."""
 
     def run(self, story: Callable[[object], Awaitable[None]]) -> None:
         run(self._tell(story))
@@ -34,7 +34,7 @@ class TestNodeAlone(OnNodes, AloneContract):
 
 
 class TestNodeAmongThree(OnNodes):
-    """The leader of three, of whom the other two come and go with it."""
+    """The contract tests for the leader of three nodes, whose followers start and stop with it."""
 
     def storage(self) -> NodeEnsemble:
         return NodeEnsemble(["m1", "m2", "m3"], random.Random(1), Pace())

@@ -1,4 +1,4 @@
-"""Members come, get a vote, hand over and go; each only in a way that the others can live with."""
+"""Tests of Raft membership changes, leadership transfer and feature level upgrades."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from tests.support.raft.nodes import Host, Nodes, membership_of
 
 
 def joined(nodes: Nodes, name: str, **settings: float) -> Host:
-    """Another member, which the leader has added as a learner."""
+    """Add a learner through the leader, and start its node."""
     leader = nodes.lead()
     ticket = leader.node.add(name, f"{name}:1")
     nodes.run_until(lambda: ticket.is_done)
@@ -22,7 +22,7 @@ def joined(nodes: Nodes, name: str, **settings: float) -> Host:
     return nodes.host(name, leader.node.membership, **settings)
 
 
-def test_a_new_member_is_a_learner_until_it_has_what_is_committed() -> None:
+def test_new_member_is_a_learner_until_it_has_caught_up() -> None:
     nodes = Nodes("abc")
     nodes.write(b"1", b"2")
     leader = nodes.lead()
@@ -35,8 +35,8 @@ def test_a_new_member_is_a_learner_until_it_has_what_is_committed() -> None:
     assert {host.node.membership for host in nodes.hosts.values()} == {leader.node.membership}
 
 
-def test_a_learner_that_is_always_a_little_behind_gets_its_vote_too() -> None:
-    """Its leader commits by itself, and more with each step, before an answer can come."""
+def test_slightly_lagging_learner_is_promoted_under_continuous_writes() -> None:
+    """The leader is the only voter, so it commits more entries before each of the learner's responses arrives."""
     nodes = Nodes("a")
     leader = nodes.lead()
     joined(nodes, "b")
@@ -46,7 +46,7 @@ def test_a_learner_that_is_always_a_little_behind_gets_its_vote_too() -> None:
     assert "b" in leader.node.membership.voter_ids
 
 
-def test_a_learner_that_is_away_delays_nobody_and_never_campaigns() -> None:
+def test_disconnected_learner_does_not_block_commits_or_start_elections() -> None:
     nodes = Nodes("abc")
     learner = joined(nodes, "d")
     nodes.isolate("d")
@@ -56,7 +56,7 @@ def test_a_learner_that_is_away_delays_nobody_and_never_campaigns() -> None:
     assert nodes.lead().node.membership.learner_ids == {"d"}
 
 
-def test_a_cluster_grows_from_one_and_shrinks_again() -> None:
+def test_raft_cluster_grows_from_one_member_to_three_and_back() -> None:
     nodes = Nodes("a")
     nodes.write(b"1")
     for name in "bc":
@@ -75,7 +75,7 @@ def test_a_cluster_grows_from_one_and_shrinks_again() -> None:
     assert leader.node.membership.voter_ids == {leader.name}
 
 
-def test_a_second_change_waits_until_the_first_is_committed() -> None:
+def test_second_membership_change_is_rejected_until_the_first_commits() -> None:
     nodes = Nodes("abc")
     leader = nodes.lead()
     first, second = leader.node.add("d", "d:1"), leader.node.add("e", "e:1")
@@ -85,7 +85,7 @@ def test_a_second_change_waits_until_the_first_is_committed() -> None:
     assert leader.node.membership.learner_ids == {"d"}
 
 
-def test_an_uncommitted_change_goes_with_the_entry_that_made_it() -> None:
+def test_uncommitted_membership_change_is_reverted_when_its_entry_is_truncated() -> None:
     nodes = Nodes("abc")
     old = nodes.lead()
     nodes.run(0.2)
@@ -99,7 +99,7 @@ def test_an_uncommitted_change_goes_with_the_entry_that_made_it() -> None:
     assert old.node.membership == membership_of("abc")
 
 
-def test_a_member_that_is_removed_learns_of_it_and_ends() -> None:
+def test_removed_member_learns_of_its_removal_and_stops() -> None:
     nodes = Nodes("abc")
     leader, gone = nodes.lead(), nodes.followers()[0]
     ticket = leader.node.remove(gone.name)
@@ -111,7 +111,7 @@ def test_a_member_that_is_removed_learns_of_it_and_ends() -> None:
     nodes.write(b"1")
 
 
-def test_a_removed_member_that_comes_back_deposes_nobody() -> None:
+def test_reconnecting_removed_member_does_not_depose_the_leader() -> None:
     nodes = Nodes("abc")
     leader, gone = nodes.lead(), nodes.followers()[0]
     nodes.isolate(gone.name)
@@ -129,7 +129,7 @@ def refusal_of_removal(nodes: Nodes, name: str) -> StackdError:
     return error
 
 
-def test_removals_that_would_leave_no_majority_are_refused() -> None:
+def test_member_removal_that_would_break_quorum_is_rejected() -> None:
     nodes = Nodes("abc")
     leader, away = nodes.lead(), nodes.followers()[0]
     other = nodes.followers()[1]
@@ -141,7 +141,7 @@ def test_removals_that_would_leave_no_majority_are_refused() -> None:
     assert leader.node.remove(away.name).error is None
 
 
-def test_the_leader_the_last_voter_and_strangers_are_not_removed() -> None:
+def test_removing_the_leader_the_last_voter_or_an_unknown_member_is_rejected() -> None:
     nodes = Nodes("abc")
     assert refusal_of_removal(nodes, nodes.lead().name).code == "raft.member.leads"
     assert isinstance(refusal_of_removal(nodes, "z"), NotFound)
@@ -150,7 +150,7 @@ def test_the_leader_the_last_voter_and_strangers_are_not_removed() -> None:
         Membership.sole("a").without("a")
 
 
-def test_a_member_at_another_address_keeps_its_vote() -> None:
+def test_changing_a_voters_address_keeps_it_a_voter() -> None:
     nodes = Nodes("abc")
     leader, other = nodes.lead(), nodes.followers()[0]
     ticket = leader.node.add(other.name, "elsewhere:1")
@@ -159,14 +159,14 @@ def test_a_member_at_another_address_keeps_its_vote() -> None:
     assert leader.node.membership.voter_ids == set("abc")
 
 
-def test_a_membership_never_has_more_voters_than_the_limit() -> None:
+def test_promoting_a_learner_beyond_max_voters_is_rejected() -> None:
     full = membership_of("abcdefghi").with_member("j", "j:1")
     assert len(full.voters) == MAX_VOTERS
     with pytest.raises(Refused):
         full.with_vote("j")
 
 
-def test_leadership_goes_to_the_member_that_was_asked_for() -> None:
+def test_leadership_transfer_elects_the_requested_member() -> None:
     nodes = Nodes("abc")
     nodes.write(b"1")
     old, chosen = nodes.lead(), nodes.followers()[1]
@@ -179,7 +179,7 @@ def test_leadership_goes_to_the_member_that_was_asked_for() -> None:
     assert old.roles[-1] == Leadership(1, is_leader=False)
 
 
-def test_entries_under_way_at_a_transfer_are_committed_first() -> None:
+def test_leadership_transfer_commits_pending_entries_first() -> None:
     nodes = Nodes("abc")
     old = nodes.lead()
     tickets = [old.node.propose(b"%d" % number, old.node.term) for number in range(100)]
@@ -188,7 +188,7 @@ def test_entries_under_way_at_a_transfer_are_committed_first() -> None:
     assert all(ticket.error is None and ticket.is_done for ticket in tickets)
 
 
-def test_a_transfer_to_a_member_that_falls_silent_ends_and_the_leader_leads_on() -> None:
+def test_leadership_transfer_to_an_unresponsive_member_times_out_and_the_leader_resumes() -> None:
     nodes = Nodes("abc")
     old, chosen = nodes.lead(), nodes.followers()[0]
     nodes.run(0.2)
@@ -202,7 +202,7 @@ def test_a_transfer_to_a_member_that_falls_silent_ends_and_the_leader_leads_on()
 
 
 @pytest.mark.parametrize("target", ["z", "the leader"])
-def test_leadership_goes_to_nobody_who_could_not_take_it(target: str) -> None:
+def test_leadership_transfer_to_the_leader_or_an_unknown_member_is_rejected(target: str) -> None:
     nodes = Nodes("abc")
     leader = nodes.lead()
     error = leader.node.transfer_leadership(leader.name if target == "the leader" else target).error
@@ -211,7 +211,7 @@ def test_leadership_goes_to_nobody_who_could_not_take_it(target: str) -> None:
     assert leader.node.leads
 
 
-def test_the_feature_level_rises_when_every_member_can_read_more() -> None:
+def test_feature_level_rises_once_every_member_supports_it() -> None:
     nodes = Nodes("ab", feature_level=2)
     old = nodes.host("c", membership_of("abc"), feature_level=1)
     for host in (nodes["a"], nodes["b"]):
@@ -225,7 +225,7 @@ def test_the_feature_level_rises_when_every_member_can_read_more() -> None:
     nodes.run_until(lambda: all(host.node.membership.feature_level == 2 for host in nodes.hosts.values()))
 
 
-def test_a_member_below_the_cluster_s_feature_level_refuses_to_start_and_is_not_heard() -> None:
+def test_member_below_the_cluster_feature_level_cannot_start_or_join() -> None:
     nodes = Nodes("abc", feature_level=2)
     nodes.write(b"1")
     nodes.run_until(lambda: all(host.node.membership.feature_level == 2 for host in nodes.hosts.values()))

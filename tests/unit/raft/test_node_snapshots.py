@@ -1,4 +1,4 @@
-"""A member that is too far behind gets the leader's snapshot, in pieces, and goes on from it."""
+"""Tests of InstallSnapshot: a lagging follower receives the leader's snapshot in chunks and continues from it."""
 
 from __future__ import annotations
 
@@ -17,11 +17,11 @@ from stackd.raft.snapshot import CHUNK_BYTES
 from tests.support.raft.memory_disk import Crash, MemoryDisk, Operation, Step
 from tests.support.raft.nodes import Host, Nodes
 
-LARGE = bytes(range(256)) * 12 * 1024  # 12 pieces
+LARGE = bytes(range(256)) * 12 * 1024  # 12 chunks
 
 
 def behind(content: bytes = LARGE) -> tuple[Nodes, Host, Host, int]:
-    """A cluster whose leader has only a snapshot of what one follower lacks; the follower is still cut off."""
+    """Return a cluster whose leader has compacted entries that one follower, still partitioned, lacks."""
     nodes = Nodes("abc", kept_entries=0)
     nodes.write(b"1")
     leader, away = nodes.lead(), nodes.followers()[0]
@@ -33,7 +33,7 @@ def behind(content: bytes = LARGE) -> tuple[Nodes, Host, Host, int]:
     return nodes, leader, away, index
 
 
-def test_a_member_that_is_too_far_behind_installs_the_leader_s_snapshot_and_goes_on() -> None:
+def test_lagging_follower_installs_the_leaders_snapshot_and_catches_up() -> None:
     nodes, leader, away, index = behind()
     nodes.isolate()
     nodes.run_until(lambda: away.node.applied_index == leader.node.applied_index)
@@ -41,7 +41,7 @@ def test_a_member_that_is_too_far_behind_installs_the_leader_s_snapshot_and_goes
     assert away.data == [b"1", b"4"]
 
 
-def test_an_installed_snapshot_is_there_after_a_power_cut() -> None:
+def test_installed_snapshot_survives_a_power_cut() -> None:
     nodes, leader, away, index = behind()
     nodes.isolate()
     nodes.run_until(lambda: away.node.applied_index == leader.node.applied_index)
@@ -51,7 +51,7 @@ def test_an_installed_snapshot_is_there_after_a_power_cut() -> None:
     assert away.node.membership == leader.node.membership
 
 
-def test_only_a_window_of_pieces_is_under_way() -> None:
+def test_leader_limits_unacknowledged_snapshot_chunks() -> None:
     nodes, leader, _, _ = behind()
     nodes.isolate()
     leader.sent.clear()
@@ -61,7 +61,7 @@ def test_only_a_window_of_pieces_is_under_way() -> None:
     assert all(len(piece.data) <= CHUNK_BYTES for piece in pieces)
 
 
-def test_the_leader_keeps_its_followers_calm_while_it_sends_a_snapshot() -> None:
+def test_sending_a_large_snapshot_does_not_trigger_an_election() -> None:
     nodes, leader, away, _ = behind(LARGE * 2)
     nodes.isolate()
     nodes.run_until(lambda: away.node.applied_index == leader.node.applied_index, seconds=30.0)
@@ -69,7 +69,7 @@ def test_the_leader_keeps_its_followers_calm_while_it_sends_a_snapshot() -> None
     assert {host.node.term for host in nodes.hosts.values()} == {1}
 
 
-def test_a_transfer_that_breaks_off_begins_anew() -> None:
+def test_interrupted_snapshot_transfer_restarts() -> None:
     nodes, leader, away, index = behind()
     nodes.isolate()
     nodes.run_until(lambda: away.node._installation._next_number >= 3)
@@ -80,7 +80,7 @@ def test_a_transfer_that_breaks_off_begins_anew() -> None:
     assert Installed(index, LARGE) in away.items
 
 
-def test_a_newer_snapshot_takes_the_place_of_one_that_is_being_sent() -> None:
+def test_newer_snapshot_replaces_one_that_is_being_sent() -> None:
     nodes, leader, away, _ = behind()
     nodes.isolate()
     nodes.run_until(lambda: away.node._installation._next_number >= 3)
@@ -89,7 +89,7 @@ def test_a_newer_snapshot_takes_the_place_of_one_that_is_being_sent() -> None:
     assert Installed(newer, b"newer") in away.items
 
 
-def test_a_follower_whose_disk_is_full_gets_the_snapshot_when_there_is_room() -> None:
+def test_follower_with_a_full_disk_installs_the_snapshot_once_space_is_freed() -> None:
     nodes, leader, away, index = behind()
     away.disk.capacity_bytes = 3 * CHUNK_BYTES
     nodes.isolate()
@@ -102,7 +102,7 @@ def test_a_follower_whose_disk_is_full_gets_the_snapshot_when_there_is_room() ->
 
 
 def answers(follower: Host, *pieces: Piece) -> list[object]:
-    """What the follower says to these pieces from its leader."""
+    """Deliver snapshot chunks from the leader, and return the follower's responses."""
     follower.sent.clear()
     follower.events += [Received(follower.node.leader, encode_message(piece)) for piece in pieces]
     follower.tick()
@@ -130,31 +130,31 @@ def settled() -> tuple[Nodes, Host]:
     return nodes, nodes.followers()[0]
 
 
-def test_a_snapshot_that_is_no_newer_than_what_is_committed_is_not_installed() -> None:
+def test_follower_does_not_install_a_snapshot_below_its_commit_index() -> None:
     _, follower = settled()
     stale = answers(follower, a_piece(follower, index=2, is_last=True))
     assert stale == [Appended(epoch=0, term=1, next_index=4, round=7, success=True, reset=False)]
     assert follower.node.snapshot_index == 0
 
 
-def test_a_piece_out_of_its_order_is_not_taken_and_the_right_one_is_asked_for() -> None:
+def test_follower_ignores_an_out_of_order_chunk_and_requests_the_expected_one() -> None:
     _, follower = settled()
     said = answers(follower, a_piece(follower), a_piece(follower, number=2), a_piece(follower, number=1))
     assert [answer.next_number for answer in said if isinstance(answer, PieceTaken)] == [1, 1, 2]
 
 
-def test_a_piece_in_the_middle_of_an_unknown_snapshot_asks_for_its_beginning() -> None:
+def test_follower_requests_chunk_zero_of_an_unknown_snapshot() -> None:
     _, follower = settled()
     assert answers(follower, a_piece(follower, number=5))[0] == PieceTaken(epoch=0, term=1, index=50, next_number=0, round=7)
 
 
-def test_a_piece_of_an_older_term_is_refused() -> None:
+def test_follower_rejects_a_snapshot_chunk_from_an_older_term() -> None:
     _, follower = settled()
     (answer,) = answers(follower, a_piece(follower, term=0))
     assert not isinstance(answer, Appended | PieceTaken)
 
 
-def test_a_snapshot_replaces_a_tail_that_contradicts_it() -> None:
+def test_installed_snapshot_replaces_a_conflicting_log_tail() -> None:
     nodes, leader, away, _ = behind()
     tail = Append(epoch=0, term=1, previous_index=2, previous_term=1, commit=0, round=0, entries=((b"x", 3, 1),))  # type: ignore[arg-type]
     away.events.append(Received(leader.name, encode_message(tail)))
@@ -163,7 +163,7 @@ def test_a_snapshot_replaces_a_tail_that_contradicts_it() -> None:
     assert away.node.last == leader.node.last
 
 
-def test_an_installation_that_a_crash_interrupts_has_happened_or_has_not() -> None:
+def test_snapshot_installation_is_atomic_across_a_crash() -> None:
     nodes, leader, away, index = behind(b"the state")
     began = len(away.disk.journal)
     nodes.isolate()
@@ -177,7 +177,7 @@ def test_an_installation_that_a_crash_interrupts_has_happened_or_has_not() -> No
     assert outcomes == {(0, None), (index, b"the state")}
 
 
-def test_a_snapshot_of_ours_leaves_entries_for_those_that_are_a_little_behind() -> None:
+def test_slightly_lagging_follower_catches_up_from_retained_entries_after_compaction() -> None:
     nodes = Nodes("abc", kept_entries=10)
     away = nodes.followers()[0]
     nodes.write(*(b"%d" % number for number in range(50)))
@@ -190,7 +190,7 @@ def test_a_snapshot_of_ours_leaves_entries_for_those_that_are_a_little_behind() 
     assert not any(isinstance(item, Installed) for item in away.items)
 
 
-def test_the_membership_comes_with_the_snapshot() -> None:
+def test_membership_is_restored_from_the_snapshot() -> None:
     nodes = Nodes("abc", kept_entries=0)
     leader = nodes.lead()
     ticket = leader.node.add("d", "d:1")
@@ -203,7 +203,7 @@ def test_the_membership_comes_with_the_snapshot() -> None:
     assert new.node.membership == leader.node.membership
 
 
-def test_a_leader_whose_snapshot_is_damaged_does_not_send_it_and_does_not_end() -> None:
+def test_leader_with_a_corrupt_snapshot_keeps_running_and_does_not_send_it() -> None:
     nodes, leader, away, _ = behind()
     name = next(name for name in leader.disk.names() if name.startswith("snapshot-"))
     whole = leader.disk.read(name)
@@ -214,7 +214,7 @@ def test_a_leader_whose_snapshot_is_damaged_does_not_send_it_and_does_not_end() 
     assert not any(isinstance(item, Installed) for item in away.items)
 
 
-def test_an_installation_that_the_disk_interrupts_ends_the_node_and_is_completed_at_the_next_start() -> None:
+def test_disk_error_during_snapshot_install_stops_the_node_and_restart_completes_it() -> None:
     nodes, _, away, _ = behind(b"the state")
 
     def fail(operation: Operation) -> None:
@@ -231,7 +231,7 @@ def test_an_installation_that_the_disk_interrupts_ends_the_node_and_is_completed
     assert away.content == b"the state"
 
 
-def test_a_snapshot_below_the_one_that_was_installed_meanwhile_is_put_away() -> None:
+def test_local_snapshot_is_discarded_if_a_newer_one_was_installed_meanwhile() -> None:
     nodes, leader, away, index = behind()
     job = away.node.begin_snapshot(away.node.applied_index)
     assert job is not None
@@ -242,7 +242,7 @@ def test_a_snapshot_below_the_one_that_was_installed_meanwhile_is_put_away() -> 
     assert [name for name in away.disk.names() if name.startswith("snapshot-")] == [f"snapshot-{index:016d}"]
 
 
-def test_a_full_disk_refuses_a_snapshot_and_keeps_the_log() -> None:
+def test_snapshot_write_fails_on_a_full_disk_and_the_log_stays_usable() -> None:
     nodes = Nodes("a")
     nodes.write(b"1")
     host = nodes["a"]

@@ -1,4 +1,6 @@
-"""Directories that earlier versions wrote open for ever. They lie in `tests/fixtures/raft` and are never made anew."""
+"""Tests that Raft directories written by earlier versions still open. Never regenerate the fixtures in
+`tests/fixtures/raft`.
+"""
 
 from __future__ import annotations
 
@@ -18,7 +20,7 @@ RECORDED = Path(__file__).parents[2] / "fixtures" / "raft"
 
 
 async def told_by(path: Path) -> tuple[bytes | None, list[bytes]]:
-    """Snapshot and entries that a member finds."""
+    """Start a member on the directory, and return its snapshot content and entry data."""
     directory = open_directory(path, SEALER, US)
     member = ClusterMember(directory.disk, SEALER, directory.identity)
     snapshot = await member.start()
@@ -26,7 +28,7 @@ async def told_by(path: Path) -> tuple[bytes | None, list[bytes]]:
     return snapshot, [entry.data async for entry in member.committed() if entry.data]
 
 
-def test_the_directory_of_a_cluster_of_one_from_before_there_were_clusters_opens(tmp_path: Path) -> None:
+def test_single_member_raft_directory_from_an_earlier_version_opens(tmp_path: Path) -> None:
     path = tmp_path / "raft"
     shutil.copytree(RECORDED / "alone-1", path)
     expected = (b"state: 1 2", [b"3", b"4" * 300, b"5", b"6"])
@@ -34,7 +36,7 @@ def test_the_directory_of_a_cluster_of_one_from_before_there_were_clusters_opens
     assert asyncio.run(told_by(path)) == expected
 
 
-def test_the_directory_of_a_follower_opens_with_its_members_its_vote_and_its_entries(tmp_path: Path) -> None:
+def test_follower_raft_directory_from_an_earlier_version_keeps_members_term_and_entries(tmp_path: Path) -> None:
     path = tmp_path / "raft"
     shutil.copytree(RECORDED / "follower-1", path)
     opened = open_storage(SystemDisk(path), SEALER, Identity("cluster1", "b"), Membership.sole("b"))

@@ -1,4 +1,4 @@
-"""After a recovery from a lost quorum the cluster goes on as one member, and those of the old epoch are not heard."""
+"""Tests of recovery from quorum loss: the cluster continues with one member and ignores members of the old epoch."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from tests.support.raft.nodes import Host, Nodes, membership_of
 
 
 def recovered(nodes: Nodes, name: str) -> Host:
-    """The member is stopped, recovered and started, and alone on the network."""
+    """Stop a member, force it to be the only member, and restart it."""
     host = nodes[name]
     host.node.close()
     host.disk = host.disk.after_kill()
@@ -21,7 +21,7 @@ def recovered(nodes: Nodes, name: str) -> Host:
     return host
 
 
-def test_the_recovered_member_leads_with_all_that_it_had() -> None:
+def test_member_recovered_from_quorum_loss_becomes_leader_with_its_whole_log() -> None:
     nodes = Nodes("abc")
     nodes.write(b"1", b"2")
     nodes.run(0.3)
@@ -35,7 +35,7 @@ def test_the_recovered_member_leads_with_all_that_it_had() -> None:
     assert alone.data == [b"1", b"2", b"3"]
 
 
-def test_old_members_neither_disturb_the_recovered_one_nor_learn_from_it() -> None:
+def test_old_epoch_members_neither_depose_the_recovered_member_nor_get_its_entries() -> None:
     nodes = Nodes("abc")
     nodes.write(b"1")
     nodes.run(0.3)
@@ -55,7 +55,7 @@ def test_old_members_neither_disturb_the_recovered_one_nor_learn_from_it() -> No
     assert nodes["b"].node.membership.epoch == 0
 
 
-def test_an_emptied_member_joins_the_new_epoch() -> None:
+def test_new_member_can_join_after_quorum_recovery() -> None:
     nodes = Nodes("abc")
     nodes.write(b"1")
     nodes.run(0.3)
@@ -74,8 +74,8 @@ def test_an_emptied_member_joins_the_new_epoch() -> None:
     assert new.data == [b"1"]
 
 
-def test_whatever_a_crash_left_of_an_installation_can_be_recovered() -> None:
-    """The log may say already that a received snapshot is there, which hasn't come to its place."""
+def test_quorum_recovery_works_after_a_crash_during_snapshot_installation() -> None:
+    """The WAL may already record a received snapshot whose file has not been renamed into place."""
     nodes = Nodes("abc", kept_entries=0)
     away = nodes.followers()[0]
     nodes.isolate(away.name)

@@ -1,4 +1,4 @@
-"""The log keeps what it acknowledged, cuts what it didn't, and refuses what it can't trust."""
+"""Tests of the write-ahead log: acknowledged records persist, torn writes are truncated, and corruption is rejected."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ def a_disk_with_batches(*batches: list[Record], segment_bytes: int = 1 << 20) ->
 
 
 def refusal(disk: MemoryDisk, identity: Identity = US, key: RootKey = KEY) -> StackdError:
-    """How the log is refused; nothing may have been changed."""
+    """Return the error from reading the log, after checking that the disk is unchanged."""
     before = list(disk.journal)
     with pytest.raises(StackdError) as refused:
         read_log(disk, key.sealer(Purpose.LOG), identity)
@@ -34,21 +34,21 @@ def refusal(disk: MemoryDisk, identity: Identity = US, key: RootKey = KEY) -> St
     return refused.value
 
 
-def test_what_was_appended_is_read_back() -> None:
+def test_wal_reads_back_appended_entries() -> None:
     disk = a_disk_with_batches([an_entry(1, b"a"), an_entry(2, b"")], [an_entry(3, b"c", term=4)])
     recovered = read(disk)
     assert recovered.entries == entries_of([an_entry(1, b"a"), an_entry(2, b""), an_entry(3, b"c", term=4)])
     assert recovered.state.last == Position(3, 4)
 
 
-def test_the_vote_and_the_commit_index_are_read_back() -> None:
+def test_wal_reads_back_the_vote_and_commit_index() -> None:
     vote = Record(Kind.VOTE, term=7, body=b"member2")
     disk = a_disk_with_batches([an_entry(1)], [vote, Record(Kind.COMMIT, 1)])
     state = read(disk).state
     assert (state.term, state.vote, state.commit) == (7, "member2", 1)
 
 
-def test_truncated_entries_are_gone_and_others_may_take_their_place() -> None:
+def test_wal_truncated_entries_can_be_replaced() -> None:
     disk = a_disk_with_batches(
         [an_entry(1), an_entry(2, b"void"), an_entry(3, b"void")],
         [Record(Kind.TRUNCATE, 2)],
@@ -73,7 +73,7 @@ def test_truncated_entries_are_gone_and_others_may_take_their_place() -> None:
     ],
     ids=lambda record: record.kind.name.lower(),
 )
-def test_a_record_that_cannot_follow_is_not_written(record: Record) -> None:
+def test_wal_does_not_write_an_inconsistent_record(record: Record) -> None:
     disk = a_disk_with_batches([an_entry(1)])
     log = open_log(disk)
     before = len(disk.journal)
@@ -82,19 +82,19 @@ def test_a_record_that_cannot_follow_is_not_written(record: Record) -> None:
     assert len(disk.journal) == before
 
 
-def test_a_committed_entry_cannot_be_truncated() -> None:
+def test_wal_refuses_to_truncate_a_committed_entry() -> None:
     log = open_log(a_disk_with_batches([an_entry(1), an_entry(2)], [Record(Kind.COMMIT, 2)]))
-    with pytest.raises(ValueError, match="committed"):
+    with pytest.raises(ValueError, match=r"cannot truncate.*commit index is 2"):
         log.append([Record(Kind.TRUNCATE, 2)])
 
 
-def test_a_full_segment_is_followed_by_another() -> None:
+def test_wal_starts_a_new_segment_when_the_current_one_is_full() -> None:
     disk = a_disk_with_batches(*([an_entry(index, b"x" * 100)] for index in range(1, 21)), segment_bytes=600)
     assert len(disk.names()) > 3
     assert [entry.index for entry in read(disk).entries] == list(range(1, 21))
 
 
-def test_segments_that_a_snapshot_covers_are_deleted_and_nothing_else() -> None:
+def test_wal_deletes_only_the_segments_covered_by_a_snapshot() -> None:
     disk = a_disk_with_batches(*([an_entry(index, b"x" * 100)] for index in range(1, 21)), segment_bytes=600)
     before = len(disk.names())
     open_log(disk).drop_through(12)
@@ -104,7 +104,7 @@ def test_segments_that_a_snapshot_covers_are_deleted_and_nothing_else() -> None:
     assert recovered.state.snapshot == Position(12, 1)
 
 
-def test_old_segments_that_came_back_are_ignored_and_removed() -> None:
+def test_wal_ignores_and_removes_old_segments_that_reappear_after_a_crash() -> None:
     disk = a_disk_with_batches(*([an_entry(index, b"x" * 100)] for index in range(1, 21)), segment_bytes=600)
     old = {name: disk.read(name) for name in disk.names()}
     open_log(disk).drop_through(20)
@@ -116,7 +116,7 @@ def test_old_segments_that_came_back_are_ignored_and_removed() -> None:
     assert min(old) not in disk.names()
 
 
-def test_entries_voided_from_a_segment_that_is_gone_do_not_keep_the_log_from_being_read() -> None:
+def test_wal_can_read_a_truncate_record_that_refers_to_a_deleted_segment() -> None:
     disk = a_disk_with_a_log()
     log = open_log(disk, segment_bytes=300)
     log.append([an_entry(1), an_entry(2, b"x" * 300)])
@@ -126,7 +126,7 @@ def test_entries_voided_from_a_segment_that_is_gone_do_not_keep_the_log_from_bei
     assert read(disk).state.last == Position(2, 2)
 
 
-def test_the_terms_of_entries_are_known_after_their_segment_is_gone() -> None:
+def test_wal_remembers_entry_terms_after_their_segment_is_deleted() -> None:
     disk = a_disk_with_a_log()
     log = open_log(disk, segment_bytes=300)
     log.append([an_entry(1, term=1), an_entry(2, term=2), an_entry(3, b"x" * 300, term=3)])
@@ -140,14 +140,14 @@ def test_the_terms_of_entries_are_known_after_their_segment_is_gone() -> None:
     assert [state.term_of(index) for index in (3, 4)] == [3, 3]
 
 
-def test_a_snapshot_beyond_the_log_replaces_it() -> None:
+def test_wal_snapshot_record_beyond_the_last_entry_replaces_the_log() -> None:
     disk = a_disk_with_batches([an_entry(1), an_entry(2)], [Record(Kind.SNAPSHOT, 50, term=3)], [an_entry(51, term=3)])
     recovered = read(disk)
     assert entries_of([an_entry(51, term=3)]) == recovered.entries
     assert recovered.state.term_of(50) == 3
 
 
-def test_a_torn_write_is_cut_wherever_it_tore() -> None:
+def test_wal_truncates_a_write_torn_at_any_offset() -> None:
     disk = a_disk_with_batches([an_entry(1, b"kept")])
     acknowledged = len(disk.journal)
     open_log(disk).append([an_entry(2, b"torn"), an_entry(3, b"torn")])
@@ -156,7 +156,7 @@ def test_a_torn_write_is_cut_wherever_it_tore() -> None:
     for torn in range(len(data)):
         for tail in (b"", b"\0" * 300, b"\xff\xf5SRD" * 60):
             if tail.startswith(data[torn:]):
-                continue  # the garbage happens to be what was torn off: the write is whole
+                continue  # the garbage equals the missing bytes, so the write is complete
             crashed = MemoryDisk.after_crash(disk.journal[: at + 1], Crash(torn=torn, tail=tail))
             log = open_log(crashed)
             recovered = [entry.data for entry in read(crashed).entries]
@@ -165,7 +165,7 @@ def test_a_torn_write_is_cut_wherever_it_tore() -> None:
             assert [entry.data for entry in read(crashed).entries] == [*recovered, b"next"]
 
 
-def test_a_torn_write_into_room_made_in_advance_is_cut_wherever_it_tore() -> None:
+def test_wal_truncates_a_torn_write_in_preallocated_space() -> None:
     disk = a_disk_with_batches([an_entry(1, b"kept")], [an_entry(2, b"torn"), an_entry(3, b"torn")])
     at = max(n for n, one in enumerate(disk.journal) if one.step is Step.WRITE)
     last = disk.journal[at]
@@ -179,7 +179,7 @@ def test_a_torn_write_into_room_made_in_advance_is_cut_wherever_it_tore() -> Non
         assert [entry.data for entry in read(crashed).entries] == [*recovered, b"next"]
 
 
-def test_damage_before_a_later_synced_write_is_refused_though_room_made_in_advance_follows() -> None:
+def test_wal_detects_corruption_of_a_synced_record_despite_preallocated_space() -> None:
     disk = a_disk_with_batches([an_entry(1)], [an_entry(2)], [an_entry(3)])
     name = last_segment(disk)
     data = disk.read(name)
@@ -189,7 +189,7 @@ def test_damage_before_a_later_synced_write_is_refused_though_room_made_in_advan
     assert refusal(disk).code == "raft.log.damaged"
 
 
-def test_only_the_last_segment_has_room_made_in_advance() -> None:
+def test_only_the_last_wal_segment_has_preallocated_space() -> None:
     disk = a_disk_with_batches(*([an_entry(index, b"x" * 100)] for index in range(1, 21)), segment_bytes=2500)
     first, second = sorted(disk.names())
     assert not disk.read(first).endswith(bytes(16))
@@ -197,7 +197,7 @@ def test_only_the_last_segment_has_room_made_in_advance() -> None:
     assert [entry.index for entry in read(disk).entries] == list(range(1, 21))
 
 
-def test_a_segment_ends_with_its_last_record_on_the_medium_before_the_next_one_has_its_name() -> None:
+def test_wal_stays_readable_after_a_crash_while_switching_segments() -> None:
     disk = a_disk_with_batches(*([an_entry(index, b"x" * 100)] for index in range(1, 21)), segment_bytes=2500)
     renamed = max(n for n, one in enumerate(disk.journal) if one.step is Step.RENAME)
     for crashed_at in range(renamed - 5, renamed + 2):
@@ -205,18 +205,18 @@ def test_a_segment_ends_with_its_last_record_on_the_medium_before_the_next_one_h
         assert read(crashed).entries
 
 
-def test_small_writes_make_room_once_for_many() -> None:
+def test_wal_preallocates_once_for_many_small_writes() -> None:
     disk = a_disk_with_batches(*([an_entry(index)] for index in range(1, 101)))
     made = [one for one in disk.journal if one.step is Step.WRITE and not any(one.data)]
     assert len(made) == 1
 
 
-def test_a_full_disk_takes_what_there_is_room_for_and_no_more() -> None:
+def test_wal_on_a_full_disk_accepts_writes_until_preallocated_space_runs_out() -> None:
     disk = a_disk_with_a_log()
     log = open_log(disk, segment_bytes=16_000)
     log.append([an_entry(1)])
     disk.capacity_bytes = disk.used_bytes()
-    fitting = 8_000 // (300 + 37 + 28)  # half a segment, records of 300 bytes
+    fitting = 8_000 // (300 + 37 + 28)  # half a segment, in records of 300 bytes
     for index in range(2, fitting + 2):
         log.append([an_entry(index, b"x" * 300)])
     with pytest.raises(StorageFailed):
@@ -225,7 +225,7 @@ def test_a_full_disk_takes_what_there_is_room_for_and_no_more() -> None:
     assert [entry.index for entry in read(crashed).entries] == list(range(1, fitting + 2))
 
 
-def test_a_log_for_which_no_room_can_be_made_in_advance_goes_on() -> None:
+def test_wal_keeps_appending_when_preallocation_fails() -> None:
     disk = a_disk_with_a_log()
     log = open_log(disk)
 
@@ -240,7 +240,7 @@ def test_a_log_for_which_no_room_can_be_made_in_advance_goes_on() -> None:
     assert not disk.read(last_segment(disk)).endswith(bytes(16))
 
 
-def test_a_last_write_of_which_only_the_end_reached_the_disk_is_cut() -> None:
+def test_wal_discards_a_last_write_whose_first_record_did_not_reach_the_disk() -> None:
     disk = a_disk_with_batches([an_entry(1, b"kept")], [an_entry(2, b"first"), an_entry(3, b"second")])
     name = last_segment(disk)
     data = bytearray(disk.read(name))
@@ -250,7 +250,7 @@ def test_a_last_write_of_which_only_the_end_reached_the_disk_is_cut() -> None:
     assert [entry.data for entry in read(disk).entries] == [b"kept"]
 
 
-def test_damage_before_a_later_synced_write_is_refused_with_file_and_offset() -> None:
+def test_wal_reports_corruption_of_a_synced_record_with_file_and_offset() -> None:
     disk = a_disk_with_batches([an_entry(1)], [an_entry(2)], [an_entry(3)])
     name = last_segment(disk)
     data = disk.read(name)
@@ -265,14 +265,14 @@ def test_damage_before_a_later_synced_write_is_refused_with_file_and_offset() ->
         assert refusal(disk).code.startswith("raft.file.")
 
 
-def test_damage_in_a_segment_that_is_not_the_last_is_refused_even_at_its_end() -> None:
+def test_wal_rejects_a_truncated_segment_that_is_not_the_last() -> None:
     disk = a_disk_with_batches(*([an_entry(index, b"x" * 100)] for index in range(1, 9)), segment_bytes=600)
     name = min(disk.names())
     disk.overwrite(name, disk.read(name)[:-1])
     assert refusal(disk).code == "raft.log.damaged"
 
 
-def test_a_missing_segment_is_refused() -> None:
+def test_wal_with_a_missing_segment_is_rejected() -> None:
     disk = a_disk_with_batches(*([an_entry(index, b"x" * 100)] for index in range(1, 21)), segment_bytes=600)
     for name in disk.names()[:-1]:
         broken = MemoryDisk.after_crash(disk.journal, Crash())
@@ -280,11 +280,11 @@ def test_a_missing_segment_is_refused() -> None:
         assert refusal(broken).code == "raft.log.missing_segment"
 
 
-def test_a_directory_without_a_log_is_refused() -> None:
+def test_read_log_rejects_a_directory_without_segments() -> None:
     assert refusal(MemoryDisk()).code == "raft.log.missing"
 
 
-def test_a_record_copied_to_another_place_is_refused() -> None:
+def test_wal_record_moved_to_another_offset_fails_to_decode() -> None:
     disk = a_disk_with_batches([an_entry(1)], [an_entry(2)])
     name = last_segment(disk)
     data = disk.read(name)
@@ -304,7 +304,7 @@ def test_a_record_copied_to_another_place_is_refused() -> None:
         (30, b"\xff", "raft.file.damaged_header"),
     ],
 )
-def test_another_header_is_refused_with_its_own_code(start: int, change: bytes, code: str) -> None:
+def test_wal_rejects_each_invalid_header_with_a_specific_error_code(start: int, change: bytes, code: str) -> None:
     disk = a_disk_with_batches([an_entry(1)])
     name = last_segment(disk)
     data = disk.read(name)
@@ -312,21 +312,21 @@ def test_another_header_is_refused_with_its_own_code(start: int, change: bytes, 
     assert refusal(disk).code == code
 
 
-def test_a_higher_feature_level_is_refused(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_wal_rejects_a_file_with_a_higher_feature_level(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("stackd.raft.frame.FILE_LEVEL", 2)
     disk = a_disk_with_a_log()
     monkeypatch.undo()
     assert refusal(disk).code == "raft.file.newer_feature_level"
 
 
-def test_the_log_of_another_cluster_member_or_key_is_refused_with_its_own_code() -> None:
+def test_wal_of_another_cluster_member_or_key_is_rejected_with_a_specific_code() -> None:
     disk = a_disk_with_batches([an_entry(1)])
     assert refusal(disk, Identity("cluster2", "member1")).code == "raft.file.other_cluster"
     assert refusal(disk, Identity("cluster1", "member2")).code == "raft.file.other_member"
     assert refusal(disk, key=RootKey(b"o" * 32)).code == "raft.file.other_key"
 
 
-def test_a_full_disk_leaves_the_log_as_it_was_and_appends_work_again_with_room() -> None:
+def test_wal_is_unchanged_by_a_write_on_a_full_disk_and_recovers_when_space_is_freed() -> None:
     disk = a_disk_with_batches([an_entry(1, b"kept")])
     log = open_log(disk)
     used = len(disk.read(last_segment(disk)))
@@ -343,7 +343,7 @@ def test_a_full_disk_leaves_the_log_as_it_was_and_appends_work_again_with_room()
     assert [entry.data for entry in read(disk).entries] == [b"kept", b"new"]
 
 
-def test_a_full_disk_at_the_change_of_segment_leaves_the_log_as_it_was() -> None:
+def test_wal_is_unchanged_when_the_disk_fills_while_starting_a_segment() -> None:
     disk = a_disk_with_a_log()
     log = open_log(disk, segment_bytes=300)
     log.append([an_entry(1, b"x" * 300)])
@@ -357,7 +357,7 @@ def test_a_full_disk_at_the_change_of_segment_leaves_the_log_as_it_was() -> None
 
 
 @pytest.mark.parametrize("step", [Step.SYNC, Step.SYNC_NAMES])
-def test_after_a_failed_sync_the_log_refuses_everything(step: Step) -> None:
+def test_wal_rejects_all_writes_after_a_failed_sync(step: Step) -> None:
     disk = a_disk_with_batches([an_entry(1, b"x" * 300)])
     log = open_log(disk, segment_bytes=1 << 20 if step is Step.SYNC else 300)
 
@@ -373,7 +373,7 @@ def test_after_a_failed_sync_the_log_refuses_everything(step: Step) -> None:
         log.append([an_entry(2)])
 
 
-def test_a_write_that_failed_and_cannot_be_cut_back_stops_the_log() -> None:
+def test_wal_becomes_unusable_when_a_failed_write_cannot_be_truncated() -> None:
     disk = a_disk_with_batches([an_entry(1)])
     log = open_log(disk)
 
@@ -389,7 +389,7 @@ def test_a_write_that_failed_and_cannot_be_cut_back_stops_the_log() -> None:
         log.append([an_entry(2)])
 
 
-def test_what_a_failed_write_left_is_cut_off_durably() -> None:
+def test_wal_truncates_and_syncs_after_a_failed_write() -> None:
     disk = a_disk_with_batches([an_entry(1)])
     log = open_log(disk)
     disk.capacity_bytes = len(disk.read(last_segment(disk))) + 150
@@ -398,7 +398,7 @@ def test_what_a_failed_write_left_is_cut_off_durably() -> None:
     assert [operation.step for operation in disk.journal[-3:]] == [Step.WRITE, Step.TRUNCATE, Step.SYNC]
 
 
-def test_what_a_restart_read_is_not_lost_by_a_power_cut_after_it() -> None:
+def test_reopening_the_wal_syncs_previously_unsynced_records() -> None:
     disk = a_disk_with_batches([an_entry(1)])
     log = open_log(disk)
 
@@ -415,7 +415,7 @@ def test_what_a_restart_read_is_not_lost_by_a_power_cut_after_it() -> None:
     assert read(MemoryDisk.after_crash(disk.journal, Crash(keep_unsynced=False))).state.last.index == 2
 
 
-def test_short_writes_are_continued() -> None:
+def test_wal_continues_after_short_writes() -> None:
     disk = a_disk_with_a_log()
     log = open_log(disk)
     whole = disk.write
@@ -424,6 +424,6 @@ def test_short_writes_are_continued() -> None:
     assert [entry.data for entry in read(disk).entries] == [b"x" * 100]
 
 
-def test_nothing_of_an_entry_can_be_read_on_the_disk() -> None:
+def test_wal_encrypts_entry_data_on_disk() -> None:
     disk = a_disk_with_batches([an_entry(1, b"a very secret password")])
     assert b"secret" not in disk.read(last_segment(disk))
