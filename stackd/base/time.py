@@ -10,7 +10,6 @@ Instant = NewType("Instant", int)
 Duration = NewType("Duration", int)
 """A duration in nanoseconds."""
 
-NANOSECOND = Duration(1)
 MILLISECOND = Duration(1_000_000)
 SECOND = Duration(1_000_000_000)
 MINUTE = Duration(60 * SECOND)

@@ -25,14 +25,6 @@ class Credentials:
     name_of: Callable[[Mapping[str, Any]], str]
 
 
-def common_name(certificate: Mapping[str, Any]) -> str:
-    """Return the common name of the certificate's subject. Raises ValueError unless there is exactly one."""
-    names = [value for part in certificate.get("subject", ()) for key, value in part if key == "commonName"]
-    if len(names) != 1:
-        raise ValueError(f"the certificate has {len(names)} common names")
-    return str(names[0])
-
-
 def checked(context: ssl.SSLContext) -> ssl.SSLContext:
     """Return `context` after checking that it requires mutual TLS 1.3. Raises ValueError, which indicates a bug."""
     if context.verify_mode is not ssl.CERT_REQUIRED or context.minimum_version < ssl.TLSVersion.TLSv1_3:

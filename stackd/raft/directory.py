@@ -20,15 +20,14 @@ from pathlib import Path
 import msgspec
 
 from stackd.base.errors import StackdError
-from stackd.raft.disk import TEMPORARY, SystemDisk, reason, sync_directory, write_all
+from stackd.raft.disk import SystemDisk, reason, sync_directory, write_all
 from stackd.raft.entry import StorageFailed
-from stackd.raft.frame import FROM_BACKUP, HEADER_BYTES, LOG_MAGIC, SNAPSHOT_MAGIC, Identity, read_header
+from stackd.raft.frame import FROM_BACKUP, Identity
 from stackd.raft.sealing import Keyring
 from stackd.raft.wal import Log
 
 _IDENTITY = "identity.json"
 _IDENTITY_FORMAT = 1
-_SEALED = {"log-": LOG_MAGIC, "snapshot-": SNAPSHOT_MAGIC, "received-": SNAPSHOT_MAGIC}
 
 
 class DirectoryLock:
@@ -126,23 +125,6 @@ def create_directory(path: Path, identity: Identity, fill: Callable[[SystemDisk]
         sync_directory(path.parent)
     except OSError as exc:
         raise StorageFailed(f"cannot create {path}: {reason(exc)}") from exc
-
-
-def key_ids(path: Path) -> set[str]:
-    """Return the IDs of the keys that encrypt the files in a Raft directory, ignoring a snapshot still being written.
-
-    Raises StackdError with raft.file.* or raft.directory.unusable.
-    """
-    found = set()
-    try:
-        for file in path.iterdir():
-            magic = next((magic for prefix, magic in _SEALED.items() if file.name.startswith(prefix)), None)
-            if magic is not None and file.suffix != TEMPORARY:
-                with file.open("rb") as opened:
-                    found.add(read_header(str(file), opened.read(HEADER_BYTES), magic).key_id)
-    except OSError as exc:
-        raise _unusable(path, exc) from exc
-    return found
 
 
 def _write_identity(disk: SystemDisk, identity: Identity) -> None:

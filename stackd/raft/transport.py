@@ -106,7 +106,6 @@ class TlsPeers:
         self._woken = False
         self._closed = False
         self._accept_again: float | None = None
-        self._last_refusal = ""
         self._refused: deque[tuple[str, str]] = deque(maxlen=REFUSALS_KNOWN)
         listener.setblocking(False)
         for waiting in (self._epoll, self._bell):
@@ -171,11 +170,6 @@ class TlsPeers:
         self._listener.close()
         os.close(self._wake_fd)
         self._resolver.close()
-
-    @property
-    def last_refusal(self) -> str:
-        """Return the reason why the last inbound connection was rejected."""
-        return self._last_refusal
 
     def troubles(self) -> dict[str, str]:
         """Return the last connection error of each disconnected peer, for display. Thread-safe."""
@@ -436,7 +430,6 @@ class TlsPeers:
 
     def _refuse(self, why: str, caller: str, name: str = "") -> None:
         """Log a rejected inbound connection, once per address and reason."""
-        self._last_refusal = why
         if (caller, why) not in self._refused:
             self._refused.append((caller, why))
             log.warning("rejected a Raft connection: address=%s node=%s reason=%s", caller, name, why)

@@ -4,9 +4,9 @@
     cluster key          shared by all managers: encrypts secrets and backups, and derives secret digests
     log keys             specific to this node: encrypt its Raft log and snapshots
 
-A key file can hold several log keys. New segments and snapshots use the newest, and an older key can be removed once no file
-uses it (`forget_log_keys`). Rotating the key-encryption key rewraps the other keys. With autolock, it is called the unlock key
-and only the user has it; nothing on disk can be decrypted without it.
+A key file can hold several log keys: new segments and snapshots use the newest, and existing files name their key. Rotating the
+key-encryption key rewraps the other keys. With autolock, it is called the unlock key and only the user has it; nothing on disk
+can be decrypted without it.
 
 Every change is written to the key file before it takes effect in memory.
 """
@@ -31,10 +31,7 @@ _LOG = b"log"
 
 
 class LogKeys:
-    """A node's log encryption keys. Implements `raft.sealing.Keyring`.
-
-    Reads are safe during an update in another thread: they see either the old or the new set of keys.
-    """
+    """A node's log encryption keys. Implements `raft.sealing.Keyring`."""
 
     def __init__(self, keys: Collection[bytes]) -> None:
         self._sealers = {sealer.key_id: sealer for sealer in map(AesGcmSealer, keys)}
@@ -46,19 +43,6 @@ class LogKeys:
 
     def find(self, key_id: str) -> AesGcmSealer | None:
         return self._sealers.get(key_id)
-
-    def key_ids(self) -> list[str]:
-        """Return the IDs of the log keys, oldest first."""
-        return list(self._sealers)
-
-    def add(self, sealer: AesGcmSealer) -> None:
-        """Add a log key and use it to encrypt new files."""
-        self._sealers = {**self._sealers, sealer.key_id: sealer}
-        self._current = sealer
-
-    def keep(self, key_ids: Collection[str]) -> None:
-        """Drop every log key that is not in `key_ids`."""
-        self._sealers = {key_id: sealer for key_id, sealer in self._sealers.items() if key_id in key_ids}
 
 
 class NodeKeys:
@@ -130,26 +114,6 @@ class NodeKeys:
         keyfile.create(path, contents)
         return NodeKeys(path, contents, self._kek)
 
-    def rotate_log_key(self) -> str:
-        """Seal log and snapshots with a new key from the next file on; returns its id.
-        Raises StackdError("security.key.not_written"), having changed nothing."""
-        material = secrets.token_bytes(KEY_BYTES)
-        fresh = _wrap(self._kek.sealer(Purpose.WRAP), AesGcmSealer(material).key_id, material, _LOG)
-        self._store(logs=(*self._contents.logs, fresh))
-        self.log.add(AesGcmSealer(material))
-        return fresh.key_id
-
-    def forget_log_keys(self, in_use: Collection[str]) -> None:
-        """Remove the log keys that are not in `in_use` (see `raft.directory.key_ids`), except the current key.
-
-        Raises StackdError("security.key.not_written"), and changes nothing in that case.
-        """
-        kept = {*in_use, self.log.current.key_id}
-        logs = tuple(log for log in self._contents.logs if log.key_id in kept)
-        if logs != self._contents.logs:
-            self._store(logs=logs)
-            self.log.keep(kept)
-
     def rotate_key_encryption_key(self) -> None:
         """Rewrap the keys with a new key-encryption key and store it in the key file, which turns autolock off.
 
@@ -188,12 +152,6 @@ class NodeKeys:
         contents = _contents(kek, self.cluster, logs, store_kek=store_kek)
         keyfile.replace(self._path, contents)
         self._contents, self._kek = contents, kek
-
-    def _store(self, *, logs: tuple[Wrapped, ...]) -> None:
-        old = self._contents
-        contents = Contents(kek_id=old.kek_id, kek=old.kek, cluster=old.cluster, logs=logs)
-        keyfile.replace(self._path, contents)
-        self._contents = contents
 
 
 def new_unlock_key() -> str:

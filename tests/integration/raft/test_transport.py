@@ -6,6 +6,7 @@ from __future__ import annotations
 
 import dataclasses
 import datetime
+import logging
 import random
 import select
 import socket
@@ -21,11 +22,11 @@ import pytest
 from stackd.base.errors import StackdError
 from stackd.base.records import encode
 from stackd.raft.address import listen
-from stackd.raft.credentials import Credentials, common_name
+from stackd.raft.credentials import Credentials
 from stackd.raft.peers import MAX_MESSAGE_BYTES, Connected, Disconnected, Hello, PeerEvent, Received
 from stackd.raft.transport import TlsPeers, TransportLimits
 from tests.support.hosts.node import free_port
-from tests.support.pki.certificates import Authority, tls_context
+from tests.support.pki.certificates import Authority, common_name, tls_context
 
 WAIT_SECONDS = 60.0
 CALM = TransportLimits(
@@ -45,6 +46,7 @@ class Member:
     peers: TlsPeers
     address: str
     events: list[PeerEvent] = field(default_factory=list)
+    records: list[logging.LogRecord] = field(default_factory=list)
 
     def messages(self) -> list[bytes]:
         return [event.message for event in self.events if isinstance(event, Received)]
@@ -65,7 +67,8 @@ class Member:
 class Network:
     """A set of transport endpoints on loopback, all polled by the test's thread."""
 
-    def __init__(self, directory: Path) -> None:
+    def __init__(self, directory: Path, caplog: pytest.LogCaptureFixture) -> None:
+        self._caplog = caplog
         self.authority = Authority(directory)
         self.members: list[Member] = []
 
@@ -104,8 +107,19 @@ class Network:
         end = time.monotonic() + seconds
         while not condition():
             assert time.monotonic() < end, [(member.name, member.peers.troubles()) for member in self.members]
-            for member in self.members:
-                member.events += member.peers.poll(0.002)
+            self.poll()
+
+    def poll(self) -> None:
+        """Poll every member once, and record its events and log records."""
+        for member in self.members:
+            logged = len(self._caplog.records)
+            member.events += member.peers.poll(0.002)
+            member.records += self._caplog.records[logged:]
+
+    def last_rejection(self, member: Member) -> str:
+        """Return the reason in the last rejected connection that `member` logged, or "" if it has logged none."""
+        rejections = [record for record in member.records if record.msg.startswith("rejected a Raft connection")]
+        return rejections[-1].getMessage().partition(" reason=")[2] if rejections else ""
 
     def restart(self, member: Member) -> Member:
         """Close a member and recreate it on the same port, simulating a process restart."""
@@ -115,8 +129,8 @@ class Network:
 
 
 @pytest.fixture
-def network(tmp_path: Path) -> Iterator[Network]:
-    network = Network(tmp_path)
+def network(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> Iterator[Network]:
+    network = Network(tmp_path, caplog)
     try:
         yield network
     finally:
@@ -254,9 +268,9 @@ def refused(network: Network, stranger: Member) -> tuple[str, str]:
     """Return the errors reported by a member that dials the bad peer and by a member that the bad peer dials."""
     lower, higher = network.member("a"), network.member("z")
     network.introduce()
-    network.until(lambda: stranger.name in lower.peers.troubles() and bool(higher.peers.last_refusal))
+    network.until(lambda: stranger.name in lower.peers.troubles() and bool(network.last_rejection(higher)))
     assert not any(event.peer == stranger.name for member in (lower, higher) for event in member.events)
-    return lower.peers.troubles()[stranger.name], higher.peers.last_refusal
+    return lower.peers.troubles()[stranger.name], network.last_rejection(higher)
 
 
 def test_transport_rejects_a_certificate_from_another_ca(network: Network, tmp_path: Path) -> None:
@@ -331,8 +345,7 @@ class Raw:
     @staticmethod
     def _answer(network: Network, done: threading.Event) -> None:
         while not done.is_set():
-            for member in network.members:
-                member.events += member.peers.poll(0.002)
+            network.poll()
 
     def frame(self, payload: bytes) -> None:
         self.tls.sendall(len(payload).to_bytes(4) + payload)
@@ -363,7 +376,7 @@ def test_transport_rejects_an_oversized_or_invalid_hello_frame(network: Network,
     member.peers.set_peers({"a": "127.0.0.1:9"})
     raw = Raw(network, member)
     raw.tls.sendall(greeting)
-    network.until(lambda: why in member.peers.last_refusal)
+    network.until(lambda: why in network.last_rejection(member))
     assert member.events == []
     raw.tls.close()
 
@@ -410,7 +423,7 @@ def test_transport_rejects_non_tls_connections_and_logs_the_address_once(
             connection.sendall(b"GET / HTTP/1.1\r\n\r\n")
             # wait until the member closes it
             network.until(lambda connection=connection: bool(select.select([connection], [], [], 0)[0]))
-    assert "invalid TLS data" in member.peers.last_refusal
+    assert "invalid TLS data" in network.last_rejection(member)
     assert caplog.text.count("rejected a Raft connection: address=127.0.0.1 ") == 1
 
 

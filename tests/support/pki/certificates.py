@@ -6,15 +6,17 @@ import datetime
 import functools
 import ipaddress
 import ssl
+from collections.abc import Mapping
 from dataclasses import dataclass, field
 from pathlib import Path
+from typing import Any
 
 from cryptography import x509
 from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.x509.oid import NameOID
 
-from stackd.raft.credentials import Credentials, common_name
+from stackd.raft.credentials import Credentials
 
 
 @dataclass
@@ -55,6 +57,12 @@ class Authority:
         path = self.directory / name
         path.write_bytes(content)
         return path
+
+
+def common_name(certificate: Mapping[str, Any]) -> str:
+    """Return the subject's common name from a `getpeercert` result. Raises ValueError unless there is exactly one."""
+    (name,) = (value for part in certificate.get("subject", ()) for key, value in part if key == "commonName")
+    return str(name)
 
 
 def tls_context(protocol: int, authority: Path, certificate: Path, key: Path) -> ssl.SSLContext:

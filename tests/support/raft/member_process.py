@@ -34,7 +34,7 @@ from stackd.base.errors import StackdError
 from stackd.base.records import pairs
 from stackd.raft.address import listen
 from stackd.raft.consensus import Installed, Leadership, OutcomeUnknown, SnapshotView
-from stackd.raft.credentials import Credentials, common_name
+from stackd.raft.credentials import Credentials
 from stackd.raft.directory import DirectoryLock, open_directory
 from stackd.raft.disk import Disk, DiskFile
 from stackd.raft.frame import Identity
@@ -44,7 +44,7 @@ from stackd.raft.peers import Hello
 from stackd.raft.settings import Settings as NodeSettings
 from stackd.raft.transport import TlsPeers
 from stackd.security.keyring import NodeKeys
-from tests.support.pki.certificates import contexts
+from tests.support.pki.certificates import common_name, contexts
 
 CLUSTER = "cluster1"
 SERVICE = "stackd.bench.Kv"

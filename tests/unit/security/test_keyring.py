@@ -13,8 +13,8 @@ import pytest
 
 from stackd.base.errors import StackdError
 from stackd.security import keyfile
-from stackd.security.keyring import NodeKeys
-from stackd.security.keys import Purpose, RootKey
+from stackd.security.keyring import NodeKeys, _contents
+from stackd.security.keys import AesGcmSealer, Purpose, RootKey
 
 ROOT = RootKey(b"r" * 32)
 
@@ -130,27 +130,17 @@ def test_version_1_key_file_is_upgraded_with_the_same_keys(path: Path) -> None:
 
 
 def test_key_file_with_several_log_keys_encrypts_with_the_newest_and_decrypts_with_all(path: Path) -> None:
-    keys = NodeKeys.create(path)
-    before = keys.log.current
+    old, new = b"o" * 32, b"n" * 32
+    before, fresh = AesGcmSealer(old), AesGcmSealer(new).key_id
     sealed = before.seal(b"old", b"")
-    fresh = keys.rotate_log_key()
+    keyfile.create(path, _contents(RootKey.generate(), ROOT, [old, new], store_kek=True))
+    keys = NodeKeys.open(path)
+    keys.rotate_key_encryption_key()
     for ring in (keys.log, NodeKeys.open(path).log):
         assert ring.current.key_id == fresh != before.key_id
         older = ring.find(before.key_id)
         assert older is not None
         assert older.open(sealed, b"") == b"old"
-
-
-def test_forget_log_keys_removes_unused_keys_but_keeps_the_current_one(path: Path) -> None:
-    keys = NodeKeys.create(path)
-    first = keys.log.current.key_id
-    second, third = keys.rotate_log_key(), keys.rotate_log_key()
-    keys.forget_log_keys({second})
-    for ring in (keys.log, NodeKeys.open(path).log):
-        assert ring.key_ids() == [second, third]
-        assert ring.find(first) is None
-    keys.forget_log_keys(())
-    assert NodeKeys.open(path).log.key_ids() == [third]
 
 
 def test_rotating_the_key_encryption_key_keeps_the_wrapped_keys(path: Path) -> None:
@@ -161,7 +151,7 @@ def test_rotating_the_key_encryption_key_keeps_the_wrapped_keys(path: Path) -> N
     assert isinstance(before, keyfile.Contents)
     assert isinstance(after, keyfile.Contents)
     assert before.kek_id != after.kek_id
-    assert (found.cluster.key_id, found.log.key_ids()) == (keys.cluster.key_id, keys.log.key_ids())
+    assert (found.cluster.key_id, found.log.current.key_id) == (keys.cluster.key_id, keys.log.current.key_id)
 
 
 def test_failed_key_rotation_changes_nothing(path: Path) -> None:
@@ -169,14 +159,14 @@ def test_failed_key_rotation_changes_nothing(path: Path) -> None:
     current = keys.log.current.key_id
     moved = path.parent.with_name("moved")
     path.parent.rename(moved)
-    for rotate in (keys.rotate_log_key, keys.rotate_key_encryption_key, keys.lock):
+    for rotate in (keys.rotate_key_encryption_key, keys.lock):
         with pytest.raises(StackdError) as failed:
             rotate()
         assert failed.value.code == "security.key.not_written"
     moved.rename(path.parent)
-    assert keys.log.key_ids() == [current]
     assert not keys.autolock
-    assert keys.rotate_log_key() == NodeKeys.open(path).log.current.key_id
+    keys.rotate_key_encryption_key()
+    assert NodeKeys.open(path).log.current.key_id == current
 
 
 def test_locked_key_file_opens_only_with_the_unlock_key(path: Path) -> None:
@@ -200,14 +190,12 @@ def test_wrong_and_mistyped_unlock_keys_have_different_error_codes(path: Path) -
         assert mistyped not in str(refused)
 
 
-def test_key_file_stays_locked_across_changes_until_autolock_is_turned_off(path: Path) -> None:
+def test_key_file_stays_locked_until_autolock_is_turned_off(path: Path) -> None:
     unlock_key = NodeKeys.create(path).lock()
     keys = NodeKeys.open(path, unlock_key)
-    fresh = keys.rotate_log_key()
     assert refusal(path).code == "security.key.locked"
-    assert NodeKeys.open(path, unlock_key).log.current.key_id == fresh
     keys.rotate_key_encryption_key()
-    assert NodeKeys.open(path).log.current.key_id == fresh
+    assert NodeKeys.open(path).log.current.key_id == keys.log.current.key_id
 
 
 def test_several_nodes_can_share_an_unlock_key(tmp_path: Path) -> None:
