@@ -67,7 +67,7 @@ class Changes:
         check_level(self._followed, self._settings.feature_level)
         self._contacts.follow_level()
         self._goals = {learner: goal for learner, goal in self._goals.items() if learner in self._followed.learner_ids}
-        self._raft.follow_membership(self._departing)
+        self._raft.apply_membership(self._departing)
         self._peers.set_peers(self._followed.addresses | self._departing)
 
     # -- Requested changes
@@ -88,7 +88,7 @@ class Changes:
             raise Refused("raft.member.leads", f"cannot remove {member}: it is the Raft leader", hint=hint)
         membership = self._journal.membership
         remaining = membership.without(member)
-        if member in membership.voter_ids and not remaining.is_quorum(self._raft.recently_heard()):
+        if member in membership.voter_ids and not remaining.is_quorum(self._raft.recently_active()):
             why = f"cannot remove {member}: too few reachable voting members would remain to form a quorum"
             raise Refused(
                 "raft.member.quorum", why, hint="restore the unreachable members first, or remove an unreachable member"
@@ -127,7 +127,7 @@ class Changes:
         """Promote one caught-up learner to voter, or else raise the feature level if every member supports a higher one."""
         membership = self._journal.membership
         if membership.learners and len(membership.voters) < MAX_VOTERS:
-            in_touch = sorted(membership.learner_ids & self._raft.recently_heard())
+            in_touch = sorted(membership.learner_ids & self._raft.recently_active())
             caught_up = [member for member in in_touch if self._has_caught_up(member)]
             if caught_up:
                 self._append(membership.with_vote(caught_up[0]))

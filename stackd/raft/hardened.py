@@ -29,10 +29,10 @@ class Hardened(SyncObj):  # type: ignore[misc]
     _SyncObj__raftLeader: Any
     _SyncObj__raftElectionDeadline: Any
 
-    def __init__(self, around: Surroundings, *, applied: int) -> None:
+    def __init__(self, context: Surroundings, *, applied: int) -> None:
         """Initialize from the journal. `applied` is the last index that has already been applied."""
-        self._around = around
-        self._journal = around.journal
+        self._context = context
+        self._journal = context.journal
         self.restart(applied)
 
     def restart(self, applied: int) -> None:
@@ -41,18 +41,18 @@ class Hardened(SyncObj):  # type: ignore[misc]
         self._may_campaign = False
         self._forced = False
         self._voted: tuple[int, set[str]] = (0, set())
-        self._heard_leader_at = _AT_ONCE
-        self._answered_round = 0
+        self._leader_contact_at = _AT_ONCE
+        self._response_round = 0
         self.drive()
-        super().__init__(Name.of(self._around.me), [], self._configuration(), transport=Post(self.say))
+        super().__init__(Name.of(self._context.me), [], self._configuration(), transport=Post(self.send_library_message))
         self._poller = Idle()
         # The library starts at index 1 and treats earlier entries as applied, so set both indexes explicitly.
         self._SyncObj__raftLastApplied = applied
         self._SyncObj__raftCommitIndex = max(applied, self._journal.getRaftCommitIndex())
-        self.follow_membership()
+        self.apply_membership()
 
     def _configuration(self) -> Any:
-        settings = self._around.settings
+        settings = self._context.settings
         return SyncObjConf(
             autoTick=False,
             journalFile=self._journal,
@@ -67,7 +67,7 @@ class Hardened(SyncObj):  # type: ignore[misc]
 
     def drive(self) -> None:
         """Point the library at this node's clock. Call this first whenever another node may have run in this thread."""
-        drive(self._around.clock)
+        drive(self._context.clock)
 
     # -- Queries
 
@@ -88,12 +88,12 @@ class Hardened(SyncObj):  # type: ignore[misc]
     def applied_index(self) -> int:
         return int(self._SyncObj__raftLastApplied)
 
-    def opened_at(self) -> int:
+    def term_start_index(self) -> int:
         """Return the index of the no-op entry that started this leader's term."""
         return int(self._SyncObj__noopIDx or 0)
 
     def is_voter(self) -> bool:
-        return self._around.me in self._journal.membership.voter_ids
+        return self._context.me in self._journal.membership.voter_ids
 
     def due_at(self) -> float:
         """Return the time of the next heartbeat or election timeout, at which `advance` must be called."""
@@ -101,11 +101,11 @@ class Hardened(SyncObj):  # type: ignore[misc]
             return float(self._SyncObj__newAppendEntriesTime) if self.followers() else math.inf
         return float(self._SyncObj__raftElectionDeadline) if self.is_voter() else math.inf
 
-    def recently_heard(self) -> set[str]:
+    def recently_active(self) -> set[str]:
         """Return the leader itself and the members that responded to it within the last election timeout."""
-        since = self._around.clock() - self._around.settings.election_min_seconds
+        since = self._context.clock() - self._context.settings.election_min_seconds
         heard = {node.id for node, at in self._SyncObj__lastResponseTime.items() if at >= since}
-        return heard | {self._around.me}
+        return heard | {self._context.me}
 
     # -- Used by `replication.py`
 
@@ -121,9 +121,9 @@ class Hardened(SyncObj):  # type: ignore[misc]
     def match_index(self, peer: str) -> int:
         return int(self._SyncObj__raftMatchIndex.get(Name.of(peer), 0))
 
-    def heard_from(self, peer: str) -> None:
+    def record_response(self, peer: str) -> None:
         """Record a follower's response that the library does not see, such as a snapshot acknowledgement."""
-        self._SyncObj__lastResponseTime[Name.of(peer)] = self._around.clock()
+        self._SyncObj__lastResponseTime[Name.of(peer)] = self._context.clock()
 
     # -- Commands
 
@@ -133,13 +133,13 @@ class Hardened(SyncObj):  # type: ignore[misc]
         self._journal.add(*entry)
         return entry
 
-    def follow_membership(self, departing: Collection[str] = ()) -> None:
+    def apply_membership(self, departing: Collection[str] = ()) -> None:
         """Load the membership from the log into the library. Members in `departing` are replicated to like learners.
 
         This replaces the library's membership changes, which allow a second change while the first is uncommitted, replay old
         changes at every start, count a new member's vote immediately, and are decoded with pickle.
         """
-        membership, me = self._journal.membership, self._around.me
+        membership, me = self._journal.membership, self._context.me
         others = {Name.of(member) for member in sorted(membership.voter_ids) if member != me}
         learners = {Name.of(member) for member in sorted(membership.learner_ids | set(departing)) if member != me} - others
         for left in set(self._SyncObj__raftNextIndex) - others - learners:
@@ -148,7 +148,7 @@ class Hardened(SyncObj):  # type: ignore[misc]
         for new in (others | learners) - set(self._SyncObj__raftNextIndex):
             self._SyncObj__raftNextIndex[new] = self._journal.last.index + 1
             self._SyncObj__raftMatchIndex[new] = 0
-            self._SyncObj__lastResponseTime[new] = self._around.clock()
+            self._SyncObj__lastResponseTime[new] = self._context.clock()
         self._SyncObj__otherNodes, self._SyncObj__readonlyNodes = others, learners
         self._followers = sorted(node.id for node in others | learners)
 
@@ -160,13 +160,13 @@ class Hardened(SyncObj):  # type: ignore[misc]
         if self.leader() == peer and not self.is_leading():
             # A closed connection reveals a crashed leader long before the election timeout. If the leader is still alive, the
             # other members still hear from it and refuse to vote.
-            self._heard_leader_at = _AT_ONCE
-            soon = self._around.clock() + self._around.random.uniform(0, self._around.settings.election_min_seconds / 2)
+            self._leader_contact_at = _AT_ONCE
+            soon = self._context.clock() + self._context.random.uniform(0, self._context.settings.election_min_seconds / 2)
             self._SyncObj__raftElectionDeadline = min(soon, self._SyncObj__raftElectionDeadline)
 
     def send_heartbeats(self) -> None:
         """Send heartbeats now, without waiting for the heartbeat interval."""
-        self._around.replicate(True)
+        self._context.replicate(True)
 
     def advance(self) -> None:
         """Run one library tick: campaign, commit, apply and send heartbeats, as each becomes due."""
@@ -176,15 +176,15 @@ class Hardened(SyncObj):  # type: ignore[misc]
         """Start an election on the next tick, without waiting for the election timeout."""
         self._SyncObj__raftElectionDeadline = _AT_ONCE
 
-    def hand_over(self, peer: str) -> None:
+    def send_timeout_now(self, peer: str) -> None:
         """Send TimeoutNow to a fully caught-up member to transfer leadership to it."""
-        self._around.send(peer, TakeOver(epoch=self._epoch(), term=self.term()))
+        self._context.send(peer, TakeOver(epoch=self._epoch(), term=self.term()))
 
     def step_down(self) -> None:
         """Become a follower, and delay this member's next election so that other members campaign first."""
         self._SyncObj__setState(_FOLLOWER)
         self._SyncObj__raftLeader = None
-        self._SyncObj__raftElectionDeadline = self._around.clock() + 2 * self._around.settings.election_max_seconds
+        self._SyncObj__raftElectionDeadline = self._context.clock() + 2 * self._context.settings.election_max_seconds
 
     def installed(self, index: int) -> None:
         """Advance the applied and commit indexes after a snapshot replaced the log up to `index`."""
@@ -198,17 +198,17 @@ class Hardened(SyncObj):  # type: ignore[misc]
         if message.term < self.term() and not isinstance(message, AskPreVote | PreVote | Behind):
             # The library ignores messages from old terms, so a leader that was partitioned would never learn that it is
             # deposed. Its followers, which do not vote while they hear from a leader, could not elect another.
-            self.tell_behind(peer)
+            self.send_stale_term(peer)
             return
         match message:
             case AskPreVote():
-                self._answer_pre_vote(peer, message)
+                self._handle_pre_vote_request(peer, message)
             case PreVote():
-                self._count_pre_vote(peer, message)
+                self._handle_pre_vote_response(peer, message)
             case AskVote():
                 # Leader stickiness: a member that cannot reach the leader must not depose it.
-                if message.forced or not self._is_led():
-                    self._library_receives(
+                if message.forced or not self._has_live_leader():
+                    self._pass_to_library(
                         peer,
                         {
                             "type": "request_vote",
@@ -218,11 +218,11 @@ class Hardened(SyncObj):  # type: ignore[misc]
                         },
                     )
             case Vote():
-                self._count_vote(peer, message)
+                self._handle_vote_response(peer, message)
             case Append():
-                self._take_entries(peer, message)
+                self._handle_append_entries(peer, message)
             case Appended():
-                self._count_entries(peer, message)
+                self._handle_append_response(peer, message)
             case Behind():
                 if message.term > self.term():
                     self._SyncObj__setCurrentTerm(message.term, None)
@@ -230,19 +230,19 @@ class Hardened(SyncObj):  # type: ignore[misc]
                     self._SyncObj__raftLeader = None
             case TakeOver():
                 if self.is_voter() and self.leader() == peer:
-                    self._library_receives(peer, {"type": "timeout_now", "term": message.term})
+                    self._pass_to_library(peer, {"type": "timeout_now", "term": message.term})
                     # the library uses 0, which is not in the past on every clock
                     self._SyncObj__raftElectionDeadline = _AT_ONCE
             case _:
                 raise ValueError(f"pysyncobj cannot handle a {type(message).__name__} message")
 
-    def tell_behind(self, peer: str) -> None:
-        self._around.send(peer, Behind(epoch=self._epoch(), term=self.term()))
+    def send_stale_term(self, peer: str) -> None:
+        self._context.send(peer, Behind(epoch=self._epoch(), term=self.term()))
 
-    def answer_entries(self, peer: str, next_index: int, round_number: int) -> None:
+    def acknowledge_entries(self, peer: str, next_index: int, round_number: int) -> None:
         """Tell the leader that the local log matches its log below `next_index`. Those entries must be committed."""
-        self._answered_round = round_number
-        self._answer_entries(peer, next_index, success=True)
+        self._response_round = round_number
+        self._send_append_response(peer, next_index, success=True)
 
     def acknowledge_leader(self, peer: str, term: int, commit: int) -> None:
         """Accept `peer` as the leader of `term`.
@@ -250,14 +250,14 @@ class Hardened(SyncObj):  # type: ignore[misc]
         `commit` must not exceed the last index known to match the leader's log, because the library applies entries up to it
         without checking them.
         """
-        self._heard_leader_at = self._around.clock()
+        self._leader_contact_at = self._context.clock()
         self._pre_votes, self._may_campaign = None, False
-        self._library_receives(peer, {"type": "append_entries", "term": term, "commit_index": commit})
+        self._pass_to_library(peer, {"type": "append_entries", "term": term, "commit_index": commit})
 
-    def _library_receives(self, peer: str, message: dict[str, Any]) -> None:
+    def _pass_to_library(self, peer: str, message: dict[str, Any]) -> None:
         self._SyncObj__onMessageReceived(Name.of(peer), message)
 
-    def say(self, peer: str, message: dict[str, Any]) -> None:
+    def send_library_message(self, peer: str, message: dict[str, Any]) -> None:
         """Convert an outgoing library message to stackd's format and send it.
 
         Every message gets the sender's term. The library's acknowledgements have none, so a stale one could be counted in a
@@ -267,34 +267,34 @@ class Hardened(SyncObj):  # type: ignore[misc]
         match message["type"]:
             case "request_vote":
                 last = self._journal.last
-                say: AnyMessage = AskVote(
+                outgoing: AnyMessage = AskVote(
                     epoch=epoch, term=term, last_index=last.index, last_term=last.term, forced=self._forced
                 )
             case "response_vote":
-                say = Vote(epoch=epoch, term=term)
+                outgoing = Vote(epoch=epoch, term=term)
             case "next_node_idx":
-                say = Appended(
+                outgoing = Appended(
                     epoch=epoch,
                     term=term,
                     next_index=message["next_node_idx"],
-                    round=self._answered_round,
+                    round=self._response_round,
                     success=message["success"],
                     reset=message["reset"],
                 )
             case other:
                 raise ValueError(f"pysyncobj sent an unexpected {other} message")
-        self._around.send(peer, say)
+        self._context.send(peer, outgoing)
 
     # -- Log replication
 
-    def _take_entries(self, peer: str, message: Append) -> None:
+    def _handle_append_entries(self, peer: str, message: Append) -> None:
         """Handle AppendEntries from the leader.
 
         The library always truncates its log after the entry that precedes the batch, so a delayed or duplicate batch, or even a
         heartbeat, would remove acknowledged entries. Entries that are already present are therefore skipped here, and the
         library sees only batches whose first entry is new or conflicts with its log.
         """
-        self._answered_round = message.round
+        self._response_round = message.round
         journal, entries = self._journal, message.entries
         previous, term = message.previous_index, message.previous_term
         if previous < journal.anchor.index:  # entries in our snapshot are committed, so they match the leader's
@@ -303,10 +303,10 @@ class Hardened(SyncObj):  # type: ignore[misc]
         known = journal.term_at(previous)
         if known is not None and known != term:
             # Skip the whole conflicting term; the library would back up one entry per round trip.
-            self._refuse_entries(peer, message, journal.first_of_term(previous))
+            self._reject_entries(peer, message, journal.first_of_term(previous))
             return
         if known is None:
-            self._refuse_entries(peer, message, journal.last.index + 1)
+            self._reject_entries(peer, message, journal.last.index + 1)
             return
         same = 0
         while same < len(entries) and journal.term_at(entries[same].index) == entries[same].term:
@@ -315,11 +315,11 @@ class Hardened(SyncObj):  # type: ignore[misc]
             previous, term = entries[same - 1].index, entries[same - 1].term
         if same == len(entries):
             self.acknowledge_leader(peer, message.term, min(message.commit, previous))
-            self._answer_entries(peer, previous + 1, success=True)
+            self._send_append_response(peer, previous + 1, success=True)
             return
-        self._heard_leader_at = self._around.clock()
+        self._leader_contact_at = self._context.clock()
         self._pre_votes, self._may_campaign = None, False
-        self._library_receives(
+        self._pass_to_library(
             peer,
             {
                 "type": "append_entries",
@@ -331,14 +331,16 @@ class Hardened(SyncObj):  # type: ignore[misc]
             },
         )
 
-    def _refuse_entries(self, peer: str, message: Append, next_index: int) -> None:
+    def _reject_entries(self, peer: str, message: Append, next_index: int) -> None:
         self.acknowledge_leader(peer, message.term, self.commit_index())
-        self._answer_entries(peer, next_index, success=False)
+        self._send_append_response(peer, next_index, success=False)
 
-    def _answer_entries(self, peer: str, next_index: int, *, success: bool) -> None:
-        self.say(peer, {"type": "next_node_idx", "next_node_idx": next_index, "success": success, "reset": not success})
+    def _send_append_response(self, peer: str, next_index: int, *, success: bool) -> None:
+        self.send_library_message(
+            peer, {"type": "next_node_idx", "next_node_idx": next_index, "success": success, "reset": not success}
+        )
 
-    def _count_entries(self, peer: str, message: Appended) -> None:
+    def _handle_append_response(self, peer: str, message: Appended) -> None:
         """Pass an AppendEntries response to the library, which does not validate it.
 
         Responses from another term, from non-members, or about nonexistent entries are dropped.
@@ -348,7 +350,7 @@ class Hardened(SyncObj):  # type: ignore[misc]
         if not 1 <= message.next_index <= self._journal.last.index + 1:
             return
         next_index = self.next_index(peer)
-        self._library_receives(
+        self._pass_to_library(
             peer,
             {
                 "type": "next_node_idx",
@@ -368,43 +370,43 @@ class Hardened(SyncObj):  # type: ignore[misc]
 
         Without PreVote, a partitioned member keeps incrementing its term and deposes the leader when it reconnects.
         """
-        is_due = not self.is_leading() and self._SyncObj__raftElectionDeadline < self._around.clock()
+        is_due = not self.is_leading() and self._SyncObj__raftElectionDeadline < self._context.clock()
         if not self.is_voter():
             self._SyncObj__raftElectionDeadline = math.inf  # the library has no concept of learners
         elif is_due and not self._may_campaign and not self._SyncObj__transferInProgress:
-            self._ask_pre_votes()
+            self._request_pre_votes()
         self._forced = self._SyncObj__transferInProgress
         super()._onTick(timeToWait)
         if self.is_leading() or self._SyncObj__raftState == _CANDIDATE:
             self._may_campaign = False
 
-    def _ask_pre_votes(self) -> None:
+    def _request_pre_votes(self) -> None:
         last, next_term = self._journal.last, self.term() + 1
-        self._SyncObj__raftElectionDeadline = self._around.clock() + self._SyncObj__generateRaftTimeout()
-        self._pre_votes = {self._around.me}
+        self._SyncObj__raftElectionDeadline = self._context.clock() + self._SyncObj__generateRaftTimeout()
+        self._pre_votes = {self._context.me}
         ask = AskPreVote(epoch=self._epoch(), term=self.term(), next_term=next_term, last_index=last.index, last_term=last.term)
         for node in self._SyncObj__otherNodes:
-            self._around.send(node.id, ask)
-        self._campaign_if_wanted()
+            self._context.send(node.id, ask)
+        self._campaign_if_pre_vote_won()
 
-    def _answer_pre_vote(self, peer: str, message: AskPreVote) -> None:
+    def _handle_pre_vote_request(self, peer: str, message: AskPreVote) -> None:
         last = self._journal.last
         if message.next_term <= self.term():
-            self.tell_behind(peer)
-        elif not self._is_led() and (message.last_term, message.last_index) >= (last.term, last.index):
-            self._around.send(peer, PreVote(epoch=self._epoch(), term=self.term(), next_term=message.next_term))
+            self.send_stale_term(peer)
+        elif not self._has_live_leader() and (message.last_term, message.last_index) >= (last.term, last.index):
+            self._context.send(peer, PreVote(epoch=self._epoch(), term=self.term(), next_term=message.next_term))
 
-    def _count_pre_vote(self, peer: str, message: PreVote) -> None:
+    def _handle_pre_vote_response(self, peer: str, message: PreVote) -> None:
         if self._pre_votes is not None and message.next_term == self.term() + 1:
             self._pre_votes.add(peer)
-            self._campaign_if_wanted()
+            self._campaign_if_pre_vote_won()
 
-    def _campaign_if_wanted(self) -> None:
+    def _campaign_if_pre_vote_won(self) -> None:
         if self._pre_votes is not None and self._journal.membership.is_quorum(self._pre_votes):
             self._pre_votes, self._may_campaign = None, True
             self._SyncObj__raftElectionDeadline = _AT_ONCE
 
-    def _count_vote(self, peer: str, message: Vote) -> None:
+    def _handle_vote_response(self, peer: str, message: Vote) -> None:
         """Count at most one vote per voter and term. The library would count duplicate messages."""
         if message.term != self.term() or peer not in self._journal.membership.voter_ids:
             return
@@ -412,13 +414,16 @@ class Hardened(SyncObj):  # type: ignore[misc]
             self._voted = (message.term, set())
         if peer not in self._voted[1]:
             self._voted[1].add(peer)
-            self._library_receives(peer, {"type": "response_vote", "term": message.term})
+            self._pass_to_library(peer, {"type": "response_vote", "term": message.term})
 
-    def _is_led(self) -> bool:
+    def _has_live_leader(self) -> bool:
         """Return True if there is a live leader, in which case this member refuses to vote for other candidates."""
         if self.is_leading():
-            return self._journal.membership.is_quorum(self.recently_heard())
-        return bool(self.leader()) and self._around.clock() - self._heard_leader_at < self._around.settings.election_min_seconds
+            return self._journal.membership.is_quorum(self.recently_active())
+        return (
+            bool(self.leader())
+            and self._context.clock() - self._leader_contact_at < self._context.settings.election_min_seconds
+        )
 
     def _epoch(self) -> int:
         return self._journal.membership.epoch
@@ -427,8 +432,8 @@ class Hardened(SyncObj):  # type: ignore[misc]
 
     def _SyncObj__generateRaftTimeout(self) -> float:
         """Return a random election timeout from the node's own generator instead of the global one."""
-        return self._around.random.uniform(
-            self._around.settings.election_min_seconds, self._around.settings.election_max_seconds
+        return self._context.random.uniform(
+            self._context.settings.election_min_seconds, self._context.settings.election_max_seconds
         )
 
     def _SyncObj__doApplyCommand(self, data: bytes) -> None:
@@ -436,7 +441,7 @@ class Hardened(SyncObj):  # type: ignore[misc]
 
         The library would unpickle and execute a call. If that raised, it would retry on every tick and stop sending heartbeats.
         """
-        self._around.apply(self._journal.entry(self.applied_index() + 1))
+        self._context.apply(self._journal.entry(self.applied_index() + 1))
 
     def _SyncObj__sendAppendEntries(self) -> None:
         """Delegate sending entries to `replication.py`.
@@ -444,8 +449,8 @@ class Hardened(SyncObj):  # type: ignore[misc]
         The library's version floods a follower that is waiting for a snapshot, splits large entries (using pickle) in a way
         that the receiver cannot always reassemble, copies the rest of the log for each batch, and has no flow control.
         """
-        self._SyncObj__newAppendEntriesTime = self._around.clock() + self._around.settings.heartbeat_seconds
-        self._around.replicate(True)
+        self._SyncObj__newAppendEntriesTime = self._context.clock() + self._context.settings.heartbeat_seconds
+        self._context.replicate(True)
 
     def _checkCommandsToApply(self) -> None:
         """Do nothing: entries are added through `append`, not through the library's command queue."""
@@ -456,5 +461,5 @@ class Hardened(SyncObj):  # type: ignore[misc]
     def _SyncObj__setState(self, state: int) -> None:
         """Change the Raft role, and reset a former leader's election deadline, which dates from before its term."""
         if self.is_leading() and state != _LEADER:
-            self._SyncObj__raftElectionDeadline = self._around.clock() + self._SyncObj__generateRaftTimeout()
+            self._SyncObj__raftElectionDeadline = self._context.clock() + self._SyncObj__generateRaftTimeout()
         super()._SyncObj__setState(state)

@@ -53,7 +53,7 @@ class Installation:
         if this member cannot use the snapshot.
         """
         if piece.term < self._raft.term():
-            self._raft.tell_behind(peer)
+            self._raft.send_stale_term(peer)
             return None
         self._raft.acknowledge_leader(peer, piece.term, self._raft.commit_index())
         installed = None
@@ -69,7 +69,7 @@ class Installation:
                 return None
             installed = self._install(piece)
         self._abandon()
-        self._raft.answer_entries(peer, self._raft.commit_index() + 1, piece.round)
+        self._raft.acknowledge_entries(peer, self._raft.commit_index() + 1, piece.round)
         return installed
 
     def _write(self, peer: str, piece: Piece) -> bool:

@@ -90,12 +90,12 @@ class Name(LibraryNode):  # type: ignore[misc]
 class Post(Transport):  # type: ignore[misc]
     """A pysyncobj transport that passes outgoing messages to a callback."""
 
-    def __init__(self, say: Callable[[str, dict[str, Any]], None]) -> None:
+    def __init__(self, on_send: Callable[[str, dict[str, Any]], None]) -> None:
         super().__init__(None, None, [])
-        self._say = say
+        self._on_send = on_send
 
     def send(self, node: LibraryNode, message: dict[str, Any]) -> bool:
-        self._say(node.id, message)
+        self._on_send(node.id, message)
         return True
 
 

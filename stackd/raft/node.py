@@ -371,7 +371,7 @@ class Node:
             self._raft.receive(peer, message)
             self._replication.answered(peer, message)
         else:
-            self._raft.heard_from(peer)
+            self._raft.record_response(peer)
             self._replication.piece_taken(peer, message)
 
     def _take_piece(self, peer: str, piece: Piece) -> None:
@@ -457,7 +457,7 @@ class Node:
             leader_term.applied(item.index)
         self._published += self._staged
         self._staged = []
-        if is_leading and not leader_term.term and self._published_index >= self._raft.opened_at():
+        if is_leading and not leader_term.term and self._published_index >= self._raft.term_start_index():
             leader_term.begin(self.term)
         for index, ticket in leader_term.reads.confirmed(self._me, self.membership):
             leader_term.answer(ticket, index)

@@ -64,7 +64,7 @@ class Transfer:
             self._leader_term.resume()
         elif not self._asked and self._raft.match_index(self._target) == self._journal.last.index:
             self._asked = True
-            self._raft.hand_over(self._target)
+            self._raft.send_timeout_now(self._target)
 
     def end(self) -> None:
         """Complete the pending transfer, if any, now that this member is no longer the leader."""

@@ -29,7 +29,7 @@ def late_batches_truncate(patch: pytest.MonkeyPatch) -> None:
     """Inject pysyncobj's behaviour of always truncating the log after the entry that precedes a batch."""
 
     def take(self: Hardened, peer: str, message: Append) -> None:
-        self._answered_round = message.round
+        self._response_round = message.round
         told = {
             "type": "append_entries",
             "term": message.term,
@@ -38,20 +38,20 @@ def late_batches_truncate(patch: pytest.MonkeyPatch) -> None:
             "prevLogTerm": message.previous_term,
             "entries": message.entries,
         }
-        self._library_receives(peer, told)
+        self._pass_to_library(peer, told)
 
-    patch.setattr(Hardened, "_take_entries", take)
+    patch.setattr(Hardened, "_handle_append_entries", take)
 
 
 def entries_are_committed_unverified(patch: pytest.MonkeyPatch) -> None:
     """Inject pysyncobj's behaviour of accepting the leader's commit index even when the logs do not match."""
-    refuse = Hardened._refuse_entries
+    refuse = Hardened._reject_entries
 
     def refuse_and_commit(self: Hardened, peer: str, message: Append, next_index: int) -> None:
         self.acknowledge_leader(peer, message.term, message.commit)
         refuse(self, peer, message, next_index)
 
-    patch.setattr(Hardened, "_refuse_entries", refuse_and_commit)
+    patch.setattr(Hardened, "_reject_entries", refuse_and_commit)
 
 
 def votes_are_forgotten_at_a_restart(patch: pytest.MonkeyPatch) -> None:
@@ -67,7 +67,7 @@ def votes_go_to_shorter_logs(patch: pytest.MonkeyPatch) -> None:
         receive(self, peer, message)
 
     patch.setattr(Hardened, "receive", receive_credulously)
-    patch.setattr(Hardened, "_ask_pre_votes", _campaign_at_once)
+    patch.setattr(Hardened, "_request_pre_votes", _campaign_at_once)
 
 
 def _campaign_at_once(self: Hardened) -> None:
@@ -81,7 +81,7 @@ def absent_members_do_not_count(patch: pytest.MonkeyPatch) -> None:
 
     def come(self: Hardened, peer: str) -> None:
         connected(self, peer)
-        self.heard_from(peer)
+        self.record_response(peer)
         if peer in self._journal.membership.voter_ids:
             self._SyncObj__otherNodes.add(Name(peer))
 
@@ -138,7 +138,7 @@ def reads_trust_old_answers(patch: pytest.MonkeyPatch) -> None:
 
 def leaders_speak_before_they_know(patch: pytest.MonkeyPatch) -> None:
     """Inject a bug that announces leadership and serves reads before the term's no-op entry is applied."""
-    patch.setattr(Hardened, "opened_at", lambda self: 0)
+    patch.setattr(Hardened, "term_start_index", lambda self: 0)
 
 
 def members_change_many_at_a_time(patch: pytest.MonkeyPatch) -> None:

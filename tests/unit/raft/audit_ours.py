@@ -13,7 +13,7 @@ import pytest
 from stackd.raft.entry import Entry
 from stackd.raft.frame import Identity
 from stackd.raft.membership import Membership
-from stackd.raft.message import AskVote, Vote, decode_message, encode_message
+from stackd.raft.message import Append, Appended, AskVote, Piece, TakeOver, Vote, decode_message, encode_message
 from stackd.raft.node import Node, Settings, Ticket
 from stackd.raft.peers import Connected, Disconnected, Hello, PeerEvent, Received
 from stackd.raft.wal import Log
@@ -22,12 +22,12 @@ from tests.support.raft.memory_disk import MemoryDisk
 from tests.unit.raft.audit_cluster import Cluster, Flight, Outcome
 
 _KINDS = {
-    "Append": "append",
-    "Appended": "ack",
-    "AskVote": "vote",
-    "Vote": "granted",
-    "Piece": "snapshot",
-    "TakeOver": "transfer",
+    Append: "append",
+    Appended: "ack",
+    AskVote: "vote",
+    Vote: "granted",
+    Piece: "snapshot",
+    TakeOver: "transfer",
 }
 
 
@@ -47,8 +47,8 @@ class HandPeers:
         self._cluster = cluster
 
     def send(self, peer: str, message: bytes) -> None:
-        kind = type(decode_message(message)).__name__
-        self._cluster.send(self.me, peer, _KINDS.get(kind, kind), message)
+        kind = type(decode_message(message))
+        self._cluster.send(self.me, peer, _KINDS.get(kind, kind.__name__), message)
 
     def set_peers(self, addresses: Mapping[str, str]) -> None:
         pass
