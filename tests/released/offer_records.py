@@ -55,6 +55,18 @@ METHODS = (
 )
 
 CALLED: dict[str, str] = {
+    "raft.PreVoteRequest": "raft.AskPreVote",
+    "raft.PreVoteResponse": "raft.PreVote",
+    "raft.VoteRequest": "raft.AskVote",
+    "raft.VoteResponse": "raft.Vote",
+    "raft.AppendEntries": "raft.Append",
+    "raft.AppendEntriesResponse": "raft.Appended",
+    "raft.InstallSnapshot": "raft.Piece",
+    "raft.InstallSnapshotResponse": "raft.PieceTaken",
+    "raft.StaleTerm": "raft.Behind",
+    "raft.TimeoutNow": "raft.TakeOver",
+    "security.WrappedKey": "security.Wrapped",
+    "security.KeyFileContents": "security.Contents",
     "ingress.Site": "entry.Site",
     "ingress.Server": "entry.Server",
     "ingress.Chain": "entry.Chain",

@@ -29,7 +29,7 @@ def test_the_tutorial_of_swarm_forms_a_cluster_that_outlives_its_leader(cluster:
     assert "docker swarm join --token STKN-1-" in said
     assert "already part of a swarm" in one.refused("swarm init")
     join = next(line for line in one("swarm join-token manager").splitlines() if "swarm join" in line)
-    assert "is not a whole join token" in two.refused("swarm join --token SWMTKN-1-x 10.213.0.1:2377")
+    assert "invalid or incomplete join token" in two.refused("swarm join --token SWMTKN-1-x 10.213.0.1:2377")
     for docker in (two, three):
         assert "joined a swarm as a manager" in docker(join.strip().removeprefix("docker "))
     cluster.until_ready(3)

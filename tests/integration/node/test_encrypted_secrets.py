@@ -106,9 +106,9 @@ def test_a_service_gets_what_is_encrypted_in_git_and_nobody_else_does(idle_node:
 
     lines = changed.splitlines(keepends=True)
     for damaged, why in (
-        (lines[1:], "the checksum over its values is wrong"),
+        (lines[1:], "SOPS checksum (MAC) mismatch"),
         ([lines[0], lines[1].replace("password", "port2"), *lines[2:]], "db.yaml:2:8: "),
-        (lines[:2], "its section `sops` is gone"),
+        (lines[:2], "no `sops` section"),
     ):
         repository.commit({"db.yaml": "".join(damaged)})
         ended = node.cli("sync")

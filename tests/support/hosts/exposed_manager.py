@@ -135,7 +135,8 @@ class Attacked:
         ended = asyncio.ensure_future(drained(reader))
         try:
             await self.hosts.until(lambda: ended.done() or name in self.raft.connected)
-            return "" if name in self.raft.connected else self.raft.peers.last_refusal
+            rejections = [line for line in self.log.lines if "rejected a Raft connection" in line]
+            return "" if name in self.raft.connected or not rejections else rejections[-1].partition(" reason=")[2]
         finally:
             ended.cancel()
             writer.transport.abort()

@@ -102,7 +102,7 @@ def test_a_users_certificate_names_the_user_and_is_no_servers(desk: Desk) -> Non
     certificate = desk.issuer.issue_user(NodeKey.create().request(), "ann", UserRole.DEPLOYER, HOUR)
     presented = verify_certificate(certificate, desk.issuer.roots, NOW)
     assert presented.identity == UserIdentity("ann", UserRole.DEPLOYER, "c1")
-    with pytest.raises(StackdError, match="not of a node"):
+    with pytest.raises(StackdError, match="expected a node certificate"):
         _ = presented.node
 
 

@@ -70,7 +70,7 @@ def test_own_keys_are_imported(keeper: Stackd, tmp_path: Path) -> None:
     assert keeper.control.requests == [AddFileKeyRequest(identity=MINE)]
     keys.write_text("nothing\n")
     ended = keeper("secret", "keygen", "--import", str(keys))
-    assert (ended.code, "no private key" in ended.err) == (1, True)
+    assert (ended.code, "no age private key" in ended.err) == (1, True)
 
 
 def test_a_file_is_encrypted_in_place_for_the_cluster_and_whom_else_one_names(keeper: Stackd, tmp_path: Path) -> None:
@@ -114,7 +114,7 @@ creation_rules:
     assert opened(file, MINE) == PLAIN
     (tmp_path / "legacy.yaml").write_text(PLAIN)
     ended = keeper("secret", "encrypt", str(tmp_path / "legacy.yaml"))
-    assert (ended.code, "keys of pgp" in ended.err) == (1, True)
+    assert (ended.code, "uses pgp keys" in ended.err) == (1, True)
 
 
 def test_an_encrypted_file_is_encrypted_anew_for_others_alone(keeper: Stackd, tmp_path: Path) -> None:
