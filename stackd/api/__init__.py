@@ -1,4 +1,4 @@
-"""RPC: definitions and codecs, client, handler protocols, and the public records that clients see."""
+"""The public RPC API: method definitions, messages, the views that clients see, and the gRPC client and server."""
 
 from stackd import compat
 

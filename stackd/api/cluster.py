@@ -1,7 +1,7 @@
-"""The Cluster service, `stackd.v1.Cluster`: nodes, certificates, join tokens and who may call from afar.
+"""The Cluster service, `stackd.v1.Cluster`: nodes, certificates, join tokens and remote users.
 
-Like Control (`api/control/service.py`) it is one table of methods. Some are called by nodes in their own name, with the certificate
-that they have; the rest by people. What is secret in an answer isn't shown by its repr.
+Like Control (`api/control/service.py`), it is a table of methods. Nodes call some of them with their own certificate, and users
+call the rest. The repr of a message never shows secrets.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ class JoinTokenRequest(Message, frozen=True, kw_only=True):
 
 
 class JoinTokenResponse(Message, frozen=True, kw_only=True):
-    """`addresses` are where managers take joiners."""
+    """A join token, and the `addresses` at which managers accept joining nodes."""
 
     token: str
     addresses: tuple[str, ...]
@@ -31,8 +31,9 @@ class JoinTokenResponse(Message, frozen=True, kw_only=True):
 
 
 class UpdateNodeRequest(Message, frozen=True, kw_only=True):
-    """Change a node, named by hostname or id; None leaves a setting as it is. `labels` are added or replaced. A manager is
-    demoted only if the others can go on without it."""
+    """Request to update a node, given by hostname or ID. None leaves a setting unchanged, and `labels` are added or replaced. A
+    manager is demoted only if the remaining managers keep a quorum.
+    """
 
     name: str
     availability: Availability | None = None
@@ -42,20 +43,22 @@ class UpdateNodeRequest(Message, frozen=True, kw_only=True):
 
 
 class RemoveNodeRequest(Message, frozen=True, kw_only=True):
-    """Take a node out for good; one that isn't down only with `force`."""
+    """Request to remove a node permanently. Removing a node that isn't down requires `force`."""
 
     name: str
     force: bool = False
 
 
 class ChangeCertificatesRequest(Message, frozen=True, kw_only=True):
-    """How long certificates live that are issued from now on."""
+    """Request to set the lifetime of certificates issued from now on."""
 
     life_seconds: int
 
 
 class RotateRootRequest(Message, frozen=True, kw_only=True):
-    """Replace the root by this one (PEM), or by a new one (b"")."""
+    """Request to replace the root CA with the given certificate and key (PEM), or with a newly generated one if they are
+    b"".
+    """
 
     root: bytes = b""
     key: bytes = b""
@@ -65,14 +68,14 @@ class RotateRootRequest(Message, frozen=True, kw_only=True):
 
 
 class AutolockRequest(Message, frozen=True, kw_only=True):
-    """Let managers start only with an unlock key, or without one. `rotate`: with another one than at present."""
+    """Request to turn autolock on or off: with autolock, managers need an unlock key to start. `rotate` generates a new key."""
 
     on: bool
     rotate: bool = False
 
 
 class UnlockKeyResponse(Message, frozen=True, kw_only=True):
-    """`key` is "" while managers start without."""
+    """The managers' unlock key, or "" if autolock is off."""
 
     key: str
 
@@ -81,7 +84,7 @@ class UnlockKeyResponse(Message, frozen=True, kw_only=True):
 
 
 class IssueUserRequest(Message, frozen=True, kw_only=True):
-    """Let a person call with this role; `request` is a certificate request in PEM form."""
+    """Request to issue a user certificate with this role. `request` is a certificate signing request (PEM)."""
 
     name: str
     role: UserRole
@@ -90,7 +93,7 @@ class IssueUserRequest(Message, frozen=True, kw_only=True):
 
 
 class IssuedUser(Message, frozen=True, kw_only=True):
-    """What a person needs besides the key: `managers` are where they answer."""
+    """A user's new certificate, the CA roots and the manager addresses. The private key stays with the client."""
 
     certificate: bytes
     roots: bytes
@@ -106,13 +109,13 @@ class UserRequest(Message, frozen=True, kw_only=True):
 
 
 class RenewRequest(Message, frozen=True, kw_only=True):
-    """A node asks for another certificate for itself: `request` in PEM form, for a new key."""
+    """A node's request to renew its certificate. `request` is a certificate signing request (PEM) for a new key."""
 
     request: bytes
 
 
 class RenewResponse(Message, frozen=True, kw_only=True):
-    """The certificate is for the role that the node has now. `roots` are all that it shall trust."""
+    """A renewed certificate for the node's current role, and all CA roots that the node should trust."""
 
     certificate: bytes
     roots: bytes
@@ -120,20 +123,21 @@ class RenewResponse(Message, frozen=True, kw_only=True):
 
 
 class BecomeManagerRequest(Message, frozen=True, kw_only=True):
-    """A node with a manager's certificate, about to start a member: `address` is where it will serve nodes, `host:port`."""
+    """Request from a node with a manager certificate to join the Raft group. It will serve nodes at `address` (`host:port`)."""
 
     address: str
 
 
 class MoveManagerRequest(Message, frozen=True, kw_only=True):
-    """A manager serves nodes at another `address` now, `host:port`."""
+    """Request to change the `address` (`host:port`) at which a manager serves nodes."""
 
     address: str
 
 
 class NameSourceRequest(Message, frozen=True, kw_only=True):
-    """A manager was started with this source on its command line. `kind` is directory | git; `allowed` is what its stack files
-    may ask of hosts, None: what the cluster says."""
+    """Request to register the source given on a manager's command line. `kind` is directory | git. `allowed` is the host access
+    permitted to its stack files, or None for the cluster default.
+    """
 
     name: str
     kind: str
@@ -145,7 +149,9 @@ class NameSourceRequest(Message, frozen=True, kw_only=True):
 
 
 class BecomeManagerResponse(Message, frozen=True, kw_only=True):
-    """`membership` is what `raft.membership.decode_membership` reads; `cluster_key` is for the key file and nothing else."""
+    """The data that a new manager needs to start. `raft.membership.decode_membership` decodes `membership`. `cluster_key` may
+    only be written to the key file.
+    """
 
     cluster: str
     membership: bytes
@@ -157,11 +163,11 @@ class BecomeManagerResponse(Message, frozen=True, kw_only=True):
 
 
 class LeaveRequest(Message, frozen=True, kw_only=True):
-    """A node asks to be let go for good. A manager only if the others can go on without it."""
+    """A node's request to leave the cluster permanently. A manager may leave only if the remaining managers keep a quorum."""
 
 
 class AttachContainerRequest(Message, frozen=True, kw_only=True):
-    """A node asks for a place on a network for a container of its engine. `container` is its whole id, `node` the node's."""
+    """A node's request to attach a standalone container to a cluster network. `container` and `node` are full IDs."""
 
     network: str
     container: str
@@ -170,7 +176,9 @@ class AttachContainerRequest(Message, frozen=True, kw_only=True):
 
 
 class DetachContainerRequest(Message, frozen=True, kw_only=True):
-    """Take a container off a network, or off all (""). `container` is its name or its id, or how that begins."""
+    """Request to detach a container from a network, or from all networks if `network` is "". `container` is a name, an ID or an
+    ID prefix.
+    """
 
     network: str
     container: str
@@ -178,7 +186,7 @@ class DetachContainerRequest(Message, frozen=True, kw_only=True):
 
 
 class BackupPiece(Message, frozen=True, kw_only=True):
-    """The next bytes of a backup (`raft.backup`)."""
+    """One chunk of a backup of the cluster state (`raft.backup`)."""
 
     data: bytes
 
@@ -211,8 +219,10 @@ CLUSTER_METHODS = methods_in(globals())
 
 
 def several_nodes(name: str, nodes: Iterable[tuple[str, str]]) -> Refused:
-    """The refusal that tells nodes of one name apart, by id and state: after a restore that of old is still there."""
+    """Return the error for an ambiguous node name, listing each node's ID and state. Duplicate names occur after a restore,
+    which keeps the old nodes.
+    """
     told = ", ".join(f"{node_id} ({state})" for node_id, state in nodes)
     return Refused(
-        "node.ambiguous", f'several nodes are called "{name}": {told}', hint="name it by its id, or the beginning of it"
+        "node.ambiguous", f'multiple nodes are named "{name}": {told}', hint="specify the node by its ID or an ID prefix"
     )

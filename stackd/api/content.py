@@ -1,7 +1,7 @@
-"""The Content service, `stackd.v1.Content`: contents of any size by their SHA-256 (`stackd.content`), in pieces.
+"""The Content service, `stackd.v1.Content`: chunked transfer of blobs of any size, addressed by SHA-256 (`stackd.content`).
 
-They never travel in log entries: what the state needs of them it names, and each node fetches what it needs itself. Nodes
-fetch from any manager; people send to the one that leads.
+Blobs never go into the Raft log. The state refers to them by digest, and each node fetches the ones it needs. Nodes fetch from
+any manager; users upload to the leader.
 """
 
 from __future__ import annotations
@@ -10,18 +10,18 @@ from stackd.api.rpc.method import Message, Streaming, Unary, methods_in
 from stackd.engine.state.values import Role, UserRole
 
 PIECE_BYTES = 2 * 1024 * 1024
-"""What travels at once: more wouldn't be faster, and would keep other calls waiting."""
+"""Size of one chunk. Larger chunks would be no faster, and would delay other calls."""
 
 
 class FetchContentRequest(Message, frozen=True, kw_only=True):
-    """Send a content, from this byte on."""
+    """Request to download a blob, starting at byte `offset`."""
 
     digest: str
     offset: int = 0
 
 
 class ContentPiece(Message, frozen=True, kw_only=True):
-    """The next bytes of a content, whose size is `size_bytes` in all."""
+    """One chunk of a blob whose total size is `size_bytes`."""
 
     data: bytes
     size_bytes: int
@@ -31,7 +31,9 @@ class ContentPiece(Message, frozen=True, kw_only=True):
 
 
 class SendContentRequest(Message, frozen=True, kw_only=True):
-    """Take the bytes from `offset` on of a content that has `size_bytes`. Without data it asks how much is there."""
+    """Request to upload the chunk at `offset` of a blob of `size_bytes`. Without data, it queries how much has been
+    received.
+    """
 
     digest: str
     size_bytes: int
@@ -43,19 +45,23 @@ class SendContentRequest(Message, frozen=True, kw_only=True):
 
 
 class ContentArrived(Message, frozen=True, kw_only=True):
-    """So many bytes of it are there: the next ones begin here. When there are no more to come, it is whole and checked."""
+    """The number of bytes received so far, which is the offset of the next chunk. Once it equals the size, the blob is complete
+    and verified.
+    """
 
     arrived_bytes: int
 
 
 class HoldContentsRequest(Message, frozen=True, kw_only=True):
-    """Keep these contents, and fetch those that you lack from other managers."""
+    """Request for a manager to keep these blobs, and to fetch any missing ones from other managers."""
 
     digests: tuple[str, ...]
 
 
 class ContentsHeld(Message, frozen=True, kw_only=True):
-    """`missing`: those that are still on their way, of which `arrived_bytes` are there. Ask again."""
+    """The blobs that are still being fetched, and the bytes received of them so far. Repeat the request until none is
+    `missing`.
+    """
 
     missing: tuple[str, ...] = ()
     arrived_bytes: int = 0

@@ -1,6 +1,6 @@
-"""The Image service, `stackd.v1.Image`: the images on this very machine, over its daemon's unix socket alone.
+"""The Image service, `stackd.v1.Image`: the local image store, served only on the daemon's Unix socket.
 
-They are those of a node without an engine; an engine has its own, and its own commands.
+It is for nodes without a Docker Engine. Docker has its own image store and commands.
 """
 
 from __future__ import annotations
@@ -9,40 +9,43 @@ from stackd.api.rpc.method import Empty, Message, Streaming, Unary, methods_in
 
 
 class LoadImageRequest(Message, frozen=True, kw_only=True):
-    """Keep what an archive holds. `file` is a path that the daemon can open; `name` is for an image that has none in there."""
+    """Request to load images from an archive. `file` is a path that the daemon can open. `name` is used for an image that the
+    archive doesn't name.
+    """
 
     file: str
     name: str = ""
 
 
 class PullImageRequest(Message, frozen=True, kw_only=True):
-    """Get an image from its registry."""
+    """Request to pull an image from its registry."""
 
     image: str
 
 
 class SaveImageRequest(Message, frozen=True, kw_only=True):
-    """Write an image to an archive. `file` is a path that the daemon can open."""
+    """Request to save an image to an archive. `file` is a path that the daemon can open."""
 
     image: str
     file: str
 
 
 class RemoveImageRequest(Message, frozen=True, kw_only=True):
-    """Forget an image, given by its name or the beginning of its id."""
+    """Request to remove an image, given by name or ID prefix."""
 
     image: str
 
 
 class PruneImagesRequest(Message, frozen=True, kw_only=True):
-    """Forget what no task uses. `loaded`: also images from archives, which can't be pulled again."""
+    """Request to remove unused images. `loaded` includes images loaded from archives, which can't be pulled again."""
 
     loaded: bool = False
 
 
 class ImageView(Message, frozen=True, kw_only=True):
-    """An image on this node. `digest` is that of its manifest, "" if it was never in a registry; `used_by` are tasks,
-    `ended` those that have used it and are still on record."""
+    """An image on this node. `digest` is its manifest digest, or "" if it was never in a registry. `used_by` lists the tasks
+    that use it, and `ended` the finished tasks in the history that used it.
+    """
 
     name: str
     id: str
@@ -60,7 +63,7 @@ class Images(Message, frozen=True, kw_only=True):
 
 
 class ImageProgress(Message, frozen=True, kw_only=True):
-    """How far it is, or an image that is there now."""
+    """A progress message, or an image that has become available."""
 
     message: str = ""
     image: ImageView | None = None

@@ -1,7 +1,7 @@
-"""The Node service, `stackd.v1.Node`: what the daemon of this very machine is asked to do, over its unix socket alone.
+"""The Node service, `stackd.v1.Node`: operations on the local daemon, served only on its Unix socket.
 
-It answers also while the node belongs to no cluster, waits for its unlock key, or has no manager: what it does concerns this
-node, and none of it is carried on to another one.
+It also works while the node is in no cluster, is waiting for its unlock key, or can't reach a manager. Its calls concern only
+this node and are never forwarded.
 """
 
 from __future__ import annotations
@@ -11,12 +11,13 @@ from stackd.api.views import AttachmentView
 from stackd.spec.stack import StackSpec
 
 CHANGE_SECONDS = 300.0
-"""How long this machine's daemon may take to change what the node is: its tasks may have to stop first."""
+"""Timeout for calls that change the node's role or cluster membership, which may have to stop its tasks first."""
 
 
 class InitRequest(Message, frozen=True, kw_only=True):
-    """Make this node the first manager of a cluster that others can join. Addresses are HOST[:PORT]; "" is the default. `root`
-    and `key` (PEM) are a certificate authority that people bring, b"" for a new one."""
+    """Request to make this node the first manager of a cluster that other nodes can join. Addresses are HOST[:PORT], or "" for
+    the default. `root` and `key` (PEM) are a user-supplied CA, or b"" to generate one.
+    """
 
     listen: str = ""
     advertise: str = ""
@@ -28,7 +29,7 @@ class InitRequest(Message, frozen=True, kw_only=True):
 
 
 class JoinClusterRequest(Message, frozen=True, kw_only=True):
-    """Join the cluster of `token`, one of whose managers takes joiners at `manager` (HOST[:PORT])."""
+    """Request to join the cluster of `token` through the manager at `manager` (HOST[:PORT])."""
 
     token: str
     manager: str
@@ -41,13 +42,15 @@ class JoinClusterRequest(Message, frozen=True, kw_only=True):
 
 
 class LeaveClusterRequest(Message, frozen=True, kw_only=True):
-    """Leave the cluster. `force`: also if no manager can be asked, or the others can't go on; then this node only forgets."""
+    """Request to leave the cluster. `force` leaves even if no manager is reachable or the others would lose quorum; the node
+    then only discards its local state.
+    """
 
     force: bool = False
 
 
 class UnlockRequest(Message, frozen=True, kw_only=True):
-    """Go on starting, with this unlock key."""
+    """Request to unlock an autolocked manager, so that it finishes starting."""
 
     key: str
 
@@ -56,9 +59,10 @@ class UnlockRequest(Message, frozen=True, kw_only=True):
 
 
 class LocalNodeView(Message, frozen=True, kw_only=True):
-    """This node as it knows itself. `state` is idle (in no cluster) | locked | alone (a cluster of one, without listeners) |
-    worker | manager; `managers` are the addresses it remembers; `message` says what it waits for, `doing` how far a command is
-    that is under way here (join, leave)."""
+    """The local node's own state. `state` is idle (in no cluster) | locked | alone (a single-node cluster without listeners) |
+    worker | manager. `managers` are the saved manager addresses, `message` says what the node is waiting for, and `doing` is
+    the progress of a running join or leave.
+    """
 
     node_id: str
     cluster: str
@@ -72,18 +76,23 @@ class LocalNodeView(Message, frozen=True, kw_only=True):
 
 
 class InPlaceRequest(Message, frozen=True, kw_only=True):
-    """What would become of the containers that Compose or Swarm run here for these stacks? `offer`: let the next tasks of these
-    stacks have them, and none that were offered before."""
+    """Request to preview the adoption of the local Compose or Swarm containers of these stacks. With `offer`, the stacks' next
+    tasks may adopt these containers, and any earlier offer is withdrawn.
+    """
 
     stacks: tuple[StackSpec, ...]
     offer: bool = False
 
 
 class ContainerView(Message, frozen=True, kw_only=True):
-    """A container that runs without stackd. `fate` is adopted (a task gets it, and its processes go on) | followed (a
-    task starts beside it, and it ends when that has its clients) | replaced (it is stopped before the task starts;
-    `differences` are the keys in which it isn't what the file says, none for a swarm's) | left (no task needs it). `node` is
-    that of a swarm's."""
+    """A container that stackd doesn't manage. `node` is set for a Swarm container. `fate` is one of:
+
+    - adopted: a task takes it over, and its processes keep running.
+    - followed: a task starts next to it, and it stops once that task serves its clients.
+    - replaced: it is stopped before the task starts. `differences` lists the keys in which it differs from the stack file
+      (empty for a Swarm container).
+    - left: no task needs it.
+    """
 
     service: str
     slot: int
@@ -100,16 +109,18 @@ class InPlaceView(Message, frozen=True, kw_only=True):
 
 
 class ReleaseRequest(Message, frozen=True, kw_only=True):
-    """Give back the containers of a stack, in two steps around its removal: `step` is begin (they go on when their tasks end) |
-    undo | finish (what had been replaced is started again, if the stack's tasks are gone)."""
+    """Request to release a stack's adopted containers, sent before and after the stack's removal. `step` is begin (keep the
+    containers running when their tasks end) | undo | finish (restart replaced containers once the stack's tasks are gone).
+    """
 
     stack: str
     step: str
 
 
 class ReleaseView(Message, frozen=True, kw_only=True):
-    """The names of the containers that go on, of those that were started again, or will be, and of those for which it is too
-    early to say."""
+    """The result of a release, by container name: `kept` keep running, `restored` were or will be restarted, and `waiting` are
+    still undecided.
+    """
 
     kept: tuple[str, ...] = ()
     restored: tuple[str, ...] = ()
@@ -117,14 +128,14 @@ class ReleaseView(Message, frozen=True, kw_only=True):
 
 
 class InviteRequest(Message, frozen=True, kw_only=True):
-    """Let a browser see the page as this user of the cluster, for so long after it has used the link."""
+    """Request for a dashboard sign-in link for a cluster user. The session lasts `stay_seconds` from when the link is used."""
 
     user: str
     stay_seconds: float
 
 
 class Invitation(Message, frozen=True, kw_only=True):
-    """A link that works once. Its repr doesn't show it."""
+    """A single-use dashboard sign-in link. The repr omits the URL."""
 
     url: str
     role: str
@@ -134,8 +145,9 @@ class Invitation(Message, frozen=True, kw_only=True):
 
 
 class AttachRequest(Message, frozen=True, kw_only=True):
-    """Have a container of this node's engine on a network of the cluster; `container` is its name, its id or how that begins.
-    For the way back `network` "" is all."""
+    """Request to attach a local Docker container to a cluster network, or to detach it. `container` is a name, an ID or an ID
+    prefix. When detaching, an empty `network` means all networks.
+    """
 
     network: str
     container: str

@@ -1,5 +1,8 @@
-"""Public records, `stackd/v1`: what clients and `-o json` see. Names instead of ids, RFC 3339 times, states as words,
-secrets never. They are separate from the stored records, so that those may change."""
+"""Public views, `stackd/v1`: the objects that clients and `-o json` see.
+
+They use names instead of IDs, RFC 3339 times and strings for states, and never contain secrets. They are separate from the
+stored records, so that the storage format can change.
+"""
 
 from __future__ import annotations
 
@@ -14,11 +17,11 @@ API_VERSION = "stackd/v1"
 
 
 class View(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=False):
-    """Base of public records: JSON objects with snake_case keys."""
+    """Base class of public views, which are JSON objects with snake_case keys."""
 
 
 def rfc3339(at: Instant) -> str | None:
-    """An instant as people and machines read it, to the millisecond, in UTC; None for 0, which means never."""
+    """Format an instant as RFC 3339 in UTC, with milliseconds. Return None for 0, which means never."""
     if not at:
         return None
     seconds, rest = divmod(at, SECOND)
@@ -27,7 +30,7 @@ def rfc3339(at: Instant) -> str | None:
 
 @lru_cache(4096)
 def _second(seconds: int) -> str:
-    """A list of thousands has two times in each item, and few seconds in which all of it happened."""
+    """Format whole seconds. The result is cached because long lists have two timestamps per item but few distinct seconds."""
     return datetime.fromtimestamp(seconds, UTC).isoformat().removesuffix("+00:00")
 
 
@@ -39,11 +42,15 @@ class PortView(View, frozen=True, kw_only=True):
 
 
 class ProblemView(View, frozen=True, kw_only=True):
-    """Something that isn't as it should be. `level` is act (it needs somebody) | know (it may pass by itself, or does no harm).
-    `kind` is failing | given-up | waiting | underway | paused | frozen | rolled-back | by-hand for services, else node |
-    source | held-back | warning, `code` that of an error. `what` and `why` together are a sentence. `evidence` is the end of
-    the task's log, `effect` what still works or doesn't, `next` what can be done. `revision` is the commit that the subject is
-    at, `file` and `line` what that changed of it."""
+    """A problem in the cluster. `what` and `why` together form a sentence.
+
+    - `level`: act (needs an operator) | know (harmless, or may resolve itself).
+    - `kind`: failing | given-up | waiting | underway | paused | frozen | rolled-back | by-hand for services, otherwise node |
+      source | held-back | warning. `code` is the error code.
+    - `evidence`: the end of the task's log.
+    - `effect`: what still works and what doesn't. `next` is the suggested action.
+    - `revision`: the subject's current commit. `file` and `line` locate that commit's change to the subject.
+    """
 
     level: str
     kind: str
@@ -62,11 +69,15 @@ class ProblemView(View, frozen=True, kw_only=True):
 
 
 class TaskView(View, frozen=True, kw_only=True):
-    """A task. `desired_state` and `state` are words such as `running`. `ports` are those of its node that it was given for
-    what the service publishes without a number. `failures` counts the tasks of the same spec that have failed in its slot
-    before it. `last_lines` are the end of its log, if it has failed. `why_made` and `why_stopped` say for what reason it was
-    made, and told to stop. `revision` is the commit that its service was at, `file` and `line` what that changed of it.
-    `current`: it is as its service says now."""
+    """A task. `desired_state` and `state` are strings such as `running`.
+
+    - `ports`: the host ports assigned for ports that the service publishes without an explicit number.
+    - `failures`: the number of earlier tasks with the same spec that failed in this slot.
+    - `last_lines`: the end of the log, if the task failed.
+    - `why_made`, `why_stopped`: the reasons why the task was created and stopped.
+    - `revision`: the commit of its service. `file` and `line` locate that commit's change to the service.
+    - `current`: the task matches the service's current spec.
+    """
 
     id: str
     name: str
@@ -107,18 +118,22 @@ class RolloutView(View, frozen=True, kw_only=True):
 
 
 class RefusalView(View, frozen=True, kw_only=True):
-    """Why a task gets nowhere by waiting for it, and since when that is so."""
+    """The reason why a task can't start no matter how long it waits, and the time since when."""
 
     reason: str
     at: str | None
 
 
 class ServiceView(View, frozen=True, kw_only=True):
-    """A service. `running` counts tasks that run the current or an older spec, `updated` those that run the current one.
-    Of a job `replicas` is how many runs have to complete, `completed` how many have; `iteration` counts how often the job as a
-    whole was started (0: the service is no job). `refused`: a task of it won't run as things are. `failures` counts the tasks
-    that have failed, as long as it hasn't converged again. `problem` says what is wrong with it. `has_previous`: it can be
-    rolled back."""
+    """A service.
+
+    - `running`: the number of running tasks with any spec. `updated` counts those with the current spec.
+    - For a job, `replicas` is the number of required completions and `completed` the number so far. `iteration` counts how
+      often the whole job was started, and is 0 for other services.
+    - `refused`: set if a task can't run under the current conditions.
+    - `failures`: the number of failed tasks, until the service converges again.
+    - `has_previous`: the service can be rolled back.
+    """
 
     id: str
     name: str
@@ -150,7 +165,7 @@ class ServiceView(View, frozen=True, kw_only=True):
 
 
 class WarningView(View, frozen=True, kw_only=True):
-    """Something that people should know although nothing has failed."""
+    """A warning about something that hasn't failed but needs the user's attention."""
 
     message: str
     hint: str
@@ -171,9 +186,11 @@ class StackView(View, frozen=True, kw_only=True):
 
 
 class NodeView(View, frozen=True, kw_only=True):
-    """A node. `role` is the one it shall have, `certificate_role` the one it has ("" without a certificate).
-    `manager_status` is leader | reachable | unreachable, "" for one that is no manager. `self` marks the manager that
-    answers. `reserved_...` is what its tasks reserve of what it has. `version` is that of its stackd."""
+    """A node. `role` is its desired role, and `certificate_role` is its actual role ("" without a certificate).
+
+    `manager_status` is leader | reachable | unreachable, or "" for a worker. `self` marks the manager that handled the call.
+    `reserved_...` are the resources reserved by its tasks, and `version` is its stackd version.
+    """
 
     id: str
     hostname: str
@@ -201,8 +218,9 @@ class NodeView(View, frozen=True, kw_only=True):
 
 
 class BackupView(View, frozen=True, kw_only=True):
-    """The last good backup of a volume, None as `at` if there is none; `error` is why one has failed after it. `added_bytes` of
-    it were new to the target, and for `held_seconds` nobody could write."""
+    """The last successful backup of a volume; `at` is None if there is none. `error` is set if a later backup failed.
+    `added_bytes` were new to the target, and writes were blocked for `held_seconds`.
+    """
 
     volume: str
     node: str
@@ -217,10 +235,14 @@ class BackupView(View, frozen=True, kw_only=True):
 
 
 class ClusterView(View, frozen=True, kw_only=True):
-    """The cluster's settings. `rebalance_tasks` are moved at a time when a node joins or comes back; 0 is off. Networks without
-    subnets of their own get /`subnet_bits` out of `address_pools`. `allowed` is what the stack files of deployers and of git
-    sources may ask of hosts: absolute paths, or "host" for everything. The state itself is backed up to the target `backup_to`,
-    "" if it isn't."""
+    """The cluster's settings.
+
+    - `rebalance_tasks`: how many tasks are moved at a time when a node joins or returns; 0 disables rebalancing.
+    - `address_pools`: networks without explicit subnets get a /`subnet_bits` subnet from these.
+    - `allowed`: the host access permitted to stack files from deployers and git sources: absolute paths, or "host" for
+      everything.
+    - `backup_to`: the backup target for the cluster state, or "" for none.
+    """
 
     id: str
     history_limit: int
@@ -238,7 +260,7 @@ class ClusterView(View, frozen=True, kw_only=True):
 
 
 class RootRotationView(View, frozen=True, kw_only=True):
-    """A root certificate that is being replaced. `behind` are the nodes that still use the old one."""
+    """A root CA rotation in progress. `behind` lists the nodes that still use the old root."""
 
     digest: str
     started_at: str | None
@@ -246,7 +268,9 @@ class RootRotationView(View, frozen=True, kw_only=True):
 
 
 class ClusterInfoView(View, frozen=True, kw_only=True):
-    """The cluster as a whole. `root_digest` is what join tokens name, "" while the cluster has no certificates."""
+    """A summary of the cluster. `root_digest` is the root CA digest in join tokens, or "" if the cluster has no
+    certificates.
+    """
 
     cluster: ClusterView
     leader: str
@@ -260,7 +284,7 @@ class ClusterInfoView(View, frozen=True, kw_only=True):
 
 
 class UserView(View, frozen=True, kw_only=True):
-    """A person who may call from afar. `role` is viewer | deployer | admin."""
+    """A remote user. `role` is viewer | deployer | admin."""
 
     name: str
     role: str
@@ -274,7 +298,7 @@ class SubnetView(View, frozen=True, kw_only=True):
 
 
 class AttachmentView(View, frozen=True, kw_only=True):
-    """A container that is no task, on a network. `state` is running | stopped."""
+    """A standalone container attached to a cluster network. `state` is running | stopped."""
 
     network: str
     network_id: str
@@ -286,9 +310,11 @@ class AttachmentView(View, frozen=True, kw_only=True):
 
 
 class NetworkView(View, frozen=True, kw_only=True):
-    """A network. `state` is ready | waiting (for a subnet; `message` says why) | removing (once nothing uses it).
-    `addresses` of `capacity` are in use; both are 0 where stackd doesn't give them out. `services` are those attached, and
-    `containers` are no tasks: somebody has attached them."""
+    """A network. `state` is ready | waiting (for a subnet; `message` says why) | removing (once it is unused).
+
+    `addresses` out of `capacity` are in use; both are 0 if stackd doesn't allocate the addresses. `services` and `containers`
+    list the attached services and standalone containers.
+    """
 
     id: str
     name: str
@@ -311,14 +337,18 @@ class NetworkView(View, frozen=True, kw_only=True):
 
 
 class NetworkKeysView(View, frozen=True, kw_only=True):
-    """How far nodes are with their keys for encrypted networks: `nodes` have somebody there, `waiting` are to get a new one."""
+    """Progress of key rotation for encrypted networks. `nodes` counts the nodes on such networks, and `waiting` lists those
+    that still need a new key.
+    """
 
     nodes: int
     waiting: tuple[str, ...]
 
 
 class NetworkNodeView(View, frozen=True, kw_only=True):
-    """A network on one node: how many `tasks` the node has there, and what isn't as it is to be, in words."""
+    """The state of a network on one node: its number of `tasks` there, and descriptions of any deviations from the desired
+    state.
+    """
 
     network: str
     node: str
@@ -327,8 +357,9 @@ class NetworkNodeView(View, frozen=True, kw_only=True):
 
 
 class VolumeView(View, frozen=True, kw_only=True):
-    """The copy of a volume on one node. `state` is current (it has the data of the slots in `used_by`), stale (kept,
-    and mounted by nobody) or removing. `since` is when something was first written to it."""
+    """The copy of a volume on one node. `state` is current (it has the data of the slots in `used_by`), stale (kept but not
+    mounted) or removing. `since` is the time of the first write.
+    """
 
     name: str
     node: str
@@ -341,7 +372,7 @@ class VolumeView(View, frozen=True, kw_only=True):
 
 
 class ConfigView(View, frozen=True, kw_only=True):
-    """A config without its content. `state` is ready | removing; `services` are those that use it."""
+    """A config without its content. `state` is ready | removing, and `services` lists the services that use it."""
 
     id: str
     name: str
@@ -357,7 +388,7 @@ class ConfigView(View, frozen=True, kw_only=True):
 
 
 class SecretView(View, frozen=True, kw_only=True):
-    """A secret; its content is never shown, nor its size."""
+    """A secret, without its content or size."""
 
     id: str
     name: str
@@ -372,14 +403,14 @@ class SecretView(View, frozen=True, kw_only=True):
 
 
 class FileKeyView(View, frozen=True, kw_only=True):
-    """The public half of a key that files in sources are encrypted for."""
+    """The public key to which SOPS files in sources are encrypted."""
 
     recipient: str
     created_at: str | None
 
 
 class SuspensionView(View, frozen=True, kw_only=True):
-    """A source that isn't followed. `until` None: until somebody resumes it."""
+    """The suspension of a source. `until` is None if it lasts until a user resumes the source."""
 
     reason: str
     principal: str
@@ -388,7 +419,7 @@ class SuspensionView(View, frozen=True, kw_only=True):
 
 
 class HoldView(View, frozen=True, kw_only=True):
-    """Somebody went back from this commit. The source stays where that led until it has another one."""
+    """A hold after a user rolled back from `commit`. The source stays at the earlier revision until it gets a new commit."""
 
     commit: str
     principal: str
@@ -396,8 +427,9 @@ class HoldView(View, frozen=True, kw_only=True):
 
 
 class WaitView(View, frozen=True, kw_only=True):
-    """A stack ("": all of them) of which the source's newest state isn't deployed yet. `reason` is approval | window; `until`
-    is when its window opens, None if nobody knows."""
+    """A stack ("" for all stacks) whose latest version in the source is waiting to be deployed. `reason` is approval | window.
+    `until` is when the deploy window opens, or None if that is unknown.
+    """
 
     stack: str
     reason: str
@@ -406,12 +438,20 @@ class WaitView(View, frozen=True, kw_only=True):
 
 
 class SourceView(View, frozen=True, kw_only=True):
-    """A source. `state` is how its last revision has ended, `standing` how things are now: suspended, error (the last look
-    failed), held (at an earlier revision: `hold`), awaiting-approval (the commit `awaits`), held-back (removals wait for an
-    approval: `held_prune`), failed, degraded or progressing (a service that it owns), waiting (for a window: `waits`), else the
-    `state`. `moved`: it leads to another place than before, and lacks stacks there. `allowed` is what its stacks may ask of
-    hosts, None: what the cluster says. `untold` is why somebody wasn't told of its news. `credentials` names what the cluster
-    has to open it, never what that is. `node` has the directory. `interval_seconds` 0: what the manager was started with."""
+    """A source. `state` is the result of its last revision, and `standing` is its current status, which is one of:
+
+    - suspended, or error (the last poll failed)
+    - held (at an earlier revision; see `hold`)
+    - awaiting-approval (of the commit `awaits`), or held-back (the removals in `held_prune` need approval)
+    - failed, degraded or progressing (the health of one of its services)
+    - waiting (for a deploy window; see `waits`)
+    - otherwise the same as `state`
+
+    `moved` means that its location has changed and stacks are missing from the new one. `allowed` is the host access permitted
+    to its stacks, or None for the cluster default. `untold` is the error of a failed notification. `credentials` describes the
+    stored credentials without revealing them. `node` is the node that has the directory. An `interval_seconds` of 0 means the
+    manager's default.
+    """
 
     name: str
     kind: str
@@ -445,15 +485,16 @@ class SourceView(View, frozen=True, kw_only=True):
 
 
 class NewerImageView(View, frozen=True, kw_only=True):
-    """The tag of `image` stands for something else than what `services` run."""
+    """An image whose tag now resolves to a different digest than the one that `services` run."""
 
     image: str
     services: tuple[str, ...]
 
 
 class NameView(View, frozen=True, kw_only=True):
-    """A host name, with its path if it has one, that leads to a port of a service. `message` is why it isn't `served`, has no
-    https, or gets no new certificate."""
+    """An ingress route from a host name and optional path to a service port. `message` explains why it isn't `served`, has no
+    HTTPS, or can't renew its certificate.
+    """
 
     name: str
     service: str
@@ -466,10 +507,16 @@ class NameView(View, frozen=True, kw_only=True):
 
 
 class StatusView(View, frozen=True, kw_only=True):
-    """`stackd status`. `sync` is synced | out-of-sync | error | unknown; `health` is healthy | progressing | degraded |
-    failed; `converged` is over all stacks, those among them whose removal is `held_back` until somebody approves it.
-    `troubles` is of nodes; `problems` is all that is wrong, what needs somebody first (None from a manager that is older).
-    `backups` are the last ones of volumes that have a schedule, `names` the host names that lead to services."""
+    """The output of `stackd status`.
+
+    - `sync`: synced | out-of-sync | error | unknown.
+    - `health`: healthy | progressing | degraded | failed.
+    - `converged`: covers all stacks, including those whose removal is `held_back` for approval.
+    - `troubles`: node errors.
+    - `problems`: all problems, starting with those that need an operator (None from an older manager).
+    - `backups`: the last backup of each volume with a schedule.
+    - `names`: the ingress routes.
+    """
 
     cluster_id: str
     version: str
@@ -490,14 +537,16 @@ class StatusView(View, frozen=True, kw_only=True):
 
 
 class CallerView(View, frozen=True, kw_only=True):
-    """Who calls. `role` is viewer | deployer | admin."""
+    """The identity of the caller. `role` is viewer | deployer | admin."""
 
     name: str
     role: str
 
 
 class EventView(View, frozen=True, kw_only=True):
-    """`revision` is the commit that has caused it, if one has, `file` and `line` what that changed of the subject."""
+    """A cluster event. `revision` is the commit that caused it, if any. `file` and `line` locate that commit's change to the
+    subject.
+    """
 
     seq: int
     at: str | None
@@ -512,7 +561,7 @@ class EventView(View, frozen=True, kw_only=True):
 
 
 class ChangeView(View, frozen=True, kw_only=True):
-    """One field that a plan changes, with the place it was written; secrets are shown as changed, never as text."""
+    """One field changed by a plan, with its position in the stack file. Secrets are only marked as changed, never shown."""
 
     field: str
     before: str
@@ -523,7 +572,7 @@ class ChangeView(View, frozen=True, kw_only=True):
 
 
 class PlanStepView(View, frozen=True, kw_only=True):
-    """One thing that would happen, at seconds from the start as forecast."""
+    """One forecast step of a rollout, `at_seconds` after its start."""
 
     at_seconds: float
     action: str
@@ -533,10 +582,14 @@ class PlanStepView(View, frozen=True, kw_only=True):
 
 
 class ServicePlanView(View, frozen=True, kw_only=True):
-    """`action` is create | update | remove | scale | unchanged. `created` and `removed` count every task that starts or
-    ends, also those that replace one another (`replaced`). `lowest_running` is the lowest number of running tasks
-    during the rollout, `duration_seconds` the forecast (without image pulls). On the nodes in `on_node_files` its tasks run on
-    the files of the node, and elsewhere on those of their image. `waits`: for what, before its turn comes."""
+    """The plan for one service. `action` is create | update | remove | scale | unchanged.
+
+    - `created`, `removed`: all tasks that start or stop, including replacements (`replaced`).
+    - `lowest_running`: the minimum number of running tasks during the rollout.
+    - `duration_seconds`: the forecast duration, excluding image pulls.
+    - `on_node_files`: the nodes where its tasks use the host's filesystem instead of the image's.
+    - `waits`: what the service waits for before its update starts.
+    """
 
     name: str
     stack: str
@@ -556,8 +609,9 @@ class ServicePlanView(View, frozen=True, kw_only=True):
 
 
 class ViolationView(View, frozen=True, kw_only=True):
-    """Something in the file of a stack that may not be. `key` is the path under which the file says it, which the client turns
-    into a place."""
+    """A rule violation in a stack file. `key` is the path of the offending key, which the client resolves to a file
+    position.
+    """
 
     code: str
     message: str
@@ -570,7 +624,7 @@ class ViolationView(View, frozen=True, kw_only=True):
 
 
 class PlanView(View, frozen=True, kw_only=True):
-    """What a deploy would do, from the real engine run forward on a copy of the live state at `base_version`."""
+    """The plan for a deploy, computed by running the real engine on a copy of the live state at `base_version`."""
 
     base_version: int
     changes: bool

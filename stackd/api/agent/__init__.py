@@ -1,1 +1,1 @@
-"""TODO: say in one sentence what this package does."""
+"""Messages on the stream between a manager's dispatcher and a node's agent."""

@@ -1,9 +1,9 @@
-"""What dispatcher and agent say to each other.
+"""Messages exchanged between the dispatcher and an agent.
 
-The agent opens with `Hello`; the dispatcher answers with one complete `Assignments` (sequence 1), then numbered
-increments, each of which applies to the one before. The agent sends `TaskReports` and `Heartbeat`s; the latter are answered
-with a `Renewal`. Tasks that are not in a complete set are to be removed from the node. Secrets travel opened and stay in the
-agent's memory.
+The agent opens with `Hello`. The dispatcher replies with one complete `Assignments` (sequence 1), followed by numbered
+increments, each relative to the previous one. The agent sends `TaskReports` and `Heartbeat`s, and each heartbeat is
+acknowledged with a `LeaseRenewal`. The agent must remove any task that is missing from a complete set. Secrets are sent
+decrypted and stay in the agent's memory.
 """
 
 from __future__ import annotations
@@ -25,10 +25,14 @@ from stackd.spec.stack import GenericResource, NetworkSpec, Port, TaskSpec
 
 
 class Assignment(Record):
-    """A task as its node sees it. `status` is the manager's last knowledge: an agent that knows better keeps its own.
-    `service_labels` are for templates; `generic` are the generic resources that the task was given on its node,
-    `ports` the service's lasting numbers for what it publishes without one, if the task may have them. `allowed` is what it
-    may ask of the host (`engine.policy`). `attachments` are its addresses on networks of the cluster."""
+    """A task assigned to a node. `status` is the last status known to the manager; an agent with a newer status keeps its own.
+
+    - `service_labels`: used to expand templates.
+    - `generic`: the generic resources allocated to the task on its node.
+    - `ports`: the service's stable numbers for ports published without an explicit number, if the task may use them.
+    - `allowed`: the host access that the task is permitted (`engine.policy`).
+    - `attachments`: the task's addresses on cluster networks.
+    """
 
     id: TaskId
     service_id: ServiceId
@@ -48,7 +52,7 @@ class Assignment(Record):
 
     @property
     def name(self) -> str:
-        """`shop_web.3.<id>`, for a global task `shop_web.<node>.<id>` (semantics 1.1)."""
+        """Return the task name: `shop_web.3.<id>`, or `shop_web.<node>.<id>` for a global task (semantics 1.1)."""
         return f"{self.service}.{self.slot or self.node_id}.{self.id}"
 
 
@@ -58,7 +62,7 @@ class SpecContent(Record):
 
 
 class FileContent(Record):
-    """A config's or an opened secret's content."""
+    """The content of a config or a decrypted secret."""
 
     digest: BlobDigest
     data: bytes
@@ -69,8 +73,11 @@ class FileContent(Record):
 
 
 class Hello(Record, tag="hello"):
-    """`certificate` is the one that the node uses, None if it has none; `trouble` is what keeps it from its work, `remark`
-    what people should know of it though it works, `at` the time by its clock (so also below)."""
+    """The agent's first message in a session.
+
+    `certificate` is the node's current certificate, if any. `trouble` is an error that stops the node from working, `remark` is
+    a warning that doesn't, and `at` is the time on the node's clock. `Heartbeat` has the same fields.
+    """
 
     node_id: NodeId
     description: NodeDescription
@@ -86,8 +93,9 @@ class TaskReports(Record, tag="reports"):
 
 
 class Heartbeat(Record, tag="heartbeat"):
-    """Also carries the node's description and its certificate when they have changed. The manager answers with its
-    `number`."""
+    """A periodic liveness message, which the manager acknowledges by `number`. It includes the node's description and
+    certificate when they have changed.
+    """
 
     description: NodeDescription | None = None
     number: int = 0
@@ -98,10 +106,12 @@ class Heartbeat(Record, tag="heartbeat"):
 
 
 class Assignments(Record, tag="assignments"):
-    """`complete`: all there is; else changes on top of the message before. `specs`, `files` and `networks` are sent once,
-    ahead of the first task that needs them; `dropped` and `dropped_networks` name those that no task on the node needs any
-    more. `logins`: all of the cluster's that tasks on the node pull with, None if these are the same as before.
-    So also `images`, those that the cluster has itself."""
+    """The full set of a node's tasks if `complete`, otherwise the changes since the previous message.
+
+    `specs`, `files` and `networks` are sent once, before the first task that needs them. `dropped` and `dropped_networks` list
+    those that no task on the node needs any more. `logins` are all registry logins that the node's tasks pull with, and
+    `images` are the images pushed to the cluster; both are None if unchanged.
+    """
 
     sequence: int
     complete: bool
@@ -117,9 +127,11 @@ class Assignments(Record, tag="assignments"):
 
 
 class Standing(Record, tag="standing"):
-    """How a node stands in the cluster: where managers serve nodes (what it remembers for the next start), the roots that it
-    shall trust from now on (b"": the cluster has no certificates), and whether it needs another certificate. Then it asks for
-    one (`Renew`) at a random moment within `renew_within_ns`, so that not all come at once; None: it doesn't."""
+    """Cluster settings for one node: manager addresses, trusted CA roots, and whether to renew its certificate.
+
+    The node saves `managers` for its next start. `roots` is b"" if the cluster has no certificates. If `renew_within_ns` is
+    set, the node calls `Renew` at a random time within that period, so that nodes don't all renew at once.
+    """
 
     managers: tuple[str, ...] = ()
     roots: bytes = b""
@@ -127,8 +139,11 @@ class Standing(Record, tag="standing"):
 
 
 class Welcome(Record, tag="welcome"):
-    """The session is open; heartbeats are expected at this period. An agent that has not been heard for `lease_ns`, by its
-    own clock, stops the tasks that are to be fenced (0: never). `standing` is sent again when it changes."""
+    """The manager's reply to `Hello`: the session is open, and a heartbeat is expected every `heartbeat_ns`.
+
+    An agent whose heartbeats go unacknowledged for `lease_ns`, by its own clock, stops the tasks that require fencing (0:
+    never). `standing` is sent again whenever it changes.
+    """
 
     session: str
     heartbeat_ns: Duration
@@ -137,13 +152,13 @@ class Welcome(Record, tag="welcome"):
 
 
 class Renewal(Record, tag="renewal"):
-    """The heartbeat with this number has arrived. An agent's lease runs from when it sent the last one that was answered."""
+    """Acknowledgement of a heartbeat. The agent's lease runs from the time it sent the last acknowledged heartbeat."""
 
     number: int
 
 
 class Goodbye(Record, tag="goodbye"):
-    """The session is over: connect again (to `leader`, if named). `code` is that of the error behind it."""
+    """Ends the session. The agent should reconnect, to `leader` if set. `code` is the error code of the cause."""
 
     reason: str
     leader: str = ""
@@ -151,13 +166,15 @@ class Goodbye(Record, tag="goodbye"):
 
 
 LOG_WINDOW = 512
-"""Lines of one log stream that may be under way ahead of their reader. A `LogRequest` grants this many, and one with
-`more` for a stream that is open grants that many again: a reader that stops pauses its stream and nothing else."""
+"""Flow-control window of a log stream, in lines. A `LogRequest` grants this many lines, and one with `more` grants an open
+stream that many more. A stalled reader therefore pauses only its own stream.
+"""
 
 
 class LogRequest(Record, tag="log-request"):
-    """Stream a task's log to the manager; `tail` -1 is everything. `request` numbers the stream. `blocks`: the manager takes
-    `LogBlock`s; one that doesn't say so gets a `LogChunk` for each line."""
+    """Request to stream a task's log to the manager. `request` identifies the stream, and a `tail` of -1 means all lines. With
+    `blocks` the agent sends `LogBlock`s; otherwise it sends one `LogChunk` per line.
+    """
 
     request: int
     task_id: TaskId
@@ -178,14 +195,14 @@ class LogLine(Record):
 
 
 class LogBlock(Record, tag="log-block"):
-    """Lines of a task's log that were there already, or came together."""
+    """A batch of a task's log lines, either read from the existing log or written at the same time."""
 
     request: int
     lines: tuple[LogLine, ...]
 
 
 class LogChunk(Record, tag="log-chunk"):
-    """A line (without its newline) of a task's log; `end` closes the stream, with `error` if it broke."""
+    """One line of a task's log, without its newline. `end` closes the stream, and `error` is set if the stream failed."""
 
     request: int
     at_ns: int = 0
@@ -196,84 +213,87 @@ class LogChunk(Record, tag="log-chunk"):
 
 
 REMOVES_VOLUMES = "removes-volumes"
-"""The word among a node's features that says that its agent knows `RemoveVolumes`."""
+"""Node feature flag: the agent supports `RemoveVolumes`."""
 
 
 class RemoveVolumes(Record, tag="remove-volumes"):
-    """Delete these volumes, which no task uses. Only for agents that know it."""
+    """Request to delete unused volumes. Sent only to agents with the `REMOVES_VOLUMES` feature."""
 
     names: tuple[str, ...]
 
 
 class VolumesRemoved(Record, tag="volumes-removed"):
-    """They are gone, or weren't there."""
+    """Confirmation that the volumes were deleted, or didn't exist."""
 
     names: tuple[str, ...]
 
 
 KNOWS_NETWORKS = "cluster-networks"
-"""The word among a node's features that says that its agent knows `NodeNetworks`. It hears of a network before it gets tasks
-there."""
+"""Node feature flag: the agent supports `NodeNetworks`. It receives each network before any task attached to that network."""
 
 SPANS_NETWORKS = "networks-span-nodes"
-"""The word among a node's features that says that its networks lead to other nodes that say so, too."""
+"""Node feature flag: the node's overlay networks connect to the other nodes that have this flag."""
 
 ENCRYPTS = "network:encrypted"
-"""The word among a node's features that says that it can encrypt what its networks send to other nodes. Its public key is in
-another one (`engine.state.nodekeys`)."""
+"""Node feature flag: the node can encrypt overlay traffic. Its public key is in a separate feature
+(`engine.state.nodekeys`).
+"""
 
 LEADS_PORTS_ON = "ports-span-nodes"
-"""The word among a node's features that says that it answers the published ports of the whole cluster, and that its agent knows
-`NodeEntrances`."""
+"""Node feature flag: the node takes part in the routing mesh, and its agent supports `NodeEntrances`."""
 
 
 TAKES_NAMES = "takes-names"
-"""The word among a node's features that says that it can be an entry node, and that its agent knows `NodeEntry`."""
+"""Node feature flag: the node can be an ingress node, and its agent supports `NodeEntry`."""
 
 TAKES_NO_NAMES = "it takes no requests for host names"
-"""How an entry node begins to say what keeps it from its work."""
+"""Prefix of the warning that an ingress node reports when its proxy can't serve requests."""
 
 
 class Settle(Record, tag="settle"):
-    """Say it when all that was said of networks and published ports before this is so. Only for agents that hear of them in the
-    whole cluster."""
+    """Request to acknowledge once all earlier network and published-port updates have been applied. Sent only to agents that
+    receive cluster-wide network updates.
+    """
 
     number: int
 
 
 class Settled(Record, tag="settled"):
-    """It is so."""
+    """Acknowledgement that all updates before the `NetworkBarrier` with this number have been applied."""
 
     number: int
 
 
 class NetworkQuestion(Record, tag="network-question"):
-    """How are the networks of the node?"""
+    """Request for the observed state of the node's networks."""
 
     request: int
 
 
 class NetworkReport(Record, tag="network-report"):
-    """So they are."""
+    """The observed state of the node's networks, in reply to a `NetworkStatusRequest`."""
 
     request: int
     networks: tuple[NetworkSight, ...]
 
 
 RUNS_COMMANDS = "runs-commands"
-"""The word among a node's features that says that its agent knows `CommandRequest`."""
+"""Node feature flag: the agent supports `CommandRequest`."""
 
 OPENS_TASKS = "opens-tasks"
-"""The word among a node's features that says that its agent knows `request` and `detached` of a `CommandRequest`."""
+"""Node feature flag: the agent supports the `request` and `detached` fields of `CommandRequest`."""
 
 COMMAND_WINDOW = 256 * 1024
-"""Bytes of a command's output, and of its input, that may be under way ahead of whoever reads them."""
+"""Flow-control window of an exec session, in bytes, for input and for output."""
 
 
 class CommandRequest(Record, tag="command"):
-    """Run a command beside a task. `user` and `working_dir` "" are the task's own; `rows` and `columns` are the size of the
-    `terminal`, if it gets one. A `detached` one goes on when nobody wants it any more. In place of a command there may be a
-    `request` (`api.agent.task_request`): its output is the answer."""
+    """Request to run a command in a task.
+
+    An empty `user` or `working_dir` means the task's own. `rows` and `columns` give the size of the `terminal`, if there is
+    one. A `detached` command keeps running after the client disconnects. A `request` (`api.agent.task_request`) may replace the
+    command; the output is then its response.
+    """
 
     task_id: TaskId
     argv: tuple[str, ...]
@@ -292,8 +312,9 @@ class CommandRequest(Record, tag="command"):
 
 
 class CommandInput(Record, tag="command-input"):
-    """Input for a command, and its `end`; another size of its terminal; `more` bytes of output that it may send; or the end of
-    it all."""
+    """A message to a running command: stdin data or its `end`, a terminal resize, credit for `more` bytes of output, or
+    `cancel`.
+    """
 
     number: int = 0
     data: bytes = b""
@@ -308,8 +329,9 @@ class CommandInput(Record, tag="command-input"):
 
 
 class CommandOutput(Record, tag="command-output"):
-    """What a command writes, or how much of its input it has `taken`. The last one `is_over`: with its exit code, None if it
-    has none, and why it couldn't run."""
+    """Output of a command, or the number of input bytes that it has consumed (`taken`). The last message has `is_over` set,
+    with the exit code (None if there is none) and the error if the command failed to start.
+    """
 
     number: int
     stream: str = ""
@@ -321,14 +343,14 @@ class CommandOutput(Record, tag="command-output"):
 
 
 class SwarmQuestion(Record, tag="swarm-question"):
-    """A step of a move from a swarm. Only for agents that know it (`MOVES_STACKS`)."""
+    """Request to run one step of a Swarm migration. Sent only to agents with the `SWARM_MIGRATION_FEATURE` feature."""
 
     request: int
     asked: SwarmRequest
 
 
 class SwarmAnswer(Record, tag="swarm-answer"):
-    """How things are after it, or why it can't be done."""
+    """The node's state after a Swarm migration step, or the error if the step failed."""
 
     request: int
     view: SwarmView = SwarmView()

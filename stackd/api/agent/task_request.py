@@ -1,7 +1,7 @@
-"""What can be asked of a running task, in the words of Docker's API about a container: `GET archive?path=%2Fetc`.
+"""Requests to a running task, written like Docker's container API: `GET archive?path=%2Fetc`.
 
-Whoever runs the task answers: an engine itself, and for a process the agent. The answer is a stream like that of a command. Its
-first piece is the head, on the stream `HEAD`; all others are the body.
+The Docker Engine handles the request for a container, and the agent handles it for a process. The response is streamed like the
+output of a command: the first chunk is the response head, on the stream `HEAD`, and the rest is the body.
 """
 
 from __future__ import annotations
@@ -19,22 +19,22 @@ HEAD = "head"
 
 _DEEDS = {
     ("HEAD", "archive"): "",
-    ("GET", "archive"): "{path} is copied out of it",
-    ("PUT", "archive"): "files are copied to {path} in it",
-    ("POST", "attach"): "what it writes is followed",
-    ("GET", "stats"): "what it uses is looked at",
-    ("GET", "top"): "its processes are listed",
-    ("POST", "kill"): "it is sent {signal}",
+    ("GET", "archive"): "copying {path} from the task",
+    ("PUT", "archive"): "copying files to {path} in the task",
+    ("POST", "attach"): "attaching to the task",
+    ("GET", "stats"): "reading the task's resource usage",
+    ("GET", "top"): "listing the task's processes",
+    ("POST", "kill"): "sending {signal} to the task",
     ("POST", "resize"): "",
     ("POST", "wait"): "",
 }
-"""All that can be asked, with what an event says of it; "" for what only goes with something else."""
+"""The supported requests, each with its audit event text. The text is "" for requests that only accompany another request."""
 
 _USUAL = {"path": "/", "signal": "SIGKILL"}
 
 
 class AnswerHead(Message, frozen=True, kw_only=True):
-    """A status of HTTP, and those headers that mean something."""
+    """The HTTP status and the relevant headers of a task's response."""
 
     status: int
     headers: dict[str, str] = msgspec.field(default_factory=dict)
@@ -55,7 +55,7 @@ class TaskRequest:
 
     @property
     def target(self) -> str:
-        """The step with its query, as a path ends with it."""
+        """Return the last path segment of the request, with its query string."""
         return f"{self.step}?{urlencode(self.query)}" if self.query else self.step
 
     @property
@@ -64,20 +64,20 @@ class TaskRequest:
 
     @property
     def deed(self) -> str:
-        """What an event says; "" for nothing."""
+        """Return the audit event text for the request, or "" if the request isn't audited."""
         return _DEEDS[self.method, self.step].format_map({**_USUAL, **self.query})
 
     def says(self, name: str, *, usual: bool = False) -> bool:
-        """Whether a parameter says yes, as the engine reads it."""
+        """Return True if the query parameter is true by Docker's rules, or `usual` if it is absent."""
         return self.query[name].strip().lower() not in ("", "0", "no", "false", "none") if name in self.query else usual
 
 
 def read_request(text: str) -> TaskRequest:
-    """Raises Refused for what nobody may ask."""
+    """Parse a request line. Raises Refused if the request isn't supported."""
     method, _, target = text.partition(" ")
     step, _, query = target.partition("?")
     if (method, step) not in _DEEDS:
-        raise Refused("exec.request", f"{method} {step} can't be asked of a task")
+        raise Refused("exec.request", f"tasks do not support the request {method} {step}")
     return TaskRequest(method, step, dict(parse_qsl(query, keep_blank_values=True)))
 
 

@@ -1,5 +1,4 @@
-"""What managers have nodes do with the contents of volumes, and what becomes of it: a part of the agent's stream
-(`dispatch`)."""
+"""Volume backup and restore requests, and their progress reports, on the agent stream (`api.agent.messages`)."""
 
 from __future__ import annotations
 
@@ -10,23 +9,26 @@ from stackd.base.time import Duration
 from stackd.spec.stack import Keep
 
 MAKES_BACKUPS = "backup:restic"
-"""The word among a node's features that says that restic is there, and that its agent knows `VolumeRequest`."""
+"""Node feature flag: restic is installed, and the agent supports `VolumeRequest`."""
 
 
 class OpenRepository(Record, tag="open-repository"):
-    """Find the repository, or make it."""
+    """Request to open the backup repository, creating it if necessary."""
 
 
 class ListSnapshots(Record, tag="list-snapshots"):
-    """Those with this label, as `BackUp` gives it."""
+    """Request to list the snapshots that `BackUp` created with this label."""
 
     label: str
 
 
 class BackUp(Record, tag="back-up"):
-    """Make a snapshot of a volume. `parent` is the last one that is known to be whole, "" for none. `before` is a command for a
-    shell in a task that uses the volume; without it nobody writes while the last part is read: tasks are paused, or with
-    `stops` stopped. `leaves`: they are stopped, and none starts here before this work is ended: the volume goes elsewhere."""
+    """Request to take a snapshot of a volume.
+
+    `parent` is the last snapshot known to be complete, or "". `before` is a shell command to run in a task that uses the
+    volume. Without it, writers are held off during the final pass: tasks are paused, or stopped if `stops` is set. `leaves`
+    means that the volume is moving to another node: its tasks are stopped, and none starts here until the request is ended.
+    """
 
     volume: str
     label: str
@@ -37,8 +39,9 @@ class BackUp(Record, tag="back-up"):
 
 
 class Restore(Record, tag="restore"):
-    """Lay out a snapshot in the volume `into`, which there must not be yet. `over`: then it takes the place of what is in this
-    volume, which moves to `into`. `volume` is whose the snapshot is."""
+    """Request to restore a snapshot into the new volume `into`, which must not exist yet. If `over` names a volume, the
+    restored data then replaces that volume's content, and the old content moves to `into`.
+    """
 
     snapshot: str
     into: str
@@ -46,8 +49,9 @@ class Restore(Record, tag="restore"):
 
 
 class Tidy(Record, tag="tidy"):
-    """Have fewer snapshots with this label, as `keep` says; days end in the `time_zone`. `prune`: also free their room, which
-    takes longer."""
+    """Request to expire snapshots with this label according to `keep`, counting days in `time_zone`. `prune` also frees their
+    disk space, which takes longer.
+    """
 
     label: str
     keep: Keep
@@ -56,7 +60,7 @@ class Tidy(Record, tag="tidy"):
 
 
 class BackupMade(Record):
-    """What became of a backup. `held_ns`: so long nobody could write."""
+    """The result of a backup. `held_ns` is how long writes to the volume were blocked."""
 
     snapshot: str
     size_bytes: int
@@ -65,7 +69,7 @@ class BackupMade(Record):
 
 
 class VolumeRequest(Record, tag="volume-request"):
-    """Work with a repository; None ends what has this number."""
+    """An operation on a backup repository. A `work` of None ends the operation with this number."""
 
     number: int = 0
     repository: Repository | None = None
@@ -73,9 +77,11 @@ class VolumeRequest(Record, tag="volume-request"):
 
 
 class VolumeReport(Record, tag="volume-report"):
-    """`step` says what the node is at. `stops`: now the tasks on the node that use the volume are to stop; those that follow
-    them wait there. The last one `is_over`: with what was asked for, or an error. `kept`: what was in the volume before is in
-    `into` now."""
+    """Progress of a backup or restore on a node. `step` describes the current step.
+
+    `stops` asks the manager to stop the node's tasks that use the volume now; their replacements wait on the node. The last
+    report has `is_over` set, with the result or an error. `kept` means that the volume's previous content is now in `into`.
+    """
 
     number: int
     step: str = ""

@@ -1,1 +1,1 @@
-"""TODO: say in one sentence what this package does."""
+"""Methods and messages of the Control service, which clients call, with one module per feature."""

@@ -1,5 +1,4 @@
-"""The calls of the Control service that are about backups of volumes: where they are kept, making them, and getting data
-back."""
+"""Control service methods for volume backups: managing backup targets, and backing up, restoring and moving volumes."""
 
 from __future__ import annotations
 
@@ -10,7 +9,7 @@ from stackd.engine.state.values import UserRole
 
 
 class BackupTargetView(View, frozen=True, kw_only=True):
-    """A place for backups. `credentials` says in words what opens it."""
+    """A backup target. `credentials` describes the stored credentials without revealing them."""
 
     name: str
     location: str
@@ -23,7 +22,7 @@ class BackupTargets(Message, frozen=True, kw_only=True):
 
 
 class AddTargetRequest(Message, frozen=True, kw_only=True):
-    """Keep backups there from now on, under this name. The repository is made if there is none."""
+    """Request to add a backup target under this name. The repository is created if it doesn't exist."""
 
     name: str
     repository: Repository
@@ -34,8 +33,9 @@ class TargetRequest(Message, frozen=True, kw_only=True):
 
 
 class BackupRequest(Message, frozen=True, kw_only=True):
-    """Back up a volume. `to` is a target, "" the only one or that of the last backup; `node` is needed if several have the
-    volume. `before` and `stops` are as in `volumework.BackUp`."""
+    """Request to back up a volume. `to` is the target; "" means the only target, or that of the last backup. `node` is required
+    if several nodes have the volume. For `before` and `stops`, see `api.agent.volumes.BackUp`.
+    """
 
     volume: str
     to: str = ""
@@ -45,14 +45,16 @@ class BackupRequest(Message, frozen=True, kw_only=True):
 
 
 class BackupNews(Message, frozen=True, kw_only=True):
-    """What is being done, and at the end what came of it."""
+    """Progress of a backup. The last message has the result."""
 
     step: str = ""
     backup: BackupView | None = None
 
 
 class SnapshotsRequest(Message, frozen=True, kw_only=True):
-    """`source` is a target as in `BackupRequest.to`, `node` the one whose copy was backed up."""
+    """Request to list a volume's snapshots. `source` is a target, as in `BackupRequest.to`. `node` is the node whose copy was
+    backed up.
+    """
 
     volume: str
     source: str = ""
@@ -60,7 +62,7 @@ class SnapshotsRequest(Message, frozen=True, kw_only=True):
 
 
 class SnapshotView(View, frozen=True, kw_only=True):
-    """What a volume held at a moment. `node` is where it was then."""
+    """A snapshot of a volume. `node` is the node that had the volume at the time."""
 
     id: str
     volume: str
@@ -70,14 +72,15 @@ class SnapshotView(View, frozen=True, kw_only=True):
 
 
 class Snapshots(Message, frozen=True, kw_only=True):
-    """The latest first."""
+    """A list of snapshots, newest first."""
 
     items: tuple[SnapshotView, ...]
 
 
 class RestoreRequest(Message, frozen=True, kw_only=True):
-    """Have a volume hold what it held then. `snapshot` "" is the latest; `to` is a node, "" the one that has the volume.
-    `name`: lay it out as a volume of this name, and leave everything else as it is."""
+    """Request to restore a volume from a snapshot ("" for the latest) on the node `to` ("" for the node that has the volume).
+    If `name` is set, the snapshot is restored into a new volume with that name, and nothing else changes.
+    """
 
     volume: str
     source: str = ""
@@ -87,7 +90,7 @@ class RestoreRequest(Message, frozen=True, kw_only=True):
 
 
 class RestoredView(View, frozen=True, kw_only=True):
-    """`kept` is the volume with what was there before, "" if there was nothing."""
+    """The result of a restore. `kept` is the volume that holds the previous content, or "" if there was none."""
 
     volume: str
     node: str
@@ -97,15 +100,16 @@ class RestoredView(View, frozen=True, kw_only=True):
 
 
 class RestoreNews(Message, frozen=True, kw_only=True):
-    """What is being done, and at the end what came of it."""
+    """Progress of a restore. The last message has the result."""
 
     step: str = ""
     restored: RestoredView | None = None
 
 
 class MoveRequest(Message, frozen=True, kw_only=True):
-    """Bring a volume to the node `to`, through a target (as in `BackupRequest.to`), with all others that the same services
-    use."""
+    """Request to move a volume to the node `to`, along with all other volumes of the same services. The data passes through a
+    backup target, chosen as in `BackupRequest.to`.
+    """
 
     volume: str
     to: str
@@ -113,7 +117,7 @@ class MoveRequest(Message, frozen=True, kw_only=True):
 
 
 class MovedView(View, frozen=True, kw_only=True):
-    """`volumes` are there now; the copies on the node `source` are kept, and nobody uses them."""
+    """The result of a move: `volumes` are now on `node`. The copies on the node `source` are kept, but unused."""
 
     volumes: tuple[str, ...]
     source: str
@@ -121,7 +125,7 @@ class MovedView(View, frozen=True, kw_only=True):
 
 
 class MoveNews(Message, frozen=True, kw_only=True):
-    """What is being done, and at the end what came of it."""
+    """Progress of a volume move. The last message has the result."""
 
     step: str = ""
     moved: MovedView | None = None

@@ -1,7 +1,7 @@
-"""The whole cluster as records that a page shows, and of a change only what is new or gone.
+"""Snapshots of the cluster for the dashboard, and the deltas between them.
 
-A picture is made once for all who watch, and what is told of it is JSON: a page takes it as it is, and whoever carries it on
-need not read it.
+One snapshot is built for all viewers. Deltas are encoded as JSON, so the browser can use them directly and a forwarding manager
+doesn't have to decode them.
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ from stackd.engine.state.values import UserRole
 
 Table = Mapping[str, View]
 Picture = Mapping[str, Table]
-"""By the name of the table. What hasn't changed is the same object as in the picture before."""
+"""The dashboard's tables by name. An unchanged table or record is the same object as in the previous snapshot."""
 
 KEYS: Mapping[str, Callable[[Any], str]] = {
     "clusters": lambda view: view.cluster_id,
@@ -28,15 +28,16 @@ KEYS: Mapping[str, Callable[[Any], str]] = {
     "revisions": lambda view: view.id,
     "events": lambda view: str(view.seq),
 }
-"""The tables of a picture, and what their records are known by; the page's `store.js` has the same."""
+"""The key function of each table in a snapshot. Must match the dashboard's `store.js`."""
 
 EVENTS_SHOWN = 300
 REVISIONS_SHOWN = 50
 
 
 class PictureNews(Message, frozen=True, kw_only=True):
-    """A JSON object: under a table's name its records that are new, under "gone" the keys that aren't there any more. The first
-    one has everything, and "whole". An empty one comes where nothing is new for a while."""
+    """A dashboard update, as a JSON object: new or changed records under each table's name, and removed keys under "gone". The
+    first update has all records and sets "whole". An empty update is sent as a keepalive.
+    """
 
     news: bytes
 
@@ -47,7 +48,7 @@ PICTURE_METHODS = methods_in(globals())
 
 
 def table(name: str, views: Iterable[View], before: Picture) -> Table:
-    """The records by key, in their order."""
+    """Build a table of `views` by key, in order, reusing unchanged objects from the snapshot `before`."""
     known, key_of = before.get(name, {}), KEYS[name]
     found: dict[str, View] = {}
     is_new = False
@@ -60,7 +61,7 @@ def table(name: str, views: Iterable[View], before: Picture) -> Table:
 
 
 def amended(known: Table, views: Mapping[str, View | None]) -> Table:
-    """The table with these records, and without those that are None; `known` itself if that changes nothing."""
+    """Return the table with `views` applied, where None deletes a record. Return `known` itself if nothing changes."""
     changed = {key: view for key, view in views.items() if known.get(key) != view}
     if not changed:
         return known
@@ -74,7 +75,7 @@ def amended(known: Table, views: Mapping[str, View | None]) -> Table:
 
 
 def news(before: Picture, after: Picture) -> dict[str, Any]:
-    """What a page that shows `before` has to be told to show `after`; empty if there is nothing to tell."""
+    """Return the delta from the snapshot `before` to `after`, which is empty if nothing has changed."""
     told: dict[str, Any] = {}
     gone: dict[str, list[str]] = {}
     for name, rows in after.items():

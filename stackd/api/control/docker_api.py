@@ -1,6 +1,6 @@
-"""What Docker's clients ask of the cluster, as calls: the manager that they reach carries them to the one that leads.
+"""RPC methods that carry Docker API requests from the receiving manager to the leader.
 
-Looking and changing are two, since a call says who may make it. What is asked, and what it means, is in `stackd.dockerapi`.
+Reads and writes are separate methods because authorization is per method. `stackd.docker_api` interprets the requests.
 """
 
 from __future__ import annotations
@@ -12,8 +12,10 @@ from stackd.engine.state.values import UserRole
 
 
 class DockerRequest(Message, frozen=True, kw_only=True):
-    """`path` is that of the request without its version, in parts: ("services", "web"). `node` is the one that was asked.
-    `override`: change also what a source owns, until the next sync. Its repr doesn't show the body, which may be a secret."""
+    """A Docker API request. `path` is the URL path without the version, in segments: ("services", "web"). `node` is the node
+    that received it. `override` allows changing objects that a source owns, until the next sync. The repr omits the body, which
+    may be a secret.
+    """
 
     method: str
     path: tuple[str, ...]
@@ -22,18 +24,18 @@ class DockerRequest(Message, frozen=True, kw_only=True):
     body: bytes = b""
     override: bool = False
     has_login: bool = False
-    """Whether the client sends credentials for a registry."""
+    """True if the client sent registry credentials."""
     as_written: bool = False
-    """No registry is asked what the tag of an image stands for."""
+    """If True, image tags are not resolved to digests."""
     seconds: float | None = None
-    """How long events are followed; None: for as long as the client listens."""
+    """How long to follow events, or None to follow until the client disconnects."""
 
     def __repr__(self) -> str:
         return f"DockerRequest(method={self.method!r}, path={self.path!r})"
 
 
 class DockerAnswer(Message, frozen=True, kw_only=True):
-    """`body` is JSON, b"" for none."""
+    """A Docker API response. `body` is JSON, or b"" if there is none."""
 
     status: int
     body: bytes = b""
@@ -42,6 +44,6 @@ class DockerAnswer(Message, frozen=True, kw_only=True):
 READ_DOCKER = Unary("Control.ReadDocker", DockerRequest, DockerAnswer, needs=UserRole.VIEWER)
 WRITE_DOCKER = Unary("Control.WriteDocker", DockerRequest, DockerAnswer, needs=UserRole.DEPLOYER)
 FOLLOW_DOCKER = Streaming("Control.FollowDocker", DockerRequest, DockerAnswer, needs=UserRole.VIEWER, local=True)
-"""The events of the cluster, each as an answer. Every manager has them."""
+"""Streams the cluster's events, one per response. Any manager can serve it."""
 
 DOCKER_METHODS = methods_in(globals())

@@ -1,5 +1,6 @@
-"""The calls that run a command in a task, or ask something of it. What comes back is a stream, and what is given goes in calls
-of its own: so both travel as every call does, through any manager."""
+"""RPC methods that run a command in a task, or send it a request. Output is a server stream and input is sent in separate unary
+calls, so any manager can forward both like other calls.
+"""
 
 from __future__ import annotations
 
@@ -7,9 +8,12 @@ from stackd.api.rpc.method import Empty, Message, Streaming, Unary, methods_in
 
 
 class ExecRequest(Message, frozen=True, kw_only=True):
-    """Run `command` in a task, or in the first one of a service that runs. `user` and `working_dir` "" are the task's own. With
-    a `terminal` all output is one stream. A `detached` command goes on when its caller goes. It is given and says nothing, but
-    that it runs: by a head, as a `request` is answered, which stands in place of a command (`api.agent.task_request`)."""
+    """Request to run `command` in a task, or in the first running task of a service.
+
+    An empty `user` or `working_dir` means the task's own. With a `terminal`, all output is one stream. A `detached` command
+    keeps running after the caller disconnects. It has no input or output, except for a response head that confirms its start. A
+    `request` (`api.agent.task_request`) may replace the command, and its response also begins with a head.
+    """
 
     name: str
     command: tuple[str, ...]
@@ -27,8 +31,9 @@ class ExecRequest(Message, frozen=True, kw_only=True):
 
 
 class ExecPiece(Message, frozen=True, kw_only=True):
-    """The first one has the `session` for which there may be input, and the task. The last one `is_over`: it has the exit code,
-    and an `error` if the command didn't run."""
+    """One message of an exec session's output. The first has the `session` ID for input, and the task. The last has `is_over`
+    set, with the exit code, and an `error` if the command failed to start.
+    """
 
     session: str = ""
     task: str = ""
@@ -40,7 +45,7 @@ class ExecPiece(Message, frozen=True, kw_only=True):
 
 
 class ExecInputRequest(Message, frozen=True, kw_only=True):
-    """Input for a command, or its `end`; or another size of its terminal."""
+    """Request to send stdin data to a command, to close its stdin (`end`), or to resize its terminal."""
 
     session: str
     data: bytes = b""

@@ -1,5 +1,4 @@
-"""The calls of the Control service about images that the cluster has itself. Their archives travel as contents
-(`api.content`)."""
+"""Control service methods for images pushed to the cluster. The archives are transferred as blobs (`api.content`)."""
 
 from __future__ import annotations
 
@@ -9,7 +8,7 @@ from stackd.engine.state.values import UserRole
 
 
 class PushedImageView(View, frozen=True, kw_only=True):
-    """An image that every node can have. `size_bytes` is that of its archive."""
+    """An image pushed to the cluster and available to every node. `size_bytes` is the size of its archive."""
 
     name: str
     size_bytes: int
@@ -21,15 +20,16 @@ class PushedImages(Message, frozen=True, kw_only=True):
 
 
 class PushImagesRequest(Message, frozen=True, kw_only=True):
-    """Let every node have the images in an archive, which was sent as this content. `name` is for one that the archive gives
-    none."""
+    """Request to make the images in an uploaded archive available to every node. `content` is the archive's digest. `name` is
+    used for an image that the archive doesn't name.
+    """
 
     content: str
     name: str = ""
 
 
 class UnpushImageRequest(Message, frozen=True, kw_only=True):
-    """Keep an image no longer. Nodes that have it can still run it."""
+    """Request to remove a pushed image from the cluster. Nodes that already have the image can still run it."""
 
     name: str
 

@@ -1,4 +1,4 @@
-"""The call of the Control service that is about host names: the root that signs for those of the cluster's own."""
+"""The Control service method that returns the root CA of the HTTPS certificates that the cluster issues itself."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The calls of the Control service that are about registries of images: the logins that the cluster keeps for its nodes."""
+"""Control service methods for the image registry logins that the cluster stores for its nodes."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from stackd.images.logins import RegistryLogin
 
 
 class RegistryView(View, frozen=True, kw_only=True):
-    """A registry that the cluster has a login to. `credentials` says in words what there is."""
+    """A registry that the cluster has a login for. `credentials` describes the stored credentials without revealing them."""
 
     name: str
     user: str
@@ -22,7 +22,9 @@ class Registries(Message, frozen=True, kw_only=True):
 
 
 class LoginRequest(Message, frozen=True, kw_only=True):
-    """Pull from a registry with this login from now on, on every node. `check`: if the registry takes it."""
+    """Request to store a registry login that all nodes use for pulls. With `check`, it is stored only if the registry accepts
+    it.
+    """
 
     login: RegistryLogin
     check: bool = True

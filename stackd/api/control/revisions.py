@@ -1,4 +1,4 @@
-"""Revisions as clients and `-o json` see them."""
+"""Public views of revisions, and the Control service methods that compare them and roll back to them."""
 
 from __future__ import annotations
 
@@ -8,8 +8,9 @@ from stackd.engine.state.values import UserRole
 
 
 class RevisionChangeView(View, frozen=True, kw_only=True):
-    """What a revision changed. `action` is create | update | remove; of an update `field` is the key in the stack file, with
-    its values as they stand there. Lists are only named: they often hold secrets."""
+    """One change made by a revision. `action` is create | update | remove. For an update, `field` is the key in the stack file,
+    and the values are shown as written there. Values of lists are omitted because they often contain secrets.
+    """
 
     service: str
     action: str
@@ -21,7 +22,7 @@ class RevisionChangeView(View, frozen=True, kw_only=True):
 
 
 class EvidenceView(View, frozen=True, kw_only=True):
-    """How a task of a revision has failed. `last_lines` are the end of its log."""
+    """The failure of one task in a revision. `last_lines` is the end of the task's log."""
 
     task: str
     node: str
@@ -32,11 +33,16 @@ class EvidenceView(View, frozen=True, kw_only=True):
 
 
 class RevisionView(View, frozen=True, kw_only=True):
-    """One deployment, or a commit of which nothing was deployed: that has no `id`. `commit` is the digest of what was read,
-    where there is no commit. `result` is rolling | converged | failed | rolled_back | superseded, without an `id` refused |
-    waiting | overtaken (by the commit `newer`), and `message` says why. `more_changes` counts those that aren't listed.
-    `kept`: the cluster still has all that it deployed. `back_from`: somebody went back to it, from this commit. `left` are
-    stacks that it changes, but that waited for an approval or a window."""
+    """A deployment, or a commit that was not deployed (which has no `id`).
+
+    - `commit`: the commit, or a digest of the files if there is no commit.
+    - `result`: rolling | converged | failed | rolled_back | superseded; without an `id`, refused | waiting | overtaken (by the
+      commit `newer`). `message` gives the reason.
+    - `more_changes`: the number of changes that aren't listed.
+    - `kept`: the cluster still stores everything that the revision deployed.
+    - `back_from`: the commit from which a user rolled back to this revision.
+    - `left`: stacks that the revision changes, but that were waiting for an approval or a deploy window.
+    """
 
     id: str
     commit: str
@@ -61,15 +67,16 @@ class RevisionView(View, frozen=True, kw_only=True):
 
 
 class DiffRequest(Message, frozen=True, kw_only=True):
-    """What lies between two revisions, each named by its commit or the beginning of that; `before` "" is the last one before
-    the present that had converged, `after` "" what the source of `before` has deployed last."""
+    """Request to compare two revisions, each given by a commit or a commit prefix. An empty `before` means the last converged
+    revision before the current one. An empty `after` means the latest deployment from the source of `before`.
+    """
 
     before: str
     after: str = ""
 
 
 class DiffView(View, frozen=True, kw_only=True):
-    """`changes` lead from `before` to `after`. Those of a config or secret name it in `field`, and never its content."""
+    """The changes from `before` to `after`. A change to a config or secret has its name in `field`, and never its content."""
 
     before: RevisionView
     after: RevisionView
@@ -77,8 +84,9 @@ class DiffView(View, frozen=True, kw_only=True):
 
 
 class GoBackRequest(Message, frozen=True, kw_only=True):
-    """Go back to a revision ("": the last one before the present that had converged) with all its stacks. `source` says whose,
-    where that isn't clear. `approve_prune`: even if most of the present stacks go."""
+    """Request to roll back all stacks of a source to a revision ("" for the last converged revision before the current one).
+    `source` is needed only if it is ambiguous. `approve_prune` allows the rollback even if it removes most current stacks.
+    """
 
     revision: str = ""
     source: str = ""
@@ -86,8 +94,9 @@ class GoBackRequest(Message, frozen=True, kw_only=True):
 
 
 class GoneBack(Message, frozen=True, kw_only=True):
-    """`left` is the commit that somebody went back from. The rest is as in `ApplyResponse`; `gone` are services that the
-    revision doesn't have."""
+    """The result of a rollback to a revision. `left` is the commit that was rolled back, and `gone` lists the services that the
+    revision doesn't have. The other fields are as in `ApplyResponse`.
+    """
 
     revision: RevisionView
     left: str

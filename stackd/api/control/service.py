@@ -1,5 +1,4 @@
-"""The Control service, `stackd.v1.Control`: stacks, services and what belongs to them. Its calls, with their request and
-response records."""
+"""The Control service, `stackd.v1.Control`: methods, requests and responses for stacks, services and related objects."""
 
 from __future__ import annotations
 
@@ -44,10 +43,16 @@ from stackd.spec.stack import ExternalKind, NetworkSpec, StackSpec
 
 
 class ApplyRequest(Message, frozen=True, kw_only=True):
-    """Deploy these stacks. `files` names the file each stack came from, in the same order. `base_version`: refuse if the
-    state has moved since the plan that was shown (0: don't care). `places` are where the files say things. `reverts`: if it
-    fails, go back to what had converged before. `alone`: make new stacks of one service each, which is called as its stack.
-    `as_written`: no registry is asked what tags stand for. `homes`: where their data is already."""
+    """Request to deploy stacks.
+
+    - `files`: the file that each stack came from, in the same order.
+    - `base_version`: refuse if the state has changed since the plan with this version (0: don't check).
+    - `places`: the source positions of keys in the files.
+    - `reverts`: on failure, roll back to the last converged revision.
+    - `alone`: create each stack as a single service with the stack's name.
+    - `as_written`: don't resolve image tags to digests.
+    - `homes`: the nodes that already have the volumes' data.
+    """
 
     stacks: tuple[StackSpec, ...]
     files: tuple[str, ...]
@@ -62,7 +67,9 @@ class ApplyRequest(Message, frozen=True, kw_only=True):
 
 
 class ApplyResponse(Message, frozen=True, kw_only=True):
-    """`submissions` are the `spec_version` of each of `services` as deployed: a later one is another change."""
+    """The result of a deploy. `submissions` has the deployed `spec_version` of each of `services`; a higher version belongs to
+    a later change.
+    """
 
     revision: str
     changed: bool
@@ -71,7 +78,9 @@ class ApplyResponse(Message, frozen=True, kw_only=True):
 
 
 class PlanRequest(Message, frozen=True, kw_only=True):
-    """`brief`: only what changes is asked for, not how it would go; an older manager tells both."""
+    """Request to plan a deploy. `brief` asks for the changes only, without the rollout forecast; an older manager returns
+    both.
+    """
 
     stacks: tuple[StackSpec, ...]
     files: tuple[str, ...]
@@ -81,8 +90,9 @@ class PlanRequest(Message, frozen=True, kw_only=True):
 
 
 class SyncRequest(Message, frozen=True, kw_only=True):
-    """Look at a source now ("" is all). `approve_prune` lets held-back removals go ahead, `adopt` lets it take over stacks that
-    belong to somebody else. `only_news`: if nothing has changed there, changes by hand stay."""
+    """Request to sync a source now ("" for all sources). `approve_prune` approves held-back removals, and `adopt` takes over
+    stacks that have another owner. With `only_news`, manual changes are kept if the source hasn't changed.
+    """
 
     source: str = ""
     approve_prune: bool = False
@@ -91,7 +101,9 @@ class SyncRequest(Message, frozen=True, kw_only=True):
 
 
 class EventsRequest(Message, frozen=True, kw_only=True):
-    """Events after `after` (0: the last `limit`), then with `follow` those to come. `audit`: only what somebody did."""
+    """Request for the events after sequence number `after` (0: the last `limit` events). `follow` also streams new events, and
+    `audit` selects only user actions.
+    """
 
     after: int = 0
     limit: int = 100
@@ -101,8 +113,9 @@ class EventsRequest(Message, frozen=True, kw_only=True):
 
 
 class HistoryRequest(Message, frozen=True, kw_only=True):
-    """The latest `limit` revisions (0: all on record), of one `source` or, with "", of all. `passed`: also the commits of which
-    nothing was deployed; those that a newer one has overtaken follow it and don't count."""
+    """Request for the latest `limit` revisions (0: all) of one `source`, or of all sources if it is "". `passed` includes
+    commits that were not deployed; those overtaken by a newer commit are listed after it and don't count towards the limit.
+    """
 
     source: str = ""
     limit: int = 0
@@ -110,14 +123,16 @@ class HistoryRequest(Message, frozen=True, kw_only=True):
 
 
 class Revisions(Message, frozen=True, kw_only=True):
-    """The latest first."""
+    """A list of revisions, newest first."""
 
     items: tuple[RevisionView, ...]
 
 
 class ListRequest(Message, frozen=True, kw_only=True):
-    """`stack`, `service` and, for tasks, `node` (name or id) narrow the list ("" is all); `history` includes tasks that are
-    over. `names`, unless empty: only these services, as far as they exist. An older manager doesn't know it, and lists all."""
+    """Request to list services or tasks, filtered by `stack`, `service` and, for tasks, `node` (name or ID); "" matches all.
+    `history` includes finished tasks. A non-empty `names` selects only those services, if they exist; an older manager ignores
+    it and lists all.
+    """
 
     stack: str = ""
     service: str = ""
@@ -131,7 +146,7 @@ class Stacks(Message, frozen=True, kw_only=True):
 
 
 class Services(Message, frozen=True, kw_only=True):
-    """`index` is the state's version: what `Watch` sends again when it has moved."""
+    """A list of services. `index` is the version of the state; `Watch` sends a new list when it changes."""
 
     items: tuple[ServiceView, ...]
     index: int = 0
@@ -146,12 +161,17 @@ class Nodes(Message, frozen=True, kw_only=True):
 
 
 class ClusterRequest(Message, frozen=True, kw_only=True):
-    """Change the cluster's settings; None leaves one as it is. `address_pools` (CIDR, IPv4) and the mask length `subnet_bits`
-    count for networks that get their subnets from now on. `allow` is added to what stack files may ask of hosts, after
-    `disallow` was taken away: absolute paths, or "host" for everything. With `acme_email` ("": none any more) certificates of
-    public names come from the authority at `acme_directory` ("" is the usual one); `acme_roots` (PEM) are trusted for it. By
-    `acme_challenge` it sees that names are ours; for dns-01 the program `acme_hook` on the managers changes DNS, "" for none.
-    `backup_to` is the target for the state itself, "" for none. `docker_settings` are for Docker's clients alone."""
+    """Request to update the cluster's settings. None leaves a setting unchanged.
+
+    - `address_pools` (IPv4 CIDR) and the prefix length `subnet_bits` apply to subnets allocated from now on.
+    - `disallow` is removed from the host access permitted to stack files, and then `allow` is added. Each entry is an absolute
+      path, or "host" for everything.
+    - `acme_email` enables ACME certificates for public host names ("" disables them), from the server at `acme_directory` (""
+      for the default). `acme_roots` (PEM) are the CA roots trusted for that server.
+    - `acme_challenge` is the challenge type. For dns-01, the managers run the program `acme_hook` ("" for none) to update DNS.
+    - `backup_to` is the backup target for the cluster state, or "" for none.
+    - `docker_settings` are stored only for Docker clients.
+    """
 
     history: int | None = None
     rebalance: int | None = None
@@ -182,14 +202,14 @@ class Volumes(Message, frozen=True, kw_only=True):
 
 
 class ReleaseVolumeRequest(Message, frozen=True, kw_only=True):
-    """Let the services that use a volume start without their data, or with what lies on the node `to` (name or id)."""
+    """Request to let a volume's services start without their data, or with the copy on the node `to` (name or ID)."""
 
     name: str
     to: str = ""
 
 
 class RemoveVolumeRequest(Message, frozen=True, kw_only=True):
-    """Delete the copy of a volume on a node (name or id; "" if there is only one copy)."""
+    """Request to delete the copy of a volume on a node (name or ID, or "" if there is only one copy)."""
 
     name: str
     node: str = ""
@@ -211,13 +231,15 @@ class Secrets(Message, frozen=True, kw_only=True):
 
 
 class FileKeys(Message, frozen=True, kw_only=True):
-    """The keys that open encrypted files of sources. New files are encrypted for the first."""
+    """The keys that decrypt SOPS files in sources. New files are encrypted to the first key."""
 
     items: tuple[FileKeyView, ...]
 
 
 class AddFileKeyRequest(Message, frozen=True, kw_only=True):
-    """Have one more key: this private key of age, or a new one (""). `only_first`: unless there is one already."""
+    """Request to add an age private key, or to generate one if `identity` is "". With `only_first`, do nothing if a key
+    exists.
+    """
 
     identity: str = ""
     only_first: bool = False
@@ -227,13 +249,13 @@ class AddFileKeyRequest(Message, frozen=True, kw_only=True):
 
 
 class OpenFileKeyRequest(Message, frozen=True, kw_only=True):
-    """Open the key of an encrypted file, given as it stands in there, encrypted for each of its recipients."""
+    """Request to decrypt the data key of a SOPS file. `messages` has the encrypted key for each of the file's recipients."""
 
     messages: tuple[str, ...]
 
 
 class OpenedFileKey(Message, frozen=True, kw_only=True):
-    """The key of one file. Its repr doesn't show it."""
+    """The decrypted data key of a SOPS file. The repr omits it."""
 
     key: bytes
 
@@ -242,13 +264,13 @@ class OpenedFileKey(Message, frozen=True, kw_only=True):
 
 
 class NetworkRequest(Message, frozen=True, kw_only=True):
-    """Make a network."""
+    """Request to create a network."""
 
     spec: NetworkSpec
 
 
 class FileRequest(Message, frozen=True, kw_only=True):
-    """Make a config or secret with this content. Its repr never shows it."""
+    """Request to create a config or secret. The repr omits the content."""
 
     name: str
     data: bytes
@@ -261,7 +283,7 @@ class FileRequest(Message, frozen=True, kw_only=True):
 
 
 class ContentRequest(Message, frozen=True, kw_only=True):
-    """Give a config or secret another content. Its repr never shows it."""
+    """Request to replace the content of a config or secret. The repr omits the content."""
 
     kind: ExternalKind
     name: str
@@ -272,7 +294,7 @@ class ContentRequest(Message, frozen=True, kw_only=True):
 
 
 class RemoveRequest(Message, frozen=True, kw_only=True):
-    """Remove a network, config or secret that nothing uses."""
+    """Request to remove an unused network, config or secret."""
 
     kind: ExternalKind
     name: str
@@ -285,7 +307,7 @@ class NameRequest(Message, frozen=True, kw_only=True):
 
 
 class PauseRequest(Message, frozen=True, kw_only=True):
-    """Stop the rollout of a service, or `resume` it."""
+    """Request to pause or `resume` the rollout of a service."""
 
     name: str
     resume: bool = False
@@ -306,8 +328,9 @@ class ScaleRequest(Message, frozen=True, kw_only=True):
 
 
 class UpdateRequest(Message, frozen=True, kw_only=True):
-    """Imperative change of one service. None leaves a setting as it is; `force` replaces tasks even without a change.
-    `as_written`: no registry is asked what the image's tag stands for."""
+    """Request to update one service directly. None leaves a setting unchanged, and `force` replaces the tasks even if nothing
+    changes. With `as_written`, the image tag is not resolved to a digest.
+    """
 
     name: str
     image: str | None = None
@@ -321,12 +344,13 @@ class UpdateRequest(Message, frozen=True, kw_only=True):
 
 
 LogLines = LogLineView | tuple[LogLineView, ...]
-"""Older daemons send one line at a time, whatever they are asked for."""
+"""One log line or a batch. Older daemons always send single lines."""
 
 
 class LogsRequest(Message, frozen=True, kw_only=True):
-    """Lines of a service's or one task's log, merged over nodes. `tail` is per task, -1 everything. With `blocks` each message
-    is a list of lines, else one line. `by_id`: they name tasks and nodes by their ids."""
+    """Request for the logs of a service or task, merged across nodes. `tail` is per task, and -1 means all lines. With
+    `blocks`, each message is a list of lines instead of one line. With `by_id`, lines identify tasks and nodes by ID.
+    """
 
     name: str
     follow: bool = False
@@ -337,7 +361,7 @@ class LogsRequest(Message, frozen=True, kw_only=True):
 
 
 class DownRequest(Message, frozen=True, kw_only=True):
-    """Stop the daemon. `remove` also removes every task (and the stacks) from this single-node cluster first."""
+    """Request to stop the daemon. With `remove`, all tasks and stacks are first removed from this single-node cluster."""
 
     remove: bool = True
 
@@ -349,7 +373,7 @@ class DownProgress(Message, frozen=True, kw_only=True):
 
 
 class VersionResponse(Message, frozen=True, kw_only=True):
-    """The daemon that is asked, whoever leads."""
+    """The version and identity of the daemon that received the call, which need not be the leader."""
 
     version: str
     data_dir: str

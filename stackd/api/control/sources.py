@@ -1,4 +1,4 @@
-"""The calls of the Control service that are about sources: what the cluster follows."""
+"""Control service methods for sources: the git repositories and directories that the cluster deploys from."""
 
 from __future__ import annotations
 
@@ -8,8 +8,9 @@ from stackd.engine.state.values import UserRole
 from stackd.gitops.credentials import Credentials
 
 MAIN = "main"
-"""The name of the source that `stackd up` and `stackd cluster init` follow. Pointed elsewhere it is still the same source:
-stacks of one name go on, and what the new place lacks goes once somebody has approved that."""
+"""Name of the source that `stackd up` and `stackd cluster init` create. It remains the same source if its location changes:
+stacks with the same name keep running, and stacks missing from the new location are removed after approval.
+"""
 
 
 class SourcesView(Message, frozen=True, kw_only=True):
@@ -17,11 +18,14 @@ class SourcesView(Message, frozen=True, kw_only=True):
 
 
 class PutSourceRequest(Message, frozen=True, kw_only=True):
-    """Follow a repository, or change how a source is followed; None leaves that as it is. `new`: there must be none of this
-    name yet, else there must be one. The parts of `credentials` take the place of those that there are, and none at all takes
-    them away. `default_allowed`: its stacks may ask of hosts what the cluster says. `signers`: who may sign its commits, as a
-    file of ssh or PGP has it; "" for everybody, and also without a signature. `reverts`: a commit that fails gives way
-    to the last one that had converged."""
+    """Request to add or update a git source. None leaves a setting unchanged.
+
+    - `new`: the source must not exist yet; otherwise it must exist.
+    - `credentials`: each given part replaces the stored one, and an empty value removes them all.
+    - `default_allowed`: use the cluster's default host access policy for its stacks.
+    - `signers`: the SSH or PGP keys that may sign its commits, as file content; "" accepts any commit, signed or not.
+    - `reverts`: roll a failed commit back to the last converged one.
+    """
 
     name: str
     new: bool = False
@@ -38,14 +42,14 @@ class PutSourceRequest(Message, frozen=True, kw_only=True):
 
 
 class RemoveSourceRequest(Message, frozen=True, kw_only=True):
-    """Follow a source no longer. Its stacks run on, unless they are to be removed, too."""
+    """Request to remove a source. Its stacks keep running unless `with_stacks` is set."""
 
     name: str
     with_stacks: bool = False
 
 
 class SuspendSourceRequest(Message, frozen=True, kw_only=True):
-    """Leave everything as it is, whatever the source says, for so long (0: until it is resumed)."""
+    """Request to stop syncing a source for `span_ns` (0: until it is resumed)."""
 
     name: str
     reason: str = ""
@@ -53,7 +57,9 @@ class SuspendSourceRequest(Message, frozen=True, kw_only=True):
 
 
 class ApproveSourceRequest(Message, frozen=True, kw_only=True):
-    """Let this commit go ahead: its whole id, as `SourceView.awaits` has it. `at_once`: also outside of its windows."""
+    """Request to approve a commit, given by its full ID as in `SourceView.awaits`. `at_once` deploys it even outside deploy
+    windows.
+    """
 
     name: str
     commit: str
@@ -61,13 +67,13 @@ class ApproveSourceRequest(Message, frozen=True, kw_only=True):
 
 
 class TryNewsRequest(Message, frozen=True, kw_only=True):
-    """Send a test message to everybody whom the settings of this source name."""
+    """Request to send a test notification to every notification target of a source."""
 
     name: str
 
 
 class ToldView(View, frozen=True, kw_only=True):
-    """The name of a target's secret, and why it wasn't told, "" if it was."""
+    """The result of a test notification for one target. `name` is the target's secret, and `error` is "" on success."""
 
     name: str
     error: str = ""

@@ -1,21 +1,21 @@
-"""Moving stacks here from a Docker swarm on the same hosts: what nodes are asked about their engines, and the call that asks
-them through the manager that leads.
+"""Migration of stacks from a Docker swarm on the same hosts: requests to nodes, and the RPC method that sends them through the
+leader.
 
-The steps of a move, in this order; `look` changes nothing, and every step may be repeated:
+A migration has these steps, in order. Every step is idempotent, and the additional step `look` only reads.
 
-    take     the next tasks of these services stand in for Swarm's. Those `beside` start while Swarm's run, and get clients at
-             ports that Swarm still has; all others wait until Swarm's have ended on their node
-    drain    return once nobody is connected to Swarm's containers any more
-    silence  on a manager of the swarm: the services run no tasks there, and keep in mind how many they had
-    settle   Swarm's ports are free: have them
+    take     the next tasks of these services replace Swarm's. Those in `beside` start while Swarm's still run, and receive
+             the traffic of ports that Swarm still holds; the others wait until Swarm's tasks on their node have stopped
+    drain    wait until Swarm's containers have no client connections
+    silence  on a Swarm manager: scale the services to zero, and record their replica counts
+    settle   bind the ports that Swarm has released
 
-And back:
+These steps undo a migration:
 
-    yield    leave the ports to Swarm, and lead clients past it for as long as our tasks run
-    pin      on a manager of the swarm: the services run on `host` alone, as their data is there
-    wake     on a manager of the swarm: the services are as they were before `silence`
-    greet    return once Swarm's containers listen
-    forget   the stacks are Swarm's again
+    yield    release the ports to Swarm, but keep redirecting clients to stackd's tasks while they run
+    pin      on a Swarm manager: constrain the services to `host`, which has their data
+    wake     on a Swarm manager: restore the services to their state before `silence`
+    greet    wait until Swarm's containers are listening
+    forget   hand the stacks back to Swarm
 """
 
 from __future__ import annotations
@@ -23,12 +23,13 @@ from __future__ import annotations
 from stackd.api.rpc.method import Message, Unary, methods_in
 
 MOVES_STACKS = "moves-stacks"
-"""The word among a node's features that says that its agent knows `SwarmQuestion`."""
+"""Node feature flag: the agent supports `SwarmMigrationRequest`."""
 
 
 class SwarmRequest(Message, frozen=True, kw_only=True):
-    """Ask all nodes, or the one with `node_id`. `services` are full names, `beside` some of them. `ports` are those at which
-    their containers listen, and `seconds` is how long clients get."""
+    """Request to run a migration step on all nodes, or only on `node_id`. `services` are full names, and `beside` is a subset
+    of them. `ports` are the ports that their containers listen on, and `seconds` is how long to wait for clients.
+    """
 
     step: str
     stacks: tuple[str, ...]
@@ -41,7 +42,7 @@ class SwarmRequest(Message, frozen=True, kw_only=True):
 
 
 class SwarmTaskView(Message, frozen=True, kw_only=True):
-    """A container that runs for a service of a swarm; `slot` is 0 for a global one. `volumes` are its named ones."""
+    """A running container of a Swarm service. `slot` is 0 for a global service, and `volumes` lists the named volumes."""
 
     service: str
     slot: int
@@ -52,8 +53,9 @@ class SwarmTaskView(Message, frozen=True, kw_only=True):
 
 
 class SwarmServiceView(Message, frozen=True, kw_only=True):
-    """A service as its swarm knows it: on which nodes of the swarm its tasks run, how many there are to be, and the ports
-    at which they have clients. `silent`: there are none, because the stack was moved."""
+    """A Swarm service: the Swarm nodes that run its tasks, its desired task count, and the ports that serve clients. `silent`
+    means that it was scaled to zero because its stack was migrated.
+    """
 
     name: str
     wanted: int
@@ -63,10 +65,14 @@ class SwarmServiceView(Message, frozen=True, kw_only=True):
 
 
 class SwarmView(Message, frozen=True, kw_only=True):
-    """What runs for the stacks on one node. `swarm_node` and `swarm_host` are its id and its name in the swarm, "" if it is in
-    none; only who `manages` the swarm knows its `services`. `leads_ports`: clients can be led past whoever has a port. `beside`
-    are the services of which it does that, `own` the names of stackd's containers for the stacks, and `running` those that
-    run."""
+    """The migration state of the stacks on one node.
+
+    - `swarm_node`, `swarm_host`: the node's ID and name in the swarm, or "" if it isn't in one.
+    - `services`: known only if the node is a Swarm manager (`manages`).
+    - `leads_ports`: the node can redirect clients away from the current holder of a port. It does so for the services in
+      `beside`.
+    - `own`: the names of stackd's containers for the stacks. `running` lists the running ones.
+    """
 
     node: str = ""
     node_id: str = ""

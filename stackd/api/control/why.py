@@ -1,4 +1,4 @@
-"""Why a service or a task is as it is: what no other call tells in one place."""
+"""The Control service method behind `stackd why`, which explains the state of a service or task."""
 
 from __future__ import annotations
 
@@ -8,14 +8,17 @@ from stackd.engine.state.values import UserRole
 
 
 class WhyRequest(Message, frozen=True, kw_only=True):
-    """`name` is a service's, a task's (`shop_web.3`), or an id of either, of a task also the beginning of one."""
+    """Request to explain a service or task. `name` is a service name, a task name (`shop_web.3`), the ID of either, or a task
+    ID prefix.
+    """
 
     name: str
 
 
 class NodeVerdictView(View, frozen=True, kw_only=True):
-    """What a node says to a task: all its `reasons` to refuse it, () if it would take it, and the `change` after which it
-    would, "" if there is none."""
+    """The scheduler's verdict on one node for a task: all `reasons` why the task can't run there (empty if it can), and the
+    `change` that would let it run ("" if there is none).
+    """
 
     node: str
     reasons: tuple[str, ...]
@@ -23,8 +26,9 @@ class NodeVerdictView(View, frozen=True, kw_only=True):
 
 
 class WaitingView(View, frozen=True, kw_only=True):
-    """A task that has no node, and `more` that wait for the same. The first of `nodes` is nearest to taking it, and `nearest`
-    says what has to be done for that."""
+    """An unscheduled task, and the number of others (`more`) waiting for the same reason. The first of `nodes` is the closest
+    to fitting, and `nearest` says what would make it fit.
+    """
 
     task: str
     why: str
@@ -35,9 +39,12 @@ class WaitingView(View, frozen=True, kw_only=True):
 
 
 class StepView(View, frozen=True, kw_only=True):
-    """What has become of a slot: `step` is started | restarted | moved | replaced | rolled back | stopped. `before` is the node
-    of the task before it, `ended` how that one ended, with its `last_lines`. `revision`, `file` and `line` are the change that
-    it came with. `times`: so often in a row, the last one `at`."""
+    """One step in the history of a slot. `step` is started | restarted | moved | replaced | rolled back | stopped.
+
+    `before` is the node of the previous task, `ended` is how that task ended, and `last_lines` is the end of its log.
+    `revision`, `file` and `line` identify the change that caused the step. `times` counts consecutive repeats, the last of
+    which was `at`.
+    """
 
     at: str | None
     task: str
@@ -54,7 +61,9 @@ class StepView(View, frozen=True, kw_only=True):
 
 
 class WhyView(View, frozen=True, kw_only=True):
-    """`sentence` says how things stand. `waiting` are the tasks without a node, `steps` what has happened, the latest first."""
+    """The explanation of a service or task. `sentence` summarizes its state, `waiting` lists the unscheduled tasks, and `steps`
+    is the history, newest first.
+    """
 
     name: str
     service: str

@@ -1,1 +1,1 @@
-"""TODO: say in one sentence what this package does."""
+"""The transport-independent RPC layer: method definitions, encoding, routing to handlers, metrics and streams."""

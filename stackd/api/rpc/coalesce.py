@@ -1,4 +1,4 @@
-"""What gathers while somebody is busy with what came before: no timer, no debounce, and only the newest of each kind."""
+"""A queue that coalesces updates while its consumer is busy. It keeps only the newest value per key, and uses no timer."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ V = TypeVar("V")
 
 
 class Newest(Generic[K, V]):
-    """The newest value of each key, until they are taken."""
+    """A queue that holds only the newest value for each key."""
 
     def __init__(self) -> None:
         self._waiting: dict[K, V] = {}
@@ -25,11 +25,11 @@ class Newest(Generic[K, V]):
         self._waiting.clear()
 
     def wake(self) -> None:
-        """Let `take` return, even with nothing."""
+        """Make a pending `take` return, even if the queue is empty."""
         self._news.set()
 
     async def take(self, most: int) -> tuple[V, ...]:
-        """Wait for news; the oldest keys first, and the others with the next call."""
+        """Wait for values and return up to `most` of them, oldest key first. The rest stay queued."""
         await self._news.wait()
         keys = tuple(islice(self._waiting, most))
         values = tuple(map(self._waiting.pop, keys))

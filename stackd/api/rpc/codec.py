@@ -1,7 +1,7 @@
-"""How requests, responses and errors are written for the wire. Knows no transport.
+"""Transport-independent wire encoding of requests, responses and errors.
 
-Payloads are MessagePack made by msgspec: control messages as maps, so that either side may be newer, records as arrays.
-An error travels as a `Failure` and comes out on the other side as the class it was.
+Payloads are MessagePack, encoded by msgspec. Control messages are maps, so that either side may be newer, and records are
+arrays. An error is sent as a `Failure` and raised on the other side as the same class.
 """
 
 from __future__ import annotations
@@ -20,18 +20,19 @@ CONTROL_SERVICE = "stackd.v1.Control"
 DISPATCHER_SERVICE = "stackd.v1.Dispatcher"
 
 FAILURE_KEY = "stackd-failure-bin"
-"""Trailing metadata under which a `Failure` travels; gRPC carries bytes only under names that end like this."""
+"""Trailing metadata key for a `Failure`. gRPC allows binary values only under keys that end in `-bin`."""
 
 MAX_MESSAGE_BYTES = 32 * 1024 * 1024
-"""The largest message on the wire: a whole source of stacks with their configs fits; anything larger is refused early."""
+"""Maximum message size. It fits all stacks and configs of a source; larger messages are rejected early."""
 
 TEXT_LIMIT = 2000
-"""Characters kept of an error's message and hint: failures travel in metadata, which HTTP/2 peers limit to 8 KiB."""
+"""Maximum length of an error's message and hint. Failures are sent in metadata, which HTTP/2 peers limit to 8 KiB."""
 
 
 class Failure(Message, frozen=True, kw_only=True):
-    """A StackdError on the wire. `kind` is the class: error | refused | not_found | unavailable; `file` with `line` and
-    `column` is its position, if it has one."""
+    """The wire form of a StackdError. `kind` is its class: error | refused | not_found | unavailable. `file`, `line` and
+    `column` give its position, if any.
+    """
 
     kind: str
     code: str
@@ -58,15 +59,15 @@ def _decoder(kind: Any) -> msgspec.msgpack.Decoder[Any]:
 
 
 def decode(data: bytes, kind: Any) -> Any:
-    """A message of type `kind`; raises StackdError("api.message.malformed") on anything else."""
+    """Decode a message of type `kind`. Raises StackdError("api.message.malformed") if `data` is invalid."""
     try:
         return _decoder(kind).decode(data)
     except msgspec.DecodeError as exc:
-        raise StackdError("api.message.malformed", f"the message can't be understood: {exc}") from exc
+        raise StackdError("api.message.malformed", f"cannot decode the message: {exc}") from exc
 
 
 def failure_of(error: StackdError) -> Failure:
-    """An error as it travels."""
+    """Convert an error to its wire form."""
     kind = next(name for name, cls in _KINDS.items() if isinstance(error, cls))
     position = error.position or Position("")
     return Failure(
@@ -81,7 +82,7 @@ def failure_of(error: StackdError) -> Failure:
 
 
 def error_in(metadata: Iterable[tuple[str, Any]] | None) -> StackdError | None:
-    """The error that the other side raised, out of trailing metadata; None if it said nothing."""
+    """Return the remote error in gRPC trailing metadata, or None if there is none."""
     for key, value in metadata or ():
         if key == FAILURE_KEY:
             return error_of(decode(value, Failure))
@@ -89,7 +90,7 @@ def error_in(metadata: Iterable[tuple[str, Any]] | None) -> StackdError | None:
 
 
 def error_of(failure: Failure) -> StackdError:
-    """The error that the other side raised; a kind this side doesn't know yet is a plain StackdError."""
+    """Convert a `Failure` back to an error. An unknown kind becomes a plain StackdError."""
     kind = _KINDS.get(failure.kind, StackdError)
     error = kind(failure.code, failure.message, hint=failure.hint or None)
     if failure.file:

@@ -1,7 +1,8 @@
-"""What a call is: one value says its name, what is asked and answered, who may make it and who answers it.
+"""RPC method definitions. One value gives a method's name, its request and response types, who may call it, and where it is
+handled.
 
-Clients make a call by this value, a handler is found by it (`api.rpc.router`), and what the wire and the metrics call it is written
-in it. So a call that is new takes a definition, a handler, and whoever makes it.
+Clients call a method through this value, the router finds its handler by it (`api.rpc.router`), and it supplies the name used
+on the wire and in metrics. A new RPC therefore needs only a definition, a handler and a caller.
 """
 
 from __future__ import annotations
@@ -16,11 +17,11 @@ from stackd.base.records import Record
 from stackd.engine.state.values import Principal, Role, UserRole
 
 CALL_SECONDS = 60.0
-"""How long a call may take before whoever answers it counts as stuck."""
+"""Default timeout of a unary call."""
 
 
 class Message(msgspec.Struct, frozen=True, kw_only=True):
-    """Base of requests and responses: maps on the wire, so that either side may be newer."""
+    """Base class of requests and responses. They are encoded as maps, so that either side may be newer."""
 
 
 class Empty(Message, frozen=True, kw_only=True):
@@ -28,21 +29,22 @@ class Empty(Message, frozen=True, kw_only=True):
 
 
 class Caller(Record):
-    """Who calls: filled in by the door, never by the client. `role` is how far a person's certificate and record both reach;
-    whoever is no person from afar may do everything that the call does."""
+    """The authenticated caller, filled in by the transport and never by the client. For a remote user, `role` is the lower of
+    the roles in the certificate and in the user record. Other callers are not limited by `role`.
+    """
 
     principal: Principal
     role: UserRole = UserRole.ADMIN
     node_role: Role | None = None
-    """What a node's certificate says that it is."""
+    """The role in the certificate, if the caller is a node."""
     address: str = ""
-    """Where the call came from; "" for this machine."""
+    """The caller's network address, or "" for a local call."""
     carried: bool = False
-    """Whether another manager has carried the call here. It has looked at the certificate."""
+    """True if another manager forwarded the call. That manager has already verified the certificate."""
 
     @property
     def sees_values(self) -> bool:
-        """Whether the caller is shown values that are often passwords."""
+        """Return True if the caller may see values that often contain passwords."""
         return self.role.allows(UserRole.DEPLOYER)
 
 
@@ -52,11 +54,13 @@ A = TypeVar("A")
 
 @dataclass(frozen=True, slots=True, eq=False)
 class Method(Generic[Q, A]):
-    """A call, `Unary` or `Streaming`. `full_name` is its service and its name in there, `Control.Scale`. `local` ones are about
-    the daemon that is asked; all others are answered by the manager that leads.
+    """An RPC method, either `Unary` or `Streaming`. `full_name` is the service and method name, such as `Control.Scale`. The
+    receiving daemon handles `local` methods, and the leader handles all others.
 
-    `needs` is the least role of a person from afar who may call it, `nodes` that of a node that may do so in its own name,
-    and then no person may (None: no node). Whoever can open the daemon's unix socket may call everything."""
+    `needs` is the minimum role of a remote user. `nodes` is the minimum role of a node calling on its own behalf; if it is set,
+    users can't call the method, and if it is None, nodes can't. Any process that can open the daemon's Unix socket may call
+    every method.
+    """
 
     full_name: str
     request: type[Q]
@@ -77,7 +81,7 @@ class Method(Generic[Q, A]):
 
     @property
     def path(self) -> str:
-        """Where gRPC finds it."""
+        """Return the method's gRPC path."""
         return f"/stackd.v1.{self.service}/{self.name}"
 
 
@@ -85,18 +89,18 @@ AnyMethod = Method[Any, Any]
 
 
 class Unary(Method[Q, A]):
-    """Answers with one `response`."""
+    """An RPC method that returns one `response`."""
 
     __slots__ = ()
 
 
 class Streaming(Method[Q, A]):
-    """Answers with a sequence of `response`, for as long as that takes."""
+    """An RPC method that returns a stream of `response` messages, with no timeout."""
 
     __slots__ = ()
     stream = True
 
 
 def methods_in(module: Mapping[str, object]) -> tuple[AnyMethod, ...]:
-    """The methods that a module defines, given its `globals()`."""
+    """Return the RPC methods that a module defines, given its `globals()`."""
     return tuple(value for value in module.values() if isinstance(value, Method))

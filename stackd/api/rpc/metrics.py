@@ -1,4 +1,4 @@
-"""Takes the time of calls: of those answered here, of those refused, and of those carried on to the leader."""
+"""Latency measurement for RPC calls, whether they are handled locally, rejected or forwarded to the leader."""
 
 from __future__ import annotations
 
@@ -13,12 +13,13 @@ OK = "ok"
 _INTERNAL = "api.internal"
 
 Called = Callable[[str, str, str, float], None]
-"""Told of the method (`Control.Apply`), the outcome (an error's code, or ok), who answered (here or leader), and the seconds
-that it took. A stream counts once, when it ends."""
+"""Callback that receives a call's method (`Control.Apply`), outcome (an error code, or ok), handling node (here or leader) and
+duration in seconds. A stream is reported once, when it ends.
+"""
 
 
 class Metered:
-    """One call, from when it arrives to when the block ends. Set `answered` to LEADER where it is carried on."""
+    """Context manager that times one call. Set `answered` to LEADER if the call is forwarded."""
 
     def __init__(self, method: AnyMethod, called: Called | None) -> None:
         self.answered = HERE

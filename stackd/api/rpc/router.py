@@ -1,9 +1,8 @@
-"""The calls that a node answers, whoever makes them and through whichever door: a door says who calls and carries bytes, the
-rest is the same for all.
+"""Routing of RPC calls to handlers, shared by all transports. A transport only authenticates the caller and carries bytes.
 
-    door (gRPC, HTTP, a test)  ->  who may  ->  the leader, or the handler of the method
+    transport (gRPC, HTTP, a test)  ->  authorization  ->  the leader, or the method's handler
 
-Handlers are found by the method that they answer (`answers`), and know neither doors nor rights.
+Handlers are registered with `@handles`, and know nothing about transports or authorization.
 """
 
 from __future__ import annotations
@@ -22,7 +21,7 @@ S = TypeVar("S")
 Handlers = dict[AnyMethod, Callable[[Any, Caller], Any]]
 
 _ANSWERS = "_answers"
-"""Attribute of a handler: its method."""
+"""Name of the attribute in which a handler function stores its RPC method."""
 
 
 @overload
@@ -34,7 +33,9 @@ def answers(
     method: Streaming[Q, A],
 ) -> Callable[[Callable[[S, Q, Caller], AsyncIterator[A]]], Callable[[S, Q, Caller], AsyncIterator[A]]]: ...
 def answers(method: AnyMethod) -> Callable[[Any], Any]:
-    """Marks the handler of `method`: a coroutine, or for a stream an async generator, that takes the request and the caller."""
+    """Mark a function as the handler of `method`. It takes the request and the caller, and is a coroutine or, for a streaming
+    method, an async generator.
+    """
 
     def mark(handler: Any) -> Any:
         setattr(handler, _ANSWERS, method)
@@ -44,7 +45,7 @@ def answers(method: AnyMethod) -> Callable[[Any], Any]:
 
 
 def handlers_of(*parts: object) -> Handlers:
-    """All handlers that these objects have."""
+    """Collect the RPC handlers of these objects, by method."""
     found: Handlers = {}
     for part in parts:
         for name in dir(type(part)):
@@ -56,19 +57,19 @@ def handlers_of(*parts: object) -> Handlers:
 
 
 class Access(Protocol):
-    """Who may call what."""
+    """An authorization policy for RPC calls."""
 
     def check(self, caller: Caller, method: AnyMethod) -> None:
-        """Raises Refused("api.access.denied")."""
+        """Raise Refused("api.access.denied") unless the caller may call the method."""
         ...
 
     def scope(self, caller: Caller, method: AnyMethod) -> AbstractAsyncContextManager[None]:
-        """What a stream lives in; it ends the stream when the caller may have it no longer."""
+        """Return a context manager that ends a stream when the caller loses access to it."""
         ...
 
 
 class Everybody:
-    """Where only those get in who may do everything."""
+    """An authorization policy that allows every call, for transports that only admit administrators."""
 
     def check(self, caller: Caller, method: AnyMethod) -> None:
         pass
@@ -78,15 +79,18 @@ class Everybody:
 
 
 class Leader(Protocol):
-    """Another manager, which answers in place of this one. Requests and answers travel as they came: either end may be newer
-    than the manager between them."""
+    """The leader, as a target for forwarded calls. Payloads are forwarded undecoded, because the client or the leader may be
+    newer than the manager between them.
+    """
 
     async def call(self, method: AnyMethod, payload: bytes, caller: Caller) -> bytes: ...
     def stream(self, method: AnyMethod, payload: bytes, caller: Caller) -> AsyncGenerator[bytes]: ...
 
 
 class Calls:
-    """`call` and `stream` take and give records, `answer` and `answer_stream` the same in the form of the wire (`codec`)."""
+    """Authorizes RPC calls and routes them to a handler or to the leader. `call` and `stream` work with decoded messages, and
+    `answer` and `answer_stream` with encoded payloads (`codec`).
+    """
 
     def __init__(
         self,
@@ -97,27 +101,31 @@ class Calls:
         otherwise: StackdError | None = None,
         called: Called | None = None,
     ) -> None:
-        """`leader` says who answers what isn't `local`, None if that is this node; it raises Unavailable("manager.no_leader").
-        `otherwise` is raised where there is no handler. `called` is told of each call."""
+        """Create a router. `leader` returns the target for non-local methods, or None if this node is the leader; it raises
+        Unavailable("manager.no_leader") if there is none. `otherwise` is raised for a method without a handler. `called` is
+        notified of each call.
+        """
         self._handlers = handlers
         self._access = access or Everybody()
         self._leader = leader
-        self._otherwise = otherwise or StackdError("api.method.unknown", "this node does not know this call")
+        self._otherwise = otherwise or StackdError("api.method.unknown", "this node does not support the requested RPC method")
         self._called = called
 
     async def call(self, method: Unary[Q, A], request: Q, caller: Caller) -> A:
-        """Raises the StackdError with which the call is refused, or Unavailable."""
+        """Call a unary method and return its response. Raises the call's StackdError, or Unavailable."""
         answer: A = codec.decode(await self.answer(method, codec.encode(request), lambda: caller), method.response)
         return answer
 
     async def stream(self, method: Streaming[Q, A], request: Q, caller: Caller) -> AsyncGenerator[A]:
-        """The same for a call with many answers."""
+        """Call a streaming method and yield its responses. Raises the same errors as `call`."""
         async with aclosing(self.answer_stream(method, codec.encode(request), lambda: caller)) as payloads:
             async for payload in payloads:
                 yield codec.decode(payload, method.response)
 
     async def answer(self, method: AnyMethod, payload: bytes, caller_of: Callable[[], Caller]) -> bytes:
-        """`caller_of` may refuse: that counts as a call, too."""
+        """Handle an encoded unary request and return the encoded response. A rejection by `caller_of` also counts in the
+        metrics.
+        """
         with Metered(method, self._called) as call:
             caller = caller_of()
             self._access.check(caller, method)
@@ -148,9 +156,12 @@ class Calls:
         return handler
 
     def _elsewhere(self, method: AnyMethod, caller: Caller) -> Leader | None:
-        """The manager to carry a call to; None if it is answered here. One that was carried here goes no further: managers that
-        don't agree who leads say so instead of passing it round."""
+        """Return the manager to forward a call to, or None to handle it locally. A call is never forwarded twice, so managers
+        that disagree about the leader return an error instead of looping.
+        """
         leader = None if method.local or self._leader is None else self._leader()
         if leader is not None and caller.carried:
-            raise Unavailable("manager.no_leader", "the managers don't agree who leads", hint="try again in a moment")
+            raise Unavailable(
+                "manager.no_leader", "the managers disagree about which one is the leader", hint="try again in a moment"
+            )
         return leader

@@ -1,7 +1,8 @@
-"""The small stream that dispatcher and agent speak over, and its in-memory form.
+"""The message stream interface between the dispatcher and an agent, and its in-memory implementation.
 
-Above gRPC nothing knows gRPC: the same session runs over `memory_pair()` in one process and in the simulator, and over a
-bidirectional call between machines (`api/transport/agent_stream.py`). Messages arrive whole, in order, once, or the stream ends.
+Higher layers don't depend on gRPC. The same session runs over `memory_pair()` within one process and in the simulator, and over
+a bidirectional gRPC call between machines (`api/transport/agent_stream.py`). Messages arrive complete, in order and exactly
+once, or the stream ends.
 """
 
 from __future__ import annotations
@@ -18,11 +19,11 @@ InCo = TypeVar("InCo", covariant=True)
 OutContra = TypeVar("OutContra", contravariant=True)
 
 QUEUE_LIMIT = 1024
-"""Messages waiting in one direction; a sender beyond that waits, so a slow reader bounds memory."""
+"""Maximum number of queued messages per direction. Beyond it the sender blocks, which bounds memory with a slow reader."""
 
 
 class StreamClosed(Unavailable):
-    """The other side has gone; nothing more will arrive."""
+    """Raised when the stream is closed and no more messages will arrive."""
 
     def __init__(self, why: str = "the stream has ended") -> None:
         super().__init__("api.stream.closed", why)
@@ -32,11 +33,11 @@ class Stream(Protocol[InCo, OutContra]):
     """One end of a stream: receives `In`, sends `Out`."""
 
     async def receive(self) -> InCo:
-        """The next message; raises StreamClosed at the end."""
+        """Return the next message. Raises StreamClosed at the end of the stream."""
         ...
 
     async def send(self, message: OutContra) -> None:
-        """Hand over a message; waits when the other side is slow; raises StreamClosed when it has gone."""
+        """Send a message, blocking while the peer is slow. Raises StreamClosed if the stream is closed."""
         ...
 
     async def close(self) -> None:
@@ -45,7 +46,7 @@ class Stream(Protocol[InCo, OutContra]):
 
 
 class _Pipe:
-    """One direction: a bounded queue that can end."""
+    """One direction of an in-memory stream: a bounded queue that can be closed."""
 
     def __init__(self) -> None:
         self._messages: deque[Any] = deque()
@@ -76,7 +77,7 @@ class _Pipe:
 
 
 class MemoryStream(Generic[In, Out]):
-    """One end of an in-memory pair."""
+    """One end of an in-memory stream."""
 
     def __init__(self, incoming: _Pipe, outgoing: _Pipe) -> None:
         self._incoming = incoming
@@ -95,6 +96,6 @@ class MemoryStream(Generic[In, Out]):
 
 
 def memory_pair() -> tuple[MemoryStream[Any, Any], MemoryStream[Any, Any]]:
-    """Two connected ends: what one sends the other receives."""
+    """Return the two connected ends of a new in-memory stream."""
     left, right = _Pipe(), _Pipe()
     return MemoryStream(left, right), MemoryStream(right, left)

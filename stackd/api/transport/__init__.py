@@ -1,1 +1,1 @@
-"""TODO: say in one sentence what this package does."""
+"""Network transports for RPC: gRPC clients and servers, mTLS, forwarding to the leader, and the join protocol."""

@@ -1,10 +1,10 @@
-"""Where a manager is reached: one address, three ports next to each other.
+"""Manager addresses. A manager listens on three consecutive ports:
 
-    base        nodes and remote users, over gRPC with certificates on both sides
-    base + 1    the other managers: consensus
-    base + 2    nodes that want to join
+    base        gRPC with mTLS, for nodes and remote users
+    base + 1    Raft, for the other managers
+    base + 2    the join protocol, for new nodes
 
-Only the base is ever configured, stored or shown; the others follow from it.
+Only the base port is configured, stored or shown; the other two are derived from it.
 """
 
 from __future__ import annotations
@@ -19,22 +19,24 @@ _MOST = 65535 - 2
 
 @dataclass(frozen=True, slots=True)
 class ManagerAddress:
-    """`host` is a name or an address, IPv6 without brackets; `port` is the base."""
+    """A manager's address. `host` is a host name or an IP address (IPv6 without brackets), and `port` is the base port."""
 
     host: str
     port: int = DEFAULT_PORT
 
     @classmethod
     def parse(cls, text: str, default_port: int = DEFAULT_PORT) -> ManagerAddress:
-        """`HOST[:PORT]`, IPv6 as `[HOST]:PORT` or bare. Raises StackdError("api.address.bad")."""
+        """Parse `HOST[:PORT]`, where IPv6 is bare or written as `[HOST]:PORT`. Raises StackdError("api.address.bad")."""
         host, port = _split(text.strip(), str(default_port))
         if not host or not port.isdigit() or not 0 < int(port) <= _MOST:
-            raise StackdError("api.address.bad", f'"{text}" is no address', hint=f"HOST[:PORT], with a port up to {_MOST}")
+            raise StackdError(
+                "api.address.bad", f'"{text}" is not a valid address', hint=f"use HOST[:PORT], with a port up to {_MOST}"
+            )
         return cls(host, int(port))
 
     @classmethod
     def of_consensus(cls, text: str) -> ManagerAddress:
-        """The manager whose port for consensus is this. Raises as `parse`."""
+        """Return the address of the manager whose Raft address is `text`. Raises the same error as `parse`."""
         address = cls.parse(text)
         return cls(address.host, address.port - 1)
 

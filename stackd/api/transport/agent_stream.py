@@ -1,7 +1,8 @@
-"""The agent's stream as a bidirectional gRPC call, for both ends.
+"""Both ends of the agent stream, as a bidirectional gRPC call.
 
-The same contract as `memory_pair`: whole messages, in order, once, or StreamClosed. What gRPC says about a broken
-connection is only the reason in that error. Cancelling a `receive` ends the call; sessions do so only when they end.
+The contract is the same as for `memory_pair`: messages arrive complete, in order and exactly once, or StreamClosed is raised.
+gRPC's connection errors appear only as that error's reason. Cancelling a `receive` ends the call, so sessions cancel it only
+when they end.
 """
 
 from __future__ import annotations
@@ -19,7 +20,7 @@ from stackd.api.rpc.stream import Stream, StreamClosed
 from stackd.base.errors import Unavailable
 
 CLOSE_SECONDS = 1.0
-"""How long the other side may take to end its half of a call that is being closed."""
+"""How long to wait for the peer to end its half of the call when closing."""
 
 In = TypeVar("In")
 Out = TypeVar("Out")
@@ -27,12 +28,13 @@ Out = TypeVar("Out")
 _METHOD = "Session"
 
 Serve = Callable[[Stream[FromAgent, FromManager], Any], Awaitable[None]]
-"""Holds one session, given the stream and gRPC's context of the call, which says who is at the other end (`secure.peer_of`).
-The call ends when it returns."""
+"""Handler of one agent session. It receives the stream and the gRPC context, which identifies the peer (`mtls.peer_of`). The
+call ends when the handler returns.
+"""
 
 
 class _CallStream(Generic[In, Out]):
-    """What both ends share: encoding, one writer at a time, and the translation of gRPC's errors."""
+    """Base class of both ends of the stream: encodes messages, serializes writes and translates gRPC errors."""
 
     def __init__(self, call: Any, incoming: Any) -> None:
         self._call = call
@@ -46,15 +48,16 @@ class _CallStream(Generic[In, Out]):
         try:
             payload = await self._call.read()
         except (grpc.RpcError, asyncio.InvalidStateError) as exc:
-            raise StreamClosed(f"the connection broke: {_why(exc)}") from exc
+            raise StreamClosed(f"connection lost: {_why(exc)}") from exc
         if payload is grpc.aio.EOF:
             raise StreamClosed
         message: In = codec.decode(payload, self._incoming)
         return message
 
     async def send(self, message: Out) -> None:
-        """Whoever is cancelled meanwhile leaves a message that goes out all the same: gRPC would end the call with the sender,
-        and that is everybody's."""
+        """Send a message. It is still sent if the sender is cancelled, because cancelling a gRPC write would end the call for
+        all senders.
+        """
         writing = asyncio.ensure_future(self._write(codec.encode(message)))
         writing.add_done_callback(_hear)
         await asyncio.shield(writing)
@@ -66,17 +69,17 @@ class _CallStream(Generic[In, Out]):
             try:
                 await self._call.write(payload)
             except (grpc.RpcError, grpc.aio.InternalError, asyncio.InvalidStateError) as exc:
-                raise StreamClosed(f"the connection broke: {_why(exc)}") from exc
+                raise StreamClosed(f"connection lost: {_why(exc)}") from exc
 
 
 def _hear(writing: asyncio.Future[None]) -> None:
-    """Look how it went, also if whoever wanted it has left: else asyncio logs it as a bug."""
+    """Retrieve a write's exception, so that asyncio doesn't log it as unhandled if the sender was cancelled."""
     if not writing.cancelled():
         writing.exception()
 
 
 class ServerStream(_CallStream[FromAgent, FromManager]):
-    """The manager's end. The call itself ends when its handler returns."""
+    """The manager's end of the agent stream. The gRPC call ends when its handler returns."""
 
     def __init__(self, context: Any) -> None:
         super().__init__(context, FromAgent)
@@ -86,7 +89,7 @@ class ServerStream(_CallStream[FromAgent, FromManager]):
 
 
 class ClientStream(_CallStream[FromManager, FromAgent]):
-    """The agent's end."""
+    """The agent's end of the agent stream."""
 
     def __init__(self, call: Any) -> None:
         super().__init__(call, FromManager)
@@ -101,12 +104,12 @@ class ClientStream(_CallStream[FromManager, FromAgent]):
                     await self._call.done_writing()
                 await self._call.code()
         except (grpc.RpcError, asyncio.InvalidStateError, TimeoutError):
-            pass  # it has ended already, or the other side doesn't answer
+            pass  # the call has already ended, or the peer isn't responding
         self._call.cancel()
 
 
 def dispatcher_handlers(serve: Serve) -> Any:
-    """gRPC's generic handler for `stackd.v1.Dispatcher`."""
+    """Return the generic gRPC handler for `stackd.v1.Dispatcher`."""
 
     async def session(_requests: Any, context: Any) -> None:
         stream = ServerStream(context)
@@ -125,10 +128,10 @@ async def open_session(channel: grpc.aio.Channel) -> ClientStream:
     try:
         await call.wait_for_connection()
     except grpc.RpcError as exc:
-        raise Unavailable("api.manager.unreachable", f"no manager answers: {_why(exc)}") from exc
+        raise Unavailable("api.manager.unreachable", f"cannot connect to the manager: {_why(exc)}") from exc
     return ClientStream(call)
 
 
 def _why(exc: BaseException) -> str:
-    """What gRPC says, in one line."""
+    """Return a one-line description of a gRPC error."""
     return str(exc.details()) if isinstance(exc, grpc.aio.AioRpcError) else str(exc)

@@ -1,8 +1,8 @@
-"""The client of the daemon's services for the command line: blocking calls over a unix socket, or to a manager from afar.
+"""The blocking RPC client used by the CLI, for the local Unix socket or a remote manager.
 
-A call is made by its definition: `client.call(SCALE, request)`. Errors come back as the StackdError that the daemon raised; a
-daemon that isn't there is `Unavailable("api.no_daemon")`. Synchronous on purpose: a command makes one or two calls and must
-start quickly.
+Call a method through its definition: `client.call(SCALE, request)`. Errors are raised as the StackdError that the daemon
+raised, and an unreachable daemon as `Unavailable("api.no_daemon")`. The client is synchronous on purpose: a command makes only
+one or two calls and must start quickly.
 """
 
 from __future__ import annotations
@@ -27,7 +27,7 @@ OPTIONS = (
     ("grpc.max_send_message_length", codec.MAX_MESSAGE_BYTES),
     ("grpc.enable_retries", 0),
     ("grpc.enable_http_proxy", 0),
-    ("grpc.use_local_subchannel_pool", 1),  # a new connection begins anew, and doesn't rest for the failures of the one before
+    ("grpc.use_local_subchannel_pool", 1),  # a new channel doesn't inherit the backoff of the previous one
 )
 
 UNIX = "unix://"
@@ -37,8 +37,9 @@ T = TypeVar("T")
 
 
 class Incoming(Generic[T]):
-    """What the daemon streams, item by item. `close` may be called from another thread: it ends the call, and with it the
-    iteration, also one that is waiting for the next item."""
+    """An iterator over the responses of a streaming call. `close` may be called from another thread: it cancels the call and
+    ends the iteration, even while that is blocked on the next item.
+    """
 
     def __init__(self, call: Any, item: type[T], error_of: Callable[[Any], StackdError]) -> None:
         self._call = call
@@ -65,13 +66,14 @@ class Incoming(Generic[T]):
 
 
 def hush_grpc() -> None:
-    """Keep gRPC's own remarks off a person's terminal: it makes one at every attempt to connect. Call it before this process
-    first uses gRPC; who has set the variable wants them."""
+    """Silence gRPC's own logging, which would print a line for every connection attempt. Call this before the process first
+    uses gRPC. An existing GRPC_VERBOSITY setting is respected.
+    """
     os.environ.setdefault("GRPC_VERBOSITY", "ERROR")
 
 
 def _connection(hosts: tuple[str, ...], material: TlsMaterial | None) -> tuple[Any, str, str]:
-    """The channel, what errors call the other end, and what they say to do when it doesn't answer."""
+    """Open a channel. Return it with the peer's name for error messages, and the hint to show if the peer is unreachable."""
     if len(hosts) == 1 and hosts[0].startswith(UNIX):
         path = hosts[0].removeprefix(UNIX)
         return (
@@ -81,23 +83,27 @@ def _connection(hosts: tuple[str, ...], material: TlsMaterial | None) -> tuple[A
         )
     if bad := [host for host in hosts if not host.startswith(TCP)]:
         hint = "use unix:///path/to/stackd.sock or tcp://HOST:PORT"
-        raise StackdError("api.host.bad", f"{bad[0]} is not an address of a daemon", hint=hint)
+        raise StackdError("api.host.bad", f"{bad[0]} is not a valid daemon address", hint=hint)
     if material is None:
-        why = f"reaching {hosts[0]} takes a certificate"
-        raise StackdError("api.host.no_certificate", why, hint="`stackd cluster ca user` issues one; give it with --context")
+        why = f"connecting to {hosts[0]} requires a client certificate"
+        raise StackdError(
+            "api.host.no_certificate", why, hint="issue one with `stackd cluster ca user`, and pass it with --context"
+        )
     from stackd.api.transport.remote_channel import open_channel
 
     channel, where = open_channel([str(ManagerAddress.parse(host.removeprefix(TCP))) for host in hosts], material)
-    return channel, where, "try again: another manager may answer"
+    return channel, where, "try again: another manager may be reachable"
 
 
 class Client:
-    """A connection to this machine's daemon (`unix:///path/stackd.sock`), or, with a certificate, to the first of several
-    managers (`tcp://HOST[:PORT]`) that answers; a context manager."""
+    """A connection to the local daemon (`unix:///path/stackd.sock`) or, with a certificate, to the first reachable of several
+    managers (`tcp://HOST[:PORT]`). Use it as a context manager.
+    """
 
     def __init__(self, *hosts: str, material: TlsMaterial | None = None, timeout_seconds: float | None = None) -> None:
-        """Raises StackdError with api.host.bad, api.host.no_certificate or api.address.bad; Unavailable
-        ("api.manager.unreachable")."""
+        """Connect to the daemon. Raises StackdError with api.host.bad, api.host.no_certificate or api.address.bad, or
+        Unavailable("api.manager.unreachable").
+        """
         hush_grpc()
         self._timeout_seconds = timeout_seconds
         self._connect = functools.partial(_connection, hosts, material)
@@ -111,29 +117,29 @@ class Client:
         self.close()
 
     def close(self) -> None:
-        """End the connection, and every stream that is still open on it."""
+        """Close the connection and all streams that are open on it."""
         self._channel.close()
 
     def call(self, method: Unary[Q, A], request: Q) -> A:
-        """What the daemon answers. Raises the StackdError that it says."""
+        """Call a unary method and return its response. Raises the daemon's StackdError."""
         call = self._live_channel().unary_unary(method.path)
         seconds = self._timeout_seconds or method.timeout_seconds
         try:
             payload = call(codec.encode(request), timeout=seconds)
         except grpc.RpcError as exc:
             if exc.code() is grpc.StatusCode.DEADLINE_EXCEEDED:
-                raise Unavailable("api.timeout", f"the daemon did not answer within {seconds:g} s") from None
+                raise Unavailable("api.timeout", f"the daemon did not respond within {seconds:g} s") from None
             raise self._error(exc) from None
         answer: A = codec.decode(payload, method.response)
         return answer
 
     def stream(self, method: Streaming[Q, A], request: Q) -> Incoming[A]:
-        """The same for a call with many answers."""
+        """Call a streaming method and return an iterator over its responses, which raises the daemon's StackdError."""
         call = self._live_channel().unary_stream(method.path)(codec.encode(request))
         return Incoming(call, method.response, self._error)
 
     def _live_channel(self) -> Any:
-        """The connection; after it was lost a new one, to another manager perhaps."""
+        """Return the channel. If the connection was lost, reconnect first, possibly to another manager."""
         if self._is_lost:
             self._channel.close()
             self._channel, self._where, self._hint = self._connect()
@@ -141,18 +147,20 @@ class Client:
         return self._channel
 
     def _error(self, exc: Any) -> StackdError:
-        """What went wrong: the daemon's own word if it said one, else what became of the connection."""
+        """Convert a gRPC error to the daemon's own error if it sent one, and otherwise to a connection error."""
         if (said := codec.error_in(exc.trailing_metadata())) is not None:
             return said
         match exc.code():
             case grpc.StatusCode.UNAVAILABLE:
                 self._is_lost = True
-                return Unavailable("api.no_daemon", f"no daemon answers on {self._where}", hint=self._hint)
+                return Unavailable("api.no_daemon", f"cannot connect to the daemon at {self._where}", hint=self._hint)
             case grpc.StatusCode.RESOURCE_EXHAUSTED if "Concurrent RPC limit" in (exc.details() or ""):
-                return Unavailable("manager.overloaded", "the daemon has too many calls open", hint="try again in a moment")
+                return Unavailable(
+                    "manager.overloaded", "the daemon has too many concurrent calls", hint="try again in a moment"
+                )
             case grpc.StatusCode.RESOURCE_EXHAUSTED:
-                return StackdError("api.message.too_large", f"the daemon's transport refused the call: {exc.details()}")
+                return StackdError("api.message.too_large", f"the request or response is too large: {exc.details()}")
             case grpc.StatusCode.UNIMPLEMENTED:
-                return StackdError("api.method.unknown", "the daemon does not know this call: it is older than this command")
+                return StackdError("api.method.unknown", "the daemon does not support this call: it is older than this client")
             case code:
                 return StackdError("api.call.failed", f"the call failed: {code.name.lower()}: {exc.details()}")

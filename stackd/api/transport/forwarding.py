@@ -1,11 +1,11 @@
-"""Calls that reach a manager which doesn't lead: carried on to the one that does, in the caller's name.
+"""Forwarding of calls from a follower to the leader, on behalf of the caller.
 
-What travels is the request as it came, with the caller beside it. Only another manager's certificate may name a caller
-(`forwarded_caller`), and a call that was carried once is not carried again: managers that don't agree who leads say so
-instead of passing it round.
+The request is forwarded unchanged, with the caller in the metadata. Only a peer with a manager certificate may name a caller
+(`forwarded_caller`). A call is never forwarded twice, so managers that disagree about the leader return an error instead of
+looping.
 
-A protocol of our own in place of gRPC would save half a millisecond of a small call and nothing of a large answer: not worth a
-fourth port.
+A custom protocol instead of gRPC would save half a millisecond on a small call and nothing on a large response, which isn't
+worth a fourth port.
 """
 
 from __future__ import annotations
@@ -27,55 +27,58 @@ from stackd.base.records import decoder, encode
 log = logging.getLogger(__name__)
 
 CALLER_KEY = "stackd-caller-bin"
-"""Metadata that names whom a manager calls for."""
+"""Metadata key for the original caller of a forwarded call."""
 
 FORWARD_SECONDS = 60.0
-"""How long a call may take on the other manager; streams have no limit."""
+"""Timeout of a forwarded unary call. Streams have no timeout."""
 
 _NOT_SENT = "failed to connect"
-"""How gRPC begins to say that there was no connection: the leader has heard nothing of the call."""
+"""Prefix of gRPC's error when no connection was made, which means that the leader never received the call."""
 
 _decode_caller = decoder(Caller).decode
 
 
 def by_certificate(identify: Callable[[Peer, Caller | None], Caller]) -> Callable[[Any], Caller]:
-    """Who makes the call with this gRPC context on a listener of `serve_tls`. `identify` is told who is at the other end, and
-    whom that one calls for."""
+    """Return a function that authenticates the caller from the gRPC context of a `serve_tls` listener. `identify` receives the
+    peer, and the original caller if the call was forwarded.
+    """
 
     def caller_of(context: Any) -> Caller:
         peer = peer_of(context)
         try:
             return identify(peer, forwarded_caller(context, peer))
         except Refused as refusal:
-            log.warning("refused: who=%s from=%s reason=%s", peer.presented.name, peer.address, refusal.message)
+            log.warning("access denied: who=%s from=%s reason=%s", peer.presented.name, peer.address, refusal.message)
             raise
 
     return caller_of
 
 
 def forwarded_caller(context: Any, peer: Peer) -> Caller | None:
-    """Whom `peer` calls for; None if it speaks for itself. Raises Refused("api.caller.forged") if it isn't a manager."""
+    """Return the original caller of a forwarded call, or None if `peer` calls on its own behalf. Raises
+    Refused("api.caller.forged") if `peer` names a caller but isn't a manager.
+    """
     named = [value for key, value in context.invocation_metadata() or () if key == CALLER_KEY]
     if not named:
         return None
     name = peer.presented.name
     if not peer.is_manager:
-        raise Refused("api.caller.forged", f"{name} is no manager and can't call for somebody else")
+        raise Refused("api.caller.forged", f"{name} is not a manager and cannot forward calls for another caller")
     try:
         caller: Caller = _decode_caller(named[-1])
     except msgspec.DecodeError as exc:
-        raise Refused("api.caller.forged", f"{name} names a caller that can't be read") from exc
+        raise Refused("api.caller.forged", f"{name} forwarded a call with a malformed caller") from exc
     return caller
 
 
 class Forwarding:
-    """The manager at the other end of `channel`, asked in the name of callers. Implements `api.rpc.router.Leader`."""
+    """Forwards calls to the leader over `channel`, on behalf of their callers. Implements `api.rpc.router.Leader`."""
 
     def __init__(self, channel: grpc.aio.Channel) -> None:
         self._channel = channel
 
     async def call(self, method: AnyMethod, payload: bytes, caller: Caller) -> bytes:
-        """Raises the leader's error, or Unavailable("manager.leader_lost")."""
+        """Forward a unary call. Raises the leader's error, or Unavailable("manager.leader_lost")."""
         call = self._channel.unary_unary(method.path)
         try:
             answer: bytes = await call(payload, timeout=FORWARD_SECONDS, metadata=_metadata(caller))
@@ -84,7 +87,7 @@ class Forwarding:
         return answer
 
     async def stream(self, method: AnyMethod, payload: bytes, caller: Caller) -> AsyncGenerator[bytes]:
-        """Raises the same."""
+        """Forward a streaming call. Raises the same errors as `call`."""
         call = self._channel.unary_stream(method.path)(payload, metadata=_metadata(caller))
         try:
             async for item in call:
@@ -95,7 +98,7 @@ class Forwarding:
             call.cancel()
 
     async def close(self, seconds: float | None = None) -> None:
-        """Take no more calls, and end those that are left after a while."""
+        """Close the channel, giving running calls up to `seconds` to finish."""
         await self._channel.close(seconds)
 
 
@@ -108,5 +111,9 @@ def _error(exc: grpc.aio.AioRpcError) -> StackdError:
         return said
     why = exc.details() or exc.code().name.lower()
     if why.startswith(_NOT_SENT):
-        return Unavailable("manager.no_leader", f"the leader can't be reached: {why}", hint="try again in a moment")
-    return Unavailable("manager.leader_lost", f"the leader did not answer: {why}", hint="look at the state, then try again")
+        return Unavailable("manager.no_leader", f"cannot reach the leader: {why}", hint="try again in a moment")
+    return Unavailable(
+        "manager.leader_lost",
+        f"the leader did not respond: {why}",
+        hint="check whether the command took effect, then try again",
+    )

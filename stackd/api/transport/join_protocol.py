@@ -1,12 +1,14 @@
-"""How a node gets into a cluster that it has no certificate of, or none that is still good: a small protocol over TLS.
+"""The join protocol over TLS, for nodes that have no valid certificate. It has three requests:
 
-    1. "What is your root?"                  over a connection that nobody has verified; the answer must have the token's digest
-    2. "Here is a token and a key."          over a connection verified with that root; the answer is a certificate
-    3. "Here is what has expired."           in place of both, by a node that was off for too long and knows the root
+    1. RootRequest      over an unverified connection; the returned root CA must match the digest in the join token
+    2. JoinRequest      a token and a CSR, over a connection verified with that root; returns a certificate
+    3. RenewalRequest   replaces both for a node that already knows the root, but whose certificate has expired
 
-So nothing secret is said before the cluster has proved to be the one that the token names, and whoever stands in between
-learns nothing. This is not gRPC, whose library can neither leave the server unverified nor the client without certificate.
-A message is four bytes of length and MessagePack. Every connection asks one question; size, time and number are limited.
+No secret is sent before the cluster has proved that it matches the token, so a man in the middle learns nothing. gRPC isn't
+used because its library can neither skip server verification nor make client certificates optional.
+
+A message is a four-byte length followed by MessagePack. Each connection carries one request. Message size, connection time and
+connection count are limited.
 """
 
 from __future__ import annotations
@@ -32,17 +34,18 @@ from stackd.security.tokens import JoinToken
 log = logging.getLogger(__name__)
 
 MAX_MESSAGE_BYTES = 64 * 1024
-"""Roots, requests and certificates are a few KiB."""
+"""Maximum message size. Roots, signing requests and certificates take only a few KiB."""
 
 CONNECTIONS_LIMIT = 64
-"""Served at once. One more takes the place of the one that has been here longest: nobody can keep joiners out by doing
-nothing, since who means it has its answer long before so many have come."""
+"""Maximum number of concurrent connections. A new connection evicts the oldest, so idle connections can't lock out joining
+nodes: a real join finishes long before this many more arrive.
+"""
 
 SERVE_SECONDS = 10.0
-"""How long one connection may take from handshake to answer: whoever dribbles bytes is cut off."""
+"""Time limit for one connection, from handshake to response. It cuts off clients that send very slowly."""
 
 ASK_SECONDS = 15.0
-"""How long the joiner waits for one answer."""
+"""How long a joining node waits for one response."""
 
 REDIRECTS_LIMIT = 3
 
@@ -54,8 +57,9 @@ class RootRequest(msgspec.Struct, frozen=True, kw_only=True, tag="root"):
 
 
 class JoinRequest(msgspec.Struct, frozen=True, kw_only=True, tag="join"):
-    """`secret` is the token's second half, `request` a certificate request in PEM form. `address` is where the node can be
-    reached, "" for the address it comes from; `peer` is filled in by the listener."""
+    """Request to join the cluster. `secret` is the second half of the token, and `request` is a certificate signing request
+    (PEM). `address` is where the node can be reached, or "" for its source address. The listener fills in `peer`.
+    """
 
     secret: str
     request: bytes
@@ -69,21 +73,22 @@ class JoinRequest(msgspec.Struct, frozen=True, kw_only=True, tag="join"):
 
 
 class RenewalRequest(msgspec.Struct, frozen=True, kw_only=True, tag="renew"):
-    """A member whose `certificate` has expired. `request` is made with the same key, which proves that it is the node."""
+    """Request to renew a member's expired `certificate`. `request` must use the same key, which proves the node's identity."""
 
     certificate: bytes
     request: bytes
 
 
 class RootAnswer(msgspec.Struct, frozen=True, kw_only=True, tag="root-is"):
-    """All roots that nodes trust now, the one that tokens name first."""
+    """All currently trusted CA roots, starting with the one that join tokens refer to."""
 
     roots: bytes
 
 
 class JoinAnswer(msgspec.Struct, frozen=True, kw_only=True, tag="joined"):
-    """The node is in. `managers` are the addresses at which managers serve nodes, `peer` is the one at which this manager sees
-    the node."""
+    """The response to a successful join. `managers` are the addresses at which managers serve nodes, and `peer` is the node's
+    address as seen by this manager.
+    """
 
     node_id: str
     cluster: str
@@ -94,7 +99,7 @@ class JoinAnswer(msgspec.Struct, frozen=True, kw_only=True, tag="joined"):
 
 
 class Redirect(msgspec.Struct, frozen=True, kw_only=True, tag="ask"):
-    """Another manager leads; it takes joiners at this address."""
+    """A redirect to the leader's join address."""
 
     address: str
 
@@ -112,27 +117,29 @@ _answers: msgspec.msgpack.Decoder[Answer] = msgspec.msgpack.Decoder(Answer)
 
 
 class JoinHandler(Protocol):
-    """What a manager does for joiners."""
+    """The manager's side of the join protocol."""
 
     def roots(self) -> bytes: ...
 
     async def join(self, request: JoinRequest) -> JoinAnswer | Redirect:
-        """Raises StackdError: Refused("cluster.token.wrong") above all."""
+        """Admit a node to the cluster. Raises StackdError, typically Refused("cluster.token.wrong")."""
         ...
 
     async def renew(self, request: RenewalRequest) -> JoinAnswer | Redirect:
-        """Raises StackdError: Refused("api.access.denied") above all."""
+        """Renew a node's expired certificate. Raises StackdError, typically Refused("api.access.denied")."""
         ...
 
 
 @asynccontextmanager
 async def serve_joiners(host: str, port: int, material: Callable[[], TlsMaterial], handler: JoinHandler) -> AsyncIterator[int]:
-    """Serve inside the block; yields the port. Raises Refused("api.listen.failed")."""
+    """Serve the join protocol for the duration of the block, and yield the port. Raises Refused("api.listen.failed")."""
     listener = _Listener(handler, server_context(material))
     try:
         server = await asyncio.start_server(listener.connected, host, port, backlog=CONNECTIONS_LIMIT)
     except OSError as exc:
-        raise Refused("api.listen.failed", f"can't listen on {host}:{port}: {exc}", hint="is another daemon there?") from exc
+        raise Refused(
+            "api.listen.failed", f"cannot listen on {host}:{port}: {exc}", hint="check whether another daemon is using the port"
+        ) from exc
     try:
         yield int(server.sockets[0].getsockname()[1])
     finally:
@@ -141,14 +148,15 @@ async def serve_joiners(host: str, port: int, material: Callable[[], TlsMaterial
 
 
 class _Listener:
-    """Connections are counted from the first moment, before TLS: asyncio's own listener would let any number of them be
-    silent in their handshake."""
+    """The join listener. It counts connections before the TLS handshake, because asyncio's TLS server would allow any number of
+    stalled handshakes.
+    """
 
     def __init__(self, handler: JoinHandler, context: ssl.SSLContext) -> None:
         self._handler = handler
         self._context = context
         self._serving: dict[asyncio.Task[Any], None] = {}
-        """In the order in which they came."""
+        """The connection tasks, oldest first."""
 
     async def connected(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         task = asyncio.current_task()
@@ -164,9 +172,9 @@ class _Listener:
                 await writer.start_tls(self._context)
                 await self._serve(reader, writer)
         except (OSError, TimeoutError, asyncio.IncompleteReadError, StackdError) as exc:
-            log.info("joiner cut off: peer=%s reason=%s", peer, str(exc) or type(exc).__name__)
+            log.info("join connection closed: peer=%s reason=%s", peer, str(exc) or type(exc).__name__)
         except asyncio.CancelledError:
-            log.info("joiner cut off: peer=%s reason=another one came", peer)
+            log.info("join connection closed: peer=%s reason=evicted by a newer connection", peer)
         finally:
             self._serving.pop(task, None)
             writer.transport.abort()
@@ -175,9 +183,9 @@ class _Listener:
         try:
             question = _questions.decode(await _receive(reader))
         except msgspec.DecodeError as exc:
-            raise StackdError("api.message.malformed", f"no question: {exc}") from exc
+            raise StackdError("api.message.malformed", f"malformed join request: {exc}") from exc
         await _send(writer, await self._answer(question, _peer(writer)))
-        await reader.read(1)  # the other side closes once it has the answer
+        await reader.read(1)  # the client closes the connection once it has the response
 
     async def _answer(self, question: Question, peer: str) -> Answer:
         if isinstance(question, RootRequest):
@@ -187,7 +195,7 @@ class _Listener:
                 return await self._handler.renew(question)
             return await self._handler.join(msgspec.structs.replace(question, peer=peer))
         except StackdError as error:
-            log.warning("joiner refused: peer=%s code=%s", peer, error.code)
+            log.warning("join request rejected: peer=%s code=%s", peer, error.code)
             return Denied(failure=codec.failure_of(error))
 
     def end(self) -> None:
@@ -196,15 +204,16 @@ class _Listener:
 
 
 async def join(address: str, token: JoinToken, request: JoinRequest) -> JoinAnswer:
-    """Join the cluster that `token` names, whose manager listens for joiners at `address` (`host:port`).
+    """Join the cluster of `token` through the manager whose join listener is at `address` (`host:port`).
 
-    Raises Unavailable("api.manager.unreachable"), StackdError("security.root.other") if another cluster answers, or what
-    the manager says."""
+    Raises Unavailable("api.manager.unreachable"), StackdError("security.root.other") if the manager belongs to another cluster,
+    or the manager's error.
+    """
     return await _ask_leader(address, request, lambda at: _verified_roots(at, token))
 
 
 async def renew_expired(address: str, roots: bytes, request: RenewalRequest) -> JoinAnswer:
-    """The node's place in the cluster again, whose roots it knows. Raises the same."""
+    """Renew a node's expired certificate, verifying the manager with the known `roots`. Raises the same errors as `join`."""
 
     async def known(_address: str) -> bytes:
         return roots
@@ -213,7 +222,7 @@ async def renew_expired(address: str, roots: bytes, request: RenewalRequest) -> 
 
 
 async def _ask_leader(address: str, request: Question, roots_at: Callable[[str], Awaitable[bytes]]) -> JoinAnswer:
-    """The answer of the manager that leads, wherever `address` sends us."""
+    """Send a request to `address`, follow redirects to the leader, and return its response."""
     for _ in range(REDIRECTS_LIMIT):
         answer = await _ask(address, client_context(await roots_at(address)), AUTHORITY_NAME, request)
         match answer:
@@ -224,15 +233,17 @@ async def _ask_leader(address: str, request: Question, roots_at: Callable[[str],
             case Denied():
                 raise codec.error_of(answer.failure)
             case RootAnswer():
-                raise StackdError("api.message.malformed", f"{address} answered another question")
-    raise Unavailable("api.manager.unreachable", "the managers don't agree who leads", hint="try again in a moment")
+                raise StackdError("api.message.malformed", f"{address} sent an unexpected response")
+    raise Unavailable(
+        "api.manager.unreachable", "the managers disagree about which one is the leader", hint="try again in a moment"
+    )
 
 
 async def _verified_roots(address: str, token: JoinToken) -> bytes:
-    """The cluster's roots, if the token's digest is that of one of them."""
+    """Fetch the cluster's CA roots, and verify that one of them matches the token's digest."""
     answer = await _ask(address, unverified_context(), AUTHORITY_NAME, RootRequest())
     if not isinstance(answer, RootAnswer):
-        raise StackdError("api.message.malformed", f"{address} answered another question")
+        raise StackdError("api.message.malformed", f"{address} sent an unexpected response")
     return Root.trusted_by_digest(answer.roots, token.digest).pem
 
 
@@ -249,21 +260,23 @@ async def _ask(address: str, context: ssl.SSLContext, server_name: str, question
             finally:
                 writer.transport.abort()
     except ssl.SSLCertVerificationError as exc:
-        why = f"the manager at {address} can't prove that it belongs to the cluster: {exc.verify_message}"
+        why = f"cannot verify that the manager at {address} belongs to the cluster: {exc.verify_message}"
         raise StackdError("security.root.other", why, hint="check the address") from exc
     except (OSError, TimeoutError, asyncio.IncompleteReadError) as exc:
         why = str(exc) or type(exc).__name__
         raise Unavailable(
-            "api.manager.unreachable", f"no manager takes joiners at {address}: {why}", hint="check address, port and firewall"
+            "api.manager.unreachable",
+            f"cannot connect to a manager's join port at {address}: {why}",
+            hint="check the address, the port and the firewall",
         ) from exc
     except (ValueError, msgspec.DecodeError) as exc:
-        raise StackdError("api.message.malformed", f"{address} does not speak our language: {exc}") from exc
+        raise StackdError("api.message.malformed", f"{address} does not speak stackd's join protocol: {exc}") from exc
 
 
 async def _receive(reader: asyncio.StreamReader) -> bytes:
     length = int.from_bytes(await reader.readexactly(_LENGTH_BYTES))
     if length > MAX_MESSAGE_BYTES:
-        raise StackdError("api.message.too_large", f"a message of {length} bytes is above the limit of {MAX_MESSAGE_BYTES}")
+        raise StackdError("api.message.too_large", f"message size of {length} bytes exceeds the limit of {MAX_MESSAGE_BYTES}")
     return await reader.readexactly(length)
 
 

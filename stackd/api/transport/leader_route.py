@@ -1,7 +1,7 @@
-"""The way from a manager that doesn't lead to the one that does: one connection, on which all calls are carried on.
+"""A follower's connection to the leader, shared by all forwarded calls.
 
-It is made anew when another manager leads, or when this node's certificate or roots have changed. The one before is let go only
-after a while, so that what is still being streamed over it isn't cut.
+The connection is replaced when the leader changes, or when this node's certificate or CA roots change. The old connection is
+closed after a grace period, so that running streams aren't cut off.
 """
 
 from __future__ import annotations
@@ -14,11 +14,13 @@ from stackd.api.transport.forwarding import Forwarding
 from stackd.api.transport.mtls import TlsMaterial, secure_channel
 
 RETIRE_SECONDS = 600.0
-"""How long a connection that has been replaced may go on with the calls that are on it."""
+"""Grace period for calls that are still running on a replaced connection."""
 
 
 class LeaderRoute:
-    """`elsewhere` is where the leader is, None if that is this manager. `group` closes connections that were replaced."""
+    """Maintains the connection to the leader. `elsewhere` returns the leader's address, or None if this manager is the leader.
+    Replaced connections are closed by tasks in `group`.
+    """
 
     def __init__(
         self,
@@ -33,7 +35,7 @@ class LeaderRoute:
         self._retired: set[asyncio.Task[None]] = set()
 
     def leader(self) -> Forwarding | None:
-        """Whom calls are carried on to; None if they are answered here. Raises what `elsewhere` raises."""
+        """Return the forwarder to the leader, or None if this manager is the leader. Propagates errors from `elsewhere`."""
         place = self._elsewhere()
         if place is None:
             return None
@@ -45,7 +47,7 @@ class LeaderRoute:
         return present[2]
 
     async def close(self) -> None:
-        """Cut every connection."""
+        """Close all connections immediately."""
         self._retire()
         for task in tuple(self._retired):
             task.cancel()
@@ -55,7 +57,7 @@ class LeaderRoute:
     def _retire(self) -> None:
         present, self._present = self._present, None
         if present is not None:
-            task = self._group.create_task(_let_go(present[2]), name="connection let go")
+            task = self._group.create_task(_let_go(present[2]), name="close old leader connection")
             self._retired.add(task)
             task.add_done_callback(self._retired.discard)
 

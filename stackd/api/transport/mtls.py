@@ -1,8 +1,8 @@
-"""gRPC over mutual TLS: how nodes and remote users reach a manager.
+"""gRPC over mutual TLS, which nodes and remote users use to reach a manager.
 
-Both sides show a certificate signed by the cluster's root; without one there is no connection. The listener asks for its
-certificate and roots anew at each handshake, so they can be replaced while connections stay up. A certificate says who
-calls; what the caller may do is decided, for every call, by whoever owns the replicated state (`Authorize`).
+Both sides must present a certificate signed by the cluster's root CA. The listener reloads its certificate and roots at each
+handshake, so they can be rotated without dropping connections. A certificate only authenticates the caller; each call is
+authorized separately against the replicated state (`Authorize`).
 """
 
 from __future__ import annotations
@@ -22,36 +22,42 @@ from stackd.engine.state.values import Role
 from stackd.security.identity import NodeIdentity, Presented, read_certificate
 
 MANAGER_NAME = "stackd-manager"
-"""The name that a manager's certificate holds, whatever address it is reached at."""
+"""The server name in every manager's certificate, regardless of the manager's address."""
 
 STREAMS_OF_PEOPLE = 1024
-"""Open at once for all users together. The other calls are kept for nodes, whose tasks would be replaced without them."""
+"""Maximum number of concurrent streams for all users together. The remaining calls are reserved for nodes, whose tasks would be
+rescheduled if they couldn't connect.
+"""
 
 CALLS_LIMIT = 4096 + STREAMS_OF_PEOPLE
-"""Served at once: one per agent, plus commands. More are refused."""
+"""Maximum number of concurrent calls: one per agent, plus user commands. Further calls are rejected."""
 
 CONNECTIONS_LIMIT = 4096
-"""Open at once, those included that have not shown a certificate yet; more are closed at once. A connection that stays silent
-costs up to 50 KiB until its handshake is given up: this bounds what strangers can make us use."""
+"""Maximum number of open connections, including unauthenticated ones. Further connections are closed immediately. An idle
+connection uses up to 50 KiB until its handshake times out, so this bounds the memory that an attacker can consume.
+"""
 
 HANDSHAKE_SECONDS = 5
-"""How long a certificate may take to be shown. Hundreds of agents that come back at once have to wait for each other."""
+"""TLS handshake timeout. It allows for hundreds of agents reconnecting at once and queueing behind each other."""
 
 KEEPALIVE_MS = 10_000
-"""A connection whose other side has silently gone is noticed after this much and `KEEPALIVE_TIMEOUT_MS` more, however quiet it
-was: both sides ask without an end, and let the other one ask."""
+"""Keepalive ping interval. A dead peer is detected after this plus `KEEPALIVE_TIMEOUT_MS`, even on an idle connection, because
+both sides send and accept pings indefinitely.
+"""
 KEEPALIVE_TIMEOUT_MS = 5_000
 
 RECONNECT_FIRST_MS = 100
 RECONNECT_MOST_MS = 1_000
-"""How long a connection that couldn't be made rests before it is tried again: gRPC's own second to two minutes would have a
-leader that is back, at the same address, be out of reach for those who carry calls on to it."""
+"""Maximum reconnect backoff. With gRPC's default of one second to two minutes, followers would be unable to forward calls to a
+restarted leader for too long.
+"""
 
 STOP_SECONDS = 1.0
 
 CERTIFICATES_KNOWN = 1024
-"""Certificates whose content is remembered. Those who call again and again are few, and to read theirs anew was a fifth of
-what a small call that is carried on costs the leader."""
+"""Size of the cache of parsed certificates. Frequent callers are few, and parsing their certificates took a fifth of the
+leader's time for a small forwarded call.
+"""
 
 _LIMITS = (
     ("grpc.max_receive_message_length", codec.MAX_MESSAGE_BYTES),
@@ -83,7 +89,7 @@ CLIENT_OPTIONS = (
 
 @dataclass(frozen=True, slots=True)
 class TlsMaterial:
-    """What one side shows and trusts, in PEM form. `certificate` may have intermediates behind it."""
+    """A certificate, its private key and the trusted CA roots, in PEM form. `certificate` may be followed by intermediates."""
 
     certificate: bytes
     key: bytes
@@ -95,7 +101,7 @@ class TlsMaterial:
 
 @dataclass(frozen=True, slots=True)
 class Peer:
-    """Who is at the other end of a call, as the certificate says."""
+    """The remote end of a call, as identified by its certificate."""
 
     presented: Presented
     address: str
@@ -107,25 +113,31 @@ class Peer:
 
 
 def peer_of(context: Any) -> Peer:
-    """The other end of a call on a listener of `serve_tls`. Raises StackdError("security.certificate.bad") if its
-    certificate names no node."""
+    """Return the peer of a call on a `serve_tls` listener. Raises StackdError("security.certificate.bad") if its certificate
+    doesn't name a node.
+    """
     return Peer(_content_of(context.auth_context()["x509_pem_cert"][0]), _address(context.peer()))
 
 
 _content_of = lru_cache(CERTIFICATES_KNOWN)(read_certificate)
-"""What is written in a certificate never changes; whether it counts is asked of the state on each call."""
+"""Cached certificate parser. Caching is safe because a certificate is immutable, and its validity is checked against the state
+on each call.
+"""
 
 
 @asynccontextmanager
 async def serve_tls(address: str, material: Callable[[], TlsMaterial], handlers: Sequence[Any]) -> AsyncIterator[int]:
-    """Serve inside the block to whoever has a certificate; yields the port. `address` is `host:port` or `[v6]:port`.
-    Raises Refused("api.listen.failed")."""
+    """Serve gRPC with mTLS for the duration of the block, and yield the port. `address` is `host:port` or `[v6]:port`. Raises
+    Refused("api.listen.failed").
+    """
     server = grpc.aio.server(options=SERVER_OPTIONS, maximum_concurrent_rpcs=CALLS_LIMIT)
     server.add_generic_rpc_handlers(tuple(handlers))
     try:
         port = server.add_secure_port(address, _server_credentials(material))
     except RuntimeError as exc:
-        raise Refused("api.listen.failed", f"can't listen on {address}: {exc}", hint="is another daemon there?") from exc
+        raise Refused(
+            "api.listen.failed", f"cannot listen on {address}: {exc}", hint="check whether another daemon is using the port"
+        ) from exc
     await server.start()
     try:
         yield int(port)
@@ -134,7 +146,7 @@ async def serve_tls(address: str, material: Callable[[], TlsMaterial], handlers:
 
 
 def secure_channel(address: str, material: TlsMaterial, server_name: str = MANAGER_NAME) -> grpc.aio.Channel:
-    """A channel to the manager at `address`, whose certificate must hold `server_name`."""
+    """Open a channel to the manager at `address`, whose certificate must contain `server_name`."""
     options = (*CLIENT_OPTIONS, ("grpc.ssl_target_name_override", server_name))
     return grpc.aio.secure_channel(address, client_credentials(material), options=options)
 
@@ -144,15 +156,15 @@ def client_credentials(material: TlsMaterial) -> Any:
 
 
 def unreachable(address: str, error: Any) -> Unavailable:
-    """What became of a call that never arrived."""
-    return Unavailable("api.manager.unreachable", f"the manager at {address} does not answer: {error.details()}")
+    """Return the error for a call that didn't reach the manager."""
+    return Unavailable("api.manager.unreachable", f"cannot reach the manager at {address}: {error.details()}")
 
 
 def _server_credentials(material: Callable[[], TlsMaterial]) -> Any:
     present = material()
 
     def newest() -> Any:
-        """Called at every handshake; None leaves things as they are."""
+        """Return the new server credentials, or None if they are unchanged. gRPC calls this at every handshake."""
         nonlocal present
         now = material()
         if now == present:
@@ -169,6 +181,6 @@ def _configuration(material: TlsMaterial) -> Any:
 
 
 def _address(peer: str) -> str:
-    """gRPC's word for the other end (`ipv4:10.0.0.2:41234`, `ipv6:%5B::1%5D:41234`) without kind, escapes and port."""
+    """Extract the IP address from a gRPC peer string such as `ipv4:10.0.0.2:41234` or `ipv6:%5B::1%5D:41234`."""
     host = peer.partition(":")[2].replace("%5B", "[").replace("%5D", "]")
     return host.rpartition(":")[0].strip("[]")

@@ -1,7 +1,7 @@
-"""Nodes as callers of managers: the stream of an agent, and single questions that a node asks in its own name.
+"""A node's client for managers: the agent stream, and calls that the node makes on its own behalf.
 
-Each has a connection of its own, made with the certificate that the node has at that moment; so a certificate that was renewed
-is used from the next call on, and what is under way goes on with the one before. Which manager to ask is for the caller.
+Each call opens its own connection with the node's current certificate. A renewed certificate is therefore used from the next
+call on, while running calls keep the old one. The caller chooses the manager.
 """
 
 from __future__ import annotations
@@ -20,14 +20,16 @@ from stackd.api.transport.mtls import TlsMaterial, secure_channel, unreachable
 from stackd.base.errors import Unavailable
 
 CONNECT_SECONDS = 3.0
-"""How long an agent tries one manager before it goes on to the next: longer than any handshake, shorter than anyone's grace."""
+"""Connection timeout before an agent tries the next manager. It is longer than any handshake and shorter than any grace
+period.
+"""
 
 ASK_SECONDS = 30.0
-"""How long a manager may take for an answer, or for the next of many."""
+"""Timeout for a manager's response, or for the next message of a stream."""
 
 
 class NodeStream:
-    """An agent's stream with the connection that it is alone on."""
+    """An agent stream that owns its gRPC channel."""
 
     def __init__(self, channel: grpc.aio.Channel, stream: ClientStream) -> None:
         self._channel = channel
@@ -45,22 +47,23 @@ class NodeStream:
 
 
 async def open_node_stream(address: str, material: TlsMaterial) -> NodeStream:
-    """A stream to the dispatcher of the manager at `address`. Raises Unavailable("api.manager.unreachable")."""
+    """Open a stream to the dispatcher of the manager at `address`. Raises Unavailable("api.manager.unreachable")."""
     channel = secure_channel(address, material)
     try:
         async with asyncio.timeout(CONNECT_SECONDS):
             return NodeStream(channel, await open_session(channel))
     except TimeoutError:
         await channel.close()
-        raise Unavailable("api.manager.unreachable", f"the manager at {address} does not answer") from None
+        raise Unavailable("api.manager.unreachable", f"the manager at {address} is not responding") from None
     except BaseException:
         await channel.close()
         raise
 
 
 async def ask(address: str, material: TlsMaterial, method: Unary[Q, A], request: Q) -> A:
-    """What the manager at `address` answers, wherever the leader is. Raises the StackdError that it says, or
-    Unavailable("api.manager.unreachable")."""
+    """Call a unary method on the manager at `address`, which forwards it to the leader if necessary. Raises the manager's
+    StackdError, or Unavailable("api.manager.unreachable").
+    """
     async with secure_channel(address, material) as channel:
         try:
             payload = await channel.unary_unary(method.path)(codec.encode(request), timeout=ASK_SECONDS)
@@ -71,7 +74,7 @@ async def ask(address: str, material: TlsMaterial, method: Unary[Q, A], request:
 
 
 async def stream(address: str, material: TlsMaterial, method: Streaming[Q, A], request: Q) -> AsyncGenerator[A]:
-    """The same for a call with many answers."""
+    """Call a streaming method on the manager at `address` and yield its responses. Raises the same errors as a unary call."""
     async with secure_channel(address, material) as channel:
         call = channel.unary_stream(method.path)(codec.encode(request))
         try:
@@ -88,10 +91,10 @@ async def stream(address: str, material: TlsMaterial, method: Streaming[Q, A], r
         except grpc.aio.AioRpcError as exc:
             raise codec.error_in(exc.trailing_metadata()) or unreachable(address, exc) from exc
         except TimeoutError:
-            raise _broken(address, "it doesn't answer") from None
+            raise _broken(address, "timed out") from None
         finally:
             call.cancel()
 
 
 def _broken(address: str, why: str) -> Unavailable:
-    return Unavailable("api.manager.unreachable", f"the manager at {address} has stopped answering: {why}")
+    return Unavailable("api.manager.unreachable", f"the manager at {address} stopped responding: {why}")

@@ -1,4 +1,4 @@
-"""Where a node keeps its state and where its daemon listens, when nobody says otherwise."""
+"""Default paths of a node's data directory and its daemon's sockets."""
 
 from __future__ import annotations
 
@@ -11,7 +11,9 @@ DOCKER_SOCKET_NAME = "docker.sock"
 
 
 def default_data_dir(environment: Mapping[str, str] | None = None) -> Path:
-    """`$STACKD_DATA_DIR`, else /var/lib/stackd for root and `$XDG_DATA_HOME/stackd` (~/.local/share/stackd) for a user."""
+    """Return `$STACKD_DATA_DIR` if it is set, else /var/lib/stackd for root and `$XDG_DATA_HOME/stackd` (~/.local/share/stackd)
+    for other users.
+    """
     env = os.environ if environment is None else environment
     if chosen := env.get("STACKD_DATA_DIR"):
         return Path(chosen)
@@ -22,10 +24,10 @@ def default_data_dir(environment: Mapping[str, str] | None = None) -> Path:
 
 
 def socket_path(data_dir: Path) -> Path:
-    """The local API's socket of the daemon on `data_dir`."""
+    """Return the path of the local API socket in `data_dir`."""
     return data_dir / SOCKET_NAME
 
 
 def docker_socket_path(data_dir: Path) -> Path:
-    """Where the same daemon answers Docker's clients."""
+    """Return the path of the Docker-compatible API socket in `data_dir`."""
     return data_dir / DOCKER_SOCKET_NAME

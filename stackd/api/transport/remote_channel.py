@@ -1,7 +1,7 @@
-"""The way from a person's own machine to a cluster: a blocking channel to whichever of its managers answers.
+"""A blocking gRPC channel from a remote client to the first reachable manager of a cluster.
 
-Any manager will do, since one that doesn't lead carries calls on. They are tried one after the other, each for a moment only.
-gRPC tries again and again whatever the reason, so TLS is asked for it: a certificate that isn't accepted now won't be later.
+Any manager will do, because followers forward calls to the leader. Managers are tried in order, each with a short timeout. gRPC
+retries after any failure, so a separate TLS probe finds the cause: retrying a rejected certificate is pointless.
 """
 
 from __future__ import annotations
@@ -19,15 +19,16 @@ from stackd.api.transport.mtls import CLIENT_OPTIONS, MANAGER_NAME, TlsMaterial,
 from stackd.base.errors import Unavailable
 
 TRY_SECONDS = 5.0
-"""How long one manager may take to answer before the next one is tried."""
+"""Connection timeout for one manager before the next one is tried."""
 
-_ANOTHER_CLUSTER = "its root certificate is not the one that this context knows"
+_ANOTHER_CLUSTER = "its root certificate does not match the one in this context"
 _NOT_ACCEPTED = "it does not accept the certificate of this context"
 
 
 def open_channel(addresses: Sequence[str], material: TlsMaterial) -> tuple[Any, str]:
-    """A channel to the first of these managers (HOST:PORT) that answers, and its address.
-    Raises Unavailable("api.manager.unreachable")."""
+    """Return a channel to the first reachable manager in `addresses` (HOST:PORT), and that manager's address. Raises
+    Unavailable("api.manager.unreachable").
+    """
     refused = ""
     for address in addresses:
         channel = _channel(address, material)
@@ -35,14 +36,14 @@ def open_channel(addresses: Sequence[str], material: TlsMaterial) -> tuple[Any, 
         if reason is None:
             return channel, address
         channel.close()
-        refused = refused or (reason and f"the manager at {address} can't be talked to: {reason}")
+        refused = refused or (reason and f"cannot connect to the manager at {address}: {reason}")
     if refused:
-        hint = "the root may have been replaced; an admin issues a new context with `stackd cluster ca user`"
+        hint = "the root CA may have been rotated; ask an admin to issue a new context with `stackd cluster ca user`"
         raise Unavailable("api.manager.unreachable", refused, hint=hint)
     raise Unavailable(
         "api.manager.unreachable",
-        f"no manager answers at {' or '.join(addresses)}",
-        hint="check the address, and that the managers run",
+        f"cannot reach a manager at {' or '.join(addresses)}",
+        hint="check the address, and that the managers are running",
     )
 
 
@@ -52,7 +53,7 @@ def _channel(address: str, material: TlsMaterial) -> Any:
 
 
 def _connect(channel: Any, address: str, material: TlsMaterial) -> str | None:
-    """None once the channel is connected; why it never will be, or "" if nobody has answered in time."""
+    """Wait for the channel to connect. Return None on success, the reason for a permanent failure, or "" on timeout."""
     states: queue.SimpleQueue[grpc.ChannelConnectivity] = queue.SimpleQueue()
     channel.subscribe(states.put, try_to_connect=True)
     deadline = time.monotonic() + TRY_SECONDS
@@ -70,7 +71,9 @@ def _connect(channel: Any, address: str, material: TlsMaterial) -> str | None:
 
 
 def _refusal(address: str, material: TlsMaterial) -> str:
-    """What TLS has against talking to that manager; "" if nothing, or if it can't be reached."""
+    """Probe the manager with a TLS handshake and return why it fails. Return "" if it succeeds or the manager is
+    unreachable.
+    """
     from stackd.security.tls import mutual_context
 
     host, _, port = address.rpartition(":")
@@ -89,7 +92,9 @@ def _refusal(address: str, material: TlsMaterial) -> str:
 
 
 def _is_welcome(secured: ssl.SSLSocket) -> bool:
-    """A manager speaks first. If it turns our certificate away it does so after the handshake, in the same place."""
+    """Return True if the manager accepted the client certificate. The manager sends first after the handshake, so a rejection
+    shows up on the first read.
+    """
     try:
         return bool(secured.recv(1))
     except TimeoutError:

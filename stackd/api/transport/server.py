@@ -1,7 +1,7 @@
-"""The calls of a node (`api.rpc.router`) through gRPC's door.
+"""The gRPC server in front of a node's RPC router (`api.rpc.router`).
 
-A StackdError travels to the client as it is; any other exception is logged here in full and reaches the client only as
-`api.internal`. On a unix socket the file's mode is the authentication: only its owner and root can connect.
+A StackdError is sent to the client unchanged. Any other exception is logged in full, and the client sees only `api.internal`.
+On the Unix socket, the file mode provides authentication: only the owner and root can connect.
 """
 
 from __future__ import annotations
@@ -28,16 +28,16 @@ log = logging.getLogger(__name__)
 
 SOCKET_MODE = 0o600
 SOCKET_PATH_BYTES = 107
-"""What the kernel takes as a unix socket's path (unix(7)), without the closing zero."""
+"""Maximum length of a Unix socket path, excluding the terminating NUL (unix(7))."""
 
 STOP_SECONDS = 1.0
-"""How long calls under way may take to end when the server stops; a log that is being followed never would."""
+"""Grace period for running calls when the server stops. A followed log would otherwise never end."""
 
 CALLS_LIMIT = 256
-"""Calls served at once: each follower of logs or events holds one."""
+"""Maximum number of concurrent calls. Each client that follows logs or events holds one."""
 
 STREAMS_LIMIT = 192
-"""Followers served at once: the rest is kept for commands, so that `status` and `down` work whatever else is open."""
+"""Maximum number of concurrent streams. The remaining calls are reserved, so that `status` and `down` always work."""
 
 OPTIONS = (
     ("grpc.max_receive_message_length", codec.MAX_MESSAGE_BYTES),
@@ -45,20 +45,21 @@ OPTIONS = (
     ("grpc.so_reuseport", 0),
 )
 
-_INTERNAL = Failure(kind="error", code="api.internal", message="internal error; the daemon's log has the details")
+_INTERNAL = Failure(kind="error", code="api.internal", message="internal error; see the daemon's log for details")
 
 CallsFor = Callable[[AnyMethod], Calls]
-"""What answers a method at the moment. Raises Unavailable while nothing does."""
+"""Function that returns the current router for a method. Raises Unavailable if there is none."""
 
 
 @asynccontextmanager
 async def serve_unix(
     path: Path, methods: Iterable[AnyMethod], calls_for: CallsFor, caller_of: Callable[[int], Caller]
 ) -> AsyncIterator[None]:
-    """Serve on a unix socket inside the block. `caller_of` turns a user id into a caller: it is the socket's owner.
+    """Serve on a Unix socket for the duration of the block. `caller_of` maps the socket owner's user ID to a caller.
 
-    A socket file left by a dead daemon is replaced. Raises Refused with api.socket.in_use if a daemon listens there,
-    api.socket.not_a_socket if the file is something else, api.socket.path_too_long, or api.socket.unusable."""
+    A stale socket file is replaced. Raises Refused with api.socket.in_use if a daemon is listening there,
+    api.socket.not_a_socket if the path is another kind of file, api.socket.path_too_long, or api.socket.unusable.
+    """
     _make_room(path)
     caller = caller_of(os.geteuid())
     server = grpc.aio.server(options=OPTIONS, maximum_concurrent_rpcs=CALLS_LIMIT)
@@ -78,8 +79,9 @@ def grpc_handlers(
     caller_of: Callable[[Any], Caller],
     room: Callable[[AnyMethod], AbstractContextManager[None]] = lambda _method: nullcontext(),
 ) -> tuple[Any, ...]:
-    """These methods as gRPC's generic handlers. `caller_of` says who makes the call with that gRPC context, or refuses; each
-    stream lives in `room`."""
+    """Return generic gRPC handlers for these methods. `caller_of` authenticates the caller from the gRPC context, or raises.
+    Each stream runs inside the context manager that `room` returns.
+    """
     services: dict[str, dict[str, Any]] = {}
     for method in methods:
         services.setdefault(method.service, {})[method.name] = _rpc(method, calls_for, caller_of, room)
@@ -87,16 +89,19 @@ def grpc_handlers(
 
 
 def _limited() -> Callable[[AnyMethod], AbstractContextManager[None]]:
-    """Lets no more than STREAMS_LIMIT streams be open, besides what is about this node alone. Raises
-    Refused("api.streams.too_many") for one more."""
+    """Return a limiter that allows at most STREAMS_LIMIT open streams, and raises Refused("api.streams.too_many") beyond that.
+    Local methods are never rejected.
+    """
     number = 0
 
     @contextmanager
     def room(method: AnyMethod) -> Iterator[None]:
         nonlocal number
         if number >= STREAMS_LIMIT and not method.local:
-            hint = "end commands that follow logs or events, or that wait"
-            raise Refused("api.streams.too_many", f"this socket serves no more than {STREAMS_LIMIT} streams", hint=hint)
+            hint = "stop some commands that follow logs or events, or that wait for a rollout"
+            raise Refused(
+                "api.streams.too_many", f"too many open streams on this socket (the limit is {STREAMS_LIMIT})", hint=hint
+            )
         number += 1
         try:
             yield
@@ -118,7 +123,7 @@ def _rpc(
         except Exception as exc:
             failure = _failure(method, exc)
         await _abort(context, failure)
-        raise AssertionError("abort raises")
+        raise AssertionError("abort() did not raise")
 
     async def stream(payload: bytes, context: Any) -> AsyncIterator[bytes]:
         try:
@@ -142,9 +147,9 @@ def _rpc(
 
 
 def _failure(method: AnyMethod, exc: Exception) -> tuple[grpc.StatusCode, Failure]:
-    """What the client is told."""
+    """Return the gRPC status and the `Failure` to send for an exception. Log the exception if it is unexpected."""
     if not isinstance(exc, StackdError):
-        log.error("call broke: method=%s", method.name, exc_info=exc)
+        log.error("unexpected error in RPC handler: method=%s", method.name, exc_info=exc)
         return grpc.StatusCode.INTERNAL, _INTERNAL
     return _status_code(exc), codec.failure_of(exc)
 
@@ -167,11 +172,11 @@ async def _abort(context: Any, failure: tuple[grpc.StatusCode, Failure]) -> None
 
 
 def _make_room(path: Path) -> None:
-    """See that a socket can be made at `path`, taking away one that nobody listens on."""
+    """Check that a socket can be created at `path`, and remove a stale one."""
     if len(os.fsencode(path)) > SOCKET_PATH_BYTES:
         raise Refused(
             "api.socket.path_too_long",
-            f"the socket's path has more than {SOCKET_PATH_BYTES} bytes: {path}",
+            f"the socket path is longer than {SOCKET_PATH_BYTES} bytes: {path}",
             hint="choose a data directory with a shorter path",
         )
     try:
@@ -179,9 +184,9 @@ def _make_room(path: Path) -> None:
     except FileNotFoundError:
         return
     if not stat.S_ISSOCK(mode):
-        raise Refused("api.socket.not_a_socket", f"{path} is in the way: it is not a socket")
+        raise Refused("api.socket.not_a_socket", f"{path} already exists and is not a socket")
     if _is_served(path):
-        raise Refused("api.socket.in_use", f"a daemon already listens on {path}")
+        raise Refused("api.socket.in_use", f"a daemon is already listening on {path}")
     path.unlink()
 
 
@@ -193,16 +198,16 @@ def _is_served(path: Path) -> bool:
         except (ConnectionRefusedError, FileNotFoundError):
             return False
         except OSError:
-            return True  # somebody is there, too busy to answer
+            return True  # a process is listening, but is too busy to accept
         return True
 
 
 def _bind(server: Any, path: Path) -> None:
-    """Bind with the final mode from the first moment: the file must never be open to others, not even briefly."""
+    """Bind the socket with its final mode from the start, so that other users can't open it even briefly."""
     before = os.umask(0o777 & ~SOCKET_MODE)
     try:
         server.add_insecure_port(f"unix:{path}")
     except RuntimeError as exc:
-        raise Refused("api.socket.unusable", f"can't listen on {path}: {exc}") from exc
+        raise Refused("api.socket.unusable", f"cannot listen on {path}: {exc}") from exc
     finally:
         os.umask(before)
