@@ -1,6 +1,7 @@
-"""Builds the parts and wires them: the only place that constructs adapters, reads the system clock and sets up logging.
+"""The daemon, which builds and connects all components. Only this package constructs adapters, reads the system clock and sets
+up logging.
 
-The entry points import the parts only when called, so that a client command pays nothing for them.
+The entry points import the components lazily, so that client commands start quickly.
 """
 
 from __future__ import annotations
@@ -11,9 +12,11 @@ __all__ = ["Observer", "UpOptions", "run_down", "run_up"]
 
 
 def run_up(options: UpOptions, observer: Observer | None = None) -> int:
-    """Run one node in the foreground until a signal or `stackd down` ends it; returns the exit code. Tasks keep running
-    after a signal. Raises StackdError when the node can't start; then nothing has changed. `stackd daemon` is the same with
-    `options.waits`."""
+    """Run a node in the foreground until a signal or `stackd down` stops it, and return the exit code.
+
+    Tasks keep running after a signal. Raises StackdError, without changing anything, if the node can't start. `stackd daemon`
+    calls this with `options.waits` set.
+    """
     from stackd.daemon.main import run_node
 
     return run_node(options, observer)

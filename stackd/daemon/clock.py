@@ -1,4 +1,4 @@
-"""The system's clock, the only one in the program."""
+"""The system clock. All other code receives its time from here."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ class SystemClock:
 
 
 def _boot_id() -> str:
-    """What the kernel calls this boot; "" where there is no /proc."""
+    """Return the kernel's boot ID, or "" if /proc is unavailable."""
     try:
         return BOOT_ID.read_text().strip()
     except OSError:

@@ -1,4 +1,4 @@
-"""Which executor a node gets: asked for, remembered, or found by looking once for a Docker engine."""
+"""Selection of a node's executor: from the options, from the saved identity, or by detecting a Docker Engine once."""
 
 from __future__ import annotations
 
@@ -19,14 +19,19 @@ _USUAL_SOCKET = "/var/run/docker.sock"
 
 
 def docker_host(options: UpOptions, identity: Identity | None = None) -> str:
-    """Where the engine is: as asked, else where it was the last time, else $DOCKER_HOST, else its usual socket."""
+    """Return the Docker Engine's address: from the options, the saved identity, $DOCKER_HOST or the default socket, in that
+    order.
+    """
     remembered = identity.docker_host if identity is not None else ""
     return options.docker_host or remembered or os.environ.get("DOCKER_HOST", "") or f"unix://{_USUAL_SOCKET}"
 
 
 def choose_executor(options: UpOptions, identity: Identity | None, tasks_known: bool) -> str:
-    """The kind of executor. "auto" is decided once and remembered, so that an engine that is down at a later start does
-    not make the node forget its containers. Raises Refused("daemon.executor.changed") while tasks of the other kind may run."""
+    """Return the kind of executor to use.
+
+    "auto" is resolved once and saved, so that the node doesn't lose track of its containers if Docker is down at a later start.
+    Raises Refused("daemon.executor.changed") if the kind changes while tasks of the old kind may be running.
+    """
     if identity is None:
         return _look(options) if options.executor == AUTO else options.executor
     if options.executor in (AUTO, identity.executor):
@@ -41,7 +46,9 @@ def choose_executor(options: UpOptions, identity: Identity | None, tasks_known: 
 
 
 def engine_of(options: UpOptions, identity: Identity | None) -> str:
-    """Where the node's engine is, "" for none. While the node is in no cluster: the one that it would take."""
+    """Return the address of the node's Docker Engine, or "" if it has none. For a node in no cluster, return the address that
+    it would use.
+    """
     if identity is not None:
         return identity.docker_host if identity.executor == DOCKER else ""
     if options.executor == AUTO and not options.docker_host and not _is_usable(docker_host(options)):
@@ -50,7 +57,9 @@ def engine_of(options: UpOptions, identity: Identity | None) -> str:
 
 
 def _look(options: UpOptions) -> str:
-    """Docker if an engine is asked for by name or its socket is there and ours to use; else processes."""
+    """Choose Docker if its address was given explicitly or its socket is usable and responds, and otherwise the process
+    executor.
+    """
     if options.docker_host:
         return DOCKER
     host = docker_host(options)
@@ -60,7 +69,7 @@ def _look(options: UpOptions) -> str:
 
 
 def _is_usable(host: str) -> bool:
-    """Whether there is a socket that we may use; of other addresses nobody knows without asking."""
+    """Return True if `host` is a Unix socket that this user can open. Other kinds of address are assumed to be usable."""
     path = host.removeprefix("unix://")
     try:
         return path == host or (stat.S_ISSOCK(os.stat(path).st_mode) and os.access(path, os.R_OK | os.W_OK))
@@ -75,13 +84,14 @@ def _answers(host: str) -> bool:
 
 
 def import_executor(options: UpOptions, identity: Identity | None) -> None:
-    """Import what the node's executor will take. That is a tenth of a second, for which nobody has to wait as long as the node
-    is in no cluster."""
+    """Import the executor's modules in advance. This takes a tenth of a second, which delays nothing while the node is in no
+    cluster.
+    """
     import_module(f"stackd.agent.executor.{choose_executor(options, identity, tasks_known=False)}")
 
 
 def build_executor(identity: Identity, data_dir: Path) -> Executor:
-    """The adapter itself; its library is imported only here."""
+    """Create the node's executor, importing its libraries lazily."""
     if identity.executor == DOCKER:
         from stackd.agent.executor.docker import DockerExecutor
 

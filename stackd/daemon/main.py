@@ -1,7 +1,7 @@
-"""The daemon's process: holds the data directory, runs the supervisor, serves the local API until told to stop.
+"""The daemon process. It locks the data directory, runs the supervisor and serves the local API until it is stopped.
 
-The local API answers as soon as the node has its first role, also while it is in no cluster or waits for its unlock key. What
-ends for good ends the process with its error; tasks go on.
+The local API is available as soon as the node has its first role, even if it is in no cluster or is locked. A fatal error ends
+the process, but tasks keep running.
 """
 
 from __future__ import annotations
@@ -50,11 +50,11 @@ if TYPE_CHECKING:
 log = logging.getLogger(__name__)
 
 METRICS_PORT = 9323
-"""That of Docker's engine for the same thing."""
+"""The port that the Docker Engine conventionally uses for metrics."""
 
 
 COMPLAINTS = 3
-"""What a person reads who wants to see something run."""
+"""Maximum number of host warnings shown at the first start, so that a new user isn't overwhelmed."""
 
 
 class Node:
@@ -68,16 +68,18 @@ class Node:
         self._is_new = self.supervisor.home.known is None
 
     async def stop(self) -> None:
-        """End the node; tasks go on."""
+        """Stop the node, leaving its tasks running."""
         self.stop_soon()
 
     def stop_soon(self) -> None:
-        """The same, from a signal's handler."""
+        """Stop the node from a signal handler, leaving its tasks running."""
         self._stopping.set()
 
     @asynccontextmanager
     async def running(self) -> AsyncIterator[None]:
-        """The node has its first role inside the block; everything but the local API runs there. Raises StackdError."""
+        """Run the node, without the local API, for the duration of the block. The block starts once the node has its first
+        role. Raises StackdError.
+        """
         if self.supervisor.home.mode is NodeMode.IDLE and not self._options.waits:
             self.supervisor.found()
         self._check_source()
@@ -93,20 +95,22 @@ class Node:
             raise error from errors
 
     def _check_source(self) -> None:
-        """What the command line names must be something that this node can follow. Raises StackdError."""
+        """Raise StackdError unless this node can use the source given on the command line."""
         if asked_source(self._options, NodeId("")) is not None and self.supervisor.home.mode is NodeMode.WORKER:
             raise Refused(
-                "daemon.source.worker", "this node is a worker; managers follow the sources", hint="name it on a manager"
+                "daemon.source.worker",
+                "this node is a worker, and only managers sync sources",
+                hint="specify the source on a manager",
             )
 
     async def serve(self, observer: Observer | None) -> None:
-        """Answer clients until stopped."""
+        """Serve clients until the node is stopped."""
         supervisor = self.supervisor
         path = socket_path(self._options.data_dir)
         called = self._metrics.called if self._metrics is not None else None
 
         def login_for(image: str) -> RegistryLogin | None:
-            """A manager has all that the cluster has, others what their tasks need."""
+            """Return the registry login for an image. A manager has all logins, and a worker only those that its tasks need."""
             if isinstance(supervisor.role, ManagerRole):
                 return supervisor.role.manager.login_for(image)
             return supervisor.executor.logins.find(image) if supervisor.executor is not None else None
@@ -130,7 +134,7 @@ class Node:
             complaining.cancel()
 
     async def _complain(self, observer: Observer | None) -> None:
-        """At the node's first start, say what this host lacks; later `stackd doctor` does."""
+        """Report host problems at the node's first start. After that, `stackd doctor` reports them."""
         if observer is None or not self._is_new:
             return
         from stackd.daemon.doctor.checks import complaints, examine, in_words
@@ -144,7 +148,7 @@ class Node:
 
     @asynccontextmanager
     async def _serving_metrics(self) -> AsyncIterator[None]:
-        """Answer Prometheus inside the block, if somebody wants that. Raises StackdError."""
+        """Serve Prometheus metrics, if enabled, for the duration of the block. Raises StackdError."""
         metrics, address = self._metrics, self._options.metrics_address
         if metrics is None:
             yield
@@ -157,7 +161,7 @@ class Node:
 
     @asynccontextmanager
     async def _serving_docker(self, own: Calls) -> AsyncIterator[None]:
-        """Answer Docker's clients inside the block. Raises StackdError."""
+        """Serve the Docker-compatible API for the duration of the block. Raises StackdError."""
         from stackd.daemon.listeners.docker import serving_docker
 
         async with serving_docker(self.supervisor, self._options, local_caller(os.geteuid()), own):
@@ -165,7 +169,7 @@ class Node:
 
     @asynccontextmanager
     async def _serving_hooks(self) -> AsyncIterator[None]:
-        """Answer forges inside the block, if somebody wants that. Raises StackdError."""
+        """Serve webhooks, if enabled, for the duration of the block. Raises StackdError."""
         options = self._options
         if not options.hooks_address:
             yield
@@ -179,13 +183,15 @@ class Node:
 
 
 def _new_metrics() -> Metrics:
-    from stackd.daemon.metrics import Metrics  # a fifth of a second that most daemons don't need
+    from stackd.daemon.metrics import Metrics  # the import takes 0.2 s, and most daemons don't need it
 
     return Metrics()
 
 
 def local_caller(uid: int) -> Caller:
-    """Who comes by the socket of this node: `local-user:root@node3`. Other nodes have a user of that name too."""
+    """Return the caller for this node's Unix socket, such as `local-user:root@node3`. The host name distinguishes users with
+    the same name on other nodes.
+    """
     try:
         name = pwd.getpwuid(uid).pw_name
     except KeyError:
@@ -195,7 +201,7 @@ def local_caller(uid: int) -> Caller:
 
 @asynccontextmanager
 async def _node(options: UpOptions) -> AsyncIterator[Node]:
-    """A node that runs inside the block; the data directory is ours alone as long."""
+    """Lock the data directory and run a node for the duration of the block."""
     lock = DirectoryLock.acquire(options.data_dir)
     try:
         node = Node(options)
@@ -224,28 +230,29 @@ async def _run_down(options: UpOptions, observer: Observer | None) -> int:
 
 
 def run_node(options: UpOptions, observer: Observer | None) -> int:
-    """`stackd.daemon.run_up`."""
+    """Implement `stackd.daemon.run_up`."""
     _set_up_process(options)
     return asyncio.run(_run(options, observer))
 
 
 def run_node_down(options: UpOptions, observer: Observer | None) -> int:
-    """`stackd.daemon.run_down`."""
+    """Implement `stackd.daemon.run_down`."""
     _set_up_process(options)
     return asyncio.run(_run_down(options, observer))
 
 
 SWITCH_SECONDS = 0.0005
-"""How long one thread may keep the interpreter from another that wants it. The log's thread has many short turns, and with
-the usual 5 ms a write beside a busy loop takes ten times as long as on an idle one, with this four times."""
+"""The interpreter's thread switch interval. The Raft log thread needs the GIL often and briefly. With the default of 5 ms, a
+busy event loop makes a write ten times slower; with this value, four times.
+"""
 
 
 def _set_up_process(options: UpOptions) -> None:
     sys.setswitchinterval(SWITCH_SECONDS)
     _, most = resource.getrlimit(resource.RLIMIT_NOFILE)
-    resource.setrlimit(resource.RLIMIT_NOFILE, (most, most))  # each agent of the cluster takes one; the usual limit is 1024
+    resource.setrlimit(resource.RLIMIT_NOFILE, (most, most))  # each agent uses a descriptor; the default limit is 1024
     logging.basicConfig(
         level=options.log_level.upper(),
         format="%(asctime)s level=%(levelname)s logger=%(name)s %(message)s",
     )
-    logging.getLogger("watchdog").setLevel(logging.CRITICAL)  # it calls the ordinary end of a watch an error
+    logging.getLogger("watchdog").setLevel(logging.CRITICAL)  # watchdog logs the normal end of a watch as an error

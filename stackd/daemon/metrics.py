@@ -1,7 +1,7 @@
-"""The counters that the daemon keeps for Prometheus; `scraping` adds a look at the state.
+"""The daemon's Prometheus counters and histograms. `listeners.prometheus` adds gauges for the cluster state.
 
-The parts know nothing of Prometheus: they are handed the methods of `Metrics` as meters. Names follow its conventions
-(base units, `_total`); labels hold only what is few: methods, states, codes, never names of services or tasks.
+Other components don't depend on Prometheus: they receive the methods of `Metrics` as callbacks. Names follow Prometheus
+conventions (base units, `_total`). Labels have low cardinality: methods, states and codes, never service or task names.
 """
 
 from __future__ import annotations
@@ -17,28 +17,30 @@ _SIZES = (1, 2, 5, 10, 25, 50, 100, 250, 500, 1000)
 
 
 class Metrics:
-    """The daemon's meters."""
+    """The daemon's Prometheus metrics."""
 
     def __init__(self) -> None:
-        # Else each histogram and label is a series more, which nobody looks at.
+        # Otherwise each histogram and label adds an unused `_created` series.
         disable_created_metrics()  # type: ignore[no-untyped-call]
         self._registry = CollectorRegistry()
-        self._steps = self._histogram("stackd_step_seconds", "Time that one decision of the engine took.", _SECONDS)
-        self._inputs = self._histogram("stackd_step_inputs", "Inputs decided on in one step.", _SIZES)
-        self._commits = self._histogram("stackd_commit_seconds", "From proposing an entry until it was applied.", _SECONDS)
+        self._steps = self._histogram("stackd_step_seconds", "Duration of one step of the decision engine.", _SECONDS)
+        self._inputs = self._histogram("stackd_step_inputs", "Number of inputs processed in one engine step.", _SIZES)
+        self._commits = self._histogram(
+            "stackd_commit_seconds", "Time from proposing a Raft entry until it is applied.", _SECONDS
+        )
         self._failures = Counter(
             "stackd_entries_not_stored", "Decisions that could not be stored, by error code.", ["code"], registry=self._registry
         )
         self._calls = Histogram(
             "stackd_call_seconds",
-            "Calls of the API, by method, outcome (an error's code, or ok) and who answered (here, or the leader).",
+            "Duration of API calls, by method, outcome (an error code, or ok) and handling node (here or leader).",
             ["method", "outcome", "answered"],
             buckets=_SECONDS,
             registry=self._registry,
         )
 
     def stepped(self, seconds: float, inputs: int) -> None:
-        """The engine has decided on `inputs` inputs."""
+        """Record an engine step that processed `inputs` inputs."""
         self._steps.observe(seconds)
         self._inputs.observe(inputs)
 
@@ -49,11 +51,11 @@ class Metrics:
         self._failures.labels(code).inc()
 
     def called(self, method: str, outcome: str, answered: str, seconds: float) -> None:
-        """A call has ended (`api.rpc.metrics.Called`)."""
+        """Record a finished RPC call (`api.rpc.metrics.CallObserver`)."""
         self._calls.labels(method, outcome, answered).observe(seconds)
 
     def text(self, state: Iterable[Metric]) -> bytes:
-        """Everything in Prometheus' text form, `state` included."""
+        """Return all metrics, including `state`, in Prometheus text format."""
         registry = CollectorRegistry()
         registry.register(_Fixed(state))
         return generate_latest(self._registry) + generate_latest(registry)
@@ -63,7 +65,7 @@ class Metrics:
 
 
 class _Fixed:
-    """Metrics that were gathered before."""
+    """A Prometheus collector that returns a fixed list of metrics."""
 
     def __init__(self, metrics: Iterable[Metric]) -> None:
         self._metrics = tuple(metrics)

@@ -1,4 +1,4 @@
-"""What a daemon is started with, and what it tells whoever started it."""
+"""The daemon's startup options, and the observer interface through which it reports to its caller."""
 
 from __future__ import annotations
 
@@ -11,19 +11,22 @@ from stackd.base.time import SECOND, Duration
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class UpOptions:
-    """What `stackd up` or `stackd daemon` was asked for. Either `source_dir` or `git` names the source; neither means: only
-    serve.
+    """Options of `stackd up` and `stackd daemon`.
 
-    `waits`: in an empty directory the node waits until it is told to found or to join a cluster, as `stackd daemon` does;
-    else it is a cluster of its own. `executor` is auto, docker or process; auto is decided once per data directory.
-    `docker_host` "" means $DOCKER_HOST or the engine's usual socket. `interval_ns` is how often a git source is looked at.
-    `metrics_address` is HOST:PORT, "" for none; so is `hooks_address`, with certificate and key in files. `docker_address` is
-    HOST[:PORT], where Docker's clients are answered that have a certificate. `page_address` is HOST:PORT of the page for
-    who is invited, `page_url` what people call it. `listen` and
-    `advertise` are HOST[:PORT], "" for what they were: where the node serves others while it is a manager, and how they reach
-    it. `managers` are HOST[:PORT] of managers that may not be where the node remembers them: they are asked first, and a
-    manager looks there for those that it doesn't find. `allowed` is what the repository's stack files may ask of hosts, () for
-    what the cluster says."""
+    - `source_dir` or `git`: the source. With neither, the daemon only serves.
+    - `waits`: with an empty data directory, wait for a command to create or join a cluster, as `stackd daemon` does. Otherwise
+      create a single-node cluster.
+    - `executor`: auto, docker or process. auto is resolved once per data directory.
+    - `docker_host`: "" means $DOCKER_HOST or Docker's default socket.
+    - `interval_ns`: the poll interval of a git source.
+    - `metrics_address`, `hooks_address`: HOST:PORT, or "" to disable. The webhook certificate and key are files.
+    - `docker_address`: HOST[:PORT] of the Docker-compatible API for clients with a certificate.
+    - `page_address`: HOST:PORT of the dashboard for invited users. `page_url` is its public URL.
+    - `listen`, `advertise`: HOST[:PORT] that the node listens on and advertises as a manager, or "" to keep the saved value.
+    - `managers`: HOST[:PORT] of managers that may have moved. They are tried first, and a manager also looks there for
+      unreachable peers.
+    - `allowed`: the host access permitted to the repository's stack files, or () for the cluster default.
+    """
 
     data_dir: Path
     source_dir: Path | None = None
@@ -49,12 +52,14 @@ class UpOptions:
 
 
 class Observer(Protocol):
-    """Whoever started the daemon and wants to show something. Calls are quick, come from the daemon's loop and don't raise."""
+    """Receives status updates for the code that started the daemon. Methods are called on the daemon's event loop, and must be
+    quick and not raise.
+    """
 
     def ready(self, socket: Path, executor: str) -> None:
-        """The API answers on `socket`. `executor` is "" while the node belongs to no cluster."""
+        """Report that the API is listening on `socket`. `executor` is "" while the node is in no cluster."""
         ...
 
     def note(self, message: str) -> None:
-        """Something a person should know, in one sentence."""
+        """Show a one-sentence notice to the user."""
         ...

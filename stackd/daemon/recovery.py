@@ -1,8 +1,7 @@
-"""What is done to a data directory while no daemon uses it: a backup of it, a node made from a backup, and going on alone after
-a quorum was lost for good.
+"""Offline operations on a data directory: backup, restore, and forcing a new cluster after a permanent loss of quorum.
 
-A restored node is a new one: it has a name and keys of its own, and is the only manager of the cluster in the backup. If that
-cluster had certificates, it gets one signed by the same root, so that the nodes of old accept it.
+A restored node is a new node with its own ID and keys, and is the only manager of the cluster in the backup. If that cluster
+had a CA, the node gets a certificate from the same root, so that the existing nodes accept it.
 """
 
 from __future__ import annotations
@@ -39,7 +38,9 @@ from stackd.security.keys import Purpose
 
 @dataclass(frozen=True, slots=True)
 class Restored:
-    """The node that came of a backup, and what the backup held: when the cluster last wrote something, and how much."""
+    """The result of a restore: the new node's identity, the time of the backup's last write, and its numbers of stacks and
+    nodes.
+    """
 
     identity: Identity
     as_of: Instant
@@ -48,8 +49,9 @@ class Restored:
 
 
 def back_up(data_dir: Path, path: Path, unlock_key: str = "") -> None:
-    """Write a backup of the manager in `data_dir` to `path`. Raises Refused("daemon.not_a_manager"); what opening keys and log
-    or writing the backup raises."""
+    """Write a backup of the manager in `data_dir` to `path`. Raises Refused("daemon.not_a_manager"), or errors from opening the
+    keys or log, or from writing the backup.
+    """
     with _manager_at(data_dir) as home:
         keys = home.open_keys(unlock_key)
         content = content_of(home.log, keys.log, _first_membership(home.identity))
@@ -57,7 +59,9 @@ def back_up(data_dir: Path, path: Path, unlock_key: str = "") -> None:
 
 
 def force_new(data_dir: Path, unlock_key: str = "") -> Identity:
-    """Make the manager in `data_dir` the only one of its cluster, with all that its log holds. Raises the same."""
+    """Make the manager in `data_dir` the only manager of its cluster, keeping its whole log. Raises the same errors as
+    `back_up`.
+    """
     with _manager_at(data_dir) as home:
         keys = home.open_keys(unlock_key)
         recover(home.log, keys.log, _first_membership(home.identity))
@@ -65,13 +69,16 @@ def force_new(data_dir: Path, unlock_key: str = "") -> Identity:
 
 
 def restore_node(backup: Path, options: UpOptions, *, listen: str = "", advertise: str = "", unlock_key: str = "") -> Restored:
-    """Make the data directory that `options` names that of the only manager of the cluster in `backup`. Addresses are
-    HOST[:PORT], "" for the default. Raises Refused("daemon.restore.not_empty"); what reading the backup or choosing an address
-    raises. The directory is as before then."""
+    """Restore `backup` into the data directory in `options`, as the cluster's only manager. Addresses are HOST[:PORT], or ""
+    for the default.
+
+    Raises Refused("daemon.restore.not_empty"), or errors from reading the backup or choosing an address. On error, the
+    directory is left as it was.
+    """
     with _directory(options.data_dir) as home:
         if home.mode is not NodeMode.IDLE or home.key.exists():
-            hint = "restore into another --data-dir, or move this one away first"
-            raise Refused("daemon.restore.not_empty", f"there is a node in {options.data_dir} already", hint=hint)
+            hint = "restore into another --data-dir, or move this directory away first"
+            raise Refused("daemon.restore.not_empty", f"{options.data_dir} already contains a node", hint=hint)
         old_keys = NodeKeys.parse(key_file_in(backup), home.key, unlock_key)
         with open_backup(backup, old_keys.cluster.sealer(Purpose.BACKUP)) as opened:
             cluster, view = opened.identity.cluster, _state_in(opened)
@@ -93,7 +100,7 @@ def _fill(
     addresses: Addresses | None,
     authority: Authority | None,
 ) -> None:
-    """Everything that makes a manager; the log comes last."""
+    """Write a manager's keys, identity, certificate and, last of all, its Raft log."""
     keys = old_keys.copy_to(home.key)
     if authority is None:
         home.remember(identity)
@@ -121,7 +128,7 @@ def _new_identity(options: UpOptions, cluster: str, addresses: Addresses | None)
 
 
 def _state_in(backup: Backup) -> View:
-    """The state that the backup holds, its last entries included: it has been read whole."""
+    """Return the cluster state in a backup, including its trailing log entries. This reads the whole backup."""
     snapshot = b"".join(backup.chunks())
     store = Store.restore(snapshot) if snapshot else Store()
     for entry in backup.entries():
@@ -131,7 +138,7 @@ def _state_in(backup: Backup) -> View:
 
 
 def _first_membership(identity: Identity) -> Membership:
-    """Who the members are as long as the log doesn't say."""
+    """Return the Raft membership to use until the log records one."""
     return decode_membership(identity.membership) if identity.membership else Membership.sole(identity.node_id)
 
 
@@ -139,13 +146,19 @@ def _first_membership(identity: Identity) -> Membership:
 def _manager_at(data_dir: Path) -> Iterator[Home]:
     with _directory(data_dir) as home:
         if home.mode not in (NodeMode.ALONE, NodeMode.MANAGER):
-            raise Refused("daemon.not_a_manager", f"the node in {data_dir} is no manager", hint="go to one that was")
+            raise Refused(
+                "daemon.not_a_manager",
+                f"the node in {data_dir} is not a manager",
+                hint="run this command on a node that was a manager",
+            )
         yield home
 
 
 @contextmanager
 def _directory(data_dir: Path) -> Iterator[Home]:
-    """The data directory for us alone. Raises StackdError("raft.directory.in_use") while a daemon uses it."""
+    """Lock the data directory for the duration of the block. Raises StackdError("raft.directory.in_use") if a daemon is using
+    it.
+    """
     lock = DirectoryLock.acquire(data_dir)
     try:
         yield Home(data_dir)

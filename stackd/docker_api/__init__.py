@@ -1,11 +1,12 @@
-"""Docker's API as far as it is about a cluster: records as the JSON that Docker's clients read, and back. Pure.
+"""Pure conversion between stackd's records and the JSON of Docker's Swarm API.
 
-asked        a request, its filters, and which item it names
-reading      what GET answers
-specs        the spec of a service as JSON
-understood   the JSON of a spec as records
-difference   what a client has changed of a spec that has more than JSON says
-errors       how a refusal looks
+    request           a request, its filters, and lookup of objects by ID or name
+    get_routes        the responses to GET requests
+    spec_to_json      a service spec as JSON
+    spec_from_json    a JSON spec as records
+    spec_merge        merging of a client's changes into a spec that has more fields than the JSON
+    errors            errors in Docker's format
 
-Nothing here knows HTTP, or who may ask. Where the JSON comes from Docker's own documentation, it is that of API 1.41.
+The other modules render one kind of object each. This package knows nothing about HTTP transport or authorization. JSON taken
+from Docker's documentation follows API 1.41.
 """

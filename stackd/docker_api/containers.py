@@ -1,6 +1,6 @@
-"""Tasks as containers: what `docker inspect` shows of them, wherever they are, and whatever runs them.
+"""The `docker inspect` JSON of a task as a container, for any node and executor.
 
-It is what the cluster knows, so it costs no question to the node. Which task belongs to a container is read by the labels.
+It is built from the cluster state, so no request to the node is needed. The labels identify the container's task.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ _SHORT_ID = 12
 
 
 def container_body(view: View, word: str, asked: Asked) -> Body:
-    """The running task with this container, name (`web.1.TASK`) or id. Raises HttpError."""
+    """Return the inspect JSON of the running task with this container ID, name (`web.1.TASK`) or task ID. Raises HttpError."""
     task = view.tasks.get(word.rpartition(".")[2])
     if task is None or word not in (task.id, task_name(view, task)):
         running = (one for one in view.tasks.values() if view.status_of(one.id).state is TaskState.RUNNING)
@@ -47,7 +47,7 @@ def container_body(view: View, word: str, asked: Asked) -> Body:
             "Hostname": container.hostname or own[:_SHORT_ID],
             "User": container.user,
             "Tty": container.tty,
-            "OpenStdin": container.stdin_open and bool(status.container_id),  # nobody can write to that of a process
+            "OpenStdin": container.stdin_open and bool(status.container_id),  # a process task's stdin isn't writable
             "Env": list(container.env),
             "Cmd": list(container.command) if container.command is not None else None,
             "Entrypoint": list(container.entrypoint) if container.entrypoint is not None else None,
@@ -109,7 +109,7 @@ def _host_config(spec: TaskSpec) -> Body:
         "MemoryReservation": spec.reservations.memory_bytes,
         "NanoCpus": limits.nano_cpus,
         "PidsLimit": limits.pids or None,
-        "RestartPolicy": {"Name": "no", "MaximumRetryCount": 0},  # the cluster starts another task
+        "RestartPolicy": {"Name": "no", "MaximumRetryCount": 0},  # the cluster replaces the task instead
         "CapAdd": list(container.cap_add) or None,
         "CapDrop": list(container.cap_drop) or None,
         "Privileged": container.privileged,

@@ -1,4 +1,4 @@
-"""How a refusal looks to Docker's clients: a status that they act on, and a sentence."""
+"""Conversion of stackd's errors to Docker's HTTP status codes and messages."""
 
 from __future__ import annotations
 
@@ -37,23 +37,25 @@ _TEXTS = {
         'This node is already part of a swarm. Use "docker swarm leave" to leave this swarm and join another one.'
     ),
 }
-"""What people who type Docker's commands are to do, in the words that they and their scripts know."""
+"""Docker's own messages for these errors, which users and scripts rely on."""
 
 _CONFLICT = "name conflicts with an existing object"
 
 OUT_OF_SEQUENCE = "rpc error: code = Unknown desc = update out of sequence"
-"""What clients look for when somebody else has changed a thing since they have read it."""
+"""The message that Docker clients look for to detect a concurrent update."""
 
 
 def http_error(error: StackdError) -> HttpError:
-    """The same error with a status. The hint belongs to the sentence: there is no other place for it."""
+    """Convert a StackdError to an HttpError. The hint is appended to the message, because Docker's errors have no separate
+    field for it.
+    """
     if error.code in ("service.stale", "object.stale"):
         return HttpError(500, OUT_OF_SEQUENCE)
     if (known := _TEXTS.get(error.code)) is not None:
         return HttpError(_status_of(error), known)
     if error.code in ("object.exists", "service.exists"):
         return HttpError(_status_of(error), f"{_CONFLICT}: {error.message}")
-    hint = (error.hint or "").partition(", or use --override")[0]  # Docker's command has no such option
+    hint = (error.hint or "").partition(", or use --override")[0]  # the Docker CLI has no such option
     text = f"{error.message}: {hint}" if hint else error.message
     return HttpError(_status_of(error), text)
 

@@ -1,7 +1,6 @@
-"""What happens in a cluster, as the events that Docker's clients follow. Tasks have some too, which a swarm's don't.
+"""Cluster events in the format of `docker events`. Unlike Swarm, stackd also emits task events.
 
-An event is read from what an applied entry has written. So each names its object by id, every manager has them, and none is
-missed.
+Events are derived from applied Raft entries, so each one has its object's ID, every manager has them, and none is missed.
 """
 
 from __future__ import annotations
@@ -20,7 +19,7 @@ from stackd.engine.state.view import TABLE_OF, View
 from stackd.spec.docker.body import Body
 
 KEPT = 256
-"""Events that are told again to who asks for earlier ones: as many as a swarm keeps."""
+"""Number of past events kept for replay, the same as in Swarm."""
 
 _NAMED = ("service", "node", "network", "config", "secret", "task", "container", "image", "volume", "plugin", "daemon")
 FILTERS = ("type", "event", "scope", "label", *_NAMED)
@@ -30,7 +29,7 @@ Thing = Service | Node | Network | Config | Secret
 
 @dataclass(frozen=True, slots=True)
 class Known:
-    """An object as the last event left it. `facts` are told when they change."""
+    """An object's state as of its last event. Changes to `facts` are included in update events."""
 
     kind: str
     id: str
@@ -39,7 +38,9 @@ class Known:
 
 
 class Happenings:
-    """The latest events of the cluster, whose state is `present`. Have `notice` told of each applied entry."""
+    """A buffer of the cluster's recent Docker events. `present` returns the current state. Call `notice` for each applied
+    entry.
+    """
 
     def __init__(self, present: Callable[[], View]) -> None:
         self._present = present
@@ -48,14 +49,14 @@ class Happenings:
         self._states: dict[str, str] = {status.id: status.state.word for status in view.statuses.values()}
         self._kept: deque[tuple[int, Body]] = deque(maxlen=KEPT)
         self.number = 0
-        """Of the last event."""
+        """Sequence number of the last event."""
 
     @property
     def _view(self) -> View:
         return self._present()
 
     def after(self, number: int) -> list[Body]:
-        """The events after one, as far as they are kept."""
+        """Return the buffered events after sequence number `number`."""
         return [event for at, event in self._kept if at > number]
 
     def notice(self, changes: Changes) -> None:
@@ -76,7 +77,7 @@ class Happenings:
 
     def _written(self, row: Thing, now: Instant, *, only_facts: bool = False) -> None:
         before, after = self._known.get(_key(row)), known_of(self._view, row)
-        if not isinstance(row, Node) and row.removing:  # it has no name any more, and clients forget it
+        if not isinstance(row, Node) and row.removing:  # its name is already released, so clients see it as removed
             if self._known.pop(_key(row), None) is not None:
                 self._tell(after.kind, "remove", after.id, {"name": after.name}, now)
             return
@@ -130,7 +131,9 @@ def known_of(view: View, row: Thing) -> Known:
 
 
 def is_chosen(event: Body, filters: Filters) -> bool:
-    """Whether the filters let the event pass. As in Docker, one for a kind of object fits by id or name, whatever its kind."""
+    """Return True if the event matches the filters. As in Docker, an object filter matches by ID or name, regardless of the
+    object's type.
+    """
     attributes = event["Actor"]["Attributes"]
     names = (event["Actor"]["ID"], attributes["name"], attributes.get("service", ""), attributes.get("service.id", ""))
     return (

@@ -1,4 +1,4 @@
-"""What all objects of the API have in common."""
+"""Helpers for the fields that all Docker API objects share: IDs, versions, times and labels."""
 
 from __future__ import annotations
 
@@ -10,11 +10,11 @@ from stackd.base.time import SECOND, Instant
 from stackd.spec.docker.body import NAMESPACE_LABEL, Body
 
 NEVER = "0001-01-01T00:00:00Z"
-"""How Go writes that a time isn't set."""
+"""Go's zero time, which means that a time isn't set."""
 
 
 def time_text(at: Instant) -> str:
-    """An instant with all of its nanoseconds."""
+    """Format an instant as RFC 3339 with nanosecond precision."""
     if not at:
         return NEVER
     seconds, rest = divmod(at, SECOND)
@@ -23,7 +23,7 @@ def time_text(at: Instant) -> str:
 
 
 def heading(item: str, version: int, created_at: Instant, updated_at: Instant) -> Body:
-    """The fields with which every object of a swarm begins."""
+    """Return the ID, version and timestamp fields that every Swarm object has."""
     return {
         "ID": item,
         "Version": {"Index": version},
@@ -33,16 +33,16 @@ def heading(item: str, version: int, created_at: Instant, updated_at: Instant) -
 
 
 def with_stack(labels: Pairs, stack: str) -> dict[str, str]:
-    """The labels of something that belongs to a stack: by one of them Docker's command knows it."""
+    """Return `labels` plus the namespace label by which the Docker CLI identifies an object's stack."""
     return {**dict(labels), NAMESPACE_LABEL: stack} if stack else dict(labels)
 
 
 def has_label(labels: dict[str, str], wanted: str) -> bool:
-    """Whether the labels have `KEY` or `KEY=VALUE`."""
+    """Return True if the labels match `KEY` or `KEY=VALUE`."""
     key, equals, value = wanted.partition("=")
     return key in labels and (not equals or labels[key] == value)
 
 
 def has_any(values: Iterable[str], wanted: str) -> bool:
-    """Whether one of the values begins so."""
+    """Return True if any value starts with `wanted`."""
     return any(value.startswith(wanted) for value in values)

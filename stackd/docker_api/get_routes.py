@@ -1,4 +1,4 @@
-"""What GET answers about the cluster: one table of the paths that there are."""
+"""Routing table of the Docker API's GET requests about the cluster."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ from stackd.spec.stack import ExternalKind
 
 
 def read(view: View, asked: Asked, listed: ServiceList) -> Body | list[Body] | msgspec.Raw:
-    """The answer as JSON values; `listed` remembers what was made of services. Raises HttpError."""
+    """Return the JSON response to a GET request. `listed` caches the service list. Raises HttpError."""
     match asked.path:
         case ("info",):
             return swarm_info(view, asked)

@@ -1,4 +1,4 @@
-"""Who is on a network of the cluster, as `docker network inspect` shows it. Pure."""
+"""The containers, peers and services of a cluster network, as shown by `docker network inspect`."""
 
 from __future__ import annotations
 
@@ -15,7 +15,9 @@ from stackd.spec.docker.body import Body, said
 
 
 def attached(view: View, network: Network, asked: Asked) -> Body:
-    """The containers of the node that was asked, and the nodes that have some; with `verbose` the services too."""
+    """Return the network's containers on the requested node, and the nodes that have tasks on it. With `verbose`, include its
+    services.
+    """
     tasks = list(_tasks_on(view, network))
     here = {
         container_of(view, task): _end(task_name(view, task), task.id, at) for task, at in tasks if task.node_id == asked.node
@@ -31,7 +33,7 @@ def attached(view: View, network: Network, asked: Asked) -> Body:
 
 
 def _tasks_on(view: View, network: Network) -> Iterator[tuple[Task, Attachment]]:
-    """Those that run, with their addresses there."""
+    """Yield the running tasks on a network, each with its attachment."""
     for task in sorted(view.tasks.values(), key=lambda task: task.id):
         if view.status_of(task.id).state is TaskState.RUNNING:
             yield from ((task, at) for at in task.attachments if at.network == network.id)

@@ -1,4 +1,4 @@
-"""Nodes as Docker's clients see them."""
+"""Nodes in Docker's JSON format."""
 
 from __future__ import annotations
 
@@ -18,10 +18,10 @@ from stackd.security.identity import issuer_of
 from stackd.spec.docker.body import Body, said
 
 HERE = "127.0.0.1"
-"""The address of a node that has no other: it is alone."""
+"""The address reported for a node that has none, as in a single-node cluster."""
 
 MANAGER_PORT = 2377
-"""Docker's, for a manager that no other node reaches."""
+"""Docker's default manager port, reported for a manager without listeners."""
 
 _ARCHITECTURES = {"amd64": "x86_64", "arm64": "aarch64"}
 
@@ -32,7 +32,7 @@ def hostname_of(view: View, node: Node) -> str:
 
 
 def node_named(view: View, word: str) -> Node:
-    """Raises HttpError."""
+    """Return the node with this ID, hostname or ID prefix. Raises HttpError."""
     return the_one(view.nodes.values(), word, "node", lambda node: node.id, lambda node: hostname_of(view, node))
 
 
@@ -94,7 +94,7 @@ def node_body(view: View, node: Node, leader: NodeId) -> Body:
 
 
 def trust(view: View) -> Body:
-    """The root certificate that nodes trust, and who has signed theirs."""
+    """Return Docker's `TLSInfo`: the trusted root CA, and the issuer of the node certificates."""
     return _trust(view.authority.root_pem) if view.authority is not None else {}
 
 

@@ -1,4 +1,4 @@
-"""Networks, configs and secrets as Docker's clients see them."""
+"""Networks, configs and secrets in Docker's JSON format."""
 
 from __future__ import annotations
 
@@ -16,21 +16,21 @@ from stackd.spec.stack import ExternalKind
 VXLAN_OPTION = "com.docker.network.driver.overlay.vxlanid_list"
 
 SWARM = "swarm"
-"""The scope of the cluster's networks."""
+"""Docker's scope name for cluster networks."""
 
 _YES = ("true", "1")
 _WORDS = {"type": ("custom", "builtin"), "scope": (SWARM, "global", "local"), "dangling": (*_YES, "false", "0")}
-"""What these filters may say."""
+"""The valid values of these filters."""
 
 
 def network_named(view: View, word: str) -> Network:
-    """Raises HttpError."""
+    """Return the network with this ID, name or ID prefix. Raises HttpError."""
     present = (network for network in view.networks.values() if not network.removing)
     return the_one(present, word, "network", lambda network: network.id, lambda network: network.name)
 
 
 def networks(view: View, asked: Asked) -> list[Body]:
-    """Those of the cluster; who asks adds the engine's."""
+    """Return the cluster networks that match the filters. The caller adds the local Docker Engine's networks."""
     filters = Filters(asked, "id", "name", "label", "driver", "scope", "type", "dangling")
     for name, words in _WORDS.items():
         for value in filters.values(name):
@@ -68,7 +68,7 @@ def _options(view: View, network: Network) -> dict[str, str]:
 
 
 def network_body(view: View, network: Network) -> Body:
-    """As `docker network inspect` shows it."""
+    """Return a network's JSON for `docker network inspect`."""
     spec = network.spec
     return {
         "Name": network.name,
@@ -91,7 +91,7 @@ def network_body(view: View, network: Network) -> Body:
 
 
 def network_object(view: View, network: Network) -> Body:
-    """As a task's attachment shows it."""
+    """Return a network's JSON as embedded in a task's attachment."""
     spec, driver = network.spec, {"Name": network.spec.driver}
     addresses = {"Driver": {"Name": spec.ipam_driver or "default"}, "Configs": _ipam(view, network)}
     return {
@@ -110,18 +110,18 @@ def network_object(view: View, network: Network) -> Body:
 
 
 def rows_of(view: View, kind: ExternalKind) -> list[Config | Secret]:
-    """The configs or secrets that there are."""
+    """Return all configs or secrets that aren't being removed, sorted by name."""
     rows: list[Config | Secret] = [*view.configs.values()] if kind is ExternalKind.CONFIG else [*view.secrets.values()]
     return sorted((row for row in rows if not row.removing), key=lambda row: row.name)
 
 
 def file_named(view: View, kind: ExternalKind, word: str) -> Config | Secret:
-    """The config or secret that the word names. Raises HttpError."""
+    """Return the config or secret with this ID, name or ID prefix. Raises HttpError."""
     return the_one(rows_of(view, kind), word, str(kind), lambda row: row.id, lambda row: row.name)
 
 
 def files(view: View, kind: ExternalKind, asked: Asked) -> list[Body]:
-    """Configs or secrets."""
+    """Return the JSON of the configs or secrets that match the filters."""
     filters = Filters(asked, "id", "name", "names", "label")
     return [
         file_body(view, row)
@@ -134,7 +134,7 @@ def files(view: View, kind: ExternalKind, asked: Asked) -> list[Body]:
 
 
 def file_body(view: View, row: Config | Secret) -> Body:
-    """What a secret holds is never told."""
+    """Return the JSON of a config or secret. A secret's data is never included."""
     spec: Body = {"Name": row.name, "Labels": with_stack(row.labels, row.stack)}
     if isinstance(row, Config) and (blob := view.blobs.get(row.digest)) is not None:
         spec["Data"] = base64.b64encode(blob.data).decode()

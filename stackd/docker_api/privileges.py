@@ -1,5 +1,6 @@
-"""What confines the containers of a service beside capabilities. Docker's JSON has a record for each kind, a stack file says it
-as `security_opt`. Pure."""
+"""Conversion between Docker's `Privileges` JSON (SELinux, seccomp, AppArmor, no-new-privileges) and a stack file's
+`security_opt`.
+"""
 
 from __future__ import annotations
 
@@ -23,14 +24,14 @@ _USUAL = (None, "", "default")
 
 
 def options_of(told: docker.Privileges) -> tuple[str, ...]:
-    """The security options that mean the same. Raises HttpError(400)."""
+    """Convert Docker's `Privileges` to the equivalent security options. Raises HttpError(400)."""
     selinux, found = told.selinux or {}, [NO_NEW_PRIVILEGES] if told.no_new_privileges else []
     found += [_UNLABELLED] if selinux.get("Disable") else []
     found += [f"{option}{selinux[name]}" for name, option in _LABELS.items() if selinux.get(name)]
     found += [f"{_SECCOMP}{_profile(told.seccomp)}"] if (told.seccomp or {}).get("Mode") not in _USUAL else []
     if (mode := (told.app_armor or {}).get("Mode")) not in _USUAL:
         if mode != "disabled":
-            raise HttpError(400, f'"{mode}" is no mode of AppArmor: it is one of default, disabled')
+            raise HttpError(400, f'invalid AppArmor mode "{mode}": must be one of default, disabled')
         found.append(_NO_PROFILE)
     return tuple(sorted(found))
 
@@ -40,15 +41,15 @@ def _profile(seccomp: Any) -> str:
     if mode == _UNCONFINED:
         return _UNCONFINED
     if mode != "custom":
-        raise HttpError(400, f'"{mode}" is no mode of seccomp: it is one of default, unconfined, custom')
+        raise HttpError(400, f'invalid seccomp mode "{mode}": must be one of default, unconfined, custom')
     try:
         return base64.b64decode(seccomp.get("Profile") or "", validate=True).decode()
     except (binascii.Error, TypeError, ValueError) as error:
-        raise HttpError(400, f"the seccomp profile can't be read: {error}") from error
+        raise HttpError(400, f"cannot decode the seccomp profile: {error}") from error
 
 
 def privileges_body(container: ContainerSpec) -> Body | None:
-    """The other way; None if there is nothing to say. Options that this JSON has no word for aren't there."""
+    """Return a container's `Privileges` JSON, or None if it would be empty. Options that the JSON can't express are omitted."""
     options, credentials = container.security_options, container.credentials
     body: Body = {}
     if credentials is not None:

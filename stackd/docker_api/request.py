@@ -1,4 +1,4 @@
-"""What a client asks for: the path behind the version, the query with its filters, and the item that a word names."""
+"""Parsing of Docker API requests: query parameters, filters, and lookup of objects by ID or name."""
 
 from __future__ import annotations
 
@@ -23,8 +23,9 @@ _NO = ("", "0", "no", "false", "none")
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Asked:
-    """A request about the cluster. `path` is ("services", "web"); `node` is the one that was asked, `leader` the manager that
-    leads. Without `sees_values` nothing that is often a password is shown."""
+    """A Docker API request about the cluster. `path` is like ("services", "web"). `node` is the node that received it, and
+    `leader` is the current leader. Without `sees_values`, values that often contain passwords are hidden.
+    """
 
     path: tuple[str, ...]
     query: Mapping[str, str]
@@ -33,36 +34,36 @@ class Asked:
     sees_values: bool = True
 
     def says(self, name: str) -> bool:
-        """Whether a parameter says yes."""
+        """Return True if the query parameter is true by Docker's lenient rules."""
         return self.query.get(name, "").strip().lower() not in _NO
 
     def flag(self, name: str) -> bool:
-        """The same for one that has to be true or false. Raises HttpError(400)."""
+        """Return a query parameter that must be exactly true or false. Raises HttpError(400)."""
         text = self.query.get(name, "false").lower()
         if text not in ("true", "false", "1", "0"):
             raise HttpError(400, f"invalid value for {name}: {text}")
         return text in ("true", "1")
 
     def number(self, name: str) -> int:
-        """Raises HttpError(400)."""
+        """Return a query parameter as a non-negative integer. Raises HttpError(400)."""
         text = self.query.get(name, "")
         if not text.isdigit():
-            raise HttpError(400, f'invalid {name} "{text}": it has to be a number')
+            raise HttpError(400, f'invalid {name} "{text}": must be a number')
         return int(text)
 
     def moment(self, name: str) -> Instant:
-        """Seconds since 1970, with up to nine digits behind the point; 0 if it isn't asked for. Raises HttpError(400)."""
+        """Parse a query parameter as Unix time with up to nine decimals, or return 0 if it is absent. Raises HttpError(400)."""
         text = self.query.get(name) or "0"
         if (found := _MOMENT.fullmatch(text)) is None:
-            raise HttpError(400, f'invalid {name} "{text}": it is a number of seconds since 1970')
+            raise HttpError(400, f'invalid {name} "{text}": must be a Unix timestamp in seconds')
         return Instant(int(found[1]) * SECOND + int((found[2] or "").ljust(_FRACTION, "0")))
 
 
 class Filters:
-    """The values of each filter: one of them has to fit, and so has each filter."""
+    """The filters of a request. An object must match every filter, and matches a filter if it matches any of its values."""
 
     def __init__(self, asked: Asked, *known: str) -> None:
-        """`known` are those that this kind of item has. Raises HttpError(400)."""
+        """Parse the request's filters. `known` lists the valid filter names. Raises HttpError(400)."""
         told = _read(asked.query.get("filters") or "{}")
         for name in told:
             if name not in known:
@@ -76,12 +77,12 @@ class Filters:
         return self._values.get(name, ())
 
     def fit(self, name: str, test: Callable[[str], bool]) -> bool:
-        """Whether there is no such filter, or one of its values passes the test."""
+        """Return True if the filter is absent, or any of its values passes `test`."""
         return name not in self._values or any(test(value) for value in self._values[name])
 
 
 def _read(text: str) -> dict[str, Sequence[str]]:
-    """Docker's command writes a set as {"web": true}, its libraries write lists."""
+    """Decode the `filters` parameter. The Docker CLI encodes values as {"web": true}, and Docker's libraries as lists."""
     try:
         told = msgspec.json.decode(text, type=dict[str, dict[str, bool] | list[str]])
     except msgspec.MsgspecError as error:
@@ -92,8 +93,7 @@ def _read(text: str) -> dict[str, Sequence[str]]:
 
 
 def the_one(items: Iterable[T], word: str, kind: str, id_of: Callable[[T], str], name_of: Callable[[T], str]) -> T:
-    """The item that the word names: by its id, else its name, else the beginning of its id. Raises HttpError: 404, or 400 if
-    there are several."""
+    """Find an item by ID, then by name, then by ID prefix. Raises HttpError 404 if none matches, and 400 if several do."""
     present = list(items)
     tests: tuple[Callable[[T], bool], ...] = (
         lambda item: id_of(item) == word,

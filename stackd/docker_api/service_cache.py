@@ -1,6 +1,7 @@
-"""All services as JSON, each made anew only when something has changed that it is made of.
+"""A cache of the service list's JSON. A service is rendered again only when a record that it depends on has changed.
 
-A client that waits for a service asks for them several times a second."""
+A client that waits for a service requests the list several times a second.
+"""
 
 from __future__ import annotations
 
@@ -14,26 +15,26 @@ from stackd.engine.state.model import Service
 from stackd.engine.state.view import View
 
 _SPARE = 100
-"""So many services that are gone may be remembered, and as many as there are."""
+"""The cache is cleared when it has more entries than twice the number of services plus this margin."""
 
 _QUESTIONS = 8
-"""Different ones that are remembered."""
+"""Maximum number of distinct queries whose responses are cached."""
 
 Parts = tuple[object, ...]
-"""Records and switches. They are compared by identity: a record that changes is another one."""
+"""The records and options that a cached body depends on. They are compared by identity, because records are immutable."""
 
 
 class ServiceList:
-    """What was made so far."""
+    """A cache of encoded services and list responses."""
 
     def __init__(self) -> None:
         self._made: dict[str, tuple[Parts, bytes]] = {}
         self._version = -1
         self._answers: dict[object, msgspec.Raw] = {}
-        """Whole ones, as long as nothing at all changes."""
+        """Complete responses by query, valid until the state's version changes."""
 
     def answer(self, view: View, asked: Asked) -> msgspec.Raw:
-        """Those that are asked for. Raises HttpError."""
+        """Return the encoded list of services that match the request. Raises HttpError."""
         if view.version != self._version or len(self._answers) > _QUESTIONS:
             self._version, self._answers = view.version, {}
         question = (*sorted(asked.query.items()), asked.sees_values)
@@ -62,7 +63,7 @@ def _are_same(one: Parts, other: Parts) -> bool:
 
 
 def _behind(view: View, service: Service) -> Iterator[object]:
-    """All but the service itself that its body is made of."""
+    """Yield the records, other than the service itself, that its JSON depends on."""
     yield view.endpoints.get(service.id)
     yield view.rollouts.get(service.id)
     previous = service.previous

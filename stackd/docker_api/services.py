@@ -1,4 +1,4 @@
-"""Services and tasks as Docker's clients see them."""
+"""Services and tasks in Docker's JSON format."""
 
 from __future__ import annotations
 
@@ -22,7 +22,9 @@ from stackd.spec.stack import PublishMode, ServiceMode, TaskSpec
 
 
 def service_named(view: View, word: str) -> Service:
-    """Raises HttpError. One that is being removed has no name any more, and Docker forgets it at once."""
+    """Return the service with this ID, name or ID prefix. Raises HttpError. As in Docker, a service that is being removed isn't
+    found.
+    """
     found = view.service_named(word) or view.services.get(word)
     if found is not None and not found.removing:
         return found
@@ -31,7 +33,7 @@ def service_named(view: View, word: str) -> Service:
 
 
 def chosen_services(view: View, asked: Asked) -> list[Service]:
-    """Those that fit the filters, by id. Raises HttpError."""
+    """Return the services that match the filters, sorted by ID. Raises HttpError."""
     filters = Filters(asked, "id", "name", "label", "mode", "runtime")
     wanted = (
         service
@@ -59,7 +61,7 @@ def service_body(view: View, service: Service, asked: Asked) -> Body:
 
 
 def lasting_body(view: View, service: Service, asked: Asked) -> Body:
-    """What doesn't change with its tasks."""
+    """Return the part of a service's JSON that doesn't depend on its tasks."""
     spec, defaults = _spec(view, service.spec, asked), asked.says("insertDefaults")
     present = service.submitted
     body = heading(service.id, service.version, service.created_at, service.updated_at)
@@ -97,7 +99,9 @@ def _endpoint(view: View, service: Service, spec: TaskSpec) -> Body:
 
 
 def _update_status(rollout: Rollout | None, service: Service) -> Body | None:
-    """None also for a rollout that was over before the last change: who waits for that one would take it for done."""
+    """Return Docker's `UpdateStatus`, or None. A rollout that ended before the last change is omitted, or a waiting client
+    would think that the change is complete.
+    """
     if rollout is None:
         return None
     over = rollout.state in (RolloutState.COMPLETED, RolloutState.ROLLBACK_COMPLETED)
@@ -122,7 +126,7 @@ def service_status(view: View, service: Service) -> Body:
         completed = len(runs_of(view, service).completed)
         if service.settings.mode is ServiceMode.GLOBAL_JOB:
             desired = wanted_completions(view, service) - completed
-        else:  # as in Swarm: how many may run at once, also when all have completed
+        else:  # as in Swarm: the maximum concurrency, even after all have completed
             desired = service.settings.max_concurrent or desired
     elif service.settings.mode is ServiceMode.GLOBAL:
         desired = len({task.node_id for task in live})
@@ -130,12 +134,12 @@ def service_status(view: View, service: Service) -> Body:
 
 
 def _iteration(number: int) -> Body:
-    """Swarm counts from 0, and Go leaves that out."""
+    """Return Docker's `JobIteration`. Swarm counts from 0, and Go omits a zero value."""
     return said(Index=number - 1)
 
 
 class TaskBodies:
-    """The tasks of one answer."""
+    """Renders the tasks of one response, sharing the JSON of their specs."""
 
     def __init__(self, view: View, asked: Asked) -> None:
         self._view = view
@@ -205,7 +209,7 @@ class TaskBodies:
                 "ExitCode": status.exit_code or 0,
             }
         ports = [port for port in status.ports if port.mode is PublishMode.HOST]
-        slot = task.slot - 1 if task.iteration and task.slot else task.slot  # jobs count theirs from 0
+        slot = task.slot - 1 if task.iteration and task.slot else task.slot  # Swarm numbers job slots from 0
         return {
             **heading(task.id, task.version, task.created_at, Instant(happened)),
             "Labels": {},

@@ -1,7 +1,7 @@
-"""The JSON of a service's or network's spec as records: the opposite of `specs`.
+"""Conversion of Docker's service and network specs to stackd's records; the inverse of `spec_to_json`.
 
-What this JSON says and stackd can't do is refused, never dropped. What nobody can mean is refused with a sentence as well: a
-task would only fail with it.
+Unsupported settings are rejected, never ignored. Invalid values are also rejected with a message, because they would only make
+tasks fail.
 """
 
 from __future__ import annotations
@@ -68,7 +68,7 @@ PORT_MAX = 65535
 
 @dataclass(frozen=True, slots=True)
 class Wanted:
-    """A service as a client wants it. `stack` is "" for one that belongs to none."""
+    """A service spec parsed from a Docker API request. `stack` is "" if the service belongs to no stack."""
 
     name: str
     stack: str
@@ -81,16 +81,16 @@ def bad(text: str) -> HttpError:
 
 
 def told_in(body: bytes) -> dict[str, Any]:
-    """The object that a body holds. Raises HttpError(400)."""
+    """Decode a request body as a JSON object. Raises HttpError(400)."""
     try:
         found: dict[str, Any] = msgspec.json.decode(body or b"{}", type=dict[str, Any])
     except msgspec.MsgspecError as error:
-        raise bad(f"the body isn't a JSON object: {error}") from error
+        raise bad(f"the request body is not a JSON object: {error}") from error
     return found
 
 
 def formed(told: dict[str, Any], form: type[T]) -> T:
-    """`told` as records. Raises HttpError(400)."""
+    """Convert decoded JSON to the struct type `form`. Raises HttpError(400)."""
     try:
         return msgspec.convert(_in_case(docker.without_null(told), form), form)
     except msgspec.ValidationError as error:
@@ -98,8 +98,7 @@ def formed(told: dict[str, Any], form: type[T]) -> T:
 
 
 def _in_case(told: Any, form: Any) -> Any:
-    """`told` with the names of its fields as they are defined. Docker takes them in any case, and docker-py counts on that: it
-    says `replicated`."""
+    """Normalize the case of JSON field names. Docker ignores case, and docker-py relies on that by sending `replicated`."""
     if isinstance(told, list):
         return [_in_case(one, form) for one in told]
     kind = _struct_in(form)
@@ -112,25 +111,27 @@ def _in_case(told: Any, form: Any) -> Any:
 
 @cache
 def _fields(kind: type[msgspec.Struct]) -> dict[str, tuple[str, Any]]:
-    """The names of the fields and what is in them, by their names in lower case."""
+    """Return a struct's JSON field names and types, keyed by lower-case name."""
     return {field.encode_name.lower(): (field.encode_name, field.type) for field in msgspec.structs.fields(kind)}
 
 
 @cache
 def _struct_in(form: Any) -> type[msgspec.Struct] | None:
-    """The record that a field holds, or several of."""
+    """Return the struct type inside a field's type, such as an optional or a tuple, or None."""
     kinds = (form, *get_args(form))
     return next((kind for kind in kinds if isinstance(kind, type) and issubclass(kind, msgspec.Struct)), None)
 
 
 def wanted_service(view: View, told: dict[str, Any]) -> Wanted:
-    """Raises HttpError, and StackdError for a text that has no meaning."""
+    """Parse Docker's JSON service spec. Raises HttpError, or StackdError for an invalid value such as a constraint."""
     given = formed({"Name": "", **told}, docker.ServiceSpec)
     task, labels = given.task_template, dict(given.labels)
     if task.container_spec is None or task.runtime not in ("", "container"):
-        raise bad("a service runs containers here, no plugins")
+        raise bad("only container services are supported, not plugins")
     if given.name and (not _NAME.fullmatch(given.name) or len(given.name) > NAME_LENGTH):
-        raise bad(f'"{given.name}" can\'t be the name of a service: letters, digits and - _ between, at most {NAME_LENGTH}')
+        raise bad(
+            f'invalid service name "{given.name}": use at most {NAME_LENGTH} letters and digits, with - or _ between them'
+        )
     stack = labels.pop(NAMESPACE_LABEL, "")
     spec = TaskSpec(
         container=_container(view, task.container_spec, _platform(task.placement.platforms)),
@@ -141,14 +142,16 @@ def wanted_service(view: View, told: dict[str, Any]) -> Wanted:
         ports=tuple(_port(port) for port in given.endpoint_spec.ports),
         force=task.force_update,
         networks=tuple(_attachment(view, one) for one in (task.networks if _has_networks(told) else given.networks)),
-        executor=CONTAINER,  # Docker's clients mean the image, also on a node without an engine
+        executor=CONTAINER,  # Docker clients expect the image to run, even on a node without Docker
         log=LogDriver(name=task.log_driver.name, options=pairs(task.log_driver.options)) if task.log_driver else None,
     )
     return Wanted(given.name, stack, spec, _settings(given, labels))
 
 
 def _has_networks(told: dict[str, Any]) -> bool:
-    """Whether a spec names its networks, or none, in the newer one of two places."""
+    """Return True if the spec sets `TaskTemplate.Networks`, even to an empty list, which overrides the older top-level
+    field.
+    """
     lower = {name.lower(): value for name, value in told.items()}
     return any(name.lower() == "networks" and value is not None for name, value in lower["tasktemplate"].items())
 
@@ -169,7 +172,7 @@ def _settings(given: docker.ServiceSpec, labels: dict[str, str]) -> ServiceSetti
 
 
 def _mode(mode: docker.Mode) -> tuple[ServiceMode, int, int]:
-    """With the number of replicas or completions, and how many of these run at once."""
+    """Return the service mode, the number of replicas or completions, and the maximum concurrency."""
     if sum(one is not None for one in (mode.replicated, mode.global_, mode.replicated_job, mode.global_job)) > 1:
         raise bad("must specify only one service mode")
     if mode.global_ is not None:
@@ -185,7 +188,7 @@ def _word(kind: type[W], text: str, usual: W, what: str) -> W:
     try:
         return kind(text) if text else usual
     except ValueError:
-        raise bad(f'"{text}" is no {what}: it is one of {", ".join(kind)}') from None
+        raise bad(f'invalid {what} "{text}": must be one of {", ".join(kind)}') from None
 
 
 def _update(update: docker.Update | None) -> UpdateConfig:
@@ -193,7 +196,7 @@ def _update(update: docker.Update | None) -> UpdateConfig:
     if update is None:
         return usual
     if min(update.parallelism, update.delay, update.monitor) < 0 or not 0 <= update.max_failure_ratio <= 1:
-        raise bad("an update's settings can't be negative, and its failure ratio is between 0 and 1")
+        raise bad("update settings cannot be negative, and the failure ratio must be between 0 and 1")
     return UpdateConfig(
         parallelism=update.parallelism,
         delay_ns=Duration(update.delay),
@@ -218,14 +221,16 @@ def _placement(placement: docker.Placement) -> Placement:
     for text in placement.constraints:
         constraints.parse(text)
     return Placement(
-        constraints=placement.constraints,  # in the client's own spelling, by which it removes one
+        constraints=placement.constraints,  # keep the client's spelling, which it uses to remove a constraint
         spread=tuple(one.spread.spread_descriptor for one in placement.preferences),
         max_per_node=placement.max_replicas,
     )
 
 
 def _platform(platforms: Sequence[docker.Platform]) -> str:
-    """The one that nodes have to be. Where an image is for several, Docker's command lists them all: then any node may try."""
+    """Return the required platform, or "" for any. The Docker CLI lists all platforms of a multi-platform image, and then any
+    node may try.
+    """
     if len(platforms) != 1:
         return ""
     return f"{platforms[0].os}/{platforms[0].architecture}".rstrip("/")
@@ -233,19 +238,19 @@ def _platform(platforms: Sequence[docker.Platform]) -> str:
 
 def _resources(amounts: docker.Amounts) -> Resources:
     if min(amounts.nano_cpus, amounts.memory_bytes, amounts.pids) < 0:
-        raise bad("resources can't be negative")
+        raise bad("resources cannot be negative")
     counted = [one.discrete_resource_spec for one in amounts.generic_resources]
     generic = tuple(GenericResource(kind=one.kind, amount=one.value) for one in counted if one is not None)
     if len(generic) < len(amounts.generic_resources):
-        raise bad("a service asks for a number of a generic resource; which ones it gets, its node decides")
+        raise bad("a service can only request a count of a generic resource, not named instances")
     return Resources(nano_cpus=amounts.nano_cpus, memory_bytes=amounts.memory_bytes, pids=amounts.pids, generic=generic)
 
 
 def _port(port: docker.Port) -> Port:
     if not 0 < port.target_port <= PORT_MAX or not 0 <= port.published_port <= PORT_MAX:
-        raise bad(f"ports are between 1 and {PORT_MAX}")
+        raise bad(f"ports must be between 1 and {PORT_MAX}")
     if port.protocol not in ("tcp", "udp", "sctp"):
-        raise bad(f'"{port.protocol}" is no protocol: it is one of tcp, udp, sctp')
+        raise bad(f'invalid protocol "{port.protocol}": must be one of tcp, udp, sctp')
     mode = _word(PublishMode, port.publish_mode, PublishMode.INGRESS, "publish mode")
     return Port(target=port.target_port, published=port.published_port, protocol=port.protocol, mode=mode)
 
@@ -280,7 +285,7 @@ def _container(view: View, told: docker.Container, platform: str) -> ContainerSp
         tty=told.tty,
         stdin_open=told.open_stdin,
         read_only=told.read_only,
-        init=told.init or None,  # Docker's command says false for everybody who has said nothing
+        init=told.init or None,  # the Docker CLI sends false when the option is unset
         groups=told.groups,
         cap_add=told.capability_add,
         cap_drop=told.capability_drop,
@@ -313,11 +318,11 @@ def _healthcheck(told: docker.Healthcheck | None) -> Healthcheck | None:
 
 
 def _mount(told: docker.Mount) -> Mount:
-    kind = _word(MountType, told.type, MountType.BIND, "type of mount")
+    kind = _word(MountType, told.type, MountType.BIND, "mount type")
     if not posixpath.isabs(told.target):
-        raise bad(f'a mount\'s target is an absolute path, not "{told.target}"')
+        raise bad(f'invalid mount target "{told.target}": must be an absolute path')
     if kind is MountType.BIND and not posixpath.isabs(told.source):
-        raise bad(f'a bind mount\'s source is an absolute path, not "{told.source}"')
+        raise bad(f'invalid bind mount source "{told.source}": must be an absolute path')
     volume = told.volume_options
     return Mount(
         type=kind,
@@ -338,7 +343,9 @@ def _mount(told: docker.Mount) -> Mount:
 
 
 def _files(view: View, kind: ExternalKind, told: Iterable[tuple[str, str, docker.TargetFile | None]]) -> tuple[FileRef, ...]:
-    """The files with the contents that their objects have now. One without a target is an account's, and no file."""
+    """Resolve config or secret references to their current content. A reference without a target file is a credential spec, and
+    is skipped.
+    """
     folder, found = SECRETS_FOLDER if kind is ExternalKind.SECRET else "/", []
     present: Sequence[Any] = [*(view.secrets if kind is ExternalKind.SECRET else view.configs).values()]
     for item, name, file in told:
@@ -347,7 +354,7 @@ def _files(view: View, kind: ExternalKind, told: Iterable[tuple[str, str, docker
         try:
             row = the_one(present, item or name, str(kind), lambda row: row.id, lambda row: row.name)
         except HttpError as error:
-            raise bad(error.text) from None  # the service is what isn't right
+            raise bad(error.text) from None  # 400 rather than 404: the service spec is invalid
         target = posixpath.join(folder, file.name or row.name)
         digest = BlobDigest(row.digest)
         found.append(
@@ -359,10 +366,10 @@ def _files(view: View, kind: ExternalKind, told: Iterable[tuple[str, str, docker
 
 
 def wanted_network(told: dict[str, Any]) -> tuple[NetworkSpec, str]:
-    """A network of the cluster, and the stack that it belongs to. Raises HttpError."""
+    """Parse Docker's JSON network spec, and return it with the name of its stack. Raises HttpError."""
     given = formed({"Id": "", **told}, docker.Network)
     if told.get("Ingress") or told.get("ConfigOnly") or (told.get("ConfigFrom") or {}).get("Network"):
-        raise bad("networks of the cluster can't be ingress networks or templates: every node takes published ports already")
+        raise bad("ingress and config-only networks are not supported: every node already serves published ports")
     labels = dict(given.labels)
     spec = NetworkSpec(
         name=given.name,

@@ -1,8 +1,8 @@
-"""What a client has changed of a spec that has more than it was shown.
+"""Three-way merge of a Docker client's changes into a stored service spec.
 
-`docker service update` sends back the whole spec that `inspect` gave it, with a field changed. Docker's JSON has no word for
-much of what a stack file says, such as devices, fences and dependencies, so taking the spec as it came would remove all that.
-Only what differs from what was shown is written.
+`docker service update` sends back the whole spec from `inspect`, with some fields changed. Docker's JSON can't express many
+stack file settings, such as devices, fencing and dependencies, so storing the spec as sent would drop them. Only the fields
+that differ from the inspected spec are written.
 """
 
 from __future__ import annotations
@@ -15,8 +15,9 @@ T = TypeVar("T")
 
 
 def merged(stored: T, shown: T, sent: T) -> T:
-    """`stored` with everything in which `sent` differs from `shown`. In lists, an entry that was shown as well stays as it is
-    stored."""
+    """Return `stored` with the changes from `shown` to `sent` applied. List entries that are also in `shown` keep their stored
+    value.
+    """
     if shown == sent:
         return stored
     if isinstance(stored, msgspec.Struct) and type(stored) is type(shown) is type(sent):

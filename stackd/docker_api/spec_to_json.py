@@ -1,6 +1,6 @@
-"""The spec of a service as Docker's JSON: the opposite of `understood`.
+"""Conversion of service specs to Docker's JSON; the inverse of `spec_from_json`.
 
-What a stack file can say and this JSON can't (devices, dependencies, fences) isn't there; `difference` keeps it through an
+Settings that the JSON can't express (devices, dependencies, fencing) are omitted. `spec_merge` preserves them through an
 update.
 """
 
@@ -37,14 +37,14 @@ _USUAL_GRACE = ContainerSpec(image="").stop_grace_ns
 def service_spec(
     view: View, name: str, stack: str, spec: TaskSpec, settings: ServiceSettings, *, defaults: bool = False
 ) -> Body:
-    """`defaults`: also what is as usual."""
+    """Return a service's `Spec` JSON. With `defaults`, include the settings that have their default value."""
     updates = {"UpdateConfig": settings.update, "RollbackConfig": settings.rollback}
     task = task_spec(view, spec, defaults=defaults)
     return {
         "Name": name,
         "Labels": with_stack(settings.labels, stack),
         "TaskTemplate": {**task, "Runtime": "container"},
-        **said(Networks=task.get("Networks")),  # where clients look that have written them there, as was usual until API 1.44
+        **said(Networks=task.get("Networks")),  # for clients that use the top-level field, as was usual before API 1.44
         "Mode": _mode(settings),
         **{key: _update(update) for key, update in updates.items() if defaults or update != UpdateConfig()},
         "EndpointSpec": endpoint_spec(spec, settings),
@@ -81,7 +81,7 @@ def task_spec(view: View, spec: TaskSpec, *, defaults: bool = False) -> Body:
 
 
 def _platforms(text: str) -> list[Body]:
-    """`linux/arm64` as Docker says it."""
+    """Convert a platform such as `linux/arm64` to Docker's `Platforms` list."""
     system, _, rest = text.partition("/")
     return [said(Architecture=rest.partition("/")[0], OS=system)] if text else []
 
@@ -141,7 +141,9 @@ def _network(view: View, attachment: NetworkAttachment) -> Body:
 
 
 def _container(view: View, container: ContainerSpec, *, by_docker: bool, defaults: bool) -> Body:
-    """`by_docker`: its clients have made the service, who say of an init whether there is one."""
+    """Return the `ContainerSpec` JSON. `by_docker` means that a Docker client created the service; such clients always set
+    `Init`.
+    """
     body = said(
         Image=container.image,
         Labels=dict(container.labels) or None,
@@ -190,7 +192,7 @@ def _healthcheck(check: Healthcheck) -> Body:
 
 
 def _file(row: Any, ref: FileRef, kind: str) -> Body:
-    """`row` is the config or secret that the reference names, if it is there."""
+    """Return the JSON of a config or secret reference. `row` is the referenced object, or None if it doesn't exist."""
     usual = f"{SECRETS_FOLDER}/" if kind == "Secret" else "/" if ref.target == f"/{ref.source}" else ""
     name = ref.target.removeprefix(usual)
     return {

@@ -1,4 +1,4 @@
-"""The cluster as a whole, which Docker calls the swarm: how its clients see it, and what they want changed."""
+"""The cluster as Docker's swarm object: its JSON, and the parsing of clients' changes to it."""
 
 from __future__ import annotations
 
@@ -21,13 +21,13 @@ from stackd.http.messages import HttpError
 from stackd.spec.docker.body import Body
 
 NETWORKS_PORT = 2377
-"""For packets between nodes (UDP)."""
+"""The UDP port for overlay traffic between nodes."""
 
 NAME = "default"
-"""Every swarm is called so."""
+"""The fixed name of every swarm."""
 
 _OPTIONS = {"CAConfig.ExternalCAs": "--external-ca"}
-"""How Docker's command calls what there is no setting for."""
+"""Docker CLI options for unsupported settings, for use in error messages."""
 
 NEW: Body = {
     "Name": NAME,
@@ -45,23 +45,25 @@ NEW: Body = {
     "TaskDefaults": {},
     "EncryptionConfig": {"AutoLockManagers": False},
 }
-"""The settings of a cluster that was just made."""
+"""The swarm spec of a new cluster."""
 
 _IDLE = ("Raft", "Dispatcher")
-"""What is kept for clients and has no effect: managers and nodes see to this by themselves."""
+"""Sections that are stored for Docker clients but have no effect, because stackd tunes these settings itself."""
 
 _KEPT = ("Labels", *_IDLE)
-"""What is kept as clients have said it."""
+"""Sections that are stored exactly as clients sent them."""
 
 _MAY_BE_EMPTY = ("Labels", "Raft.KeepOldSnapshots")
-"""Where nothing, or 0, doesn't mean that it stays as it is."""
+"""Settings for which an empty or zero value is a real value, and doesn't mean "unchanged"."""
 
 
 def cluster_body(view: View) -> Body:
-    """Its version is that of these settings alone: who changes them isn't told that others have changed services."""
+    """Return the swarm's JSON. Its version covers only these settings, so that changes to services don't cause update
+    conflicts.
+    """
     cluster, authority = view.cluster, view.authority
     if cluster is None:
-        raise HttpError(503, "the cluster is about to begin; try again in a moment")
+        raise HttpError(503, "the cluster is still starting; try again in a moment")
     spec = _spec(view, cluster)
     settings = msgspec.json.encode(
         (spec, cluster.address_pools, cluster.subnet_bits, authority.version if authority is not None else 0)
@@ -89,7 +91,7 @@ def _spec(view: View, cluster: Cluster) -> Body:
 
 
 def swarm_info(view: View, asked: Asked) -> Body:
-    """What `docker info` says of the cluster, for the manager that was asked."""
+    """Return the Swarm section of `docker info` for the manager that received the request."""
     own = view.node_statuses.get(asked.node)
     managers = [node for node in sorted(view.nodes.values(), key=lambda node: node.id) if node.role is Role.MANAGER]
     peers = [(node, view.node_statuses.get(node.id)) for node in managers]
@@ -116,8 +118,9 @@ def swarm_info(view: View, asked: Asked) -> Body:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class SwarmChange:
-    """What a client wants otherwise; None or "" for what stays. `new_root` replaces the root certificate, by `root` and `key`
-    (PEM) if they are given. `kept` is all that is kept for clients, as JSON."""
+    """Requested changes to the swarm's settings; None or "" means unchanged. `new_root` rotates the root CA, to `root` and
+    `key` (PEM) if given. `kept` is the JSON of all settings stored only for Docker clients.
+    """
 
     history: int | None = None
     certificate_life_ns: int | None = None
@@ -145,10 +148,11 @@ _SETTINGS = dict(
 
 
 def swarm_change(shown: Body, told: Any) -> SwarmChange:
-    """What makes the settings that were `shown` those that a client sends. What it leaves out, or sends as 0, stays. Raises
-    HttpError for what there is no setting for: nobody is to believe that it counts."""
+    """Return the changes from the swarm spec `shown` to the spec that a client sent. Omitted and zero values are unchanged.
+    Raises HttpError for an unsupported setting, so that it isn't silently ignored.
+    """
     if not isinstance(told or {}, dict):
-        raise HttpError(400, "the settings of a swarm are a JSON object")
+        raise HttpError(400, "the swarm spec must be a JSON object")
     changes: dict[str, Any] = {}
     kept = {name: shown[name] for name in _KEPT}
     for name, value in _differences(shown, told or {}):
@@ -161,31 +165,31 @@ def swarm_change(shown: Body, told: Any) -> SwarmChange:
             continue
         if name not in _SETTINGS:
             what = _OPTIONS.get(name, name)
-            raise HttpError(400, f"a cluster of stackd's has no setting for this: leave {what} out")
+            raise HttpError(400, f"stackd does not support the swarm setting {what}")
         changes[_SETTINGS[name]] = value
     try:
         change: SwarmChange = msgspec.convert(changes, SwarmChange)
     except msgspec.ValidationError as error:
-        raise HttpError(400, f"invalid settings of a swarm: {error}") from error
+        raise HttpError(400, f"invalid swarm spec: {error}") from error
     return change
 
 
 def _amount(name: str, value: Any) -> int:
     if not isinstance(value, int) or isinstance(value, bool) or value < 0:
-        raise HttpError(400, f"{name} has to be a number, and can't be negative")
+        raise HttpError(400, f"{name} must be a non-negative number")
     return value
 
 
 def _labels(value: Any) -> dict[str, str]:
     if not isinstance(value, dict) or not all(isinstance(text, str) for text in value.values()):
-        raise HttpError(400, "labels are a JSON object of texts")
+        raise HttpError(400, "labels must be a JSON object with string values")
     return value
 
 
 def without_effect(shown: Body) -> list[str]:
-    """What `docker info` warns of: settings that somebody has changed for nothing."""
+    """Return the `docker info` warning about changed settings that have no effect, if there are any."""
     changed = [name for name, _ in _differences({name: NEW[name] for name in _IDLE}, {name: shown[name] for name in _IDLE})]
-    return [f"settings of the swarm that have no effect here: {', '.join(changed)}"] if changed else []
+    return [f"these swarm settings have no effect in stackd: {', '.join(changed)}"] if changed else []
 
 
 def _differences(shown: Body, told: Body, above: str = "") -> Iterator[tuple[str, Any]]:
@@ -200,15 +204,15 @@ def _differences(shown: Body, told: Body, above: str = "") -> Iterator[tuple[str
 
 
 def check_version(shown: Body, version: str) -> None:
-    """Raises HttpError if somebody has changed the settings since the client has read them."""
+    """Raise HttpError if the swarm's settings have changed since the client read them."""
     if not version.isdigit():
-        raise HttpError(400, f'invalid swarm version "{version}": it has to be a number')
+        raise HttpError(400, f'invalid swarm version "{version}": must be a number')
     if int(version) != shown["Version"]["Index"]:
         raise HttpError(500, OUT_OF_SEQUENCE)
 
 
 class InitRequest(msgspec.Struct, frozen=True, rename="pascal"):
-    """What `docker swarm init` sends."""
+    """The request body of `docker swarm init`."""
 
     listen_addr: str = ""
     advertise_addr: str = ""
@@ -223,7 +227,7 @@ class InitRequest(msgspec.Struct, frozen=True, rename="pascal"):
 
 
 class JoinRequest(msgspec.Struct, frozen=True, rename="pascal"):
-    """What `docker swarm join` sends."""
+    """The request body of `docker swarm join`."""
 
     listen_addr: str = ""
     advertise_addr: str = ""
@@ -234,23 +238,23 @@ class JoinRequest(msgspec.Struct, frozen=True, rename="pascal"):
 
 
 class UnlockRequest(msgspec.Struct, frozen=True, rename="pascal"):
-    """What `docker swarm unlock` sends."""
+    """The request body of `docker swarm unlock`."""
 
     unlock_key: str = ""
 
 
 LISTENS_EVERYWHERE = "0.0.0.0:2377"
-"""What Docker's clients say if nobody has told them an address."""
+"""The listen address that Docker clients send by default."""
 
 USUAL_SUBNET = 24
-"""What they say of the size of subnets then."""
+"""The subnet prefix length that Docker clients send by default."""
 
 
 def check_data_path(given: InitRequest | JoinRequest) -> None:
-    """Raises HttpError for another way between nodes than the one that managers are reached by."""
+    """Raise HttpError if the request sets a separate data path address or port, which stackd doesn't support."""
     port = given.data_path_port if isinstance(given, InitRequest) else 0
     if given.data_path_addr and given.data_path_addr != given.advertise_addr.partition(":")[0]:
-        text = "packets between tasks go to the address that a node is reached by: name it with --advertise-addr"
-        raise HttpError(400, f"{text}, and leave --data-path-addr out")
+        text = "overlay traffic always uses the node's advertise address: set it with --advertise-addr"
+        raise HttpError(400, f"{text}, and omit --data-path-addr")
     if port not in (0, NETWORKS_PORT):
-        raise HttpError(400, f"packets between tasks go to the port {NETWORKS_PORT}: leave --data-path-port out")
+        raise HttpError(400, f"overlay traffic always uses port {NETWORKS_PORT}: omit --data-path-port")

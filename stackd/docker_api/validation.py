@@ -1,6 +1,6 @@
-"""What Docker refuses in a service's spec although each word of it is right: a task would only fail with it. Pure.
+"""Docker's semantic validation of a service spec, for well-formed values that would only make tasks fail.
 
-Services from stack files may say such things, and stay as they are when a client sends them back.
+Services from stack files may have such values, and keep them when a client sends the spec back.
 """
 
 from __future__ import annotations
@@ -14,13 +14,13 @@ from stackd.spec.stack import Healthcheck, TaskSpec
 T = TypeVar("T")
 
 _CPUS_LEAST = 1_000_000
-"""A thousandth of a processor, in billionths."""
+"""Minimum CPU amount: 0.001 CPUs, in nano-CPUs."""
 
 _MEMORY_LEAST = 4 << 20
 
 
 def nonsense_in(spec: TaskSpec) -> tuple[str, ...]:
-    """A sentence for each."""
+    """Return an error message for each invalid value in the spec."""
     return tuple(_nonsense_in(spec))
 
 

@@ -1,6 +1,6 @@
-"""Docker's calls about a container, for a task that this node's engine doesn't have: it is elsewhere, or no container at all.
+"""Docker container endpoints for tasks that the local Docker Engine doesn't have: tasks on other nodes, and process tasks.
 
-Each is a question to the task (`api.agent.task_request`) and travels as a command in it does.
+Each request becomes a task request (`api.agent.task_request`), which is sent like an exec command.
 """
 
 from __future__ import annotations
@@ -20,12 +20,12 @@ from stackd.http.messages import Request, Response, Takeover
 from stackd.http.stream import Stream
 
 _GOOD = 200
-"""With any other status there is next to nothing in the body."""
+"""The only HTTP status whose body may be large enough to need streaming."""
 
 
 @dataclass(frozen=True, slots=True)
 class Conversation:
-    """With one command, or one question, in a task."""
+    """The client side of one exec command or task request."""
 
     calls: Calls
     caller: Caller
@@ -33,23 +33,23 @@ class Conversation:
     pieces: AsyncGenerator[ExecPiece, None]
 
     async def feed(self, source: Callable[[], Awaitable[bytes]]) -> None:
-        """Give it all that comes from there, and then the end."""
-        with suppress(StackdError, OSError):  # it is over
+        """Send all data from `source` to the command's stdin, then close stdin."""
+        with suppress(StackdError, OSError):  # the session has ended
             while data := await source():
                 await self.calls.call(EXEC_INPUT, ExecInputRequest(session=self.session, data=data), self.caller)
             await self.calls.call(EXEC_INPUT, ExecInputRequest(session=self.session, end=True), self.caller)
 
     async def head(self) -> AnswerHead:
-        """That of an answer. Raises Refused if there is none, and Unavailable if the node is lost."""
+        """Return the response head. Raises Refused if there is none, and Unavailable if the node disconnects."""
         async for piece in self.pieces:
             if piece.stream == HEAD:
                 return read_head(piece.data)
             if piece.is_over:
-                raise Refused("exec.failed", piece.error or "the task doesn't answer")
-        raise Refused("exec.failed", "the task doesn't answer")
+                raise Refused("exec.failed", piece.error or "the task did not respond")
+        raise Refused("exec.failed", "the task did not respond")
 
     async def body(self) -> AsyncGenerator[bytes, None]:
-        """The rest of an answer. Raises Unavailable if it isn't whole."""
+        """Yield the response body. Raises Unavailable if it is truncated."""
         async with aclosing(self.pieces):
             async for piece in self.pieces:
                 if piece.data:
@@ -59,17 +59,17 @@ class Conversation:
 
 
 async def converse(calls: Calls, caller: Caller, request: ExecRequest) -> Conversation:
-    """Raises StackdError if it can't be."""
+    """Start an exec session. Raises StackdError on failure."""
     pieces = calls.stream(EXEC, request, caller)
     return Conversation(calls, caller, (await anext(pieces)).session, pieces)
 
 
 async def answered(calls: Calls, caller: Caller, task: str, question: TaskRequest, request: Request) -> Response | Takeover:
-    """What the task says to a client's request. Raises StackdError."""
+    """Forward a client's request to a task and return the task's response. Raises StackdError."""
     talk = await converse(calls, caller, ExecRequest(name=task, command=(), request=question.text))
     if question.step == "attach":
         return await _attached(talk, request)
-    feeding = asyncio.create_task(talk.feed(request.read), name="to a task") if question.method == "PUT" else None
+    feeding = asyncio.create_task(talk.feed(request.read), name="task input") if question.method == "PUT" else None
     try:
         head = await talk.head()
         if head.status != _GOOD or question.method in ("HEAD", "PUT"):
@@ -94,14 +94,14 @@ async def _attached(talk: Conversation, request: Request) -> Response | Takeover
         return Response(head.status, b"".join([piece async for piece in talk.body()]), head.headers)
 
     async def carry(client: Stream) -> None:
-        feeding = asyncio.create_task(talk.feed(client.read), name="to a task")
+        feeding = asyncio.create_task(talk.feed(client.read), name="task input")
         try:
             async with aclosing(talk.body()) as body:
                 await client.write(opening(request, head.headers.get("Content-Type", RAW)))
                 async for data in body:
                     await client.write(data)
         except (StackdError, ConnectionError):
-            pass  # one of the two has gone
+            pass  # the client or the task has disconnected
         finally:
             feeding.cancel()
 
@@ -109,7 +109,7 @@ async def _attached(talk: Conversation, request: Request) -> Response | Takeover
 
 
 def opening(request: Request, kind: str = RAW) -> bytes:
-    """The head of an answer behind which the connection belongs to client and task."""
+    """Return the HTTP response head that precedes a hijacked connection between the client and the task."""
     upgrade = b"HTTP/1.1 101 UPGRADED\r\nConnection: Upgrade\r\nUpgrade: tcp\r\n"
     begin = upgrade if "upgrade" in request.head.headers else b"HTTP/1.1 200 OK\r\n"
     return begin + f"Content-Type: {kind}\r\n\r\n".encode()

@@ -1,4 +1,4 @@
-"""The events of a cluster and of the node's engine as one stream."""
+"""Merging of the cluster's events and the local Docker Engine's events into one stream."""
 
 from __future__ import annotations
 
@@ -7,12 +7,13 @@ from collections.abc import AsyncGenerator
 from contextlib import aclosing
 
 QUEUE_EVENTS = 256
-"""What a slow client may be behind; the sources wait for it."""
+"""Maximum number of events buffered for a slow client. Beyond it, the sources block."""
 
 
 async def merged(*sources: AsyncGenerator[bytes, None], endless: bool) -> AsyncGenerator[bytes, None]:
-    """What the sources give, as it comes, until all have ended; if they are `endless`, one that ends has broken off, and the
-    client has to hear of it."""
+    """Yield items from all sources as they arrive, until all have ended. If the sources are `endless`, stop as soon as one
+    ends, so that the client notices the failure.
+    """
     queue: asyncio.Queue[bytes | None] = asyncio.Queue(QUEUE_EVENTS)
 
     async def pour(source: AsyncGenerator[bytes, None]) -> None:
@@ -20,7 +21,7 @@ async def merged(*sources: AsyncGenerator[bytes, None], endless: bool) -> AsyncG
             async with aclosing(source) as pieces:
                 async for piece in pieces:
                     await queue.put(piece)
-        except Exception:  # not when it is cancelled: then nobody reads any more
+        except Exception:  # not on cancellation, when the queue has no reader
             await queue.put(None)
             raise
         await queue.put(None)

@@ -1,7 +1,7 @@
-"""`docker exec` in tasks that this node's engine doesn't have: they are on other nodes, or no containers at all.
+"""`docker exec` for tasks that the local Docker Engine doesn't have: tasks on other nodes, and process tasks.
 
-A client makes an exec, starts it on a connection that it keeps, and asks for the exit code: always at the same daemon, so what
-belongs together is kept here.
+A client creates an exec instance, starts it on a hijacked connection, and then inspects it for the exit code. All three
+requests go to the same daemon, so the state is kept here.
 """
 
 from __future__ import annotations
@@ -25,7 +25,7 @@ from stackd.http.messages import HttpError, Request, Response, Takeover
 from stackd.http.stream import Stream
 
 KEPT = 256
-"""Execs that are remembered, the latest: a client asks for the exit code at once."""
+"""Number of recent exec instances to keep. A client fetches the exit code right away."""
 
 _NOT_RUN = 126
 
@@ -33,7 +33,7 @@ _BODY_BYTES = 64 * 1024
 
 
 class Wanted(msgspec.Struct, frozen=True, rename="pascal"):
-    """What a client sends to make an exec."""
+    """The body of Docker's exec create request."""
 
     cmd: tuple[str, ...] | str = ()
     env: tuple[str, ...] | None = None
@@ -46,7 +46,7 @@ class Wanted(msgspec.Struct, frozen=True, rename="pascal"):
 
 
 class Begun(msgspec.Struct, frozen=True, rename="pascal"):
-    """What it sends to start one."""
+    """The body of Docker's exec start request."""
 
     console_size: tuple[int, int] | None = None
     detach: bool = False
@@ -58,7 +58,7 @@ class _Exec:
     request: ExecRequest
     has_input: bool
     size: tuple[int, int] = (0, 0)
-    """Rows and columns of its terminal, 0 for whatever they are."""
+    """Terminal size as (rows, columns), or zeros if unknown."""
     session: str = ""
     is_running: bool = False
     exit_code: int | None = None
@@ -72,7 +72,7 @@ def _read(body: bytes, kind: type[Any]) -> Any:
 
 
 class Execs:
-    """Those of one daemon."""
+    """The exec instances of one daemon."""
 
     def __init__(self) -> None:
         self._known: dict[str, _Exec] = {}
@@ -82,12 +82,12 @@ class Execs:
         return number in self._known
 
     def create(self, container: Any, body: bytes) -> dict[str, str]:
-        """Make one for a container, as it is shown. Raises HttpError."""
+        """Create an exec instance for a container, given as its inspect JSON. Raises HttpError."""
         wanted: Wanted = _read(body, Wanted)
         if not wanted.cmd:
             raise HttpError(400, "No exec command specified")
         if wanted.privileged:
-            raise HttpError(400, "a command has the rights of its task: leave --privileged out")
+            raise HttpError(400, "--privileged is not supported: the command runs with the privileges of its task")
         if not container["State"]["Running"]:
             raise HttpError(409, f"container {container['Id']} is not running")
         request = ExecRequest(
@@ -122,15 +122,15 @@ class Execs:
         }
 
     async def resize(self, calls: Calls, caller: Caller, number: str, rows: int, columns: int) -> None:
-        """Clients say the size as soon as they have asked for the start: perhaps before it has begun."""
+        """Resize the terminal. Clients send the size right after the start request, so the command may not be running yet."""
         one = self._known[number]
         one.size = rows, columns
         if one.session:
-            with suppress(StackdError):  # it has just ended
+            with suppress(StackdError):  # the command has just exited
                 await calls.call(EXEC_INPUT, ExecInputRequest(session=one.session, rows=rows, columns=columns), caller)
 
     async def start(self, calls: Calls, caller: Caller, number: str, request: Request) -> Response | Takeover:
-        """Raises StackdError if it can't be run, and HttpError."""
+        """Start an exec instance. Raises StackdError if the command can't run, and HttpError for a bad request."""
         one, begun = self._known[number], _read(await request.body(_BODY_BYTES), Begun)
         if one.session:
             raise HttpError(409, f"exec {number} has already been started")
@@ -163,7 +163,9 @@ class Execs:
         return Takeover(carry)
 
     async def _detach(self, one: _Exec, talk: Conversation) -> Response:
-        """Return when it runs. How it ends is listened for, but it goes on also if nobody does."""
+        """Wait until a detached command has started, then watch for its exit code in the background. The command keeps running
+        even if the watcher stops.
+        """
         try:
             await talk.head()
         except BaseException:

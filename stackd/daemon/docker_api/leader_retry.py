@@ -1,4 +1,4 @@
-"""Calls of Docker's clients while the managers elect a leader: they wait for it, since these clients don't try again."""
+"""Retrying of Docker API calls during a leader election, because Docker clients don't retry by themselves."""
 
 from __future__ import annotations
 
@@ -10,18 +10,20 @@ from stackd.api.rpc.router import Calls
 from stackd.base.errors import Unavailable
 
 ELECTION_SECONDS = 20.0
-"""Longer than an election takes while a majority is there."""
+"""How long to retry. An election takes less than this if the managers have a quorum."""
 
 _LOOK_SECONDS = 0.2
 
 _NOBODY_ASKED = ("manager.no_leader", "daemon.changing")
-"""Nothing has been done, so it can be asked for again."""
+"""Error codes which mean that the call was never executed, so it is safe to retry."""
 
 
 async def call_leader(
     calls: Callable[[], Calls], method: Unary[Q, A], request: Q, caller: Caller, *, changes: bool = True
 ) -> A:
-    """The leader's answer. What `changes` something isn't tried again if it may have been done. Raises StackdError."""
+    """Call the leader, retrying during an election. A call that `changes` state isn't retried if it may have been executed.
+    Raises StackdError.
+    """
     loop = asyncio.get_running_loop()
     deadline = loop.time() + ELECTION_SECONDS
     while True:

@@ -1,4 +1,4 @@
-"""Logs of services and tasks, as Docker's clients read them: a frame for each line, with a head of eight bytes."""
+"""Service and task logs in Docker's multiplexed stream format: one frame per line, with an eight-byte header."""
 
 from __future__ import annotations
 
@@ -19,17 +19,17 @@ FRAMES = "application/vnd.docker.multiplexed-stream"
 RAW = "application/vnd.docker.raw-stream"
 
 _SYSTEM = "system"
-"""The stream of what went wrong: clients print it and end with an error."""
+"""Docker's stream for daemon errors. Clients print its content and exit with an error."""
 
 _STREAMS = {"stdout": 1, "stderr": 2, _SYSTEM: 3}
 
 _FRACTION = 9
-"""Digits behind the seconds of a time."""
+"""Number of fractional digits in a timestamp."""
 
 
 @dataclass(frozen=True, slots=True)
 class LogForm:
-    """How the lines are asked for. `has_terminal`: as they are, without frames."""
+    """The log format that the client requested. With `has_terminal`, lines are sent raw, without frames."""
 
     streams: tuple[str, ...]
     timestamps: bool
@@ -39,7 +39,7 @@ class LogForm:
 
     def frame(self, line: LogLineView) -> bytes:
         text = f"{line.line}\n"
-        if self.details:  # by these the client finds the names that it prints
+        if self.details:  # the client resolves these IDs to the names that it prints
             origin = {"node.id": line.node, "service.id": self.service, "task.id": line.task}
             told = ",".join(f"com.docker.swarm.{key}={quote(value)}" for key, value in origin.items())
             text = f"{told} {text}"
@@ -51,15 +51,15 @@ class LogForm:
 
 
 def framed(stream: str, data: bytes) -> bytes:
-    """The data as Docker's clients read it where there is more than one stream."""
+    """Wrap data in a frame of Docker's multiplexed stream format."""
     return struct.pack(">BxxxI", _STREAMS.get(stream, 1), len(data)) + data
 
 
 def logs_request(name: str, asked: Asked) -> LogsRequest:
-    """Raises HttpError."""
+    """Build a `LogsRequest` from Docker's query parameters. Raises HttpError."""
     tail = asked.query.get("tail") or "all"
     if tail != "all" and not tail.isdigit():
-        raise HttpError(400, f'invalid tail "{tail}": it is a number, or "all"')
+        raise HttpError(400, f'invalid tail "{tail}": must be a number or "all"')
     lines = -1 if tail == "all" else int(tail)
     return LogsRequest(
         name=name, follow=asked.says("follow"), tail=lines, since_ns=asked.moment("since"), blocks=True, by_id=True
@@ -67,7 +67,7 @@ def logs_request(name: str, asked: Asked) -> LogsRequest:
 
 
 def log_form(asked: Asked, shown: Mapping[str, Any]) -> LogForm:
-    """`shown` is the service or task. Raises HttpError."""
+    """Return the requested log format. `shown` is the inspect JSON of the service or task. Raises HttpError."""
     streams = tuple(name for name in ("stdout", "stderr") if asked.says(name))
     if not streams:
         raise HttpError(400, "Bad parameters: you must choose at least one stream")
@@ -82,7 +82,7 @@ def log_form(asked: Asked, shown: Mapping[str, Any]) -> LogForm:
 
 
 async def log_frames(lines: AsyncGenerator[Any, None], form: LogForm) -> AsyncGenerator[bytes, None]:
-    """What is sent. Nodes that can't be asked are named at the end, when everything else has been said."""
+    """Yield the frames of a log response. Unreachable nodes are reported in a final error frame."""
     missing: dict[str, None] = {}
     try:
         async with aclosing(lines) as blocks:

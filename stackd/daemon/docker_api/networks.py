@@ -1,6 +1,6 @@
-"""Networks for Docker's clients: those of the cluster, and those that the engine has on this node.
+"""Docker's network endpoints, covering both cluster networks and the local Docker Engine's networks.
 
-Overlay networks are the cluster's. Others are the engine's business, and so are the containers on them.
+The cluster handles overlay networks. The Docker Engine handles all other networks and the containers on them.
 """
 
 from __future__ import annotations
@@ -32,16 +32,16 @@ from stackd.spec import shorthand
 Answered = Response | Takeover
 
 _OWN_DATA = "stackd.data"
-"""Label of the networks that stackd itself has made on the engine."""
+"""Label on the Docker networks that stackd itself has created."""
 
 _LOCAL = ("default", "bridge", "host", "none")
-"""What every engine has."""
+"""Network modes built into every Docker Engine."""
 
 _MISSING = re.compile(r"network (\S+) not found")
 
 
 class Ask(Protocol):
-    """What the manager that leads answers. Raises StackdError, HttpError for another status than a good one."""
+    """Function that sends a Docker API request to the leader. Raises StackdError, or HttpError for an error status."""
 
     async def __call__(
         self, request: Request, path: tuple[str, ...], body: bytes = b"", method: str = "", query: dict[str, str] | None = None
@@ -49,8 +49,10 @@ class Ask(Protocol):
 
 
 class NetworkDoor:
-    """`own` has the calls about this node, None for clients from afar; `engine` is the way to its engine, None if there is
-    none. `pass_on` has the engine answer a request, whose body may have been read."""
+    """Handlers of Docker's network endpoints. `own` is the router of the local Node service, or None for remote clients.
+    `engine` returns the proxy to the local Docker Engine, or None if there is none. `pass_on` forwards a request to the Docker
+    Engine, along with its body if that was already read.
+    """
 
     def __init__(
         self,
@@ -65,7 +67,7 @@ class NetworkDoor:
         self._pass_on = pass_on
 
     async def answer(self, request: Request, path: tuple[str, ...], caller: Caller) -> Answered:
-        """On a manager. Raises StackdError and HttpError."""
+        """Handle a network request on a manager. Raises StackdError or HttpError."""
         match request.head.method, path:
             case "GET" | "HEAD", ("networks",):
                 return await self._all(request, path)
@@ -101,7 +103,9 @@ class NetworkDoor:
         return await self._pass_on(request, None)
 
     async def _prune(self, request: Request, path: tuple[str, ...]) -> Response:
-        """Those that nothing uses, of both. What stackd has made on the engine it removes itself."""
+        """Remove unused networks from the cluster and the Docker Engine. Skip the Docker networks that stackd created, which it
+        removes itself.
+        """
         asked = Asked(path=path, query=request.head.parameters)
         filters = Filters(asked, "label", "label!", "until")
         labels = {name: list(filters.values(name)) for name in ("label", "label!")}
@@ -114,7 +118,7 @@ class NetworkDoor:
         return json_response({"NetworksDeleted": told or None})
 
     async def _connect(self, request: Request, word: str, way: str, caller: Caller) -> Answered:
-        """A container of this node's engine on a network of the cluster, or off it."""
+        """Connect a local Docker container to a cluster network, or disconnect it."""
         body = await request.body(BODY_BYTES)
         try:
             network = msgspec.json.decode((await self._ask(request, ("networks", word), method="GET")).body)
@@ -123,11 +127,13 @@ class NetworkDoor:
                 raise
             return await self._pass_on(request, body)
         if self._own is None:
-            raise HttpError(403, "containers join networks of the cluster on their own node, by its docker.sock")
+            raise HttpError(
+                403, "to connect a container to a cluster network, use stackd's docker.sock on the container's node"
+            )
         told = told_in(body)
         wishes = told.get("EndpointConfig") or {}
         if any((wishes.get("IPAMConfig") or {}).values()) or wishes.get("Aliases") or wishes.get("Links"):
-            raise HttpError(400, "the cluster gives a container its address, and its own name: leave other wishes out")
+            raise HttpError(400, "custom IP addresses, aliases and links are not supported on cluster networks")
         call = AttachRequest(network=network["Name"], container=str(told.get("Container") or ""))
         if way == "connect":
             await self._own.call(ATTACH, call, caller)
@@ -136,20 +142,21 @@ class NetworkDoor:
         return Response(200)
 
     async def new_container(self, request: Request) -> Takeover:
-        """The engine makes it, and doesn't know the cluster's networks: else it would say so only when the container starts.
-        Raises HttpError."""
+        """Forward a container create request to the Docker Engine. Raises HttpError if it names a cluster network, which Docker
+        doesn't know and would only reject when the container starts.
+        """
         body = await request.body(BODY_BYTES)
         told = told_in(body)
         mode = str((told.get("HostConfig") or {}).get("NetworkMode") or "default")
         for name in dict.fromkeys((mode, *((told.get("NetworkingConfig") or {}).get("EndpointsConfig") or {}))):
             is_plain = name in _LOCAL or name.startswith("container:") or await self._is_here(name)
             if not is_plain and await self._is_clusters(request, name):
-                text = f"{name} is a network of the cluster: run the container without it"
-                raise HttpError(400, f"{text}, then type `docker network connect {name} CONTAINER`")
+                text = f"{name} is a cluster network: start the container without it"
+                raise HttpError(400, f"{text}, then run `docker network connect {name} CONTAINER`")
         return await self._pass_on(request, body)
 
     async def _is_here(self, name: str) -> bool:
-        """Whether the engine has the network."""
+        """Return True if the local Docker Engine has the network."""
         engine = self._engine()
         try:
             return engine is not None and bool(await engine.get(f"/networks/{quote(name, safe='')}"))
@@ -163,15 +170,19 @@ class NetworkDoor:
             return False
 
     async def explained(self, error: HttpError) -> HttpError:
-        """The refusal of a service; another one if the network that is missing is one of this node."""
+        """Return a clearer error if a service's "network not found" refers to a node-local network, and otherwise `error`
+        itself.
+        """
         missing = _MISSING.fullmatch(error.text)
         if missing is None or not await self._is_here(missing[1]):
             return error
-        return HttpError(403, f"the network {missing[1]} is one of this node: services join those with the driver overlay")
+        return HttpError(
+            403, f"network {missing[1]} is local to this node: services can only use networks with the overlay driver"
+        )
 
 
 def _until(filters: Filters) -> str:
-    """Seconds since 1970, "" if it doesn't matter when a network was made. Raises HttpError(400)."""
+    """Return the `until` filter as Unix time in seconds, or "" if it isn't set. Raises HttpError(400)."""
     for text in filters.values("until"):
         if text.replace(".", "", 1).isdigit():
             return text
@@ -182,5 +193,7 @@ def _until(filters: Filters) -> str:
         try:
             return str(datetime.fromisoformat(text).timestamp())
         except ValueError as error:
-            raise HttpError(400, f'"{text}" is no time: write it as 10m, or as 2026-01-31T12:00:00Z') from error
+            raise HttpError(
+                400, f'"{text}" is not a valid time: use a duration such as 10m, or a timestamp such as 2026-01-31T12:00:00Z'
+            ) from error
     return ""

@@ -1,4 +1,4 @@
-"""What Docker's clients change of nodes: the calls that `stackd node` makes."""
+"""Translation of Docker's node updates into the RPC requests that `stackd node` uses."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ W = TypeVar("W", bound=enum.StrEnum)
 
 
 class NodeSpec(msgspec.Struct, frozen=True, rename="pascal"):
-    """What a client sends: all that a node shall be."""
+    """The body of Docker's node update request: the complete desired spec."""
 
     labels: dict[str, str] | None = None
     role: str = ""
@@ -24,7 +24,7 @@ class NodeSpec(msgspec.Struct, frozen=True, rename="pascal"):
 
 
 def node_change(present: Any, version: str, body: bytes) -> UpdateNodeRequest:
-    """What makes the node that was `present`, as it is shown, the one of `body`. Raises HttpError."""
+    """Return the request that updates a node from `present` (its inspect JSON) to the spec in `body`. Raises HttpError."""
     try:
         wanted = msgspec.json.decode(body, type=NodeSpec)
     except msgspec.MsgspecError as error:
@@ -42,10 +42,10 @@ def node_change(present: Any, version: str, body: bytes) -> UpdateNodeRequest:
 
 
 def _changed(kind: type[W], present: str, wanted: str) -> W | None:
-    """The new word, None for the one that there is."""
+    """Parse the requested enum value, or return None if it equals the current one."""
     if wanted == present:
         return None
     try:
         return kind(wanted)
     except ValueError:
-        raise HttpError(400, f'invalid {kind.__name__} "{wanted}": it is one of {", ".join(kind)}') from None
+        raise HttpError(400, f'invalid {kind.__name__} "{wanted}": must be one of {", ".join(kind)}') from None

@@ -1,4 +1,4 @@
-"""Answers in the form that Docker's clients read, and how much they may ask."""
+"""HTTP responses in Docker's format, and the size limit for requests."""
 
 from __future__ import annotations
 
@@ -9,10 +9,10 @@ from stackd.docker_api.errors import error_body
 from stackd.http.messages import HttpError, Response
 
 BODY_BYTES = 4 * 1024 * 1024
-"""Of a request about the cluster: the largest config or secret, in base64, with room to spare."""
+"""Maximum body size of a cluster request. It fits the largest config or secret in base64, with a margin."""
 
 JSON = {"Content-Type": "application/json"}
-"""With anything behind it Docker's command shows the text of an error as it came."""
+"""JSON content type without parameters. With any suffix, the Docker CLI prints an error's raw body."""
 
 
 def json_response(value: object, status: int = 200) -> Response:
@@ -20,7 +20,7 @@ def json_response(value: object, status: int = 200) -> Response:
 
 
 def response_of(answer: DockerAnswer) -> Response:
-    """What the manager that leads has said."""
+    """Convert the leader's Docker API response to an HTTP response."""
     return Response(answer.status, answer.body, JSON if answer.body else {})
 
 

@@ -1,7 +1,8 @@
-"""Docker's API on this node: what is about the cluster is answered by it, everything else by the node's own engine.
+"""The Docker-compatible API's router. The cluster handles Swarm endpoints, and all others are proxied to the local Docker
+Engine.
 
-The socket is the engine's own for whoever can open it, so it is there for the owner of the data directory alone, and never
-where browsers come.
+Access to the socket gives full access to the Docker Engine, so only the owner of the data directory may open it, and browsers
+are always rejected.
 """
 
 from __future__ import annotations
@@ -47,32 +48,33 @@ from stackd.http.server import Limits
 Answered = Response | Takeover
 
 NEWEST = "1.47"
-"""The API that we speak on a node without an engine; else it is the engine's."""
+"""API version reported on a node without a Docker Engine. Other nodes report their Docker Engine's version."""
 
 _PATH = re.compile(r"^(?:/v(\d+)\.(\d+))?/(.*)$")
 _OURS = ("swarm", "nodes", "services", "tasks", "configs", "secrets")
 _STEPS = ("json", "exec", "logs")
-"""What can be asked of a container, beside that which only its task can answer (`api.agent.task_request`)."""
+"""Container endpoints handled here, in addition to those that are sent to the task (`api.agent.task_request`)."""
 
 MANAGER_STATE = "active/manager"
 _STATES = {IDLE: "inactive", LOCKED: "locked", WORKER: "active/worker"}
 
 _FROM_PAGES = frozenset({"origin", "sec-fetch-mode", "sec-fetch-site"})
-"""Headers that browsers add to what a page asks for."""
+"""Headers that identify a request as coming from a browser."""
 
 _READS = ("GET", "HEAD")
 _NO_LOGINS = ("", "e30=", "e30")
-"""What Docker's command sends without credentials: an empty object, in base64."""
+"""Values of X-Registry-Auth that mean no credentials. The Docker CLI sends an empty object in base64."""
 
 OVERRIDE = "x-stackd-override"
-"""Header with which a client insists on changing what a source owns."""
+"""Header with which a client overrides the protection of objects that a source owns."""
 
 LIMITS = Limits(connections=1024, stalled_seconds=300.0)
 
 
 class DockerApi:
-    """Answers one listener. `role` is what the node is at present, and `node_id` its id; `engine_address` is where its engine
-    is, "" for none."""
+    """Handles Docker API requests for one listener. `role` and `node_id` return the node's current role and ID.
+    `engine_address` returns the address of its Docker Engine, or "" if it has none.
+    """
 
     def __init__(
         self,
@@ -83,8 +85,9 @@ class DockerApi:
         check_admin: Callable[[Caller], None] = lambda _: None,
         own: Calls | None = None,
     ) -> None:
-        """`caller` says who asks, `check_admin` refuses whoever may not have the engine. Both raise Refused. `own` has the
-        calls about this very node, for clients who may make them."""
+        """Create the API. `caller` authenticates a request, and `check_admin` rejects callers who may not use the Docker
+        Engine; both raise Refused. `own` is the router of the local Node service, if clients may use it.
+        """
         self._check_admin = check_admin
         self._role = role
         self._node_id = node_id
@@ -96,7 +99,7 @@ class DockerApi:
         self._network_door = NetworkDoor(own, self._engine_if_any, self._ask, self._pass)
 
     async def answer(self, request: Request) -> Answered:
-        """Every request. Refusals are in the form that Docker's clients show."""
+        """Handle a request, converting errors to Docker's error format."""
         try:
             answered = await self._answer(request)
         except StackdError as error:
@@ -114,7 +117,7 @@ class DockerApi:
 
     async def _answer(self, request: Request) -> Answered:
         if not _FROM_PAGES.isdisjoint(request.head.headers):
-            raise HttpError(403, "this isn't for browsers")
+            raise HttpError(403, "requests from browsers are not allowed")
         found = _PATH.match(request.head.path)
         if found is None:
             raise HttpError(404, "page not found")
@@ -153,24 +156,26 @@ class DockerApi:
             case _:
                 return await self._pass(request)
 
-    # The node's engine
+    # The local Docker Engine
 
     def _engine(self) -> EngineWay:
-        """Raises Unavailable on a node that has none."""
+        """Return the proxy to the local Docker Engine. Raises Unavailable if the node has none."""
         address = self._engine_address()
         if not address:
-            raise Unavailable("docker.engine.none", "this node runs its tasks without a Docker engine")
+            raise Unavailable("docker.engine.none", "this node runs its tasks without a Docker Engine")
         if self._way is None or self._way.address != address:
             self._way = EngineWay(address)
         return self._way
 
     async def _pass(self, request: Request, body: bytes | None = None) -> Takeover:
-        """Have the engine answer. Raises Refused for all but admins: it is root on this host."""
+        """Proxy a request to the Docker Engine. Raises Refused for non-admins, because Docker access equals root on this
+        host.
+        """
         self._check_admin(self._caller(request))
         return await self._engine().passage(request.head, body)
 
     async def _engine_version(self) -> dict[str, Any]:
-        """{} while there is no engine: what is about the cluster is answered all the same."""
+        """Return the Docker Engine's version info, or {} if it is unavailable, so that cluster requests still work."""
         try:
             return await self._engine().version()
         except Unavailable:
@@ -180,7 +185,7 @@ class DockerApi:
         return self._engine() if self._engine_address() else None
 
     async def _check_version(self, *asked: int) -> None:
-        """Raises HttpError for what neither we nor the engine speak. One that is away may speak anything."""
+        """Raise HttpError for an unsupported API version. The maximum isn't enforced while the Docker Engine is unreachable."""
         word, oldest = ".".join(map(str, asked)), ".".join(map(str, OLDEST))
         if asked < OLDEST:
             text = f"client version {word} is too old. Minimum supported API version is {oldest}"
@@ -213,7 +218,7 @@ class DockerApi:
         return {**told, "MinAPIVersion": ".".join(map(str, OLDEST)), "Components": [*(told.get("Components") or ()), own]}
 
     async def _info(self, request: Request) -> dict[str, Any]:
-        """The engine's own answer, with our cluster in the place of a swarm."""
+        """Return the Docker Engine's `/info`, with the Swarm section describing the stackd cluster."""
         told = await self._engine().get("/info") if self._engine_address() else _host_info()
         swarm = await self._swarm(request)
         idle = without_effect(swarm["Cluster"]["Spec"]) if "Cluster" in swarm else []
@@ -248,7 +253,7 @@ class DockerApi:
     async def _ask(
         self, request: Request, path: tuple[str, ...], body: bytes = b"", method: str = "", query: dict[str, str] | None = None
     ) -> DockerAnswer:
-        """What the manager that leads answers. Raises StackdError, HttpError for another status than a good one."""
+        """Send a Docker API request to the leader. Raises StackdError, or HttpError for an error status."""
         headers, method = request.head.headers, method or request.head.method
         question = DockerRequest(
             method=method,
@@ -267,7 +272,7 @@ class DockerApi:
         return answer
 
     async def _logs(self, request: Request, path: tuple[str, ...]) -> Response:
-        """Those of all tasks of a service, or of one, wherever they run."""
+        """Stream the logs of a service or task from all nodes."""
         asked = Asked(path=path, query=request.head.parameters)
         shown = msgspec.json.decode((await self._ask(request, path[:2], method="GET")).body)
         form, question = log_form(asked, shown), logs_request(shown["ID"], asked)
@@ -275,7 +280,7 @@ class DockerApi:
         return Response(200, log_frames(lines, form), {"Content-Type": RAW if form.has_terminal else FRAMES})
 
     def _events(self, request: Request, path: tuple[str, ...]) -> Response:
-        """Those of the cluster, and those of the engine on this node."""
+        """Stream the events of the cluster and of the local Docker Engine."""
         asked = Asked(path=path, query=request.head.parameters)
         Filters(asked, *FILTERS)
         _, until = asked.moment("since"), asked.moment("until")
@@ -293,7 +298,7 @@ class DockerApi:
         return Response(200, body, {"Content-Type": "application/json"})
 
     async def _container(self, request: Request, path: tuple[str, ...], word: str) -> Answered:
-        """One of this node's engine, or a task elsewhere: then commands can be run in it all the same."""
+        """Handle a container request, either through the local Docker Engine or for a task that Docker doesn't have."""
         told = await self._task_elsewhere(request, word)
         if told is None:
             return await self._pass(request)
@@ -311,8 +316,9 @@ class DockerApi:
                 return await answered(self._role().calls, self._caller(request), task, question, request)
 
     async def _task_elsewhere(self, request: Request, word: str) -> Any:
-        """The task that this names, as a container; None if it is for the engine here, which is asked first: it answers also
-        while no manager leads."""
+        """Return the inspect JSON of the task that `word` refers to, or None if the local Docker Engine should handle the
+        request. Docker is checked first because it also works while there is no leader.
+        """
         if self._state() != MANAGER_STATE or await self._is_here(word):
             return None
         try:
@@ -340,7 +346,7 @@ class DockerApi:
                 raise HttpError(404, "page not found")
 
     def _has_engine(self, caller: Caller) -> bool:
-        """Whether there is an engine that this one may look into."""
+        """Return True if the node has a Docker Engine and the caller may access it."""
         try:
             self._check_admin(caller)
         except Refused:
@@ -348,7 +354,7 @@ class DockerApi:
         return bool(self._engine_address())
 
     async def _change(self, request: Request, path: tuple[str, ...]) -> Answered:
-        """What isn't only looked at."""
+        """Handle a request that modifies the cluster."""
         body = await request.body(BODY_BYTES)
         if path[0] == "nodes":
             return await self._change_node(request, path, body)
@@ -375,12 +381,12 @@ class DockerApi:
 
 
 def _has_login(request: Request) -> bool:
-    """Whether the client has credentials of its own for a registry."""
+    """Return True if the client sent its own registry credentials."""
     return request.head.headers.get("x-registry-auth", "") not in _NO_LOGINS
 
 
 def _host_info() -> dict[str, Any]:
-    """What a node without an engine says of itself."""
+    """Return the `/info` fields of a node without a Docker Engine."""
     machine = os.uname()
     return {
         "ID": "",

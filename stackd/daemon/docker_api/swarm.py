@@ -1,6 +1,6 @@
-"""`docker swarm`: the calls that `stackd cluster` makes, on behalf of Docker's clients.
+"""The `docker swarm` endpoints, implemented with the RPC calls that `stackd cluster` uses.
 
-Founding, joining and leaving are about this very node. So they are for who comes by its socket, as with `stackd` itself.
+Init, join and leave act on the local node, so they are only available on its Unix socket, as with `stackd` itself.
 """
 
 from __future__ import annotations
@@ -56,25 +56,26 @@ T = TypeVar("T")
 _IN_A_CLUSTER = (WORKER, MANAGER, LOCKED)
 
 Read = Callable[[str], Awaitable[Any]]
-"""What the cluster answers Docker's clients at a path: `swarm`."""
+"""Function that returns the cluster's JSON for a Docker API path, such as `swarm`."""
 
 NO_TOKEN = "none-before-docker-swarm-init"
-"""What `docker swarm join-token` prints where no other node can join yet."""
+"""Placeholder that `docker swarm join-token` prints while the cluster can't be joined yet."""
 
 LEAVE_SECONDS = 20.0
-"""How long the others may take to let go of a node that leaves by force. Then it leaves without them."""
+"""How long a forced leave waits for the managers to remove the node before it leaves without them."""
 
 
 class SwarmDoor:
-    """`own` has the calls about this node, None for clients from afar; `cluster` those about the cluster, and raises
-    StackdError where there are none."""
+    """Handlers of Docker's swarm endpoints. `own` is the router of the local Node service, or None for remote clients.
+    `cluster` returns the router for cluster calls, and raises StackdError if there is none.
+    """
 
     def __init__(self, own: Calls | None, cluster: Callable[[], Calls]) -> None:
         self._own = own
         self._cluster = cluster
 
     async def shown(self, body: Any, caller: Caller) -> Any:
-        """The swarm with its join tokens, for who may have them. Raises StackdError."""
+        """Add the join tokens to the swarm's JSON, if the caller may see them. Raises StackdError."""
         tokens = {}
         for role in Role:
             try:
@@ -89,7 +90,7 @@ class SwarmDoor:
         return {**body, "JoinTokens": tokens}
 
     async def known(self, caller: Caller) -> Any:
-        """What a node that is no manager knows of its place."""
+        """Return the node's own address and its known managers, for `docker info` on a non-manager."""
         if self._own is None:
             return {"NodeAddr": "", "RemoteManagers": None}
         here = await self._own.call(LOCAL_NODE, Empty(), caller)
@@ -101,7 +102,7 @@ class SwarmDoor:
         return {"UnlockKey": (await call_leader(self._cluster, UNLOCK_KEY, Empty(), caller)).key}
 
     async def change(self, asked: Asked, body: bytes, caller: Caller, read: Read) -> Any:
-        """What there is to answer; None for nothing. Raises HttpError and StackdError."""
+        """Handle a request that modifies the swarm, and return the response body, or None. Raises HttpError or StackdError."""
         match asked.path[1:]:
             case ("init",):
                 return await self._init(_read(body, swarm.InitRequest), caller, read)
@@ -120,7 +121,9 @@ class SwarmDoor:
 
     def _here(self, command: str) -> Calls:
         if self._own is None:
-            raise HttpError(403, f"this is about the node alone: type `docker swarm {command}` there, on its own docker.sock")
+            raise HttpError(
+                403, f"this command only works locally: run `docker swarm {command}` on the node, using stackd's docker.sock"
+            )
         return self._own
 
     async def _init(self, given: swarm.InitRequest, caller: Caller, read: Read) -> str:
@@ -128,8 +131,8 @@ class SwarmDoor:
         if given.force_new_cluster and (here := await own.call(LOCAL_NODE, Empty(), caller)).state in _IN_A_CLUSTER:
             if here.state == MANAGER and not await self._others(caller, here.node_id):
                 return here.node_id
-            text = "a manager that has lost the others goes on alone with `stackd cluster force-new`"
-            raise HttpError(400, f"{text}, while its daemon is stopped")
+            text = "to recover from a lost quorum, run `stackd cluster force-new`"
+            raise HttpError(400, f"{text} while the manager's daemon is stopped")
         swarm.check_data_path(given)
         change = swarm.swarm_change(swarm.NEW, given.spec)
         request = InitRequest(listen=_listen(given.listen_addr), advertise=given.advertise_addr)
@@ -150,7 +153,7 @@ class SwarmDoor:
         return node
 
     async def _others(self, caller: Caller, me: str) -> bool:
-        """Whether the cluster has other managers, or may have: nobody can say it without a leader."""
+        """Return True if the cluster has other managers, or if that is unknown because there is no leader."""
         try:
             nodes = (await self._cluster().call(NODES, Empty(), caller)).items
         except StackdError:
@@ -161,7 +164,7 @@ class SwarmDoor:
         own, availability = self._here("join"), _availability(given.availability)
         swarm.check_data_path(given)
         if not given.remote_addrs:
-            raise HttpError(400, "at least one address of a manager is needed to join")
+            raise HttpError(400, "at least one manager address is required to join")
         for place, manager in enumerate(given.remote_addrs, 1):
             request = JoinClusterRequest(
                 token=given.join_token,
@@ -178,7 +181,7 @@ class SwarmDoor:
                     raise
 
     async def _leave(self, caller: Caller, *, force: bool) -> None:
-        """Docker wants managers to be forced out. Here that means: also without the others, if they don't let it go."""
+        """Leave the cluster. Docker requires --force for managers, so a forced leave first tries to leave cleanly."""
         own = self._here("leave")
         if force and (await own.call(LOCAL_NODE, Empty(), caller)).state not in ("alone", "idle"):
             with contextlib.suppress(StackdError, TimeoutError):
@@ -202,7 +205,9 @@ class SwarmDoor:
         names = {Role.WORKER: "rotateWorkerToken", Role.MANAGER: "rotateManagerToken"}
         roles, new_key = [role for role, name in names.items() if asked.flag(name)], asked.flag("rotateManagerUnlockKey")
         if new_key and not (change.autolock or shown["Spec"]["EncryptionConfig"]["AutoLockManagers"]):
-            raise HttpError(400, "managers start without an unlock key: `docker swarm update --autolock=true` gives them one")
+            raise HttpError(
+                400, "autolock is off, so there is no unlock key: enable it with `docker swarm update --autolock=true`"
+            )
         await self._carry_out(change, caller)
         for role in roles:
             await call_leader(self._cluster, ROTATE_TOKEN, JoinTokenRequest(role=role), caller)
@@ -225,7 +230,7 @@ class SwarmDoor:
 
 
 def _read(body: bytes, form: type[T]) -> T:
-    """Raises HttpError(400)."""
+    """Decode a JSON request body, ignoring null fields. Raises HttpError(400)."""
     told = {name: value for name, value in told_in(body).items() if value is not None}
     try:
         return msgspec.convert(told, form)
@@ -234,7 +239,7 @@ def _read(body: bytes, form: type[T]) -> T:
 
 
 def _listen(address: str) -> str:
-    """ "" for what clients say who were told nothing: then the daemon's own options count."""
+    """Return the listen address, or "" for Docker's default, so that the daemon's own options apply."""
     return "" if address == swarm.LISTENS_EVERYWHERE else address
 
 
@@ -242,4 +247,4 @@ def _availability(text: str) -> Availability:
     try:
         return Availability(text.lower() or Availability.ACTIVE)
     except ValueError:
-        raise HttpError(400, f'invalid availability "{text}": it is one of {", ".join(Availability)}') from None
+        raise HttpError(400, f'invalid availability "{text}": must be one of {", ".join(Availability)}') from None

@@ -1,6 +1,6 @@
-"""What this host has and lacks for running tasks.
+"""Host diagnostics for `stackd doctor`: checks whether this host can run tasks.
 
-facts     what was found, as a record
-look      finds it: the only part that touches the host
-checks    what follows from it, and what mends it (pure, so that hosts which nobody has here can be tested)
+facts     the data collected about the host
+probes    collects the facts; the only module that touches the host
+checks    turns facts into findings with fixes (pure, so that any kind of host can be tested)
 """

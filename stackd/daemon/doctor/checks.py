@@ -1,7 +1,7 @@
-"""What the facts of a host mean for whoever wants to run tasks there, and the command that mends it. Pure.
+"""Pure checks that turn host facts into findings, each with a suggested fix.
 
-A problem keeps tasks or the node from running; a warning is something that some of them will miss. Commands are Debian's where
-the host is one (or takes after it), words elsewhere.
+A problem stops tasks or the node from running. A warning means that some tasks will lack a feature. Fixes are commands on
+Debian and its derivatives, and descriptions elsewhere.
 """
 
 from __future__ import annotations
@@ -17,15 +17,15 @@ from stackd.gitops.git import check_version
 
 GIGABYTE = 1_000_000_000
 SCARCE_BYTES = 2 * GIGABYTE
-"""Room for an image or two, and for the state of a large cluster."""
+"""Free space below which to warn. It fits an image or two and the state of a large cluster."""
 TOO_FEW_BYTES = GIGABYTE // 10
-"""The log of consensus alone may need that much between two snapshots."""
+"""Free space below which to report a problem. The Raft log alone may need this much between snapshots."""
 SCARCE_INODES = 20_000
-"""An image has some thousand files."""
+"""Free inodes below which to warn. An image has several thousand files."""
 TOO_FEW_INODES = 500
 
 SCARCE_FILES = 4096
-"""A manager has a connection for each node, and each task that is looked at takes some."""
+"""Open file limit below which to warn. A manager has a connection per node, and each watched task uses several descriptors."""
 SCARCE_PROCESSES = 1024
 
 
@@ -37,8 +37,9 @@ class Level(enum.StrEnum):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Finding:
-    """One line of the report. `remedy` is a command, or what to do in words; "" where nothing has to be done. `matters`: who
-    starts a first node wants to know it unasked."""
+    """One line of the doctor's report. `remedy` is a command or an instruction, or "" if no action is needed. A warning with
+    `matters` is also shown when a node first starts.
+    """
 
     name: str
     level: Level
@@ -48,7 +49,7 @@ class Finding:
 
 
 def examine(facts: HostFacts) -> tuple[Finding, ...]:
-    """Every finding, always in the same order."""
+    """Run all checks and return their findings in a fixed order."""
     return (
         _daemon(facts),
         _engine(facts),
@@ -67,14 +68,14 @@ def examine(facts: HostFacts) -> tuple[Finding, ...]:
 
 
 def complaints(findings: Sequence[Finding]) -> tuple[Finding, ...]:
-    """What to say unasked: problems first, and of the warnings those that matter."""
+    """Return the findings to show at a node's first start: problems, then important warnings."""
     problems = [one for one in findings if one.level is Level.PROBLEM]
     return (*problems, *(one for one in findings if one.level is Level.WARNING and one.matters))
 
 
 def in_words(finding: Finding) -> str:
-    """A finding and what mends it as one line."""
-    return f"{finding.message} (mend it: {finding.remedy})" if finding.remedy else finding.message
+    """Format a finding and its fix as one line."""
+    return f"{finding.message} (fix: {finding.remedy})" if finding.remedy else finding.message
 
 
 def _ok(name: str, message: str) -> Finding:
@@ -83,11 +84,13 @@ def _ok(name: str, message: str) -> Finding:
 
 def _daemon(facts: HostFacts) -> Finding:
     if not facts.daemon_version:
-        return _ok("daemon", f"none runs on {facts.data_dir}; `stackd up DIR` starts one")
+        return _ok("daemon", f"not running for {facts.data_dir}; start it with `stackd up DIR`")
     if facts.daemon_version != facts.version:
-        text = f"stackd {facts.daemon_version} runs, and this command is {facts.version}"
-        return Finding(name="daemon", level=Level.WARNING, message=text, remedy="restart the daemon; tasks go on meanwhile")
-    return _ok("daemon", f"stackd {facts.daemon_version} runs on {facts.data_dir}")
+        text = f"the daemon is stackd {facts.daemon_version}, but this command is {facts.version}"
+        return Finding(
+            name="daemon", level=Level.WARNING, message=text, remedy="restart the daemon; tasks keep running during the restart"
+        )
+    return _ok("daemon", f"stackd {facts.daemon_version} is running on {facts.data_dir}")
 
 
 def _engine(facts: HostFacts) -> Finding:
@@ -95,23 +98,27 @@ def _engine(facts: HostFacts) -> Finding:
     where = facts.engine_address.removeprefix("unix://")
     match facts.engine:
         case Engine.UNASKED:
-            return _ok("docker", "not looked for: tasks run as processes, as was asked for")
+            return _ok("docker", "not checked: the process executor was selected")
         case Engine.ANSWERS:
-            runs = "tasks run as containers" if facts.uses_docker else "this node runs processes, as it began with them"
-            return _ok("docker", f"Docker {facts.engine_version} answers: {runs}")
+            runs = (
+                "tasks run as containers"
+                if facts.uses_docker
+                else "this node keeps using the process executor that it started with"
+            )
+            return _ok("docker", f"Docker {facts.engine_version} is running: {runs}")
         case Engine.DENIED:
             return Finding(
                 name="docker",
                 level=needed,
-                message=f"Docker is there, but this user may not use {where}: {_instead(facts)}",
-                remedy="sudo usermod -aG docker $USER, then log in anew",
+                message=f"Docker is installed, but this user has no permission to use {where}: {_instead(facts)}",
+                remedy="sudo usermod -aG docker $USER, then log in again",
                 matters=True,
             )
         case Engine.SILENT:
             return Finding(
                 name="docker",
                 level=needed,
-                message=f"Docker does not answer at {where} ({facts.engine_error}): {_instead(facts)}",
+                message=f"Docker is not responding at {where} ({facts.engine_error}): {_instead(facts)}",
                 remedy=_as_root(facts, "systemctl restart docker"),
                 matters=True,
             )
@@ -119,19 +126,19 @@ def _engine(facts: HostFacts) -> Finding:
             return Finding(
                 name="docker",
                 level=needed,
-                message=f"there is no Docker engine: {_instead(facts)}",
+                message=f"Docker Engine not found: {_instead(facts)}",
                 remedy=_install(facts, "docker.io", "Docker"),
                 matters=True,
             )
 
 
 def _instead(facts: HostFacts) -> str:
-    """What becomes of tasks without an engine."""
+    """Describe how tasks are affected when Docker is unavailable."""
     if facts.executor == "docker":
-        return "this node's tasks are containers, and none can be started or stopped"
+        return "this node runs tasks as containers, so it cannot start or stop any"
     if facts.images_trouble:
-        return f"tasks run as processes of this host, without images: {facts.images_trouble}"
-    return "tasks run as processes of this host, and images with `x-stackd: {executor: container}`"
+        return f"tasks run as host processes and cannot use images: {facts.images_trouble}"
+    return "tasks run as host processes; to run an image, set `x-stackd: {executor: container}`"
 
 
 def _kernel(facts: HostFacts) -> Finding:
@@ -142,7 +149,8 @@ def _kernel(facts: HostFacts) -> Finding:
         return Finding(
             name="kernel",
             level=Level.WARNING,
-            message=f"root may make no namespaces here, so tasks are plain processes: no volumes or configs ({release})",
+            message="root cannot create namespaces here, so tasks run as plain processes without volumes or configs "
+            f"({release})",
             remedy="start the container with --privileged",
             matters=True,
         )
@@ -150,7 +158,8 @@ def _kernel(facts: HostFacts) -> Finding:
         return Finding(
             name="kernel",
             level=Level.WARNING,
-            message=f"without root tasks are plain processes: no volumes, configs, secrets or limits ({release})",
+            message="not running as root, so tasks run as plain processes without volumes, configs, secrets or limits "
+            f"({release})",
             remedy="run stackd as root",
             matters=True,
         )
@@ -158,34 +167,34 @@ def _kernel(facts: HostFacts) -> Finding:
         return Finding(
             name="kernel",
             level=Level.PROBLEM,
-            message=f"a task can't have a network of its own: {facts.isolation} ({release})",
-            remedy="after an update of the kernel: reboot; else one with bridge and veth",
+            message=f"cannot create an isolated network for a task: {facts.isolation} ({release})",
+            remedy="reboot if the kernel was updated; otherwise use a kernel with bridge and veth support",
         )
-    return _ok("kernel", f"{release}; tasks have namespaces and a network of their own")
+    return _ok("kernel", f"{release}; tasks get their own namespaces and network")
 
 
 def _limits(facts: HostFacts) -> Finding:
     if not facts.groups and facts.uses_docker:
-        return _ok("limits", "Docker sees to them")
+        return _ok("limits", "enforced by Docker")
     if not facts.groups:
-        text = "no control groups to write to: tasks that ask for limits are refused"
+        text = "no writable cgroups: tasks with resource limits are rejected"
         if facts.confined or not facts.root:
-            return _ok("limits", text)  # what is said of the kernel covers it
-        return Finding(name="limits", level=Level.WARNING, message=text, remedy="mount /sys/fs/cgroup writable")
-    version = f"control groups version {facts.groups}"
+            return _ok("limits", text)  # the kernel finding already warns about this
+        return Finding(name="limits", level=Level.WARNING, message=text, remedy="mount /sys/fs/cgroup read-write")
+    version = f"cgroup v{facts.groups}"
     if facts.unlimited:
         return Finding(
             name="limits",
             level=Level.WARNING,
-            message=f"{version} can't limit {' and '.join(facts.unlimited)}: tasks that ask for it are refused",
-            remedy="add cgroup_enable=memory to the kernel's command line" if "memory" in facts.unlimited else "",
+            message=f"{version} cannot limit {' and '.join(facts.unlimited)}: tasks with such limits are rejected",
+            remedy="add cgroup_enable=memory to the kernel command line" if "memory" in facts.unlimited else "",
         )
-    return _ok("limits", f"{version} limit memory, cpus and pids")
+    return _ok("limits", f"{version} limits memory, cpus and pids")
 
 
 def _publishing(facts: HostFacts) -> Finding:
     if facts.uses_docker:
-        return _ok("publishing", "published ports lead to containers")
+        return _ok("publishing", "published ports are forwarded to containers")
     match facts.port_way:
         case PortWay.RULES:
             return _ok("publishing", f"published ports: {facts.port_reason}")
@@ -193,7 +202,7 @@ def _publishing(facts: HostFacts) -> Finding:
             return Finding(
                 name="publishing",
                 level=Level.WARNING,
-                message=f"published ports take a relay: {facts.port_reason}",
+                message=f"published ports use a userspace relay: {facts.port_reason}",
                 remedy="" if facts.has_nftables else _install(facts, "nftables", "nftables"),
             )
         case PortWay.DIRECT:
@@ -202,38 +211,42 @@ def _publishing(facts: HostFacts) -> Finding:
 
 def _ports(facts: HostFacts) -> Iterator[Finding]:
     if not facts.taken_ports:
-        yield _ok("ports", f"no other program has a port that stackd needs ({facts.ports_seen} checked)")
+        yield _ok("ports", f"the ports that stackd needs are not used by other programs ({facts.ports_seen} checked)")
     for taken in facts.taken_ports:
         port, holder = taken.port, f" by {taken.holder}" if taken.holder else ""
         name = f"port {port.number}/{port.protocol}"
         if port.service:
-            text = f"{name}, which {port.service} publishes, is taken{holder}"
-            yield Finding(name="ports", level=Level.PROBLEM, message=text, remedy="end that program, or publish another port")
+            text = f"{name}, published by {port.service}, is already in use{holder}"
+            yield Finding(
+                name="ports", level=Level.PROBLEM, message=text, remedy="stop that program, or publish a different port"
+            )
         else:
-            text = f"{name} ({port.use}) is taken{holder}"
+            text = f"{name} ({port.use}) is already in use{holder}"
             yield Finding(name="ports", level=Level.WARNING, message=text, remedy="stackd cluster init --listen-addr HOST:PORT")
 
 
 def _networks(facts: HostFacts) -> Iterator[Finding]:
-    """How containers get their networks, and whether tasks have theirs."""
+    """Report which networks containers use, and whether the tasks' interfaces are configured correctly."""
     if facts.uses_docker and facts.engine_networks:
-        yield _ok("networks", f"those of Docker: {facts.engine_networks}")
+        yield _ok("networks", f"using Docker's networks: {facts.engine_networks}")
     elif facts.uses_docker and facts.engine is Engine.ANSWERS and facts.has_nftables:
-        yield _ok("containers", "get stackd's networks; each waits for them in an entrypoint of stackd's")
+        yield _ok("containers", "use stackd's networks; a stackd entrypoint holds each container until its network is ready")
     if facts.interfaces and not facts.network_faults:
-        yield _ok("networks", f"all interfaces of tasks are as they should be ({facts.interfaces} checked)")
+        yield _ok("networks", f"all task interfaces are configured correctly ({facts.interfaces} checked)")
     for fault in facts.network_faults:
         remedy = "" if facts.daemon_version else "start the daemon"
-        after = "; the daemon mends it within seconds" if facts.daemon_version else ""
+        after = "; the daemon will repair this within seconds" if facts.daemon_version else ""
         yield Finding(name="networks", level=Level.WARNING, message=f"{fault}{after}", remedy=remedy)
 
 
 def of_networks(nodes: Sequence[NetworkNodeView]) -> tuple[Finding, ...]:
-    """How the cluster's networks are on all nodes; nothing if there are none, or nobody can ask the nodes."""
+    """Return findings about the cluster's networks on all nodes. The result is empty if there are no networks or the nodes
+    couldn't be queried.
+    """
     faults = [f"{one.network} on {one.node}: {fault}" for one in nodes for fault in one.faults]
     if nodes and not faults:
         count = len({one.node for one in nodes})
-        return (_ok("all nodes", f"networks are as they are to be on {count} node{'s' if count > 1 else ''}"),)
+        return (_ok("all nodes", f"networks are configured correctly on {count} node{'s' if count > 1 else ''}"),)
     return tuple(Finding(name="all nodes", level=Level.WARNING, message=fault) for fault in faults)
 
 
@@ -242,27 +255,29 @@ def _clock(facts: HostFacts) -> Finding:
         case True:
             return _ok("clock", "synchronized")
         case None:
-            return _ok("clock", "whether it is synchronized can't be told here")
+            return _ok("clock", "cannot determine whether the clock is synchronized")
         case False:
             return Finding(
                 name="clock",
                 level=Level.WARNING,
-                message="not synchronized: one that is hours off lets no node join, and shows wrong times",
+                message="not synchronized: a clock that is hours off prevents nodes from joining, and gives wrong timestamps",
                 remedy=_install(facts, "systemd-timesyncd", "a time service such as chrony"),
             )
 
 
 def _disk(facts: HostFacts) -> Finding:
     if not facts.writable:
-        text = f"{facts.data_dir} can't be written by this user"
-        return Finding(name="disk", level=Level.PROBLEM, message=text, remedy="name another place with --data-dir, or be root")
+        text = f"{facts.data_dir} is not writable by this user"
+        return Finding(
+            name="disk", level=Level.PROBLEM, message=text, remedy="choose another directory with --data-dir, or run as root"
+        )
     levels = (_room(facts.disk_bytes, SCARCE_BYTES, TOO_FEW_BYTES), _room(facts.inodes, SCARCE_INODES, TOO_FEW_INODES))
-    files = f" and {facts.inodes.free} files" if facts.inodes.whole else ""
-    text = f"room for {facts.disk_bytes.free / GIGABYTE:.1f} GB{files} below {facts.data_dir}"
+    files = f" and {facts.inodes.free} inodes" if facts.inodes.whole else ""
+    text = f"{facts.disk_bytes.free / GIGABYTE:.1f} GB{files} free in {facts.data_dir}"
     level = max(levels, key=list(Level).index)
     if level is Level.OK:
         return Finding(name="disk", level=level, message=text)
-    remedy = "docker system prune" if facts.uses_docker else "free some, or name another place with --data-dir"
+    remedy = "docker system prune" if facts.uses_docker else "free some space, or choose another directory with --data-dir"
     return Finding(name="disk", level=level, message=f"only {text}", remedy=remedy, matters=True)
 
 
@@ -274,45 +289,54 @@ def _room(room: Room, scarce: int, too_few: int) -> Level:
 
 def _files(facts: HostFacts) -> Finding:
     if 0 <= facts.open_files < SCARCE_FILES:
-        text = f"at most {facts.open_files} may be open: too few for a manager of many nodes"
-        return Finding(name="files", level=Level.WARNING, message=text, remedy="LimitNOFILE=65536 in the unit, or `ulimit -n`")
-    return _ok("files", f"{_number(facts.open_files)} may be open")
+        text = f"the open file limit is {facts.open_files}, too low for a manager of many nodes"
+        return Finding(
+            name="files",
+            level=Level.WARNING,
+            message=text,
+            remedy="set LimitNOFILE=65536 in the systemd unit, or raise `ulimit -n`",
+        )
+    return _ok("files", f"open file limit: {_number(facts.open_files)}")
 
 
 def _processes(facts: HostFacts) -> Finding:
     if 0 <= facts.processes < SCARCE_PROCESSES:
-        text = f"at most {facts.processes} of this user, those of tasks included"
-        return Finding(name="processes", level=Level.WARNING, message=text, remedy="TasksMax= in the unit, or `ulimit -u`")
-    return _ok("processes", f"{_number(facts.processes)} of this user")
+        text = f"this user's process limit is only {facts.processes}, including tasks"
+        return Finding(
+            name="processes", level=Level.WARNING, message=text, remedy="raise TasksMax= in the systemd unit, or `ulimit -u`"
+        )
+    return _ok("processes", f"process limit for this user: {_number(facts.processes)}")
 
 
 def _number(limit: int) -> str:
-    return "any number" if limit < 0 else str(limit)
+    return "unlimited" if limit < 0 else str(limit)
 
 
 def _git(facts: HostFacts) -> Finding:
     if not facts.git:
-        text = "not installed: a directory can be followed, a repository can't"
+        text = "not installed: directory sources work, but git sources do not"
         return Finding(name="git", level=Level.WARNING, message=text, remedy=_install(facts, "git", "git"))
     try:
         check_version(facts.git)
     except StackdError as error:
-        text = f"{facts.git} is too old to follow a repository"
+        text = f"{facts.git} is too old for git sources"
         return Finding(name="git", level=Level.WARNING, message=text, remedy=error.hint or "")
     return _ok("git", facts.git)
 
 
 def _haproxy(facts: HostFacts) -> Finding:
-    """Only entry nodes need it, and those that lack it say so themselves."""
+    """Report whether HAProxy is installed. This is never a warning: only ingress nodes need it, and they report its absence
+    themselves.
+    """
     if facts.haproxy:
-        return _ok("haproxy", "installed: this can be an entry node, which takes requests for host names")
-    text = f"not installed; only an entry node needs it: {_install(facts, 'haproxy', 'HAProxy')}"
+        return _ok("haproxy", "installed: this node can be an entry node and route HTTP requests by host name")
+    text = f"not installed; only entry nodes need it: {_install(facts, 'haproxy', 'HAProxy')}"
     return _ok("haproxy", text)
 
 
 def _install(facts: HostFacts, package: str, name: str) -> str:
     if not facts.is_debian:
-        return f"install {name}, as {facts.system} does it"
+        return f"install {name} with the package manager of {facts.system}"
     return " && ".join(_as_root(facts, command) for command in ("apt-get update", f"apt-get install {package}"))
 
 

@@ -1,4 +1,4 @@
-"""What was found on a host: values without a judgement."""
+"""Raw facts about a host, which `checks` evaluates."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ from dataclasses import dataclass
 
 
 class Engine(enum.Enum):
-    """How Docker's engine is, seen by whoever asks. Nobody looks for one where processes were asked for."""
+    """The state of the Docker Engine for the current user. It is UNASKED if the process executor was selected."""
 
     UNASKED = "unasked"
     NONE = "none"
@@ -17,7 +17,7 @@ class Engine(enum.Enum):
 
 
 class PortWay(enum.Enum):
-    """Which way published ports take to process tasks."""
+    """How published ports are forwarded to process tasks."""
 
     RULES = "rules"
     RELAY = "relay"
@@ -26,7 +26,7 @@ class PortWay(enum.Enum):
 
 @dataclass(frozen=True, slots=True)
 class Room:
-    """What a file system has left of what it has; `whole` is 0 where it doesn't count."""
+    """The free and total amount of a filesystem resource. `whole` is 0 if the filesystem doesn't track it."""
 
     free: int
     whole: int
@@ -34,7 +34,7 @@ class Room:
 
 @dataclass(frozen=True, slots=True)
 class WantedPort:
-    """A port that a service publishes; or, where `service` is "", one that stackd itself has for `use`."""
+    """A port that a service publishes or, if `service` is "", a port that stackd itself needs for `use`."""
 
     number: int
     protocol: str
@@ -44,7 +44,7 @@ class WantedPort:
 
 @dataclass(frozen=True, slots=True)
 class TakenPort:
-    """A port that somebody else has; `holder` is "" if it can't be told who."""
+    """A required port that another process is using. `holder` is "" if that process is unknown."""
 
     port: WantedPort
     holder: str = ""
@@ -52,14 +52,19 @@ class TakenPort:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class HostFacts:
-    """One host, as the user sees it who asks. Where something can't be told it is None.
+    """Facts about a host, as seen by the current user. Unknown values are None.
 
-    `executor` is what the node runs tasks with, "" while there is no node. `confined`: root that may make no namespaces, as
-    in most containers. `isolation` says why tasks can't have a network of their own, "" if they can; `images_trouble` why
-    process tasks can't run images, `port_reason` why ports go the way they go. `groups` is the version of control groups (0:
-    none to write to), `unlimited` names what they can't limit. `open_files` and `processes` are the hard limits, -1 for none.
-    `ports_seen` counts those that were looked at, `interfaces` those that tasks are to have on networks, and `network_faults`
-    says what they lack. `engine_networks` says why containers are on networks of the engine, "" if they are on stackd's."""
+    - `executor`: the node's executor, or "" if there is no node yet.
+    - `confined`: root can't create namespaces, as in most containers.
+    - `isolation`: why tasks can't have their own network, or "" if they can.
+    - `images_trouble`: why process tasks can't run images.
+    - `port_reason`: why the port forwarding mode was chosen.
+    - `groups`: the cgroup version, or 0 if none is writable. `unlimited` lists the resources that it can't limit.
+    - `open_files`, `processes`: the hard limits, or -1 for unlimited.
+    - `ports_seen`: the number of ports checked.
+    - `interfaces`: the number of network interfaces that tasks should have. `network_faults` lists their faults.
+    - `engine_networks`: why containers use Docker's networks, or "" if they use stackd's.
+    """
 
     root: bool
     system: str = "Linux"
@@ -97,5 +102,5 @@ class HostFacts:
 
     @property
     def uses_docker(self) -> bool:
-        """Whether tasks run, or would run, as containers."""
+        """Return True if tasks run, or would run, as Docker containers."""
         return self.executor == "docker" or (not self.executor and self.engine is Engine.ANSWERS)

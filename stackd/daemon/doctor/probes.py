@@ -1,6 +1,6 @@
-"""Looks at this host: gathers the facts, changes nothing, and judges nothing.
+"""Probes that collect facts about this host, without changing or evaluating anything.
 
-What has to be tried is tried where nobody sees it: in a network namespace that ends with the thread that made it.
+Probes that have to create something run in a temporary network namespace, which ends with its thread.
 """
 
 from __future__ import annotations
@@ -39,22 +39,25 @@ _ANY_LIMIT = Resources(nano_cpus=1, memory_bytes=1, pids=1)
 _SOCKETS = {"tcp": socket.SOCK_STREAM, "udp": socket.SOCK_DGRAM}
 _GIT_SECONDS = 5.0
 _TIMEX_BYTES = 512
-"""More than a `struct timex` has anywhere; all zero it asks and changes nothing (adjtimex(2))."""
+"""Larger than `struct timex` on any platform. An all-zero struct only reads the clock state (adjtimex(2))."""
 _TIME_ERROR = 5
 
 
 OWN_PORTS = (
-    WantedPort(DEFAULT_PORT, "tcp", "", "managers, for nodes and people"),
-    WantedPort(DEFAULT_PORT + 1, "tcp", "", "managers, among themselves"),
-    WantedPort(DEFAULT_PORT + 2, "tcp", "", "managers, for nodes that join"),
+    WantedPort(DEFAULT_PORT, "tcp", "", "manager API for nodes and users"),
+    WantedPort(DEFAULT_PORT + 1, "tcp", "", "Raft between managers"),
+    WantedPort(DEFAULT_PORT + 2, "tcp", "", "manager port for joining nodes"),
 )
 
 
 def look(
     data_dir: Path, *, docker_address: str | None = "", wanted: Iterable[WantedPort] = (), daemon_version: str = ""
 ) -> HostFacts:
-    """The facts of this host for a node on `data_dir`. `docker_address` "" is the usual one; with None no engine is wanted.
-    `daemon_version` is that of the daemon that runs there, "" for none: it has its own ports already."""
+    """Collect the facts about this host for a node in `data_dir`.
+
+    A `docker_address` of "" means the default, and None skips the Docker probe. `daemon_version` is the version of the running
+    daemon, or "" if there is none; a running daemon's own ports aren't checked.
+    """
     identity = _identity(data_dir)
     address = docker_host(UpOptions(data_dir=data_dir, docker_host=docker_address or ""), identity)
     engine, version, error = (Engine.UNASKED, "", "") if docker_address is None else _engine(address)
@@ -110,11 +113,11 @@ def _identity(data_dir: Path) -> Identity | None:
     try:
         return load_identity(data_dir)
     except (OSError, StackdError):
-        return None  # not ours to read, or damaged, which the daemon says when it starts
+        return None  # unreadable for this user, or corrupt, which the daemon reports at startup
 
 
 def _engine(address: str) -> tuple[Engine, str, str]:
-    """How the engine is, its version, and why it doesn't answer."""
+    """Probe the Docker Engine, and return its state, its version and any connection error."""
     if address.startswith("unix://"):
         path = address.removeprefix("unix://")
         try:
@@ -144,7 +147,7 @@ def _engine_networks(address: str, place: Path) -> str:
 
 
 def _why_not_isolated() -> str:
-    """Why the kernel has no network for a task, "" if it has: one is made, in a namespace of its own."""
+    """Create a task network in a temporary namespace. Return the error, or "" on success."""
     failed: list[str] = []
 
     def attempt() -> None:
@@ -167,7 +170,7 @@ def _why_not_isolated() -> str:
 
 
 def _system() -> tuple[str, bool]:
-    """What the system calls itself, and whether it takes Debian's packages."""
+    """Return the distribution's name, and True if it is based on Debian."""
     try:
         release = platform.freedesktop_os_release()
     except OSError:
@@ -182,7 +185,7 @@ def _is_clock_synchronized() -> bool | None:
 
 
 def _existing(path: Path) -> Path:
-    """The directory itself, or the nearest one above it that there is."""
+    """Return `path` if it is a directory, or else its nearest existing ancestor."""
     return next(place for place in (path.absolute(), *path.absolute().parents) if place.is_dir())
 
 
@@ -197,7 +200,7 @@ def _git() -> str:
 
 
 def _is_taken(port: WantedPort) -> bool:
-    """Whether somebody listens there. A port that only root may have isn't taken for that."""
+    """Return True if the port is in use. A privileged port that this user can't bind doesn't count as in use."""
     if port.protocol not in _SOCKETS:
         return False
     with socket.socket(socket.AF_INET, _SOCKETS[port.protocol]) as probe:

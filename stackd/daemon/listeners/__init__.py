@@ -1,1 +1,1 @@
-"""TODO: say in one sentence what this package does."""
+"""The daemon's HTTP listeners: the dashboard, the Docker-compatible API, Prometheus metrics and webhooks."""

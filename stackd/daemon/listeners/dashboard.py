@@ -1,8 +1,8 @@
-"""The page on a manager's own address, for phones: `--ui-addr`. Nobody sees anything without an invitation of this machine's
-admin (`stackd ui invite`).
+"""The dashboard on a manager's own address (`--ui-addr`), for example for phones. Access requires an invitation from this
+machine's admin (`stackd ui invite`).
 
-An invitation names a user of the cluster. Each call of the page is made as that user and looked at as any other, so roles hold,
-and whoever is removed sees nothing more. Invitations and who has used them are known to this daemon alone, until it ends.
+An invitation names a cluster user. Each dashboard call is made and authorized as that user, so roles apply and a removed user
+loses access. Invitations and sessions exist only in this daemon's memory.
 """
 
 from __future__ import annotations
@@ -34,20 +34,21 @@ from stackd.web.server import Site
 from stackd.web.sessions import Place, SignIn
 
 HOME = "page"
-"""The path below which the page is. The cookie belongs to the whole host, so nothing has to be guessed."""
+"""URL path of the dashboard. It doesn't have to be secret, because the session cookie applies to the whole host."""
 
 CODE_SECONDS = 3600.0
-"""How long an invitation waits to be used: it may have to reach somebody first."""
+"""How long an unused invitation stays valid, which allows time to deliver it."""
 
 _LIMITS = Limits(connections=512, head_bytes=16 * 1024, silent_seconds=60.0)
-_ASK = "an admin makes one with `stackd ui invite NAME`"
-_EVERYWHERE = ("", "0.0.0.0", "::")  # names no place
+_ASK = "ask an admin to create a link with `stackd ui invite NAME`"
+_EVERYWHERE = ("", "0.0.0.0", "::")  # wildcard addresses
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Node:
-    """What the page takes from the node that serves it. `calls`, `view` and `issuer` raise StackdError while it is no manager;
-    `places` are the addresses and names by which people reach it."""
+    """The dashboard's dependencies on the node that serves it. `calls`, `view` and `issuer` raise StackdError while the node
+    isn't a manager. `places` returns the addresses and host names at which users reach it.
+    """
 
     calls: Callable[[], Calls]
     view: Callable[[], View]
@@ -58,7 +59,7 @@ class Node:
 
 
 class AsUser:
-    """The cluster as one of its users reaches it through this manager. Implements `web.cluster_client.Cluster`."""
+    """A client that calls the cluster through this manager as a given user. Implements `web.cluster_client.Cluster`."""
 
     def __init__(self, node: Node, name: str) -> None:
         self._node = node
@@ -66,7 +67,7 @@ class AsUser:
 
     @property
     def _caller(self) -> Caller:
-        """Who has been removed is refused by whoever answers."""
+        """Return the user as a caller. Authorization later rejects a user who has been removed."""
         user = self._node.view().users.get(self._name)
         principal = Principal(kind=PrincipalKind.CERTIFICATE, name=self._name)
         return Caller(principal=principal, role=user.role if user is not None else UserRole.VIEWER, address="page")
@@ -81,7 +82,7 @@ class AsUser:
 
 
 class PagePort:
-    """`address` is HOST:PORT, "" for no page. `url` is what people call it, if that is something else."""
+    """The dashboard's listener. `address` is HOST:PORT, or "" to disable it. `url` is its public URL, if that differs."""
 
     def __init__(self, node: Node, address: str, url: str = "") -> None:
         self._node = node
@@ -92,19 +93,19 @@ class PagePort:
 
     @answers(INVITE)
     async def invite(self, request: InviteRequest, caller: Caller) -> Invitation:
-        """Raises Refused("daemon.ui.none") and NotFound("cluster.user.unknown")."""
+        """Create a sign-in link for a user. Raises Refused("daemon.ui.none") or NotFound("cluster.user.unknown")."""
         if not self._port:
-            hint = "start its daemon with `--ui-addr HOST:PORT`; `stackd ui` opens the page on your own machine"
-            raise Refused("daemon.ui.none", "this node serves no page to others", hint=hint)
+            hint = "start the daemon with `--ui-addr HOST:PORT`, or run `stackd ui` to open the dashboard locally"
+            raise Refused("daemon.ui.none", "this node does not serve the dashboard remotely", hint=hint)
         user = self._node.view().users.get(request.user)
         if user is None:
-            hint = f"`stackd cluster ca user {request.user}` lets one in"
-            raise NotFound("cluster.user.unknown", f'there is no user "{request.user}"', hint=hint)
+            hint = f"create the user with `stackd cluster ca user {request.user}`"
+            raise NotFound("cluster.user.unknown", f'user "{request.user}" not found', hint=hint)
         link = self._signin.invite(AsUser(self._node, user.name), request.stay_seconds, CODE_SECONDS)
         return Invitation(url=link, role=user.role.value)
 
     def origins(self) -> tuple[str, ...]:
-        """The page's addresses, the one for links first."""
+        """Return the dashboard's origins, starting with the one used in links."""
         if self._url:
             return (self._url,)
         scheme, names = "http" if self._is_behind_proxy else "https", self._names()
@@ -120,8 +121,9 @@ class PagePort:
 
     @asynccontextmanager
     async def serving(self) -> AsyncIterator[int]:
-        """Serve inside the block, if somebody wants that; yields the port. On a loopback address it speaks plain HTTP, for a
-        proxy that has a certificate. Raises Refused("api.listen.failed")."""
+        """Serve the dashboard, if enabled, for the duration of the block, and yield the port. On a loopback address it serves
+        plain HTTP, for a TLS-terminating proxy. Raises Refused("api.listen.failed").
+        """
         if not self._address:
             yield 0
             return
@@ -136,7 +138,7 @@ class PagePort:
 
 
 def page_port(supervisor: Supervisor, address: str, url: str) -> PagePort:
-    """The page of a daemon, whatever its node is at present."""
+    """Create a dashboard listener that follows the node's current role."""
 
     def role() -> ManagerRole:
         if not isinstance(supervisor.role, ManagerRole):

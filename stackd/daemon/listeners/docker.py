@@ -1,4 +1,4 @@
-"""Where Docker's clients are answered: on a socket for whoever runs the daemon, and on a port if somebody wants that."""
+"""Listeners of the Docker-compatible API: a Unix socket for the daemon's owner, and an optional TLS port."""
 
 from __future__ import annotations
 
@@ -21,13 +21,14 @@ from stackd.daemon.roles.supervisor import Supervisor
 from stackd.http.server import serve_tcp, serve_unix
 from stackd.manager.manager import Manager
 
-_EVERYWHERE = ("", "0.0.0.0", "::")  # names no place
+_EVERYWHERE = ("", "0.0.0.0", "::")  # wildcard addresses
 
 
 @asynccontextmanager
 async def serving_docker(supervisor: Supervisor, options: UpOptions, owner: Caller, own: Calls) -> AsyncIterator[None]:
-    """Serve inside the block. `owner` is who comes by the socket, `own` has the calls about this node. Raises
-    Refused("api.listen.failed")."""
+    """Serve the Docker-compatible API for the duration of the block. `owner` is the caller on the Unix socket, and `own` is the
+    router of the local Node service. Raises Refused("api.listen.failed").
+    """
 
     def node_id() -> NodeId:
         known = supervisor.home.known

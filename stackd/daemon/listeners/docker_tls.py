@@ -1,6 +1,6 @@
-"""Docker's API on a port, for people with a certificate of the cluster (`stackd cluster ca user`).
+"""The TLS port of the Docker-compatible API, for users with a cluster certificate (`stackd cluster ca user`).
 
-Docker's command looks whether the server's certificate is for the address that it was given, so this port has one of its own.
+The Docker CLI verifies the server's host name, so this port has its own server certificate.
 """
 
 from __future__ import annotations
@@ -21,12 +21,13 @@ from stackd.security.identity import read_certificate
 from stackd.security.tls import mutual_context
 
 PORT = 2376
-"""Docker's own for this."""
+"""Docker's standard port for TLS."""
 
 
 class DockerPort:
-    """Who comes to the port, and what it shows them. `issuer` and `access` are those of the manager that this node is, and
-    raise StackdError while it is none; `places` are the addresses and names by which people reach it."""
+    """The TLS context and client authentication of the Docker API port. `issuer` and `access` come from the local manager, and
+    raise StackdError while the node isn't a manager. `places` returns the addresses and host names at which users reach it.
+    """
 
     def __init__(
         self,
@@ -41,10 +42,12 @@ class DockerPort:
         self.context = own.context
 
     def caller(self, request: Request) -> Caller:
-        """Who asks, by the certificate that was shown. Raises Refused("api.access.denied")."""
+        """Identify the caller by the request's client certificate. Raises Refused("api.access.denied")."""
         certificate = ssl.DER_cert_to_PEM_cert(request.certificate).encode()
         return self._access().identify(Peer(read_certificate(certificate), request.address))
 
     def check_admin(self, caller: Caller) -> None:
-        """The engine belongs to admins, as a shell in a task does. Raises Refused("api.access.denied")."""
+        """Raise Refused("api.access.denied") unless the caller is an admin. Docker Engine access needs the same role as
+        exec.
+        """
         self._access().check(caller, EXEC)

@@ -1,4 +1,6 @@
-"""What Prometheus gets at each scrape: a look at the state and at the parts of the daemon, beside its counters."""
+"""The Prometheus endpoint. Each scrape returns the daemon's counters, plus gauges read from the cluster state and the daemon's
+components.
+"""
 
 from __future__ import annotations
 
@@ -25,14 +27,14 @@ from stackd.raft.consensus import Member
 UNDER_WAY = frozenset({RolloutState.UPDATING, RolloutState.ROLLBACK_STARTED})
 
 SLICE_ROWS = 2_000
-"""Rows looked at before the loop gets its turn: about a millisecond."""
+"""Number of rows to count before yielding to the event loop, which takes about a millisecond."""
 
 _LIMITS = Limits(requests=1)
-"""Scripts read until the connection ends."""
+"""One request per connection, because scripts read until the connection closes."""
 
 
 class Gauges:
-    """Gathers gauges for one scrape."""
+    """Collects the gauges of one scrape."""
 
     def __init__(self) -> None:
         build = GaugeMetricFamily("stackd_build_info", "Always 1; the version is a label.", labels=["version"])
@@ -50,37 +52,41 @@ class Gauges:
 
 
 def gather_manager(role: ManagerRole, members: Sequence[Member], gauges: Gauges) -> None:
-    """What a manager knows besides the state: consensus, what waits for the writer loop, and sessions."""
+    """Add a manager's gauges for Raft, the writer queue and agent sessions."""
     manager, log = role.manager, role.member.log_position
-    gauges.number("stackd_raft_leader", "Whether this manager leads.", manager.managers.leads)
+    gauges.number("stackd_raft_leader", "1 if this manager is the leader.", manager.managers.leads)
     gauges.number(
         "stackd_raft_leader_known",
-        "Whether this manager knows a leader and is in touch with it.",
+        "1 if this manager is in contact with a leader.",
         bool(manager.managers.leader),
     )
-    gauges.number("stackd_raft_term", "The present term: how many elections there were.", log.term)
-    gauges.number("stackd_raft_last_index", "The last entry in the log of this manager.", log.last)
-    gauges.number("stackd_raft_commit_index", "The last entry that is known to be committed.", log.committed)
-    gauges.number("stackd_raft_snapshot_index", "The last entry that the newest snapshot covers.", log.snapshot)
-    gauges.number("stackd_raft_applied_index", "The last entry of the log that was applied.", manager.writer.applied.index)
-    gauges.number("stackd_raft_members", "Members of consensus.", len(members))
+    gauges.number("stackd_raft_term", "Current Raft term, which increases with each election.", log.term)
+    gauges.number("stackd_raft_last_index", "Index of the last entry in this manager's Raft log.", log.last)
+    gauges.number("stackd_raft_commit_index", "Index of the last Raft entry known to be committed.", log.committed)
+    gauges.number("stackd_raft_snapshot_index", "Index of the last Raft entry in the newest snapshot.", log.snapshot)
+    gauges.number("stackd_raft_applied_index", "Index of the last applied Raft entry.", manager.writer.applied.index)
+    gauges.number("stackd_raft_members", "Number of Raft members.", len(members))
     voters = sum(1 for member in members if member.is_voter)
-    gauges.number("stackd_raft_voters", "Members of consensus that have a vote.", voters)
+    gauges.number("stackd_raft_voters", "Number of voting Raft members.", voters)
     connected = sum(1 for member in members if member.is_connected)
-    gauges.number("stackd_raft_members_connected", "Members that this manager has a stream to, itself included.", connected)
-    gauges.number("stackd_inputs_waiting", "Submissions that wait to be decided on.", manager.writer.waiting)
+    gauges.number(
+        "stackd_raft_members_connected", "Number of Raft members connected to this manager, including itself.", connected
+    )
+    gauges.number("stackd_inputs_waiting", "Number of inputs queued for the decision engine.", manager.writer.waiting)
     dispatcher = manager.role.dispatcher
     agents = dispatcher.agents if dispatcher is not None else 0
-    gauges.number("stackd_agents", "Nodes that have a session with this manager.", agents)
+    gauges.number("stackd_agents", "Number of nodes that have a session with this manager.", agents)
     settled = [(str(share), dispatcher.settle_seconds(share) if dispatcher is not None else 0.0) for share in (0.5, 0.99)]
-    text = "Seconds until changes of networks and published ports are in use on all nodes, of the last 1,000."
+    text = "Time until a network or published-port change is applied on all nodes, over the last 1,000 changes."
     gauges.by("stackd_networks_settle_seconds", text, "quantile", settled)
 
 
 async def gather_state(view: View, gauges: Gauges) -> None:
-    """Count what is in the state; the loop goes on meanwhile, so rows that change are counted once or the other way."""
-    gauges.number("stackd_state_version", "Transactions applied since the cluster began.", view.version)
-    gauges.number("stackd_services", "Services, those being removed included.", len(view.services))
+    """Add gauges that count objects in the cluster state. Counting yields to the event loop, so a row that changes meanwhile
+    may be counted in its old or new state.
+    """
+    gauges.number("stackd_state_version", "Number of transactions applied since the cluster was created.", view.version)
+    gauges.number("stackd_services", "Number of services, including those being removed.", len(view.services))
     gauges.number("stackd_stacks", "Stacks.", len(view.stacks))
     tasks = await _count(view.statuses.values(), lambda row: row.state.name.lower())
     gauges.by("stackd_tasks", "Tasks by observed state.", "state", tasks)
@@ -91,26 +97,26 @@ async def gather_state(view: View, gauges: Gauges) -> None:
     under_way = [row for row in view.rollouts.values() if row.state in UNDER_WAY]
     done, total = sum(row.done for row in under_way), sum(row.total for row in under_way)
     slots = (("done", done), ("left", max(0, total - done)), ("failed", sum(len(row.failed) for row in under_way)))
-    gauges.by("stackd_rollout_tasks", "Tasks of the rolling updates that are under way, by how far they are.", "state", slots)
+    gauges.by("stackd_rollout_tasks", "Tasks in running rolling updates, by progress.", "state", slots)
     frozen = sum(1 for row in view.services.values() if row.frozen)
-    gauges.number("stackd_services_frozen", "Services left alone because deciding on them failed.", frozen)
+    gauges.number("stackd_services_frozen", "Number of services frozen after a decision engine error.", frozen)
 
 
 async def scrape(metrics: Metrics, node: Supervisor) -> bytes:
-    """All there is to tell of this node now. A node that is no manager knows no state."""
+    """Return all of this node's metrics in Prometheus text format. Only managers report the cluster state."""
     gauges, role = Gauges(), node.present
-    gauges.by("stackd_node_role", "Always 1; what this node is, is a label.", "role", [(role.state if role else "changing", 1)])
-    mended = CounterMetricFamily("stackd_networks_mended", "Parts of this node's networks that were put back.")
+    gauges.by("stackd_node_role", "Always 1; the node's role is a label.", "role", [(role.state if role else "changing", 1)])
+    mended = CounterMetricFamily("stackd_networks_mended", "Number of repairs to this node's network configuration.")
     mended.add_metric([], node.mended)
     gauges.families.append(mended)
-    text = "Seconds from a manager's word until the proxy serves host names by it, of the last 1,000."
+    text = "Time from receiving a route change until the ingress proxy serves it, over the last 1,000 changes."
     served = [(str(share), node.names_seconds(share)) for share in (0.5, 0.99)]
     gauges.by("stackd_names_apply_seconds", text, "quantile", served)
     if isinstance(role, ManagerRole):
         try:
             members = await role.member.members()
         except StackdError:
-            members = ()  # it is ending
+            members = ()  # the Raft member is shutting down
         gather_manager(role, members, gauges)
         await gather_state(role.manager.writer.view, gauges)
     return metrics.text(gauges.families)
@@ -127,13 +133,15 @@ async def _count(rows: Iterable[object], key: Callable[..., str]) -> list[tuple[
 
 @asynccontextmanager
 async def serve_metrics(host: str, port: int, read: Callable[[], Awaitable[bytes]]) -> AsyncIterator[int]:
-    """Answer `GET /metrics` inside the block with what `read` gives; yields the port. Raises Refused("api.listen.failed")."""
+    """Serve `GET /metrics` from `read` for the duration of the block, and yield the port. Raises
+    Refused("api.listen.failed").
+    """
     scrapes = asyncio.Lock()
 
     async def answer(_request: Request) -> Response:
         async with scrapes:  # one at a time: a second scraper waits instead of doubling the work
             return Response(body=await read(), headers={"Content-Type": CONTENT_TYPE_LATEST})
 
-    routes = Routes(Route("GET", "/metrics", answer), elsewhere="/metrics is what there is")
+    routes = Routes(Route("GET", "/metrics", answer), elsewhere="the only path is /metrics")
     async with serve_tcp(host, port, routes, limits=_LIMITS) as bound:
         yield bound

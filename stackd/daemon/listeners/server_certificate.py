@@ -1,5 +1,6 @@
-"""A certificate for a port of this manager at which people look whether it is for the address that they were given: a manager's
-own names none. It is made when it is needed and kept in memory only."""
+"""Server certificates for listeners whose clients verify the host name, which a manager's node certificate doesn't contain.
+They are issued on demand and kept only in memory.
+"""
 
 from __future__ import annotations
 
@@ -14,12 +15,15 @@ from stackd.manager.auth.issuer import Issuer
 from stackd.security.identity import NodeKey
 
 LIFE = Duration(7 * DAY)
-"""Another one is made after half of it."""
+"""Lifetime of a server certificate. It is renewed after half of that."""
 
 
 class OwnCertificate:
-    """`issuer` is that of the manager that this node is, and raises StackdError while it is none; `places` are the addresses
-    and names by which people reach it. `context_of` says what the port asks of them."""
+    """An automatically renewed server certificate.
+
+    `issuer` comes from the local manager, and raises StackdError while the node isn't a manager. `places` returns the addresses
+    and host names to include. `context_of` builds the listener's TLS context, including any client authentication.
+    """
 
     def __init__(
         self,
@@ -37,7 +41,9 @@ class OwnCertificate:
         self._present: tuple[tuple[object, ...], Instant, ssl.SSLContext] | None = None
 
     def context(self) -> ssl.SSLContext:
-        """For the next connection. While there is no certificate, it is one with which nobody gets in."""
+        """Return the TLS context for the next connection. If no certificate can be issued, return a context that fails every
+        handshake.
+        """
         try:
             issuer, places, now = self._issuer(), self._places(), self._clock.now()
             if self._present is None or self._present[0] != (issuer.roots, places) or now > self._present[1]:

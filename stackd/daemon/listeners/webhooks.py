@@ -1,6 +1,6 @@
-"""Messages of forges: `POST /hooks/NAME` has the source NAME looked at now, whichever manager gets it.
+"""The git webhook listener: `POST /hooks/NAME` on any manager triggers an immediate poll of the source NAME.
 
-The listener has nothing else to offer, and does nothing for whoever doesn't know the source's hook secret.
+The listener has no other endpoints, and rejects requests that aren't authenticated with the source's webhook secret.
 """
 
 from __future__ import annotations
@@ -32,35 +32,37 @@ from stackd.http.server import Limits, serve_tcp
 log = logging.getLogger(__name__)
 
 MOST_BYTES = 25 * 1024 * 1024
-"""Of a message: what GitHub sends at most. It is read and not kept."""
+"""Maximum payload size, which is GitHub's limit. The payload is read but not stored."""
 
 RENEWAL_SECONDS = 60.0
-"""How often the certificate's file is looked at."""
+"""Interval between checks for a renewed certificate file."""
 
 _LIMITS = Limits(connections=256, head_bytes=16 * 1024, silent_seconds=30.0, stalled_seconds=10.0)
-_REFUSAL = HttpError(403, "there is no such hook, or the signature is wrong")
+_REFUSAL = HttpError(403, "unknown webhook or invalid signature")
 
 
 class Hooks:
-    """What answers forges. `role` is what the node is at present."""
+    """The webhook request handler. `role` returns the node's current role."""
 
     def __init__(self, role: Callable[[], Role | None]) -> None:
         self._role = role
         self._waiting: dict[str, asyncio.Task[SourceView]] = {}
-        """By source, the look that has yet to begin."""
+        """The queued poll of each source, which hasn't started yet."""
         self._looks: set[asyncio.Task[SourceView]] = set()
         self._turns: dict[str, asyncio.Lock] = {}
         self._caller = Caller(principal=Principal(kind=PrincipalKind.LOCAL_USER, name=f"hook@{socket.gethostname()}"))
 
     async def answer(self, request: Request, name: str) -> Response:
-        """202 at once, since forges wait for a few seconds only; with `?wait` what the look has come to."""
+        """Trigger a poll and return 202 immediately, because git hosts time out after a few seconds. With `?wait`, return the
+        poll's result.
+        """
         role = self._role()
         if not isinstance(role, ManagerRole):
-            raise HttpError(503, "this node is no manager at present")
+            raise HttpError(503, "this node is not currently a manager")
         await self._check(role, request, name)
         look = self._look(role, name)
         if "wait" not in request.head.parameters:
-            return Response(202, b"the source is looked at\n")
+            return Response(202, b"sync triggered\n")
         try:
             source = await asyncio.shield(look)
         except StackdError as error:
@@ -73,20 +75,20 @@ class Hooks:
         await asyncio.gather(*self._looks, return_exceptions=True)
 
     async def _check(self, role: ManagerRole, request: Request, name: str) -> None:
-        """Raises HttpError unless the source's forge has sent this."""
+        """Raise HttpError unless the request is authenticated with the source's webhook secret."""
         signature, size = Signature(role.manager.hook_secret(name), request.head.headers), 0
         while piece := await request.read():
             signature.update(piece)
             if (size := size + len(piece)) > MOST_BYTES:
-                raise HttpError(413, f"the body has more than {MOST_BYTES} bytes")
+                raise HttpError(413, f"the request body is larger than {MOST_BYTES} bytes")
         if not signature.is_genuine():
-            log.warning("hook refused: source=%s address=%s", name, request.address)
+            log.warning("webhook rejected: source=%s address=%s", name, request.address)
             raise _REFUSAL
 
     def _look(self, role: ManagerRole, name: str) -> asyncio.Task[SourceView]:
-        """A look that begins after now: however many messages come at once, one look follows the present one."""
+        """Return a poll that starts after this call. Concurrent webhooks share one poll, which follows the running one."""
         if (look := self._waiting.get(name)) is None:
-            look = self._waiting[name] = asyncio.create_task(self._sync(role, name), name=f"hook of {name}")
+            look = self._waiting[name] = asyncio.create_task(self._sync(role, name), name=f"webhook of {name}")
             self._looks.add(look)
             look.add_done_callback(self._looks.discard)
             look.add_done_callback(_tell)
@@ -100,9 +102,9 @@ class Hooks:
 
 
 def _tell(look: asyncio.Task[SourceView]) -> None:
-    """Nobody may wait for it."""
+    """Log a failed poll, because no request may be waiting for its result."""
     if not look.cancelled() and (error := look.exception()) is not None:
-        log.warning("hook: %s", error)
+        log.warning("failed to sync after a webhook: %s", error)
 
 
 def _json(status: int, content: object) -> Response:
@@ -113,14 +115,17 @@ def _json(status: int, content: object) -> Response:
 async def serve_hooks(
     host: str, port: int, role: Callable[[], Role | None], certificate: Path | None, key: Path | None
 ) -> AsyncIterator[int]:
-    """Serve inside the block; yields the port. Raises Refused("api.listen.failed"), or Refused("api.hooks.certificate") without
-    a certificate that can be used: GitLab sends the secret itself."""
+    """Serve webhooks for the duration of the block, and yield the port.
+
+    Raises Refused("api.listen.failed"), or Refused("api.hooks.certificate") without a usable certificate. TLS is required
+    because GitLab sends the secret itself.
+    """
     hooks = Hooks(role)
     tls = _context(certificate, key) if certificate is not None else None
     if tls is None and not _is_loopback(host):
-        hint = "name one with --hooks-cert, or listen on 127.0.0.1 behind a proxy that has one"
-        raise Refused("api.hooks.certificate", f"hooks on {host} need a certificate", hint=hint)
-    routes = Routes(Route("POST", "/hooks/{name}", hooks.answer), elsewhere="/hooks/NAME is what there is")
+        hint = "pass one with --hooks-cert, or listen on 127.0.0.1 behind a TLS proxy"
+        raise Refused("api.hooks.certificate", f"the webhook listener on {host} requires a TLS certificate", hint=hint)
+    routes = Routes(Route("POST", "/hooks/{name}", hooks.answer), elsewhere="the only path is /hooks/NAME")
     async with serve_tcp(host, port, routes, tls=tls, limits=_LIMITS) as bound:
         renewing = asyncio.create_task(_renew(tls, certificate, key), name="hooks' certificate")
         try:
@@ -134,13 +139,17 @@ def _context(certificate: Path, key: Path | None) -> ssl.SSLContext:
     context = ssl.create_default_context(ssl.Purpose.CLIENT_AUTH)
     try:
         context.load_cert_chain(certificate, key)
-    except OSError as error:  # ssl.SSLError is one
-        raise Refused("api.hooks.certificate", f"the certificate of hooks can't be used: {error}", hint="PEM files") from error
+    except OSError as error:  # includes ssl.SSLError
+        raise Refused(
+            "api.hooks.certificate",
+            f"cannot load the webhook certificate: {error}",
+            hint="pass the certificate and key as PEM files",
+        ) from error
     return context
 
 
 async def _renew(tls: ssl.SSLContext | None, certificate: Path | None, key: Path | None) -> None:
-    """Take another certificate from its file, as those who renew it put it there."""
+    """Reload the certificate whenever its file changes."""
     if tls is None or certificate is None:
         return
     known = os.stat(certificate).st_mtime_ns
@@ -151,7 +160,7 @@ async def _renew(tls: ssl.SSLContext | None, certificate: Path | None, key: Path
                 tls.load_cert_chain(certificate, key)
                 known = found
         except OSError as error:
-            log.warning("the certificate of hooks stays as it was: %s", error)
+            log.warning("failed to reload the webhook certificate, keeping the old one: %s", error)
 
 
 def _is_loopback(host: str) -> bool:

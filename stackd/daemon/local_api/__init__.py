@@ -1,1 +1,1 @@
-"""TODO: say in one sentence what this package does."""
+"""Handlers of the Node and Image services, which act on the local node and are served only on its Unix socket."""

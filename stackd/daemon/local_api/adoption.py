@@ -1,4 +1,4 @@
-"""Taking over, and giving back, what runs on this node's Docker engine without stackd."""
+"""Adoption and release of containers that run on the local Docker Engine outside stackd."""
 
 from __future__ import annotations
 
@@ -21,12 +21,13 @@ if TYPE_CHECKING:
 
 
 _ONE_A_NODE = range(1)
-"""The slot of a global service's tasks."""
+"""The only slot of a global service's tasks, which is 0."""
 
 
 async def take_in_place(executor: Executor | None, request: InPlaceRequest) -> InPlaceView:
-    """What becomes of the containers that run for the stacks. Raises Refused("daemon.in_place") without Docker, Unavailable
-    while the engine is away."""
+    """Compare the stacks with their existing containers, and return what would happen to each container. Raises
+    Refused("daemon.in_place") without the Docker executor, and Unavailable while Docker is unreachable.
+    """
     docker = _docker(executor)
     node = await docker.describe()
     found: list[Match] = []
@@ -41,7 +42,7 @@ async def take_in_place(executor: Executor | None, request: InPlaceRequest) -> I
 
 
 async def release(executor: Executor | None, request: ReleaseRequest) -> ReleaseView:
-    """One of the steps around the removal of the stack."""
+    """Run one step of releasing a stack's adopted containers, before or after the stack is removed."""
     adoption: Adoption = _docker(executor).adoption
     kept = tuple(one.name for one in adoption.ledger.taken if one.stack == request.stack)
     if request.step == "finish":
@@ -57,10 +58,8 @@ async def release(executor: Executor | None, request: ReleaseRequest) -> Release
 
 def _docker(executor: Executor | None) -> DockerExecutor:
     if executor is None or executor.name != "docker":
-        hint = "`stackd status` shows what runs its tasks"
-        raise Refused(
-            "daemon.in_place", "this node doesn't run its tasks on Docker, so it can take over no container", hint=hint
-        )
+        hint = "run `stackd status` to see the node's executor"
+        raise Refused("daemon.in_place", "cannot adopt containers: this node does not use the Docker executor", hint=hint)
     from stackd.agent.executor.docker.executor import DockerExecutor
 
     assert isinstance(executor, DockerExecutor)
@@ -68,7 +67,9 @@ def _docker(executor: Executor | None) -> DockerExecutor:
 
 
 def _tasks(stack: StackSpec) -> Iterator[TaskContext]:
-    """The tasks that the stack's services would have on a node of their own; they never run. Jobs begin anew in any case."""
+    """Yield placeholders for the tasks that the stack would have on a single node, for comparison only. Jobs are skipped
+    because they always start afresh.
+    """
     for service in stack.services:
         slots = {
             ServiceMode.REPLICATED: range(1, service.settings.replicas + 1),

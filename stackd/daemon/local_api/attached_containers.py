@@ -1,4 +1,6 @@
-"""Containers of this node's engine on networks of the cluster: the node finds them, and asks managers for a place."""
+"""Attachment of standalone Docker containers to cluster networks. The node finds the container, and a manager allocates its
+address.
+"""
 
 from __future__ import annotations
 
@@ -21,11 +23,12 @@ A = TypeVar("A")
 
 
 async def attach(supervisor: Supervisor, request: AttachRequest, caller: Caller) -> AttachmentView:
-    """Give a container an address on a network, and wait until it has its interface there. One that can't have it loses the
-    address again. Raises Refused, NotFound and Unavailable."""
+    """Allocate an address for a container on a network, and wait until its interface exists. The address is released if the
+    interface can't be created. Raises Refused, NotFound or Unavailable.
+    """
     docker = _docker(supervisor)
     if why := docker.why_no_guests:
-        raise Refused("network.attach.refused", f"containers of this node can't join networks of the cluster: {why}")
+        raise Refused("network.attach.refused", f"containers on this node cannot join cluster networks: {why}")
     node = supervisor.home.identity.node_id
     id, name = await docker.guests.find(request.container)
     question = AttachContainerRequest(network=request.network, container=id, name=name, node=node)
@@ -40,7 +43,7 @@ async def attach(supervisor: Supervisor, request: AttachRequest, caller: Caller)
 
 
 async def detach(supervisor: Supervisor, request: AttachRequest, caller: Caller) -> Empty:
-    """Take a container off a network, or off all. It need not be there any more."""
+    """Detach a container from one or all networks. The container doesn't have to exist any more."""
     node = supervisor.home.known
     question = DetachContainerRequest(
         network=request.network, container=request.container, node=node.node_id if node is not None else ""
@@ -49,7 +52,7 @@ async def detach(supervisor: Supervisor, request: AttachRequest, caller: Caller)
 
 
 async def _ask(supervisor: Supervisor, method: Unary[Q, A], request: Q, caller: Caller) -> A:
-    """The managers' answer: a worker asks in its own name."""
+    """Call the cluster. A worker calls a manager with its own node certificate."""
     role, membership = supervisor.role, supervisor.membership
     if role.state == WORKER and membership is not None:
         return await membership.reach.ask(method, request)
@@ -61,8 +64,8 @@ def _docker(supervisor: Supervisor) -> DockerExecutor:
     if executor is None:
         raise NO_CLUSTER
     if executor.name != "docker":
-        text = "this node runs its tasks without Docker, so it knows no other containers"
-        raise Refused("network.attach.refused", text, hint="type this on the node where the container runs")
+        text = "cannot attach containers: this node does not use the Docker executor"
+        raise Refused("network.attach.refused", text, hint="run this command on the container's node")
     from stackd.agent.executor.docker.executor import DockerExecutor
 
     assert isinstance(executor, DockerExecutor)

@@ -1,6 +1,7 @@
-"""What people ask about the images on this machine: the calls of `api.local_images`.
+"""Handlers of the Image service (`api.local_images`), which manages the local image store.
 
-Most daemons are never asked, so what reads images is imported only then."""
+The image modules are imported lazily, because most daemons never need them.
+"""
 
 from __future__ import annotations
 
@@ -42,10 +43,10 @@ if TYPE_CHECKING:
 
 
 class NodeImages:
-    """Answers the calls of `api.local_images`."""
+    """Handlers of the Image service (`api.local_images`)."""
 
     def __init__(self, home: Home, login_for: Callable[[str], RegistryLogin | None]) -> None:
-        """`login_for` is the cluster's login for an image, if this node has it."""
+        """Create the handlers. `login_for` returns the cluster's registry login for an image, if this node has it."""
         self._home = home
         self._login_for = login_for
 
@@ -81,7 +82,9 @@ class NodeImages:
             except StackdError as error:
                 if error.code != "image.registry.denied" or login is not None or self._home.mode is not NodeMode.WORKER:
                     raise
-                hint = "`docker login` on this node; a worker has the cluster's login only while its tasks pull from there"
+                hint = (
+                    "run `docker login` on this node; a worker only has the cluster's login while its tasks use that registry"
+                )
                 raise StackdError(error.code, error.message, hint=hint) from error
 
         async for progress in _carried_out(store, work):
@@ -89,7 +92,7 @@ class NodeImages:
 
     @answers(SAVE_IMAGE)
     async def save(self, request: SaveImageRequest, caller: Caller) -> AsyncIterator[ImageProgress]:
-        """Raises NotFound("image.unknown")."""
+        """Save an image to an archive. Raises NotFound("image.unknown")."""
         from stackd.images.packing import save
 
         store = self._store()
@@ -97,8 +100,8 @@ class NodeImages:
         def work(tell: Tell) -> tuple[Image, ...]:
             image = store.find(request.image)
             if image is None:
-                hint = "`stackd image ls` lists them"
-                raise NotFound("image.unknown", f'this node has no image "{request.image}"', hint=hint)
+                hint = "run `stackd image ls` to list the images"
+                raise NotFound("image.unknown", f'image "{request.image}" not found on this node', hint=hint)
             with _opened(request.file, "wb") as file:
                 save(store, image, file, tell)
             return (image,)
@@ -117,19 +120,19 @@ class NodeImages:
         return PrunedImages(images=tuple(image.name for image in images), freed_bytes=freed)
 
     def _store(self) -> ImageStore:
-        """Raises Refused with daemon.no_cluster, image.engine or image.needs_root."""
+        """Return the node's image store. Raises Refused with daemon.no_cluster, image.engine or image.needs_root."""
         identity = self._home.known
         if identity is None:
             raise NO_CLUSTER
         if identity.executor != PROCESS:
-            hint = "`docker image --help` has the commands for them"
-            raise Refused("image.engine", "the images of this node are those of its Docker Engine", hint=hint)
+            hint = "use `docker image` to manage them"
+            raise Refused("image.engine", "this node's images are managed by its Docker Engine", hint=hint)
         from stackd.agent.executor.process.images import store_in
         from stackd.agent.executor.process.plan.rootless import trouble_with_images
 
         place = self._home.path / PROCESS
         if trouble := trouble_with_images(place):
-            text = f"without root tasks can't run images here: {trouble}"
+            text = f"cannot run images without root on this host: {trouble}"
             raise Refused("image.needs_root", text, hint="run the daemon as root, or use Docker")
         return store_in(place)
 
@@ -138,12 +141,13 @@ def _opened(path: str, mode: Literal["rb", "wb"] = "rb") -> BinaryIO:
     try:
         return open(path, mode)
     except OSError as error:
-        raise StackdError("image.archive.bad", f"the daemon can't open the archive: {error.strerror}") from error
+        raise StackdError("image.archive.bad", f"the daemon cannot open the archive: {error.strerror}") from error
 
 
 async def _carried_out(store: ImageStore, work: Callable[[Tell], Iterable[Image]]) -> AsyncIterator[ImageProgress]:
-    """Do something that takes its time, and pass on how far it is; in the end the images that it has brought. It goes on
-    without whoever asked."""
+    """Run a slow image operation in a thread, and yield its progress followed by the resulting images. The operation continues
+    if the client disconnects.
+    """
     loop, said = asyncio.get_running_loop(), asyncio.Queue[str | None]()
 
     def tell(text: str | None) -> None:
@@ -156,7 +160,7 @@ async def _carried_out(store: ImageStore, work: Callable[[Tell], Iterable[Image]
             tell(None)
 
     working = asyncio.ensure_future(asyncio.to_thread(run))
-    working.add_done_callback(lambda done: done.cancelled() or done.exception())  # even if nobody waits for it any more
+    working.add_done_callback(lambda done: done.cancelled() or done.exception())  # retrieve it even if the client left
     while (text := await said.get()) is not None:
         yield ImageProgress(message=text)
     names = await working

@@ -1,7 +1,7 @@
-"""What people ask of the daemon of this very machine: the handler of `stackd.v1.Node`.
+"""Handlers of the Node service, `stackd.v1.Node`, which acts on the local daemon.
 
-Each command changes what is on the disk, has the supervisor take up the role that follows from it, and answers once the node
-has that role. One command at a time.
+Each command updates the data directory, tells the supervisor to start the resulting role, and responds once the node has that
+role. Commands run one at a time.
 """
 
 from __future__ import annotations
@@ -66,26 +66,28 @@ from stackd.security.tokens import JoinToken
 log = logging.getLogger(__name__)
 
 SETTLE_SECONDS = 20.0
-"""How long a command waits for the node to have its new place; it gets there without anyone waiting."""
+"""How long a command waits for the node to be ready in its new role. The change continues after the timeout."""
 
 DISMISSAL_SECONDS = 50.0
-"""How long a manager that leaves waits until consensus has let go of it: a leader hands the leadership on first."""
+"""How long a leaving manager waits to be removed from Raft. A leader has to transfer leadership first."""
 
 
 _LOOK_SECONDS = 0.02
 _ANYWHERE = "0.0.0.1"
-"""Stands for the address at which a manager will see this node, while the others are looked at before anything is done."""
+"""Placeholder for the address that a manager will see for this node. It allows validating the other addresses before
+joining.
+"""
 
 
 class LocalNode:
-    """Answers the calls of `api.node`."""
+    """Handlers of the Node service (`api.node`)."""
 
     def __init__(self, supervisor: Supervisor) -> None:
         self._supervisor = supervisor
         self._home = supervisor.home
         self._turn = asyncio.Lock()
         self._doing = ""
-        """How far the command is that has its turn."""
+        """Progress of the running command."""
 
     @answers(LOCAL_NODE)
     async def info(self, request: Empty, caller: Caller) -> LocalNodeView:
@@ -101,32 +103,33 @@ class LocalNode:
             advertise=identity.advertise if identity else "",
             managers=identity.managers if identity else (),
             certificate_until=rfc3339(credentials.presented.not_after) if credentials else None,
-            message=await self._lacks(role) if role is not None else "changing its role",
+            message=await self._lacks(role) if role is not None else "its role change to finish",
             doing=self._doing,
         )
 
     async def _lacks(self, role: roles.Role) -> str:
-        """What the node waits for. Without a leader everything else is a consequence of that."""
+        """Describe what the node is waiting for. A missing leader takes precedence, because it causes all other problems."""
         membership = self._supervisor.membership
         if membership is not None and membership.reach.is_outcast:
-            return "a place in a cluster: this one has removed it, as its managers say"
+            return "a cluster to join: the managers report that this node was removed"
         if isinstance(role, ManagerRole) and not role.manager.managers.leader:
-            with contextlib.suppress(StackdError):  # it is just ending
+            with contextlib.suppress(StackdError):  # the Raft member is shutting down
                 members = await role.member.members()
                 missed = ", ".join(status_of(member).address for member in members if not member.is_connected)
                 reached = sum(member.is_connected for member in members)
-                which = f", and not {missed}" if missed else ""
-                return f"a manager that leads: it reaches {reached} of {len(members)} managers, itself included{which}"
+                which = f", but not {missed}" if missed else ""
+                return f"a leader: it can reach {reached} of {len(members)} managers, including itself{which}"
         return role.message or self._supervisor.trouble
 
     @answers(INIT_CLUSTER)
     async def init(self, request: InitRequest, caller: Caller) -> LocalNodeView:
-        """Raises Refused with daemon.in_cluster, daemon.advertise.unclear or api.listen.failed; what a bad root is refused
-        with."""
+        """Make this node the first manager of a joinable cluster. Raises Refused with daemon.in_cluster,
+        daemon.advertise.unclear or api.listen.failed, or the error for an invalid root CA.
+        """
         async with self._turn:
             state = self._supervisor.role.state
             if state not in (roles.IDLE, roles.ALONE):
-                raise _in_cluster("`stackd cluster join-token worker` prints how others join it")
+                raise _in_cluster("run `stackd cluster join-token worker` to see how other nodes can join it")
             addresses = chosen(*self._asked(request.listen, request.advertise))
             check_free(addresses.listen)
             if request.root:
@@ -140,10 +143,10 @@ class LocalNode:
 
     @answers(JOIN_CLUSTER)
     async def join(self, request: JoinClusterRequest, caller: Caller) -> LocalNodeView:
-        """Raises Refused("daemon.in_cluster"); what `api.transport.join_protocol.join` raises."""
+        """Join a cluster. Raises Refused("daemon.in_cluster"), or the errors of `api.transport.join_protocol.join`."""
         async with self._command():
             if self._supervisor.role.state != roles.IDLE:
-                raise _in_cluster("`stackd cluster leave` takes it out of that one")
+                raise _in_cluster("run `stackd cluster leave` to leave that cluster first")
             asked = self._asked(request.listen, request.advertise)
             chosen(*asked, seen_as=_ANYWHERE)
             key = self._home.joining_key()
@@ -156,20 +159,21 @@ class LocalNode:
                 answer.roots,
                 self._supervisor.clock.now(),
             )
-            self._doing = "it has a place, and looks for the manager that leads"
+            self._doing = "joined, connecting to the leader"
             await self._take_up(lambda: self._supervisor.welcomed.is_set() and self._has_its_role())
         return await self.info(Empty(), caller)
 
     @answers(LEAVE_CLUSTER)
     async def leave(self, request: LeaveClusterRequest, caller: Caller) -> LocalNodeView:
-        """Raises Refused("daemon.no_cluster"); without `force` also what the cluster refuses, and Unavailable if it can't be
-        asked."""
+        """Leave the cluster. Raises Refused("daemon.no_cluster"). Without `force`, also raises the cluster's refusal, or
+        Unavailable if no manager is reachable.
+        """
         async with self._command():
             role = self._supervisor.role
             if role.state == roles.IDLE:
                 raise roles.NO_CLUSTER
             if not request.force:
-                self._doing = "asking the managers to let it go"
+                self._doing = "asking the managers to remove this node"
                 await self._ask_to_leave(role)
             self._doing = "stopping its tasks"
             changes = self._supervisor.changes
@@ -179,17 +183,17 @@ class LocalNode:
 
     @answers(TAKE_IN_PLACE)
     async def take_in_place(self, request: InPlaceRequest, caller: Caller) -> InPlaceView:
-        """Raises Refused("daemon.in_place")."""
+        """Preview or offer the adoption of existing containers. Raises Refused("daemon.in_place")."""
         return await take_in_place(self._supervisor.executor, request)
 
     @answers(RELEASE)
     async def release(self, request: ReleaseRequest, caller: Caller) -> ReleaseView:
-        """Raises Refused("daemon.in_place")."""
+        """Release a stack's adopted containers. Raises Refused("daemon.in_place")."""
         return await release(self._supervisor.executor, request)
 
     @answers(ATTACH)
     async def attach(self, request: AttachRequest, caller: Caller) -> AttachmentView:
-        """Raises Refused and NotFound with what speaks against it."""
+        """Attach a container to a cluster network. Raises Refused or NotFound."""
         return await attach(self._supervisor, request, caller)
 
     @answers(DETACH)
@@ -198,7 +202,7 @@ class LocalNode:
 
     @answers(UNLOCK)
     async def unlock(self, request: UnlockRequest, caller: Caller) -> LocalNodeView:
-        """Raises Refused("daemon.not_locked"); what a wrong key is refused with."""
+        """Unlock an autolocked manager. Raises Refused("daemon.not_locked"), or the error for a wrong key."""
         async with self._turn:
             if self._supervisor.role.state != roles.LOCKED:
                 raise Refused("daemon.not_locked", "this node is not locked")
@@ -208,12 +212,12 @@ class LocalNode:
         return await self.info(Empty(), caller)
 
     def _asked(self, listen: str, advertise: str) -> tuple[str, str]:
-        """The addresses that a command names, else those that the daemon was started with."""
+        """Return the command's listen and advertise addresses, defaulting to the daemon's options."""
         return listen or self._supervisor.options.listen, advertise or self._supervisor.options.advertise
 
     @contextlib.asynccontextmanager
     async def _command(self) -> AsyncIterator[None]:
-        """The turn of a command that says how far it is."""
+        """Hold the command lock, and clear the progress text afterwards."""
         async with self._turn:
             try:
                 yield
@@ -223,14 +227,14 @@ class LocalNode:
     # Joining
 
     async def _ask_to_join(self, request: JoinClusterRequest, key: NodeKey) -> JoinAnswer:
-        """The cluster's answer. People may name the port at which joiners are taken, or the one that managers are known by."""
+        """Send the join request and return the response. The user may give either the manager's join port or its base port."""
         token = JoinToken.parse(request.token)
         question = JoinRequest(
             secret=token.secret, request=key.request(), hostname=socket.gethostname(), availability=request.availability
         )
         last: StackdError | None = None
         for address in _places(request.manager):
-            self._doing = f"asking at {address}"
+            self._doing = f"contacting {address}"
             try:
                 return await join(address, token, question)
             except StackdError as error:
@@ -240,23 +244,25 @@ class LocalNode:
         assert last is not None
         raise last
 
-    # Founding
+    # Creating a cluster
 
     async def _bind_deployers(self, caller: Caller) -> None:
-        """In a cluster that is new, only admins may have everything of hosts."""
+        """Apply the default host policy of a new cluster, in which only admins have unrestricted host access."""
         role = self._supervisor.role
         assert isinstance(role, ManagerRole)
         command = UpdateCluster(principal=caller.principal, allow=DATA_FOLDERS, disallow=EVERYTHING)
         accepted(await role.manager.writer.submit(command))
 
     def _is_founded(self) -> bool:
-        """Whether this node is a cluster of one, and its state has all that this version writes."""
+        """Return True once this node is a single-node cluster whose state is at the current feature level."""
         role = self._supervisor.role
         cluster = role.manager.writer.view.cluster if isinstance(role, ManagerRole) and role.state == roles.ALONE else None
         return cluster is not None and cluster.feature_level == FEATURE_LEVEL
 
     async def _open_up(self, addresses: Addresses, request: InitRequest, caller: Caller) -> None:
-        """Make a cluster of one a cluster that others can join: authority, address, certificate, and then the listeners."""
+        """Make a single-node cluster joinable: create the CA, record the address, issue a certificate and start the
+        listeners.
+        """
         role = self._supervisor.role
         assert isinstance(role, ManagerRole)
         identity, manager, now = self._home.identity, role.manager, self._supervisor.clock.now()
@@ -287,13 +293,13 @@ class LocalNode:
     # Leaving
 
     async def _ask_to_leave(self, role: roles.Role) -> None:
-        """The cluster lets go of this node. Raises what it refuses, or Unavailable."""
+        """Ask the cluster to remove this node. Raises the cluster's refusal, or Unavailable."""
         membership = self._supervisor.membership
         if membership is None:
             raise Refused(
                 "node.demote.last",
-                "this node is the whole cluster",
-                hint="`stackd down` ends it; --force forgets it with everything in it",
+                "this is the only node in the cluster",
+                hint="run `stackd down` to shut the cluster down, or use --force to discard it and all its state",
             )
         changes = self._supervisor.changes
         if isinstance(role, ManagerRole) and role.manager.managers.leads:
@@ -303,7 +309,7 @@ class LocalNode:
             try:
                 await membership.reach.ask(LEAVE, LeaveRequest())
             except StackdError as error:
-                error.hint = error.hint or "`stackd cluster leave --force` leaves without asking: this node forgets the cluster"
+                error.hint = error.hint or "run `stackd cluster leave --force` to leave without contacting the managers"
                 raise
         if isinstance(role, ManagerRole):
             await self._until_dismissed(changes)
@@ -313,14 +319,15 @@ class LocalNode:
             async with asyncio.timeout(DISMISSAL_SECONDS):
                 await self._supervisor.wait_past(changes)
         except TimeoutError:
-            hint = "try again; --force leaves without waiting for them"
-            raise Unavailable("daemon.leave.slow", "the other managers have not let go of this one yet", hint=hint) from None
+            hint = "try again, or use --force to leave without waiting"
+            raise Unavailable("daemon.leave.slow", "the other managers have not removed this manager yet", hint=hint) from None
 
     # Waiting
 
     async def _take_up(self, settled: Callable[[], bool]) -> None:
-        """Have the supervisor take up the next role, and wait for it; and for `settled`, but not for ever. Raises why the node
-        can't be what it was told to be."""
+        """Tell the supervisor to start the next role, and wait for it. Then wait up to a timeout for `settled`. Raises the
+        error if the role can't start.
+        """
         changes = self._supervisor.changes
         self._supervisor.turn()
         await self._supervisor.wait_past(changes)
@@ -330,7 +337,7 @@ class LocalNode:
                     self._supervisor.check()
                     await asyncio.sleep(_LOOK_SECONDS)
         except TimeoutError:
-            log.warning("the node has not settled yet: seconds=%s", SETTLE_SECONDS)
+            log.warning("timed out waiting for the node to become ready: seconds=%s", SETTLE_SECONDS)
 
     def _has_its_role(self) -> bool:
         """Whether a node that joined as a manager is one, and knows who leads."""
@@ -359,4 +366,4 @@ def _identity_in(answer: JoinAnswer, addresses: Addresses) -> Identity:
 
 
 def _in_cluster(hint: str) -> Refused:
-    return Refused("daemon.in_cluster", "this node is in a cluster already", hint=hint)
+    return Refused("daemon.in_cluster", "this node is already in a cluster", hint=hint)

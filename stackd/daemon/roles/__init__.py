@@ -1,1 +1,1 @@
-"""TODO: say in one sentence what this package does."""
+"""The roles that a node can have (idle, locked, worker and manager), and the supervisor that switches between them."""

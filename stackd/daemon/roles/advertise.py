@@ -1,9 +1,10 @@
-"""A manager that is reached at another address than the managers know: it tells the one that leads, which tells everybody.
+"""Publication of a manager's changed advertise address. The manager reports it to the leader, which replicates it.
 
-The address is that of the node's directory (`Identity.advertise`); what is known lies in the log. They differ after a start
-with another `--advertise-addr`. The manager finds the others at theirs, and they know it by its certificate, so consensus goes
-on meanwhile. If none of them is where it was, each looks for them at the addresses that it was told (`UpOptions.managers`,
-`TlsPeers`): who answers there shows who it is. The one that comes to lead then moves first, and the others ask it.
+The current address is in the data directory (`Identity.advertise`), and the published one is in the Raft log. They differ after
+a start with a new `--advertise-addr`. Raft keeps working meanwhile, because the manager dials its peers and they recognize its
+certificate. If all managers have moved, each one dials the addresses given on its command line (`UpOptions.managers`,
+`TlsPeers`) and identifies its peers by certificate. The new leader then publishes its own address first, and the others report
+theirs to it.
 """
 
 from __future__ import annotations
@@ -23,13 +24,13 @@ from stackd.raft.consensus import Cluster
 log = logging.getLogger(__name__)
 
 LOOK_SECONDS = 5.0
-"""Between two looks, also after one that came to nothing: until a leader is found the others are busy with more."""
+"""Interval between checks, even after a failure: the other managers have more urgent work until they have a leader."""
 
 
 async def keep_address(
     managers: Managers, consensus: Cluster, advertise: ManagerAddress, material: Callable[[], TlsMaterial]
 ) -> None:
-    """See that this manager is known at `advertise`, until cancelled."""
+    """Keep this manager's published address equal to `advertise`, until cancelled."""
     while True:
         known = managers.address_of(managers.me)
         if known is not None and known != advertise:
@@ -37,7 +38,9 @@ async def keep_address(
                 await _tell(managers, consensus, advertise, material())
                 log.info("address changed: from=%s to=%s", known, advertise)
             except StackdError as error:
-                log.warning("others know this manager at %s still: code=%s reason=%s", known, error.code, error.message)
+                log.warning(
+                    "failed to publish this manager's new address: old=%s code=%s reason=%s", known, error.code, error.message
+                )
         await asyncio.sleep(LOOK_SECONDS)
 
 
@@ -47,7 +50,7 @@ async def _tell(managers: Managers, consensus: Cluster, advertise: ManagerAddres
         await consensus.add(managers.me, advertise.consensus)
         return
     try:
-        async with asyncio.timeout(LOOK_SECONDS):  # it may have to move itself first: then nobody is at that address
+        async with asyncio.timeout(LOOK_SECONDS):  # the leader's own published address may be stale
             await ask(str(leader), material, MOVE_MANAGER, MoveManagerRequest(address=str(advertise)))
     except TimeoutError:
-        raise Unavailable("api.manager.unreachable", f"the manager at {leader} does not answer") from None
+        raise Unavailable("api.manager.unreachable", f"the manager at {leader} is not responding") from None

@@ -1,7 +1,7 @@
-"""What a node is at a time, as the supervisor and the local API see it; and the roles in which it decides nothing.
+"""The `Role` interface used by the supervisor and the local API, and the parts shared by non-manager roles.
 
-Idle: in no cluster. Locked: a manager that waits for its unlock key. Worker: what it runs, a manager says. In all of these the
-local API answers what concerns this machine, and refuses the rest with what to do.
+An idle node is in no cluster, a locked node is a manager that is waiting for its unlock key, and a worker runs the tasks that a
+manager assigns. In these roles the local API handles only calls about this machine, and rejects the rest with a hint.
 """
 
 from __future__ import annotations
@@ -26,34 +26,34 @@ MANAGER = "manager"
 
 
 class Role(Protocol):
-    """A role while the node has it."""
+    """The interface of a node's current role."""
 
     @property
     def state(self) -> str:
-        """One of the words above."""
+        """Return the role's name: IDLE, LOCKED, ALONE, WORKER or MANAGER."""
         ...
 
     @property
     def calls(self) -> Calls:
-        """What it answers of Control and Cluster; the rest it refuses."""
+        """Return the router for Control and Cluster calls. It rejects the calls that this role can't handle."""
         ...
 
     @property
     def message(self) -> str:
-        """What the node waits for, in one sentence; "" for nothing."""
+        """Return a description of what the node is waiting for, or "" if it isn't waiting."""
         ...
 
     async def connect(self) -> Stream[FromManager, FromAgent]:
-        """A stream for the node's agent. Raises StackdError."""
+        """Open a dispatcher stream for the node's agent. Raises StackdError."""
         ...
 
     async def over(self) -> None:
-        """Return when the role has ended by itself. Raises StackdError if the daemon can't go on."""
+        """Wait until the role ends by itself. Raises StackdError if the daemon can't continue."""
         ...
 
 
 class Bystander:
-    """What a node answers that is no manager: it says who it is, and can be ended. Anything else it refuses with `why`."""
+    """Control handlers of a node that isn't a manager: `Version` and `Down`. Other calls are rejected with `why`."""
 
     def __init__(self, why: Refused, version: VersionResponse, stop: Callable[[], Awaitable[None]]) -> None:
         self._why = why
@@ -66,7 +66,7 @@ class Bystander:
 
     @answers(DOWN)
     async def down(self, request: DownRequest, _caller: Caller) -> AsyncIterator[DownProgress]:
-        """End the daemon. What runs is not this node's to remove."""
+        """Stop the daemon. A request to remove tasks is rejected, because only a manager can do that."""
         if request.remove:
             raise self._why
         yield DownProgress(remaining=0, done=True)
@@ -75,24 +75,24 @@ class Bystander:
 
 NO_CLUSTER = Refused(
     "daemon.no_cluster",
-    "this node belongs to no cluster",
-    hint="`stackd cluster init` founds one, `stackd cluster join` joins one",
+    "this node is not in a cluster",
+    hint="run `stackd cluster init` to create a cluster, or `stackd cluster join` to join one",
 )
 NOT_A_MANAGER = Refused(
     "daemon.not_a_manager",
-    "this node is a worker: it can't answer for the cluster",
-    hint="type it on a manager, or use --context with what `stackd cluster ca user` makes there",
+    "this node is a worker and cannot handle cluster commands",
+    hint="run the command on a manager, or use --context with a context from `stackd cluster ca user`",
 )
 REMOVED = Refused(
     "daemon.removed",
-    "this node was removed from its cluster, as the managers there say",
-    hint="`stackd cluster leave --force` has it forget that cluster, then `stackd cluster join` lets it join anew",
+    "the managers report that this node was removed from the cluster",
+    hint="run `stackd cluster leave --force` to discard the old cluster, then `stackd cluster join` to join again",
 )
-IS_LOCKED = Refused("daemon.locked", "this manager is locked", hint="`stackd cluster unlock`")
+IS_LOCKED = Refused("daemon.locked", "this manager is locked", hint="run `stackd cluster unlock`")
 
 
 class Waiting:
-    """Idle or locked: it is over when somebody does something about it. A locked manager's agent works on."""
+    """The idle or locked role, which lasts until a user command ends it. A locked manager's agent keeps running."""
 
     def __init__(self, state: str, why: Refused, calls: Calls, reach: Reach | None = None) -> None:
         self.state = state

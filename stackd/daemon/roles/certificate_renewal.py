@@ -1,9 +1,9 @@
-"""Keeps the node's certificate good: renews it in the second half of its life, or when a manager says that it needs another.
+"""Renewal of the node's certificate, in the second half of its lifetime or when a manager requests it.
 
-Each renewal is for a new key, and asks a manager; what is under way goes on with the certificate before. One that has expired
-already is renewed where nodes join, by whoever still holds its key (`api.transport.join_protocol`); a manager that nobody answers then signs for
-itself, or managers whose certificates have all expired could never agree on anything again. A node that can't reach a manager
-tries again for as long as it runs.
+Each renewal creates a new key and asks a manager to sign it; open connections keep the old certificate. An expired certificate
+is renewed over the join port by proving possession of its key (`api.transport.join_protocol`). If no manager responds, a
+manager signs its own certificate, because otherwise managers whose certificates have all expired could never form a quorum
+again. A node that can't reach a manager retries for as long as it runs.
 """
 
 from __future__ import annotations
@@ -28,16 +28,18 @@ from stackd.security.identity import NodeKey, renew_at, retry_after
 log = logging.getLogger(__name__)
 
 LOOK_SECONDS = 300.0
-"""The clock is looked at again after this at the latest: it may have been set, or the machine may have slept."""
+"""Maximum sleep before checking the clock again, which may have jumped, or the machine may have been suspended."""
 
 EXPIRED_SECONDS = 15.0
-"""Between two attempts at the most once the certificate has expired: until there is another the node has no part in anything,
-and the managers may be back at any moment. A thousand nodes that do so cost those half a processor."""
+"""Maximum retry interval once the certificate has expired. The node is cut off until it renews, and the managers may return at
+any moment. A thousand nodes retrying at this rate cost the managers half a CPU.
+"""
 
 
 class Renewal:
-    """`run` is its work. `renewed` is called after each renewal; `renew_alone` renews one that has expired without asking
-    anybody, if this node can do that."""
+    """Renews the node's certificate in the background (`run`). `renewed` is called after each renewal. `renew_alone` self-signs
+    a replacement for an expired certificate, if this node is able to.
+    """
 
     def __init__(
         self,
@@ -61,18 +63,18 @@ class Renewal:
         self._seed = entropy.getrandbits(32)
 
     def certificate(self) -> NodeCertificate:
-        """What managers are told of the one in use."""
+        """Return the summary of the current certificate that is reported to managers."""
         shown = self._credentials.presented
         return NodeCertificate(role=shown.node.role, issuer=shown.issuer_key, until=shown.not_after)
 
     def heed(self, standing: Standing) -> None:
-        """A manager has said how this node stands in the cluster."""
+        """Apply the manager addresses, CA roots and renewal request that a manager sent."""
         try:
             self._home.remember_managers(standing.managers)
             if standing.roots and self._credentials.trust(standing.roots):
-                log.info("roots replaced")
+                log.info("trusted CA roots updated")
         except (StackdError, OSError) as error:
-            log.error("not remembered: reason=%s", error)
+            log.error("failed to save manager addresses or CA roots: reason=%s", error)
         if standing.renew_within_ns is None:
             self._asked_for = None
         elif self._asked_for is None:
@@ -81,26 +83,28 @@ class Renewal:
         self._changed.set()
 
     async def run(self) -> None:
-        """Renew when it is time, until cancelled."""
+        """Renew the certificate whenever it is due, until cancelled."""
         failures = 0
         while True:
             await self._wait_until_due()
             try:
                 await self._renew()
                 failures = 0
-            except (StackdError, OSError) as error:  # the latter: a full disk, on which the node goes on with what it has
+            except (StackdError, OSError) as error:  # OSError: the disk is full; keep the current certificate
                 failures += 1
-                log.warning("certificate not renewed: reason=%s", error)
+                log.warning("failed to renew the node certificate: reason=%s", error)
                 await asyncio.sleep(self._pause_after(failures) / SECOND)
 
     @property
     def due(self) -> Instant:
-        """When the certificate is to be renewed next."""
+        """Return the time of the next renewal."""
         by_age = renew_at(self._credentials.presented, self._seed)
         return by_age if self._asked_for is None else min(by_age, self._asked_for)
 
     def _pause_after(self, failures: int) -> int:
-        """Not beyond the end of the certificate: then there is more that can be done, and more need of it."""
+        """Return the retry delay in nanoseconds. It never extends past the certificate's expiry, when renewal becomes urgent
+        and other methods apply.
+        """
         left = self._credentials.presented.not_after - self._clock.now()
         return min(retry_after(failures), left if left > 0 else int(EXPIRED_SECONDS * SECOND))
 
@@ -111,7 +115,7 @@ class Renewal:
                 async with asyncio.timeout(min(left, LOOK_SECONDS)):
                     await self._changed.wait()
             except TimeoutError:
-                pass  # it is time, or time to look at the clock
+                pass  # renewal is due, or it is time to check the clock again
 
     async def _renew(self) -> None:
         if self._has_expired():
@@ -128,7 +132,9 @@ class Renewal:
         return self._credentials.presented.expired(self._clock.now())
 
     async def _renew_expired(self) -> None:
-        """Ask where nodes join; if nobody can answer there, do it alone. Raises StackdError if that isn't possible."""
+        """Renew an expired certificate over the join port, or self-sign if no manager responds. Raises StackdError if both
+        fail.
+        """
         try:
             await self._ask_joiners()
         except Refused:
@@ -139,12 +145,15 @@ class Renewal:
                 raise
 
     async def _ask_joiners(self) -> None:
-        """The key stays: it is what proves who we are. A manager whose own certificate has expired (this one, if it is a
-        manager) can't show that it is one: the next is asked. Raises Refused if the cluster says no."""
+        """Request a renewal from each manager's join port in turn, reusing the current key as proof of identity.
+
+        A manager whose own certificate has expired, possibly this one, can't be verified and is skipped. Raises Refused if the
+        cluster rejects the request.
+        """
         material = self._credentials.material()
         key = NodeKey.load(material.key)
         question = RenewalRequest(certificate=material.certificate, request=key.request())
-        last: StackdError = Unavailable("daemon.no_manager", "this node knows no manager that it could ask")
+        last: StackdError = Unavailable("daemon.no_manager", "this node has no known manager addresses")
         for address in tuple(self._reach.managers()):
             try:
                 answer = await renew_expired(ManagerAddress.parse(address).joiners, material.roots, question)

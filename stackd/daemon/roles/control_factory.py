@@ -1,4 +1,4 @@
-"""What answers Control on this node, whatever the node is at the moment: made anew for each role, out of what stays."""
+"""A factory that builds the Control service's handlers for each role that the node takes."""
 
 from __future__ import annotations
 
@@ -24,15 +24,15 @@ from stackd.manager.manager import Manager
 from stackd.security.keyring import NodeKeys
 
 if TYPE_CHECKING:
-    from stackd.daemon.metrics import Metrics  # its library is loaded only by a daemon that answers Prometheus
+    from stackd.daemon.metrics import Metrics  # prometheus_client is loaded only if metrics are enabled
 
 
 LEAD_SECONDS = 15.0
-"""The only manager of a cluster leads after a second or two."""
+"""How long to wait for leadership. A cluster's only manager becomes the leader within a second or two."""
 
 
 class NodeControl(Control):
-    """Control of a manager. Taking everything down is for the only node of a cluster."""
+    """A manager's Control handlers, which allow `down` to remove everything only in a single-node cluster."""
 
     @answers(DOWN)
     async def down(self, request: DownRequest, caller: Caller) -> AsyncIterator[DownProgress]:
@@ -40,27 +40,34 @@ class NodeControl(Control):
             await self._wait_until_known()
         nodes = len(self._view.nodes)
         if request.remove and nodes > 1:
-            hint = "remove the stacks (`stackd stack rm`), or take this node out (`stackd cluster leave`)"
-            raise Refused("daemon.down.in_cluster", f"this is one of {nodes} nodes, and `down` would end them all", hint=hint)
+            hint = "remove the stacks with `stackd stack rm`, or remove this node with `stackd cluster leave`"
+            raise Refused(
+                "daemon.down.in_cluster",
+                f"the cluster has {nodes} nodes, and `down` would stop the tasks on all of them",
+                hint=hint,
+            )
         async for progress in super().down(request, caller):
             yield progress
 
     async def _wait_until_known(self) -> None:
-        """A manager that has just started knows all nodes, and what there is to remove, once it leads. Raises Unavailable."""
+        """Wait for leadership, because only then does a newly started manager know all nodes and tasks. Raises Unavailable on
+        timeout.
+        """
         try:
             async with asyncio.timeout(LEAD_SECONDS):
                 await self._writer.wait_ready()
         except TimeoutError as error:
-            hint = "start the other managers; `stackd cluster info` says which ones this one doesn't reach"
+            hint = "start the other managers; run `stackd cluster info` to see which are unreachable"
             raise Unavailable(
-                "manager.no_leader", "this manager doesn't lead, so it can't remove anything", hint=hint
+                "manager.no_leader", "cannot remove anything: this manager is not the leader", hint=hint
             ) from error
 
 
 @dataclass(frozen=True, slots=True)
 class ControlFactory:
-    """`node_idle` returns once this node's agent has removed everything; `stop` ends the daemon. `metrics` is there if somebody
-    may ask for them."""
+    """Builds Control handlers. `node_idle` waits until this node's agent has removed all tasks, and `stop` stops the daemon.
+    `metrics` is None if metrics are disabled.
+    """
 
     options: UpOptions
     node_idle: Callable[[], Awaitable[None]]
@@ -68,7 +75,7 @@ class ControlFactory:
     metrics: Metrics | None = None
 
     def control(self, manager: Manager, keys: NodeKeys, following: Following, contents: Contents, tags: Tags) -> NodeControl:
-        """Control of a manager."""
+        """Build the Control handlers of a manager."""
         return NodeControl(
             identity=Identity(
                 node_id=manager.managers.me, version=__version__, data_dir=str(self.options.data_dir), pid=os.getpid()
@@ -84,11 +91,11 @@ class ControlFactory:
         )
 
     def bystander(self, why: Refused, node_id: str = "") -> Calls:
-        """The calls of a node that is no manager, which refuses with `why`."""
+        """Build the router of a node that isn't a manager, which rejects cluster calls with `why`."""
         version = VersionResponse(version=__version__, data_dir=str(self.options.data_dir), pid=os.getpid(), node_id=node_id)
         return Calls(handlers_of(Bystander(why, version, self.stop)), otherwise=why, called=self.called)
 
     @property
     def called(self) -> Called | None:
-        """Told of each call."""
+        """Return the callback that records each RPC call, or None if metrics are disabled."""
         return self.metrics.called if self.metrics is not None else None

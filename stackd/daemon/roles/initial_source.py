@@ -1,6 +1,7 @@
-"""The source that a manager's command line names: told once after the start, to whichever manager leads then.
+"""Registration of the source given on a manager's command line. It is sent to the current leader once, right after startup.
 
-So it counts from the moment in which somebody typed it, and not from some later day on which this manager happens to lead.
+The source therefore takes effect when the user runs the command, and not on some later day when this manager becomes the
+leader.
 """
 
 from __future__ import annotations
@@ -28,12 +29,13 @@ from stackd.manager.core.writer import Writer
 log = logging.getLogger(__name__)
 
 AGAIN_SECONDS = 1.0
-"""Between two attempts to tell: another manager may be about to lead, or the disk be full."""
+"""Retry interval for registering the source. An election may be in progress, or the disk may be full."""
 
 
 def asked_source(options: UpOptions, node_id: NodeId) -> Source | None:
-    """The source that the command line of this node names, if it does; a path becomes absolute, since a later start may come
-    from another working directory. Raises StackdError `source.url.*`."""
+    """Return the source given on the command line, or None. A path is made absolute, because a later start may have another
+    working directory. Raises StackdError `source.url.*`.
+    """
     if options.git is not None:
         return Source(
             name=MAIN,
@@ -50,7 +52,7 @@ def asked_source(options: UpOptions, node_id: NodeId) -> Source | None:
 
 
 class Naming:
-    """Tells of `asked`. `done` is set as soon as it is known; at once if there is nothing to tell."""
+    """Registers the command line's source, `asked`. `done` is set once it is stored, or immediately if there is no source."""
 
     def __init__(self, asked: Source | None) -> None:
         self.asked = asked
@@ -59,7 +61,7 @@ class Naming:
             self.done.set()
 
     async def record(self, writer: Writer) -> None:
-        """Tell this manager, which leads. Raises what the state refuses."""
+        """Store the source through the local manager, which is the leader. Raises the error if the source is rejected."""
         while self.asked is not None and not self.done.is_set():
             try:
                 accepted(await writer.submit(PutSource(source=self.asked, principal=SYSTEM)))
@@ -67,11 +69,11 @@ class Naming:
             except StackdError as error:
                 if error.retry is Retry.NEVER:
                     raise
-                log.info("source not recorded yet: source=%s code=%s", self.asked.name, error.code)
+                log.info("failed to store the source, retrying: source=%s code=%s", self.asked.name, error.code)
                 await asyncio.sleep(AGAIN_SECONDS)
 
     async def tell(self, managers: Managers, material: Callable[[], TlsMaterial]) -> None:
-        """Tell the manager that leads, as long as this one doesn't."""
+        """Send the source to the leader, retrying while another manager leads."""
         while self.asked is not None and not self.done.is_set():
             try:
                 if (leader := managers.elsewhere()) is not None:
@@ -79,7 +81,12 @@ class Naming:
                     self.done.set()
                     return
             except StackdError as error:
-                log.info("source not told yet: source=%s code=%s reason=%s", self.asked.name, error.code, error.message)
+                log.info(
+                    "failed to send the source to the leader, retrying: source=%s code=%s reason=%s",
+                    self.asked.name,
+                    error.code,
+                    error.message,
+                )
             await asyncio.sleep(AGAIN_SECONDS)
 
 

@@ -1,4 +1,4 @@
-"""Where a node listens while it is a manager, and how others reach it: as asked for, or found out by a look at the host."""
+"""A manager's listen and advertise addresses, from the options or detected from the host's network."""
 
 from __future__ import annotations
 
@@ -14,37 +14,40 @@ from stackd.api.transport.addresses import DEFAULT_PORT, ManagerAddress
 from stackd.base.errors import Refused
 
 EVERYWHERE = "0.0.0.0"
-"""Managers serve other hosts; who gets in is decided by certificates."""
+"""The default listen address. Managers serve other hosts, and certificates control access."""
 _FAR_AWAY = ("192.0.2.1", 9)
-"""An address that stands for the rest of the world (RFC 5737): nothing is sent there, the route to it says who we are."""
+"""A documentation address (RFC 5737) used to find the default route's source address. No packet is sent to it."""
 _SIOCGIFADDR = 0x8915
 
 
 @dataclass(frozen=True, slots=True)
 class Addresses:
-    """`listen` is an address of this host, or that for all of them; `advertise` is what others can reach."""
+    """A manager's addresses. `listen` is a local or wildcard address, and `advertise` is where other nodes reach it."""
 
     listen: ManagerAddress
     advertise: ManagerAddress
 
 
 def chosen(listen: str, advertise: str, seen_as: str = "") -> Addresses:
-    """What was asked for (HOST[:PORT], "" for the default), completed. HOST may also be an interface: its address is meant.
-    `seen_as` is the address at which another manager sees this host. Raises StackdError("api.address.bad")
-    or Refused("daemon.advertise.unclear")."""
+    """Resolve the requested listen and advertise addresses (HOST[:PORT], or "" for the default). HOST may be an interface name.
+
+    `seen_as` is this host's address as seen by another manager. Raises StackdError("api.address.bad") or
+    Refused("daemon.advertise.unclear").
+    """
     here = _placed(ManagerAddress.parse(listen)) if listen else ManagerAddress(EVERYWHERE, DEFAULT_PORT)
     if not advertise:
         host = seen_as or (_own_address() if _is_any(here.host) else here.host)
         return Addresses(here, ManagerAddress(host, here.port))
     there = _placed(ManagerAddress.parse(advertise, here.port))
     if _is_any(there.host):
-        raise Refused("daemon.advertise.unclear", f"{there.host} is no address that others can reach", hint=_HINT)
+        raise Refused("daemon.advertise.unclear", f"cannot advertise the wildcard address {there.host}", hint=_HINT)
     return Addresses(here, there)
 
 
 def changed(former: Addresses, listen: str, advertise: str) -> Addresses:
-    """`former` with what is given anew (HOST[:PORT], "" for what it was). Who listened at the advertised address alone does so
-    at the new one. Raises as `chosen`."""
+    """Return `former` updated with new addresses (HOST[:PORT], or "" to keep one). A node that listened only on its advertise
+    address listens on the new one. Raises the same errors as `resolve_addresses`.
+    """
     if not listen and not advertise:
         return former
     if not advertise:
@@ -56,7 +59,7 @@ def changed(former: Addresses, listen: str, advertise: str) -> Addresses:
 
 
 def is_here(host: str) -> bool:
-    """Whether this host has that address; also if it can't be told, for a name."""
+    """Return True if `host` is a local IP address, or is a host name, which can't be checked."""
     try:
         version = ipaddress.ip_address(host).version
     except ValueError:
@@ -69,11 +72,11 @@ def is_here(host: str) -> bool:
     return True
 
 
-_HINT = "say which one: --advertise-addr ADDRESS"
+_HINT = "specify the address with --advertise-addr ADDRESS"
 
 
 def _own_address() -> str:
-    """The address with which this host reaches others: that of the default route, else the only one there is."""
+    """Return this host's outbound address: the default route's source address, or else its only address."""
     with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as probe:
         with contextlib.suppress(OSError):
             probe.connect(_FAR_AWAY)
@@ -81,12 +84,12 @@ def _own_address() -> str:
         found = sorted(set(_addresses(probe)))
     if len(found) == 1:
         return found[0]
-    what = f"this host has {len(found)} addresses" if found else "this host has no address that others can reach"
+    what = f"this host has {len(found)} addresses" if found else "this host has no address that other nodes can reach"
     raise Refused("daemon.advertise.unclear", what, hint=_HINT)
 
 
 def _addresses(probe: socket.socket) -> Iterator[str]:
-    """The IPv4 address of each interface but the loopback."""
+    """Yield the IPv4 address of each non-loopback interface."""
     for _, name in socket.if_nameindex():
         address = _address_of(probe, name)
         if address and not ipaddress.ip_address(address).is_loopback:
@@ -94,7 +97,7 @@ def _addresses(probe: socket.socket) -> Iterator[str]:
 
 
 def _address_of(probe: socket.socket, interface: str) -> str:
-    """Its IPv4 address, "" if it has none (netdevice(7))."""
+    """Return the interface's IPv4 address, or "" if it has none (netdevice(7))."""
     try:
         answer = fcntl.ioctl(probe.fileno(), _SIOCGIFADDR, struct.pack("256s", interface.encode()[:15]))
     except OSError:
@@ -103,7 +106,7 @@ def _address_of(probe: socket.socket, interface: str) -> str:
 
 
 def _placed(address: ManagerAddress) -> ManagerAddress:
-    """The same with an address in place of an interface of this host. Raises Refused("daemon.advertise.unclear")."""
+    """Replace an interface name in `address` with that interface's IP address. Raises Refused("daemon.advertise.unclear")."""
     if address.host not in (name for _, name in socket.if_nameindex()):
         return address
     with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as probe:
@@ -121,7 +124,7 @@ def _is_any(host: str) -> bool:
 
 
 def check_free(listen: ManagerAddress) -> None:
-    """See that a manager could listen there, before anything is done. Raises Refused("api.listen.failed")."""
+    """Check in advance that a manager's three ports are free. Raises Refused("api.listen.failed")."""
     family = socket.AF_INET6 if ":" in listen.host else socket.AF_INET
     for port in range(listen.port, listen.port + 3):
         with socket.socket(family, socket.SOCK_STREAM) as probe:
@@ -130,6 +133,6 @@ def check_free(listen: ManagerAddress) -> None:
                 probe.bind((listen.host, port))
                 probe.listen(1)
             except OSError as exc:
-                why = f"can't listen on {listen.host}:{port}: {exc.strerror}"
-                hint = "is another daemon there? --listen-addr chooses another address"
+                why = f"cannot listen on {listen.host}:{port}: {exc.strerror}"
+                hint = "check whether another daemon is using the port, or choose another address with --listen-addr"
                 raise Refused("api.listen.failed", why, hint=hint) from exc

@@ -1,7 +1,7 @@
-"""How this node gets to managers: those that it knows, one after the other, until one answers.
+"""A node's client for the managers, which tries each known manager until one responds.
 
-A manager that doesn't lead names the one that does, and that one is asked first. Which managers there are is remembered on disk
-(`Home`), since it is all that a worker has to start with.
+A follower redirects the node to the leader, which is then tried first. The manager addresses are saved in the data directory
+(`DataDir`), because a worker has no other way to find them at startup.
 """
 
 from __future__ import annotations
@@ -22,42 +22,43 @@ from stackd.daemon.state.credentials import Credentials
 from stackd.daemon.state.data_dir import Home
 
 ACCESS_DENIED = "api.access.denied"
-"""With which a manager turns away who is no node of its cluster."""
+"""Error code with which a manager rejects a node that isn't in its cluster."""
 
 
 class Reach:
-    """The way to the managers of the cluster that this node is in."""
+    """A client for the managers of this node's cluster, with failover between them."""
 
     def __init__(self, home: Home, credentials: Credentials, told: tuple[str, ...] = ()) -> None:
-        """`told` are addresses that people named at the start. They stay in use beside those that managers name: as long as
-        only some of the managers that have moved are known at their new places, the others are named at their old ones."""
+        """Create the client. `told` are manager addresses from the command line. They stay in use alongside the published ones,
+        which may be stale until every moved manager has published its new address.
+        """
         self._home = home
         self._told = told
         self._credentials = credentials
         self._leader = ""
         self.is_outcast = False
-        """Whether the manager that answered last said that this is no node of the cluster."""
+        """True if the last manager to respond said that this node isn't in the cluster."""
 
     def redirect(self, leader: str) -> None:
-        """This is where the leader is ("" if nobody knows)."""
+        """Record the leader's address ("" if it is unknown)."""
         self._leader = leader
 
     def dismissed(self, goodbye: Goodbye) -> None:
-        """A manager serves this node no longer, and has said why and where the leader is."""
+        """Record the reason and the leader's address from a manager that ended the session."""
         self._leader = goodbye.leader
         self.is_outcast = goodbye.code == ACCESS_DENIED
 
     def welcomed(self) -> None:
-        """A manager serves this node."""
+        """Record that a manager has accepted this node."""
         self.is_outcast = False
 
     def managers(self, but: str = "") -> Iterator[str]:
-        """Addresses to try, without this node's own (`but`)."""
+        """Return the manager addresses to try, leader first, excluding this node's own (`but`)."""
         known = dict.fromkeys((self._leader, *self._home.identity.managers, *self._told))
         return (address for address in known if address and address != but)
 
     async def stream(self, but: str = "") -> Stream[FromManager, FromAgent]:
-        """A stream for the agent, to the first manager that answers. Raises Unavailable."""
+        """Open an agent stream to the first reachable manager. Raises Unavailable."""
         last: StackdError = _nobody_known()
         for address in tuple(self.managers(but)):
             try:
@@ -69,7 +70,9 @@ class Reach:
         raise last
 
     async def ask(self, method: Unary[Q, A], request: Q) -> A:
-        """The answer of the cluster. Raises what it says; Unavailable if no manager can be asked."""
+        """Call a unary method on the first reachable manager. Raises the manager's error, or Unavailable if none is
+        reachable.
+        """
         last: StackdError = _nobody_known()
         for address in tuple(self.managers()):
             try:
@@ -79,11 +82,12 @@ class Reach:
         raise last
 
     async def fetch(self, digest: str, offset: int, but: str = "") -> AsyncGenerator[Piece]:
-        """A content from an offset on, from one of the managers that have it. Raises Unavailable("content.nowhere"), and what
-        breaks it off."""
+        """Yield the chunks of a blob from `offset` on, from any manager that has it. Raises Unavailable("content.nowhere"), or
+        the error that interrupted the transfer.
+        """
         addresses = [*self.managers(but)]
-        random.shuffle(addresses)  # hundreds of nodes may want the same at once
-        request, why = FetchContentRequest(digest=digest, offset=offset), "this node knows no manager that it could ask"
+        random.shuffle(addresses)  # spread the load: hundreds of nodes may fetch the same blob at once
+        request, why = FetchContentRequest(digest=digest, offset=offset), "this node has no known manager addresses"
         for address in addresses:
             has_begun = False
             try:
@@ -96,11 +100,11 @@ class Reach:
                 if has_begun:
                     raise
                 why = error.message
-        raise Unavailable("content.nowhere", f"no manager gives the content {digest[:12]}: {why}")
+        raise Unavailable("content.nowhere", f"cannot fetch content {digest[:12]} from any manager: {why}")
 
     def _material(self) -> TlsMaterial:
         return self._credentials.material()
 
 
 def _nobody_known() -> Unavailable:
-    return Unavailable("daemon.no_manager", "this node knows no manager that it could ask")
+    return Unavailable("daemon.no_manager", "this node has no known manager addresses")

@@ -1,8 +1,8 @@
-"""Lets the node be what its directory and its certificate say, one role after the other, while its agent works on.
+"""The supervisor, which runs the role that the node's data directory and certificate specify.
 
-Nothing here decides what the node shall be: commands (`local.py`), a renewed certificate, or a role that has ended change what
-is on the disk, and the supervisor takes the next role from there. So a restart at any moment goes on where it stood. The agent
-is there from the moment at which the node has a name until it has left its cluster; changing roles touches no task.
+The supervisor doesn't choose roles. A command (`local_api/node.py`), a renewed certificate or an ended role changes the data
+directory, and the supervisor reads the next role from there, so a restart at any point resumes correctly. The agent runs from
+when the node has an identity until it leaves the cluster, and role changes don't affect tasks.
 """
 
 from __future__ import annotations
@@ -54,7 +54,7 @@ _LOCKED = ("security.key.locked", "security.key.wrong_unlock_key")
 
 
 class Membership:
-    """What a node has that is in a cluster with others: its certificate, kept good, and the way to the managers."""
+    """The state of a member of a multi-node cluster: its certificate, the certificate's renewer and the manager client."""
 
     def __init__(self, credentials: Credentials, reach: Reach, renewal: Renewal) -> None:
         self.credentials = credentials
@@ -63,20 +63,20 @@ class Membership:
 
 
 class Supervisor:
-    """`run` is the node's life, from the start to `stop`."""
+    """Runs the node's roles in sequence, from `run` until `stop`."""
 
     def __init__(
         self, options: UpOptions, home: Home, stop: Callable[[], Awaitable[None]], metrics: Metrics | None = None
     ) -> None:
-        """`stop` is what a client calls to end the daemon."""
+        """Create the supervisor. `stop` is called when a client asks to stop the daemon."""
         self.options = options
         self.home = home
         self.clock = SystemClock()
         self.entropy = random.SystemRandom()
         self.unlock_key = ""
-        """What opens the manager's keys, while it is known: roles change without anybody being asked for it again."""
+        """The manager's unlock key, if known. It is kept so that role changes don't require entering it again."""
         self.present: Role | None = None
-        """The role that the node has; None between two."""
+        """The current role, or None during a role change."""
         self.membership: Membership | None = None
         self._controls = ControlFactory(options, self.wait_idle, stop, metrics)
         self._changes = Watermark()
@@ -86,105 +86,110 @@ class Supervisor:
         self._tasks = TaskFiles(home.path / "agent")
         self._agent: Agent | None = None
         self.contents = Carrier(ContentStore(home.contents), self._fetch)
-        """Brings to this node what managers have for it."""
+        """Downloads blobs from the managers to this node."""
         self.executor: Executor | None = None
-        """What runs this node's tasks, while it has a place in a cluster."""
+        """The executor of this node's tasks, or None while the node is in no cluster."""
         self._lives: list[asyncio.Task[None]] = []
-        """Agent and renewal: what goes on while roles change."""
+        """The agent and certificate renewal tasks, which keep running across role changes."""
         self.welcomed = asyncio.Event()
-        """A manager has said how this node stands in the cluster."""
+        """Set once a manager has sent this node its configuration."""
         self._failure: StackdError | None = None
-        """Why the node's life has ended."""
+        """The reason why the supervisor stopped."""
 
-    # What commands and the local API use
+    # Interface for commands and the local API
 
     @property
     def role(self) -> Role:
-        """The role that the node has. Raises Unavailable while it changes."""
+        """Return the current role. Raises Unavailable during a role change."""
         if self.present is None:
             raise Unavailable("daemon.changing", "this node is changing its role", hint="try again in a moment")
         return self.present
 
     @property
     def changes(self) -> int:
-        """Counts the roles that there were."""
+        """Return the number of role changes so far."""
         return self._changes.index
 
     async def wait_past(self, changes: int) -> None:
-        """Return once there is another role than the one that `changes` counted. Raises why there won't be one."""
+        """Wait until the number of role changes exceeds `changes`. Raises StackdError if the supervisor stops first."""
         await self._changes.wait_past(changes)
         self.check()
 
     def check(self) -> None:
-        """Raises StackdError once the node's life has ended, with the reason: whoever waits for something hears it."""
+        """Raise the reason as a StackdError if the supervisor has stopped, so that waiting callers fail."""
         if self._failure is not None:
             raise self._failure.with_traceback(None)
 
     def turn(self) -> None:
-        """What is on the disk has changed: take up the role that it says."""
+        """Switch to the role that the changed data directory now specifies."""
         self._turn.set()
 
     def vacate(self) -> None:
-        """Leave the cluster: every task and everything that belongs to the cluster is removed from this host."""
+        """Leave the cluster, removing all tasks and cluster data from this host."""
         self._leaving = True
         self._turn.set()
 
     def stop(self) -> None:
-        """End the node; tasks go on."""
+        """Stop the node, leaving its tasks running."""
         self._stopping = True
         self._turn.set()
 
     async def wait_idle(self) -> None:
-        """Returns once no task is left on this host."""
+        """Wait until no task is left on this host."""
         if self._agent is not None:
             await self._agent.wait_idle()
 
     @property
     def trouble(self) -> str:
-        """What the node's agent lacks, in one sentence; "" for nothing."""
+        """Return a description of what the node's agent is waiting for, or ""."""
         return self._agent.message if self._agent is not None else ""
 
     def named(self, identity: Identity) -> Identity:
-        """`identity` with the executor that this node is to have. Raises Refused("daemon.executor.changed")."""
+        """Return `identity` with this node's executor filled in. Raises Refused("daemon.executor.changed")."""
         known = self.home.known
         executor = choose_executor(self.options, known, tasks_known=bool(self._tasks.load()))
         host = docker_host(self.options, known) if executor == DOCKER else ""
         return msgspec.structs.replace(identity, executor=executor, docker_host=host)
 
     def found(self) -> None:
-        """Make this node a cluster of one, on the disk. Raises what making keys and log raises."""
+        """Initialize the data directory as a single-node cluster. Propagates errors from creating the keys and the log."""
         self.home.remember(self.named(self.home.known or new_identity(self.entropy, "")))
         self.home.open_log(self.home.open_keys())
 
     @property
     def mended(self) -> int:
-        """How often something of this node's networks was put back."""
+        """Return the number of repairs to this node's network configuration."""
         return self._agent.mended if self._agent is not None else 0
 
     def names_seconds(self, share: float) -> float:
-        """Within which time this share of the last changes of host names was served here."""
+        """Return the given quantile of the time taken to apply recent ingress route changes, in seconds."""
         return self._agent.names_seconds(share) if self._agent is not None else 0.0
 
-    # The node's life
+    # The role loop
 
     async def run(self) -> None:
-        """Raises an ExceptionGroup when a role can't be taken up, or can't go on; what `_take_addresses` raises before that."""
+        """Run the node until it is stopped. Raises an ExceptionGroup if a role fails to start or continue, or an error from
+        `_apply_address_options` before that.
+        """
         self._take_addresses()
         try:
             await self._be_what_it_is()
         except ExceptionGroup as errors:
-            self._end(reason_of(errors) or Unavailable("daemon.broken", "the daemon ends by a defect", hint="see its log"))
+            self._end(
+                reason_of(errors)
+                or Unavailable("daemon.broken", "the daemon stopped because of an internal error", hint="see the daemon's log")
+            )
             raise
         self._end(_stopping())
 
     def _end(self, why: StackdError) -> None:
-        """There will be no other role."""
+        """Record why the supervisor stopped, and wake all waiters."""
         self._failure = why
         self.present = None
         self._changes.advance(self._changes.index + 1)
 
     async def _be_what_it_is(self) -> None:
-        """One role after the other."""
+        """Run one role after another until stopped."""
         async with asyncio.TaskGroup() as group:
             while not self._stopping:
                 self._turn.clear()
@@ -208,9 +213,12 @@ class Supervisor:
             await self.contents.close()
 
     def _take_addresses(self) -> None:
-        """A node that is in a cluster takes up the addresses that it was started with; others hear of it from the manager that
-        it is (`moving.py`). Raises Refused("daemon.address.gone") for a manager that can't listen where it did, and what
-        choosing addresses raises."""
+        """Save the addresses from the command line if the node is in a cluster. A manager then publishes its own
+        (`advertise.py`).
+
+        Raises Refused("daemon.address.gone") if a manager's listen address is no longer on this host, or errors from resolving
+        the addresses.
+        """
         identity = self.home.known
         if identity is None or not identity.advertise:
             return
@@ -224,16 +232,18 @@ class Supervisor:
             return
         if not is_here(now.listen.host):
             hint = (
-                "if it has another one now: `stackd daemon --advertise-addr ADDRESS`, with --manager-addr ADDRESS for each "
-                "other manager that has moved as well"
+                "if the address has changed, run `stackd daemon --advertise-addr ADDRESS`, and add --manager-addr "
+                "ADDRESS for each other manager that has also moved"
             )
-            raise Refused("daemon.address.gone", f"this host has no address {now.listen.host} any more", hint=hint)
+            raise Refused("daemon.address.gone", f"this host no longer has the address {now.listen.host}", hint=hint)
         if not is_here(now.advertise.host):
-            log.warning("this host has no such address: advertised=%s; --advertise-addr names another one", now.advertise)
+            log.warning(
+                "the advertise address is not on this host: advertised=%s; change it with --advertise-addr", now.advertise
+            )
 
     @asynccontextmanager
     async def _next_role(self) -> AsyncIterator[Role]:
-        """The role that the disk says."""
+        """Run the role that the data directory specifies, for the duration of the block."""
         home = self.home
         if home.mode is NodeMode.MANAGER and self._is_demoted():
             home.end_as_manager()
@@ -258,7 +268,7 @@ class Supervisor:
         return credentials is not None and credentials.presented.node.role is NodeRole.WORKER
 
     def _keys(self) -> NodeKeys | None:
-        """The manager's keys; None if they take another unlock key than is known. Raises what opening them raises."""
+        """Open the manager's keys, or return None if the unlock key is missing or wrong. Propagates other errors."""
         try:
             return self.home.open_keys(self.unlock_key)
         except StackdError as error:
@@ -274,11 +284,11 @@ class Supervisor:
         return Network(belonging.credentials, belonging.reach, place, advertised)
 
     def _told(self) -> tuple[str, ...]:
-        """Where managers are that may have moved, as the daemon was started with."""
+        """Return the manager addresses given on the command line."""
         return tuple(str(ManagerAddress.parse(place)) for place in self.options.managers)
 
     def _belong(self) -> Membership:
-        """The membership of a node that has a certificate."""
+        """Return the node's membership, creating it if necessary. The node must have a certificate."""
         credentials = self.home.credentials
         assert credentials is not None
         if self.membership is None or self.membership.credentials is not credentials:
@@ -289,12 +299,12 @@ class Supervisor:
         return self.membership
 
     async def _until_taken_up(self, role: Role) -> None:
-        """A cluster of one begins with its own node known: nothing could be placed before."""
+        """Wait until a single-node cluster has registered its own node, because no task can be scheduled before that."""
         if role.state == ALONE and isinstance(role, ManagerRole):
             await role.wait_registered()
 
     async def _until_over(self, role: Role) -> bool:
-        """Return when the node is to have another role; whether this one has ended by itself."""
+        """Wait until the role should change. Return True if the current role ended by itself."""
         turned, over = asyncio.ensure_future(self._turn.wait()), asyncio.ensure_future(role.over())
         try:
             await asyncio.wait((turned, over), return_when=asyncio.FIRST_COMPLETED)
@@ -309,7 +319,7 @@ class Supervisor:
     # The agent and the certificate
 
     def _employ(self, group: asyncio.TaskGroup) -> None:
-        """Start what goes on while roles change, as soon as there is something for it to do."""
+        """Start the agent and certificate renewal once they are needed. They keep running across role changes."""
         names = {life.get_name() for life in self._lives}
         if self.membership is not None and "renewal" not in names:
             self._lives.append(group.create_task(self.membership.renewal.run(), name="renewal"))
@@ -334,11 +344,13 @@ class Supervisor:
             self._lives.append(group.create_task(self._agent.run(), name="agent"))
 
     def _is_manager(self) -> bool:
-        """Also between two roles: what managers keep for others must not be taken for a worker's leftovers."""
+        """Return True if the node is a manager, even during a role change, so that blobs kept for other nodes aren't deleted as
+        unused.
+        """
         return self.home.mode in (NodeMode.ALONE, NodeMode.MANAGER)
 
     async def _clear_out(self) -> None:
-        """Remove what this node had of the cluster, its tasks first."""
+        """Remove this node's tasks, and then all its cluster data."""
         if self._agent is not None:
             await self._agent.clear()
         for life in self._lives:
@@ -357,9 +369,9 @@ class Supervisor:
         return await self.role.connect()
 
     async def _fetch(self, digest: str, offset: int) -> AsyncGenerator[Piece]:
-        """Contents come from managers. One that is alone has them all."""
+        """Fetch a blob from other managers. A single-node cluster has nowhere to fetch from."""
         if self.membership is None:
-            raise NotFound("content.missing", f"nobody has the content {digest[:12]} any more")
+            raise NotFound("content.missing", f"content {digest[:12]} is no longer available on any node")
         own = self.home.identity.advertise if self.home.mode is NodeMode.MANAGER else ""
         async with aclosing(self.membership.reach.fetch(digest, offset, but=own)) as pieces:
             async for piece in pieces:
@@ -379,12 +391,12 @@ class Supervisor:
             self.membership.reach.dismissed(goodbye)
 
     def _renew_alone(self) -> None:
-        """Managers have what signing takes."""
+        """Self-sign a replacement for an expired certificate if this node is a manager, which has the CA key."""
         if isinstance(self.present, ManagerRole):
             self.present.renew_expired()
 
     def _certificate_renewed(self) -> None:
-        """Managers hear of it at once; a worker may be promoted by it, and a manager that was demoted is none any more."""
+        """Report a renewed certificate to the managers, and change role if it promotes or demotes the node."""
         if self._agent is not None:
             self._agent.tell()
         if isinstance(self.present, Worker):
@@ -394,7 +406,9 @@ class Supervisor:
 
 
 def reason_of(errors: ExceptionGroup[Exception]) -> StackdError | None:
-    """The first of the errors that ended the node; None if there is a bug among them, which keeps its traceback."""
+    """Return the first StackdError in the group, or None if the group contains an unexpected exception, whose traceback must be
+    kept.
+    """
     ours, bugs = errors.split(StackdError)
     if ours is None or bugs is not None:
         return None

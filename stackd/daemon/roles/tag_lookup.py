@@ -1,5 +1,6 @@
-"""Asks registries what a tag stands for, as the manager that leads. What this node has under the name without having pulled it
-is an image of its own: then nobody is asked."""
+"""Resolution of image tags to digests, which the leader does by querying registries. An image that was built or loaded on this
+node is treated as local, and isn't looked up.
+"""
 
 from __future__ import annotations
 
@@ -26,19 +27,19 @@ from stackd.manager.images.registry_logins import login_for
 log = logging.getLogger(__name__)
 
 SWITCH = "STACKD_RESOLVE_IMAGE"
-"""With `never` in this variable the daemon asks no registry."""
+"""Environment variable that disables registry lookups when set to `never`."""
 
 KNOWN_SECONDS = 60.0
-"""How long an answer counts: a commit may change many services of one image."""
+"""How long a resolved digest is cached. One commit may change many services that use the same image."""
 
 AWAY_SECONDS = 300.0
-"""How long a registry isn't asked again that can't be reached."""
+"""How long to skip a registry after it was unreachable."""
 
 SILENCE_SECONDS = 4.0
 
 
 class TagAsking:
-    """`open_blob` opens the cluster's logins, which `view` has."""
+    """Resolves image tags to digests, with a cache. `open_blob` decrypts the registry logins stored in `view`."""
 
     def __init__(self, home: Home, view: Callable[[], View], open_blob: Callable[[bytes, BlobDigest], bytes]) -> None:
         self._home = home
@@ -48,7 +49,7 @@ class TagAsking:
         self._away: dict[str, float] = {}
 
     async def ask(self, image: str) -> str:
-        """Its digest, "" if that can't be told."""
+        """Return the image's digest, or "" if it can't be resolved."""
         now, registry = time.monotonic(), registry_of(image)
         digest, until = self._known.get(image, ("", 0.0))
         if now < until:
@@ -60,7 +61,7 @@ class TagAsking:
                 "" if await self._is_own(image) else await _in_thread(image, login_for(self._view(), image, self._open_blob))
             )
         except StackdError as error:
-            log.info("the digest of an image can't be told: image=%s code=%s reason=%s", image, error.code, error.message)
+            log.info("failed to resolve image digest: image=%s code=%s reason=%s", image, error.code, error.message)
             if error.code == "image.registry.unreachable":
                 self._away[registry] = now + AWAY_SECONDS
             return ""
@@ -73,7 +74,7 @@ class TagAsking:
         return digest
 
     async def _is_own(self, image: str) -> bool:
-        """Whether this node has an image of that name that never was in a registry."""
+        """Return True if this node has an image with that name that was never in a registry."""
         identity = self._home.known
         if identity is None:
             return False
@@ -94,7 +95,7 @@ def _is_loaded(place: Path, image: str) -> bool:
 
 
 async def _in_thread(image: str, login: RegistryLogin | None) -> str:
-    """The registry's answer, from a thread for which a daemon that ends doesn't wait. Raises StackdError."""
+    """Query the registry for the image's digest, in a thread that doesn't delay the daemon's exit. Raises StackdError."""
     loop = asyncio.get_running_loop()
     done: Future[str] = loop.create_future()
 
@@ -110,9 +111,9 @@ async def _in_thread(image: str, login: RegistryLogin | None) -> str:
             digest = digest_of(image, login, SILENCE_SECONDS)
         except StackdError as error:
             trouble = error
-        except Exception as error:  # what the libraries of the way there raise is no reason to deploy nothing
-            trouble = StackdError("image.registry.unreachable", f"{image} can't be asked for: {error!r}")
-        with contextlib.suppress(RuntimeError):  # the daemon has ended meanwhile
+        except Exception as error:  # an unexpected error in the HTTP libraries must not block a deploy
+            trouble = StackdError("image.registry.unreachable", f"cannot query the registry for {image}: {error!r}")
+        with contextlib.suppress(RuntimeError):  # the daemon has stopped
             loop.call_soon_threadsafe(settle, digest, trouble)
 
     threading.Thread(target=work, name=f"tag of {image}", daemon=True).start()

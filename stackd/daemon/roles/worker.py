@@ -1,4 +1,6 @@
-"""A worker: its agent talks to whichever manager leads. With a manager's certificate it is about to become one itself."""
+"""The worker role, in which the agent connects to the leader. A worker with a manager certificate prepares to become a
+manager.
+"""
 
 from __future__ import annotations
 
@@ -21,11 +23,11 @@ log = logging.getLogger(__name__)
 
 RETRY_FIRST_SECONDS = 0.25
 RETRY_MOST_SECONDS = 10.0
-"""Between attempts to become a manager, doubling: the managers may be electing a leader, or changing another member."""
+"""Limit of the backoff between attempts to become a manager. An election or another membership change may be in progress."""
 
 
 class Worker:
-    """The role of a worker. It is over when everything is there with which a manager starts."""
+    """The worker role. It ends when the node has been promoted and has everything that it needs to start as a manager."""
 
     state = WORKER
 
@@ -34,7 +36,7 @@ class Worker:
         self._reach = reach
         self.calls = calls
         self.unlock_key = ""
-        """With which the manager's keys are locked that this node was given, if they are."""
+        """The unlock key received on promotion, or "" if autolock is off."""
         self._trouble = ""
         self._renewed = asyncio.Event()
 
@@ -42,13 +44,13 @@ class Worker:
     def message(self) -> str:
         if not self._is_promoted():
             return ""
-        return f"its place as a manager: {self._trouble}" if self._trouble else "its place as a manager"
+        return f"its promotion to manager: {self._trouble}" if self._trouble else "its promotion to manager"
 
     async def connect(self) -> Stream[FromManager, FromAgent]:
         return await self._reach.stream()
 
     def certificate_renewed(self) -> None:
-        """The node has another certificate, perhaps a manager's."""
+        """Notify the role of a renewed certificate, which may be a manager certificate."""
         self._renewed.set()
 
     async def over(self) -> None:
@@ -62,7 +64,7 @@ class Worker:
                 return
             except StackdError as error:
                 self._trouble = error.message
-                log.warning("not a manager yet: code=%s reason=%s", error.code, error.message)
+                log.warning("failed to become a manager, retrying: code=%s reason=%s", error.code, error.message)
             await asyncio.sleep(pause)
             pause = min(2 * pause, RETRY_MOST_SECONDS)
 
@@ -71,8 +73,9 @@ class Worker:
         return credentials is not None and credentials.presented.node.role is Role.MANAGER
 
     async def _prepare(self) -> None:
-        """Become a member of consensus on paper: the other managers know of it before it starts. Raises also what would keep a
-        manager from starting here."""
+        """Register this node as a Raft member before it starts as one, and store the cluster key. Also raises any error that
+        would stop a manager from starting here.
+        """
         check_free(ManagerAddress.parse(self._home.identity.listen))
         request = BecomeManagerRequest(address=self._home.identity.advertise)
         answer = await self._reach.ask(BECOME_MANAGER, request)

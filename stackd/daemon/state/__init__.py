@@ -1,1 +1,1 @@
-"""TODO: say in one sentence what this package does."""
+"""The node's data directory: its identity, its certificate and a manager's copy of the CA."""

@@ -1,8 +1,8 @@
-"""A copy of the cluster's certificate authority beside a manager's certificate, for the day on which all have expired.
+"""A manager's on-disk copy of the cluster CA, for recovery after all certificates have expired.
 
-A manager whose certificate has expired can't talk to the others, and so never learns what the log says. But it has the
-cluster's key, and the root's key is sealed with that: with this copy it signs a certificate for itself (semantics 20). The row
-is kept as the state has it, with everything secret in it sealed.
+A manager with an expired certificate can't reach its peers, and so can't learn the committed state. But it has the cluster key,
+which seals the root CA's key, so it can use this copy to sign its own certificate (semantics 20). The record is stored as in
+the cluster state, with its secrets sealed.
 """
 
 from __future__ import annotations
@@ -30,13 +30,13 @@ _decode = decoder(Authority).decode
 
 
 class AuthorityCopy:
-    """The copy of one node."""
+    """A manager's on-disk copy of the cluster's CA record."""
 
     def __init__(self, data_dir: Path) -> None:
         self._path = data_dir / DIRECTORY / _NAME
 
     def follow(self, writer: Writer) -> None:
-        """Keep what the state has now, and from now on."""
+        """Save the current CA record, and every later change to it."""
         if (authority := writer.view.authority) is not None:
             self.keep(authority)
         writer.listen(self._notice)
@@ -47,14 +47,14 @@ class AuthorityCopy:
                 self.keep(row)
 
     def keep(self, authority: Authority) -> None:
-        """Replace the copy; a disk that is full keeps the one before."""
+        """Replace the copy. If the write fails, log the error and keep the old copy."""
         try:
             replace_file(self._path, encode(authority))
         except OSError as error:
-            log.error("copy of the certificate authority not written: reason=%s", error)
+            log.error("failed to save the copy of the cluster CA: reason=%s", error)
 
     def load(self) -> Authority | None:
-        """The copy, if there is one that can be read."""
+        """Return the saved CA record, or None if it is missing or unreadable."""
         try:
             authority: Authority = _decode(self._path.read_bytes())
         except (OSError, msgspec.DecodeError):
@@ -63,21 +63,24 @@ class AuthorityCopy:
 
 
 def renew_alone(credentials: Credentials, authority: Authority, sealer: Sealer, clock: Clock) -> None:
-    """Renew the certificate of this manager without asking anybody; its role stays. Raises what signing raises, and StackdError
-    ("daemon.credentials.not_written"). `sealer` is that of the cluster key for `Purpose.AUTHORITY`."""
+    """Sign a new certificate for this manager with the CA copy, keeping its role. `sealer` is the cluster key's sealer for
+    `Purpose.AUTHORITY`. Raises signing errors, and StackdError("daemon.credentials.not_written").
+    """
     key, shown = NodeKey.create(), credentials.presented.node
     certificate = Issuer(lambda: authority, sealer, clock).issue_node(key.request(), shown.node_id, shown.role)
     credentials.trust(roots_of(authority))
     credentials.renew(certificate, key, clock.now())
-    log.warning("expired certificate renewed without asking anybody: node=%s", shown.node_id)
+    log.warning("renewed the expired certificate using the local copy of the CA: node=%s", shown.node_id)
 
 
 def renew_if_expired(credentials: Credentials, copy: AuthorityCopy, sealer: Sealer, clock: Clock) -> None:
-    """Before a manager talks to anybody. One that can't sign starts all the same: the others may renew it."""
+    """Renew an expired certificate before the manager connects to its peers. A failure is only logged, because another manager
+    may still renew it.
+    """
     authority = copy.load()
     if authority is None or not credentials.presented.expired(clock.now()):
         return
     try:
         renew_alone(credentials, authority, sealer, clock)
     except StackdError as error:
-        log.error("expired certificate not renewed: code=%s reason=%s", error.code, error.message)
+        log.error("failed to renew the expired certificate: code=%s reason=%s", error.code, error.message)

@@ -1,10 +1,10 @@
-"""The node's certificate on disk, and the one in use: shared by everything in the daemon that speaks TLS.
+"""The node's certificate, on disk and in memory, shared by all TLS code in the daemon.
 
-    DATA_DIR/tls/node.pem     the certificate with its intermediates, then the key; one file, so they always belong together
-    DATA_DIR/tls/roots.pem    the roots that this node trusts
+    DATA_DIR/tls/node.pem     the certificate, its intermediates and the key, in one file so that they always match
+    DATA_DIR/tls/roots.pem    the CA roots that this node trusts
 
-Both are replaced whole and durably. A new key is made for each renewal and becomes part of the file only together with its
-certificate, so a crash at any moment leaves a pair that works.
+Both files are replaced atomically and durably. Each renewal creates a new key, which is written only together with its
+certificate, so a crash always leaves a working pair.
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ _KEY_BEGINS = b"-----BEGIN PRIVATE KEY-----"
 
 
 class Credentials:
-    """The present certificate. `material` is what listeners and channels ask for anew at each connection."""
+    """The node's current certificate. Listeners and channels call `material` for each new connection."""
 
     def __init__(self, directory: Path, material: TlsMaterial) -> None:
         self._directory = directory
@@ -37,8 +37,9 @@ class Credentials:
 
     @classmethod
     def create(cls, data_dir: Path, certificate: bytes, key: NodeKey, roots: bytes, now: Instant) -> Credentials:
-        """Store a first certificate. Raises StackdError with a code of `verify_certificate`, security.certificate.other_key,
-        or daemon.credentials.not_written."""
+        """Store the node's first certificate. Raises StackdError with a code from `verify_certificate`,
+        security.certificate.other_key or daemon.credentials.not_written.
+        """
         directory = data_dir / DIRECTORY
         _check(certificate, key, roots, now)
         material = TlsMaterial(certificate, key.pem(), roots)
@@ -52,8 +53,9 @@ class Credentials:
 
     @classmethod
     def load(cls, data_dir: Path) -> Credentials:
-        """Read what is stored. An expired certificate is no error here: it may still be renewed.
-        Raises StackdError("daemon.credentials.damaged") or ("security.certificate.bad")."""
+        """Load the stored credentials. An expired certificate isn't an error, because it can still be renewed. Raises
+        StackdError with daemon.credentials.damaged or security.certificate.bad.
+        """
         directory = data_dir / DIRECTORY
         try:
             pair = (directory / _NODE).read_bytes()
@@ -62,10 +64,10 @@ class Credentials:
             raise _damaged(directory, exc.strerror or str(exc)) from exc
         start = pair.find(_KEY_BEGINS)
         if start < 0:
-            raise _damaged(directory, f"{_NODE} holds no key")
+            raise _damaged(directory, f"{_NODE} contains no private key")
         certificate, key = pair[:start], pair[start:]
         if not NodeKey.load(key).owns(certificate):
-            raise _damaged(directory, "key and certificate don't belong together")
+            raise _damaged(directory, "the key does not match the certificate")
         return cls(directory, TlsMaterial(certificate, key, roots))
 
     def material(self) -> TlsMaterial:
@@ -73,12 +75,13 @@ class Credentials:
 
     @property
     def presented(self) -> Presented:
-        """What our own certificate says."""
+        """Return the parsed content of the node's certificate."""
         return self._presented
 
     def renew(self, certificate: bytes, key: NodeKey, now: Instant) -> None:
-        """Take another certificate of the same node and cluster (its role may differ). Raises as `create`, and StackdError
-        ("security.certificate.other_node"); then the present one stands."""
+        """Replace the certificate with another for the same node and cluster; the role may differ. Raises the errors of
+        `create`, or StackdError("security.certificate.other_node"), and then keeps the current certificate.
+        """
         presented = _check(certificate, key, self._material.roots, now)
         ours, its = self._presented.node, presented.node
         if (ours.node_id, ours.cluster) != (its.node_id, its.cluster):
@@ -91,8 +94,9 @@ class Credentials:
         self._material, self._presented = material, presented
 
     def trust(self, roots: bytes) -> bool:
-        """Trust exactly these roots from now on; whether that is new. Connections that are up stay.
-        Raises StackdError("daemon.credentials.not_written")."""
+        """Replace the trusted CA roots, and return True if they changed. Open connections are unaffected. Raises
+        StackdError("daemon.credentials.not_written").
+        """
         if roots == self._material.roots:
             return False
         try:
@@ -106,7 +110,9 @@ class Credentials:
 def _check(certificate: bytes, key: NodeKey, roots: bytes, now: Instant) -> Presented:
     presented = verify_certificate(certificate, roots, now)
     if not key.owns(certificate):
-        raise StackdError("security.certificate.other_key", "the certificate is not for the key that asked for it")
+        raise StackdError(
+            "security.certificate.other_key", "the issued certificate does not match the key in the signing request"
+        )
     return presented
 
 
@@ -129,10 +135,10 @@ def replace_file(path: Path, content: bytes) -> None:
 def _damaged(directory: Path, why: str) -> StackdError:
     return StackdError(
         "daemon.credentials.damaged",
-        f"the node's certificate in {directory} can't be used: {why}",
-        hint="put the directory back from a backup, or remove the node from the cluster and let it join again",
+        f"cannot use the node certificate in {directory}: {why}",
+        hint="restore the directory from a backup, or remove the node from the cluster and join it again",
     )
 
 
 def _not_written(directory: Path, error: OSError) -> StackdError:
-    return StackdError("daemon.credentials.not_written", f"can't write to {directory}: {error.strerror or error}")
+    return StackdError("daemon.credentials.not_written", f"cannot write to {directory}: {error.strerror or error}")

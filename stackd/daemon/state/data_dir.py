@@ -1,13 +1,13 @@
-"""The data directory: what a node knows of itself when it starts, and so what it is.
+"""The data directory, whose contents determine the node's role at startup.
 
-    node.json   raft/   tls/     what the node is
-    -           -       -        nothing yet: it waits, or founds a cluster of one
-    there       there   -        the only manager of a cluster of one, without listeners
-    there       there   there    a manager
-    there       -       there    a worker; or about to be a manager, if its certificate is one's
+    node.json   raft/     tls/      role
+    -           -         -         none yet: the node waits, or creates a single-node cluster
+    present     present   -         the manager of a single-node cluster, without listeners
+    present     present   present   a manager
+    present     -         present   a worker, or about to become a manager if it has a manager certificate
 
-What it is changes by a file that comes or goes as a whole, so a crash leaves it one or the other. `agent/` and the executors'
-directories belong to the node's tasks and not to what it is.
+Each role change atomically creates or removes one file, so a crash leaves either the old or the new role. `agent/` and the
+executors' directories hold task state, and don't affect the role.
 """
 
 from __future__ import annotations
@@ -33,7 +33,7 @@ _JOINING_KEY = "joining.pem"
 
 
 class NodeMode(enum.StrEnum):
-    """What a node is, as its directory has it."""
+    """The node's role according to its data directory."""
 
     IDLE = "idle"
     ALONE = "alone"
@@ -42,29 +42,31 @@ class NodeMode(enum.StrEnum):
 
 
 class Home:
-    """The data directory at `path`; the caller holds its lock."""
+    """The data directory at `path`. The caller must hold its lock."""
 
     def __init__(self, path: Path) -> None:
-        """Raises StackdError("daemon.identity.damaged"); ("daemon.identity.missing") if a log is there without an identity:
-        under another name the node would not find its tasks; or as `Credentials.load` does."""
+        """Load the data directory. Raises StackdError("daemon.identity.damaged"), the errors of `Credentials.load`, or
+        StackdError("daemon.identity.missing") if there is a Raft log but no identity: with a new ID the node wouldn't find its
+        tasks.
+        """
         self.path = path
         self._identity = load_identity(path)
         if self._identity is None and is_created(self.log):
             raise StackdError(
                 "daemon.identity.missing",
-                f"{path} holds a log but not whose it is (node.json)",
-                hint="put node.json back from a backup",
+                f"{path} contains a Raft log, but its node.json is missing",
+                hint="restore node.json from a backup",
             )
         self.credentials = Credentials.load(path) if self._identity is not None and Credentials.exist(path) else None
 
     @property
     def known(self) -> Identity | None:
-        """Who this node is, if it has a name."""
+        """Return the node's identity, or None if it has none yet."""
         return self._identity
 
     @property
     def identity(self) -> Identity:
-        """The same for a node that has one."""
+        """Return the node's identity, which must exist."""
         assert self._identity is not None
         return self._identity
 
@@ -77,32 +79,33 @@ class Home:
         return NodeMode.ALONE if is_created(self.log) else NodeMode.IDLE
 
     def remember(self, identity: Identity) -> None:
-        """Be this one from now on."""
+        """Save `identity` as the node's identity."""
         if identity != self._identity:
             save_identity(self.path, identity)
             self._identity = identity
 
     def remember_managers(self, managers: tuple[str, ...]) -> None:
-        """Where managers are; an empty list says nothing."""
+        """Save the manager addresses. An empty list is ignored."""
         if managers:
             self.remember(msgspec.structs.replace(self.identity, managers=managers))
 
-    # What a manager has
+    # Manager state
 
     def open_keys(self, unlock_key: str = "") -> NodeKeys:
-        """The key file; a new one for a cluster that is being founded. Raises as `NodeKeys.open` and `create` do."""
+        """Open the key file, or create it for a new cluster. Raises the errors of `NodeKeys.open` and `NodeKeys.create`."""
         if self.key.exists() or is_created(self.log):
             return NodeKeys.open(self.key, unlock_key)
         return NodeKeys.create(self.key)
 
     def open_log(self, keys: NodeKeys) -> Directory:
-        """The log; an empty one if there is none. Raises as `open_directory` does."""
+        """Open the Raft log, creating an empty one if necessary. Raises the errors of `open_directory`."""
         identity = self.identity
         return open_directory(self.log, keys.log, LogIdentity(identity.cluster_id, identity.node_id))
 
     def become_manager(self, cluster_key: bytes, unlock_key: str, membership: bytes) -> None:
-        """Prepare everything with which a member of an existing cluster starts; the log comes last. Raises what making the
-        files raises."""
+        """Write the files that a new manager of an existing cluster needs, with the Raft log last. Propagates errors from
+        creating them.
+        """
         self.end_as_manager()
         keys = NodeKeys.create(self.key, RootKey(cluster_key))
         keys.follow(unlock_key)
@@ -110,7 +113,7 @@ class Home:
         self.open_log(keys)
 
     def end_as_manager(self) -> None:
-        """Forget what only managers know. The log goes first, by its name: without it the node is no manager."""
+        """Delete the Raft log and the key file. The log is renamed first, which atomically ends the manager role."""
         if is_created(self.log):
             gone = self.log.with_name("raft.gone")
             shutil.rmtree(gone, ignore_errors=True)
@@ -118,10 +121,10 @@ class Home:
         shutil.rmtree(self.log.with_name("raft.gone"), ignore_errors=True)
         self.key.unlink(missing_ok=True)
 
-    # What a member of a cluster has
+    # Cluster membership
 
     def joining_key(self) -> NodeKey:
-        """The key with which this node joins: the same at each attempt until it is in, so that it stays the same node."""
+        """Return the key to join with. It is reused until a join succeeds, so that retries count as the same node."""
         path = self.path / _JOINING_KEY
         if path.exists():
             return NodeKey.load(path.read_bytes())
@@ -130,13 +133,13 @@ class Home:
         return key
 
     def enter(self, identity: Identity, certificate: bytes, key: NodeKey, roots: bytes, now: Instant) -> None:
-        """Be a member of a cluster with this first certificate. Raises as `Credentials.create` does."""
+        """Save the identity and first certificate of a new cluster member. Raises the errors of `Credentials.create`."""
         self.remember(identity)
         self.credentials = Credentials.create(self.path, certificate, key, roots, now)
         (self.path / _JOINING_KEY).unlink(missing_ok=True)
 
     def forget(self) -> None:
-        """Be nobody again. The node's tasks are gone by now."""
+        """Delete the node's identity and all cluster data. Its tasks must already be gone."""
         for belonging in (self.path / TLS, self.contents, self.files, self.cache):
             shutil.rmtree(belonging, ignore_errors=True)
         self.credentials = None
@@ -146,25 +149,25 @@ class Home:
 
     @property
     def log(self) -> Path:
-        """Where the log is, or would be."""
+        """Return the path of the Raft log directory."""
         return self.path / "raft"
 
     @property
     def contents(self) -> Path:
-        """Where contents of the cluster are kept (`stackd.content`)."""
+        """Return the path of the blob store (`stackd.content`)."""
         return self.path / "content"
 
     @property
     def files(self) -> Path:
-        """Where files of stacks lie that tasks mount (`agent.tasks.mounted_files`)."""
+        """Return the directory of the stack files that tasks mount (`agent.tasks.mounted_files`)."""
         return self.path / "files"
 
     @property
     def cache(self) -> Path:
-        """Where lies what can be had again: what restic remembers of repositories."""
+        """Return the cache directory, which holds restic's repository cache."""
         return self.path / "cache"
 
     @property
     def key(self) -> Path:
-        """Where a manager's key file is, or would be."""
+        """Return the path of a manager's key file."""
         return self.path / "key"

@@ -1,4 +1,4 @@
-"""Who this node is: named when its data directory is first used, and what it has to remember before it can read its log."""
+"""The node's identity in `node.json`: IDs assigned at first use, and the settings needed before the Raft log can be read."""
 
 from __future__ import annotations
 
@@ -14,12 +14,15 @@ _NAME = "node.json"
 
 
 class Identity(msgspec.Struct, frozen=True, kw_only=True):
-    """`executor` is what "auto" was decided to be: a node doesn't change it while tasks of the other kind may run.
-    `docker_host` is where its engine is, so that a later `stackd down` finds the containers without being told.
+    """A node's saved identity and settings.
 
-    `listen` and `advertise` are HOST:PORT, where the node serves others while it is a manager, and how they reach it; "" in a
-    cluster of one. `managers` is where managers were found last. `membership` is who the members of consensus were when this
-    node was made one (`raft.membership`), b"" if it founded the cluster: it counts until the log says more."""
+    - `executor`: the resolved executor, which doesn't change while its tasks may be running.
+    - `docker_host`: the Docker Engine's address, so that a later `stackd down` finds the containers without options.
+    - `listen`, `advertise`: the node's HOST:PORT addresses as a manager, or "" in a single-node cluster.
+    - `managers`: the last known manager addresses.
+    - `membership`: the Raft members when this node became a manager (`raft.membership`), or b"" if it created the cluster. It
+      applies until the log records a newer membership.
+    """
 
     node_id: NodeId
     cluster_id: str
@@ -32,7 +35,7 @@ class Identity(msgspec.Struct, frozen=True, kw_only=True):
 
 
 def load_identity(data_dir: Path) -> Identity | None:
-    """The node's identity, None in a new directory. Raises StackdError("daemon.identity.damaged")."""
+    """Return the node's identity, or None for a new directory. Raises StackdError("daemon.identity.damaged")."""
     path = data_dir / _NAME
     try:
         return msgspec.json.decode(path.read_bytes(), type=Identity)
@@ -41,18 +44,18 @@ def load_identity(data_dir: Path) -> Identity | None:
     except msgspec.DecodeError as exc:
         raise StackdError(
             "daemon.identity.damaged",
-            f"{path} does not say who this node is: {exc}",
-            hint="put the file back from a backup",
+            f"cannot read the node's identity from {path}: {exc}",
+            hint="restore the file from a backup",
         ) from exc
 
 
 def new_identity(entropy: Entropy, executor: str) -> Identity:
-    """Name a new node of a new cluster."""
+    """Create the identity of the first node of a new cluster."""
     return Identity(node_id=NodeId(new_id(entropy)), cluster_id=new_id(entropy), executor=executor)
 
 
 def save_identity(data_dir: Path, identity: Identity) -> None:
-    """Replace the file atomically and durably."""
+    """Write the identity file atomically and durably."""
     path = data_dir / _NAME
     fresh = path.with_suffix(".new")
     with fresh.open("wb") as file:
@@ -68,5 +71,5 @@ def save_identity(data_dir: Path, identity: Identity) -> None:
 
 
 def forget_identity(data_dir: Path) -> None:
-    """Be nobody again."""
+    """Delete the identity file."""
     (data_dir / _NAME).unlink(missing_ok=True)
