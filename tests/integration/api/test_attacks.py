@@ -1,4 +1,4 @@
-"""What is tried with bad intentions at a manager's listeners, and what comes of it: nothing, and a line in the log."""
+"""Attacks on a manager's listeners. Each must have no effect other than a log line."""
 
 from __future__ import annotations
 
@@ -37,7 +37,7 @@ MANY = 500
 
 
 def forged(node: str, role: Role = Role.MANAGER, cluster: str = CLUSTER, authority: Authority | None = None) -> TlsMaterial:
-    """A certificate that says the right things, by an authority that isn't the cluster's."""
+    """Return a certificate with valid fields, signed by a CA other than the cluster's."""
     key = NodeKey.create()
     authority = authority or Authority.create(NOW)
     certificate = authority.issue(key.request(), NodeIdentity(NodeId(node), role, cluster), NOW, Duration(HOUR))
@@ -45,16 +45,16 @@ def forged(node: str, role: Role = Role.MANAGER, cluster: str = CLUSTER, authori
 
 
 def expired(manager: Attacked, host: Host) -> TlsMaterial:
-    """The node's own certificate, as it was until yesterday."""
+    """Return a certificate for the node that expired yesterday."""
     issuer = manager.host.manager.issuer
-    signer, key = issuer._open(issuer.row), NodeKey.create()  # what no manager would issue
+    signer, key = issuer._open(issuer.row), NodeKey.create()  # no manager would issue an expired certificate
     identity = NodeIdentity(host.node_id, host.role, CLUSTER)
     certificate = signer.issue(key.request(), identity, Instant(NOW - 24 * HOUR), Duration(2 * HOUR))
     return TlsMaterial(certificate, key.pem(), issuer.roots)
 
 
 async def session_refusal(manager: Attacked, shown: TlsMaterial, node: NodeId) -> str:
-    """What an agent with that certificate, that says it is `node`, is told instead of a welcome."""
+    """Open an agent session as `node` with this certificate, and return the rejection reason, or ""."""
     async with secure_channel(manager.address, shown) as channel:
         try:
             stream = await open_session(channel)
@@ -69,7 +69,7 @@ async def session_refusal(manager: Attacked, shown: TlsMaterial, node: NodeId) -
 
 
 @pytest.mark.parametrize("kind", ["none", "of another authority", "expired"])
-def test_without_a_good_certificate_nobody_gets_as_far_as_a_call(kind: str) -> None:
+def test_manager_rejects_missing_foreign_or_expired_client_certificates(kind: str) -> None:
     async def story(manager: Attacked) -> None:
         roots = manager.host.manager.issuer.roots
         if kind == "none":
@@ -88,7 +88,7 @@ def test_without_a_good_certificate_nobody_gets_as_far_as_a_call(kind: str) -> N
     attack(story)
 
 
-def test_a_certificate_for_another_cluster_by_the_same_root_opens_nothing() -> None:
+def test_manager_rejects_a_certificate_for_another_cluster_from_the_same_root() -> None:
     async def story(manager: Attacked) -> None:
         issuer = manager.host.manager.issuer
         shown = forged(manager.host.node_id, cluster="cluster2", authority=issuer._open(issuer.row))
@@ -98,7 +98,7 @@ def test_a_certificate_for_another_cluster_by_the_same_root_opens_nothing() -> N
     attack(story)
 
 
-def test_a_worker_can_call_nothing_that_is_for_managers_and_is_not_heard_by_consensus() -> None:
+def test_worker_certificate_is_denied_manager_calls_and_raft_connections() -> None:
     async def story(manager: Attacked) -> None:
         worker = await manager.hosts.join(Role.WORKER)
         shown = manager.material(worker)
@@ -107,23 +107,23 @@ def test_a_worker_can_call_nothing_that_is_for_managers_and_is_not_heard_by_cons
         assert await manager.call(shown, "JoinToken", JoinTokenRequest(role=Role.MANAGER)) == "api.access.denied"
         assert await manager.call(shown, "UpdateNode", promote) == "api.access.denied"
         assert "no manager's certificate" in await manager.raft_refusal(shown, worker.node_id)
-        assert any(f"refused: who=node:{worker.node_id}" in line for line in manager.log.lines)
+        assert any(f"access denied: who=node:{worker.node_id}" in line for line in manager.log.lines)
 
     attack(story)
 
 
-def test_who_is_no_manager_can_name_nobody_else_as_the_caller() -> None:
+def test_worker_cannot_forward_calls_for_another_caller() -> None:
     async def story(manager: Attacked) -> None:
         worker = await manager.hosts.join(Role.WORKER)
         admin = Caller(principal=Principal(kind=PrincipalKind.LOCAL_USER, name="0"))
         rotate = JoinTokenRequest(role=Role.MANAGER)
         assert await manager.call(manager.material(worker), "RotateToken", rotate, admin) == "api.caller.forged"
-        assert any("can't call for somebody else" in line for line in manager.log.lines)
+        assert any("cannot forward calls for another caller" in line for line in manager.log.lines)
 
     attack(story)
 
 
-def test_an_agent_can_not_speak_for_another_node() -> None:
+def test_agent_session_is_rejected_if_it_claims_another_node_id() -> None:
     async def story(manager: Attacked) -> None:
         worker = await manager.hosts.join(Role.WORKER)
         said = await session_refusal(manager, manager.material(worker), manager.host.node_id)
@@ -132,7 +132,7 @@ def test_an_agent_can_not_speak_for_another_node() -> None:
     attack(story)
 
 
-def test_a_removed_node_gets_nothing_with_the_certificate_that_it_kept() -> None:
+def test_removed_node_is_denied_access_with_its_old_certificate() -> None:
     async def story(manager: Attacked) -> None:
         worker = await manager.hosts.join(Role.WORKER)
         shown = manager.material(worker)
@@ -152,7 +152,7 @@ def test_a_removed_node_gets_nothing_with_the_certificate_that_it_kept() -> None
     attack(story)
 
 
-def test_a_manager_that_was_demoted_or_removed_is_not_heard_by_consensus_with_its_old_certificate() -> None:
+def test_raft_rejects_the_old_certificate_of_a_demoted_manager() -> None:
     async def story(manager: Attacked) -> None:
         hosts, writer = manager.hosts, manager.host.manager.writer
         second = await hosts.join(Role.MANAGER)
@@ -171,7 +171,7 @@ def test_a_manager_that_was_demoted_or_removed_is_not_heard_by_consensus_with_it
 
 
 async def joined(manager: Attacked, secret: str) -> str:
-    """ "" if a new node gets in with that secret, else the error's code."""
+    """Try to join with this secret. Return the error code, or "" on success."""
     token = manager.host.manager.issuer.token(Role.WORKER)
     request = JoinRequest(secret=secret, request=NodeKey.create().request(), hostname="new")
     try:
@@ -181,7 +181,7 @@ async def joined(manager: Attacked, secret: str) -> str:
     return ""
 
 
-def test_a_token_that_was_replaced_or_guessed_lets_nobody_in() -> None:
+def test_join_rejects_rotated_and_guessed_tokens() -> None:
     async def story(manager: Attacked) -> None:
         control, issuer = manager.host.manager.cluster, manager.host.manager.issuer
         old = issuer.token(Role.WORKER).secret
@@ -192,17 +192,17 @@ def test_a_token_that_was_replaced_or_guessed_lets_nobody_in() -> None:
         assert await joined(manager, "") == "cluster.token.wrong"
         assert await joined(manager, "x" * 25) == "cluster.token.wrong"
         assert len(manager.host.manager.writer.view.nodes) == nodes
-        assert sum("joiner refused" in line and "cluster.token.wrong" in line for line in manager.log.lines) == 3
+        assert sum("join request rejected" in line and "cluster.token.wrong" in line for line in manager.log.lines) == 3
         assert old not in "".join(manager.log.lines)
 
     attack(story)
 
 
-# Bytes
+# Malformed input
 
 
 async def thrown(port: int, data: bytes, *, tls: bool = False) -> None:
-    """Send that, and wait until the other side has had enough."""
+    """Send `data` and wait until the server closes the connection."""
     context = unverified_context() if tls else None
     try:
         reader, writer = await asyncio.open_connection("127.0.0.1", port, ssl=context)
@@ -226,7 +226,7 @@ async def thrown(port: int, data: bytes, *, tls: bool = False) -> None:
     ],
     ids=["HTTP", "HTTP/2 without TLS", "a handshake that is none", "a megabyte"],
 )
-def test_garbage_is_cut_off_on_all_ports(garbage: bytes, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_all_manager_ports_close_connections_that_send_garbage(garbage: bytes, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(join, "SERVE_SECONDS", 1.0)
 
     async def story(manager: Attacked) -> None:
@@ -235,7 +235,7 @@ def test_garbage_is_cut_off_on_all_ports(garbage: bytes, monkeypatch: pytest.Mon
     attack(story)
 
 
-def test_a_message_above_the_limit_ends_that_call_alone() -> None:
+def test_oversized_message_fails_only_its_own_call() -> None:
     async def story(manager: Attacked) -> None:
         worker = await manager.hosts.join(Role.WORKER)
         async with secure_channel(manager.address, manager.material(worker)) as channel:
@@ -250,7 +250,7 @@ def test_a_message_above_the_limit_ends_that_call_alone() -> None:
 
 
 @pytest.mark.parametrize("data", [b"\xc1", b"\x91" * 1000, b"\xdd\xff\xff\xff\xff", b"\x81\xa7request\xc6\xff\xff\xff\xff"])
-def test_a_request_that_can_not_be_read_is_answered_with_an_error(data: bytes) -> None:
+def test_malformed_request_gets_an_error_response(data: bytes) -> None:
     async def story(manager: Attacked) -> None:
         worker = await manager.hosts.join(Role.WORKER)
         async with secure_channel(manager.address, manager.material(worker)) as channel:
@@ -266,7 +266,7 @@ def test_a_request_that_can_not_be_read_is_answered_with_an_error(data: bytes) -
     attack(story)
 
 
-# Numbers and patience
+# Connection floods and timeouts
 
 
 def resident_bytes() -> int:
@@ -275,7 +275,7 @@ def resident_bytes() -> int:
 
 
 async def silent(port: int, number: int, data: bytes = b"") -> list[asyncio.StreamWriter]:
-    """That many connections which say `data` and then nothing."""
+    """Open `number` connections that send `data` and then stay idle."""
     writers = []
     for _ in range(number):
         _, writer = await asyncio.open_connection("127.0.0.1", port)
@@ -284,8 +284,8 @@ async def silent(port: int, number: int, data: bytes = b"") -> list[asyncio.Stre
     return writers
 
 
-def test_hundreds_of_silent_connections_keep_nobody_out_and_cost_little() -> None:
-    """Half of them have begun a handshake and leave it at that. Who comes then is served as ever, on each port."""
+def test_hundreds_of_idle_connections_do_not_block_clients_or_use_much_memory() -> None:
+    """Half of the connections stall in the TLS handshake. New clients must still be served on every port."""
 
     async def story(manager: Attacked) -> None:
         second = await manager.hosts.join(Role.MANAGER)
@@ -304,7 +304,7 @@ def test_hundreds_of_silent_connections_keep_nobody_out_and_cost_little() -> Non
     attack(story)
 
 
-def test_who_says_nothing_is_cut_off(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_all_manager_ports_close_idle_connections_after_a_timeout(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(join, "SERVE_SECONDS", 1.0)
 
     async def story(manager: Attacked) -> None:

@@ -1,4 +1,4 @@
-"""The blocking client over TLS: a person's certificate, and managers of which some don't answer."""
+"""Tests of the blocking client over TLS: user certificates, and failover between managers."""
 
 from __future__ import annotations
 
@@ -40,7 +40,7 @@ class Handler:
 
 
 class Root:
-    """An authority, and what it hands out."""
+    """A test CA that issues node and user certificates."""
 
     def __init__(self) -> None:
         self.now = SystemClock().now()
@@ -73,7 +73,7 @@ def handler() -> Handler:
 
 @pytest.fixture
 def manager(root: Root, handler: Handler) -> Iterator[str]:
-    """The address of a manager that serves in a thread of its own, since the client blocks."""
+    """Yield the address of a manager that runs in its own thread, because the client blocks."""
     from stackd.base.ids import NodeId
 
     material = root.material(NodeIdentity(NodeId("one"), Role.MANAGER, "cluster1"))
@@ -102,18 +102,18 @@ def manager(root: Root, handler: Handler) -> Iterator[str]:
 
 @pytest.fixture
 def silent() -> Iterator[str]:
-    """An address that takes connections and never says anything."""
+    """Yield an address that accepts connections but never responds."""
     with socket.create_server(("127.0.0.1", 0)) as server:
         yield f"tcp://127.0.0.1:{server.getsockname()[1]}"
 
 
-def test_a_person_is_known_by_the_certificate(root: Root, manager: str, handler: Handler) -> None:
+def test_remote_user_is_identified_by_the_client_certificate(root: Root, manager: str, handler: Handler) -> None:
     with Client(manager, material=root.user("ann")) as client:
         assert client.call(NODES, Empty()).items[0].hostname == "east"
     assert [str(caller.principal) for caller in handler.callers] == ["certificate:ann"]
 
 
-def test_the_next_manager_is_asked_if_one_does_not_answer(
+def test_client_tries_the_next_manager_if_one_does_not_respond(
     root: Root, manager: str, silent: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(remote, "TRY_SECONDS", 2.0)
@@ -121,16 +121,16 @@ def test_the_next_manager_is_asked_if_one_does_not_answer(
         assert client.call(NODES, Empty()).items
 
 
-def test_a_context_of_another_root_is_told_so_at_once(root: Root, manager: str) -> None:
+def test_client_fails_fast_if_the_context_has_a_different_root_ca(root: Root, manager: str) -> None:
     began = time.monotonic()
-    with pytest.raises(Unavailable, match="root certificate is not the one that this context knows") as refused:
+    with pytest.raises(Unavailable, match="root certificate does not match the one in this context") as refused:
         Client(manager, manager, manager, material=Root().user("ann"))
     assert refused.value.code == "api.manager.unreachable"
     assert manager.removeprefix("tcp://") in refused.value.message
     assert time.monotonic() - began < remote.TRY_SECONDS
 
 
-def test_a_certificate_that_managers_turn_away_is_told_so_at_once(root: Root, manager: str) -> None:
+def test_client_fails_fast_if_the_manager_rejects_its_certificate(root: Root, manager: str) -> None:
     other = Root().user("ann")
     with pytest.raises(Unavailable, match="does not accept the certificate of this context"):
         Client(manager, material=TlsMaterial(other.certificate, other.key, root.user("ann").roots))

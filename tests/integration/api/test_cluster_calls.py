@@ -1,4 +1,4 @@
-"""The services beside Control on the local socket: each method reaches the handler of its own service."""
+"""Tests of the Cluster and Node services on the local socket: each method must reach its own service's handler."""
 
 from __future__ import annotations
 
@@ -59,7 +59,7 @@ class Node:
 
 
 def call(path: Path, *calls: Any) -> list[Any]:
-    """What the blocking client gets, called beside the server's loop."""
+    """Run `calls` with a blocking client against a temporary server, and return their results."""
 
     def ask() -> list[Any]:
         with Client(f"unix://{path}") as client:
@@ -73,7 +73,7 @@ def call(path: Path, *calls: Any) -> list[Any]:
     return asyncio.run(main())
 
 
-def test_each_service_answers_for_itself(tmp_path: Path) -> None:
+def test_cluster_and_node_methods_reach_their_own_handlers(tmp_path: Path) -> None:
     token, users, nothing, info, made = call(
         tmp_path / "s",
         lambda client: client.call(JOIN_TOKEN, JoinTokenRequest(role=Role.WORKER)),
@@ -88,13 +88,13 @@ def test_each_service_answers_for_itself(tmp_path: Path) -> None:
     assert (info.state, made.state, made.advertise) == ("idle", "manager", "10.0.0.1")
 
 
-def test_refusals_come_back_as_they_were_said(tmp_path: Path) -> None:
+def test_refusal_reaches_the_client_with_its_code_and_message(tmp_path: Path) -> None:
     with pytest.raises(Refused) as caught:
         call(tmp_path / "s", lambda client: client.call(REMOVE_NODE, RemoveNodeRequest(name="box")))
     assert (caught.value.code, caught.value.message) == ("node.remove.up", "box is not down")
 
 
-def test_what_is_secret_is_not_in_a_repr() -> None:
+def test_repr_of_cluster_messages_omits_tokens_and_keys() -> None:
     for message in (
         JoinTokenResponse(token="sesame", addresses=()),
         JoinClusterRequest(token="sesame", manager="a"),

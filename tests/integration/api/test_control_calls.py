@@ -48,7 +48,7 @@ from tests.support.fakes.control_server import WAIT_SECONDS, Daemon
 
 
 class Handler:
-    """Answers some calls with what a test can recognise; the others are not called here."""
+    """Stub handlers with recognizable responses for the methods that these tests call."""
 
     def __init__(self) -> None:
         self.ended: list[str] = []
@@ -130,7 +130,7 @@ def until(predicate: Callable[[], bool]) -> None:
     raise AssertionError("it did not become true in time")
 
 
-def test_a_call_reaches_the_handler_with_the_sockets_owner_as_caller(client: Client, handler: Handler) -> None:
+def test_unix_socket_call_has_the_socket_owner_as_its_caller(client: Client, handler: Handler) -> None:
     assert client.call(VERSION, Empty()).data_dir == "/data"
     assert client.call(SERVICES, ListRequest(stack="shop")).index == 4
     assert handler.callers == [f"local-user:{os.geteuid()}"]
@@ -144,7 +144,7 @@ def test_a_call_reaches_the_handler_with_the_sockets_owner_as_caller(client: Cli
         (lambda client: client.call(TASKS, ListRequest()), Unavailable, "raft.not_leader", "wait"),
     ],
 )
-def test_the_daemons_errors_come_back_as_they_were_raised(
+def test_client_raises_the_same_error_class_code_and_hint_as_the_handler(
     client: Client, call: Callable[[Client], Any], kind: type[StackdError], code: str, hint: str | None
 ) -> None:
     with pytest.raises(kind) as caught:
@@ -152,7 +152,9 @@ def test_the_daemons_errors_come_back_as_they_were_raised(
     assert (caught.value.code, caught.value.hint) == (code, hint)
 
 
-def test_an_unexpected_error_tells_the_client_nothing_of_the_inside(client: Client, caplog: pytest.LogCaptureFixture) -> None:
+def test_unexpected_handler_error_is_logged_but_hidden_from_the_client(
+    client: Client, caplog: pytest.LogCaptureFixture
+) -> None:
     with pytest.raises(StackdError) as caught:
         client.call(NODES, Empty())
     assert caught.value.code == "api.internal"
@@ -160,25 +162,25 @@ def test_an_unexpected_error_tells_the_client_nothing_of_the_inside(client: Clie
     assert "secret" in caplog.text
 
 
-def test_a_stream_ends_when_its_handler_has_no_more(client: Client) -> None:
+def test_stream_delivers_all_items_and_ends_with_its_handler(client: Client) -> None:
     assert [event.seq for event in client.stream(EVENTS, EventsRequest(limit=500))] == list(range(500))
 
 
-def test_an_error_in_the_middle_of_a_stream_arrives_after_what_was_sent(client: Client) -> None:
+def test_stream_error_arrives_after_the_items_sent_before_it(client: Client) -> None:
     progress = client.stream(DOWN, DownRequest())
     assert next(progress).remaining == 1
     with pytest.raises(Refused):
         next(progress)
 
 
-def test_a_stream_that_nobody_reads_any_more_ends_in_the_daemon(client: Client, handler: Handler) -> None:
+def test_closing_a_client_stream_stops_its_handler(client: Client, handler: Handler) -> None:
     lines = client.stream(LOGS, LogsRequest(name="web", follow=True))
     assert next(lines).line == "x"
     lines.close()
     until(lambda: handler.ended == ["logs"])
 
 
-def test_however_many_follow_a_log_there_is_room_for_commands(
+def test_stream_limit_rejects_more_streams_but_still_allows_unary_calls(
     client: Client, daemon: Daemon, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(server, "STREAMS_LIMIT", 3)
@@ -192,14 +194,14 @@ def test_however_many_follow_a_log_there_is_room_for_commands(
         assert client.call(VERSION, Empty())
 
 
-def test_only_the_owner_may_connect_and_the_file_is_gone_afterwards(tmp_path: Path) -> None:
+def test_api_socket_has_mode_0600_and_is_removed_on_shutdown(tmp_path: Path) -> None:
     path = tmp_path / "stackd.sock"
     with Daemon(path, Handler()):
         assert stat.S_IMODE(path.stat().st_mode) == 0o600
     assert not path.exists()
 
 
-def test_the_socket_of_a_dead_daemon_is_replaced(tmp_path: Path) -> None:
+def test_server_replaces_a_stale_socket_file(tmp_path: Path) -> None:
     path = tmp_path / "stackd.sock"
     with socket.socket(socket.AF_UNIX) as dead:
         dead.bind(str(path))
@@ -208,7 +210,7 @@ def test_the_socket_of_a_dead_daemon_is_replaced(tmp_path: Path) -> None:
         assert client.call(VERSION, Empty()).pid == 1
 
 
-def test_a_client_finds_a_daemon_that_has_restarted(tmp_path: Path) -> None:
+def test_client_reconnects_after_the_daemon_restarts(tmp_path: Path) -> None:
     path = tmp_path / "stackd.sock"
     with Daemon(path, Handler()):
         client = Client(f"unix://{path}")
@@ -220,14 +222,14 @@ def test_a_client_finds_a_daemon_that_has_restarted(tmp_path: Path) -> None:
             assert client.call(VERSION, Empty()).pid == 1
 
 
-def test_a_living_daemons_socket_is_left_alone(daemon: Daemon, client: Client) -> None:
+def test_server_refuses_a_socket_that_another_daemon_is_using(daemon: Daemon, client: Client) -> None:
     with Daemon(daemon.path, Handler()) as second:
         assert isinstance(second.error, Refused)
         assert second.error.code == "api.socket.in_use"
     assert client.call(VERSION, Empty()).pid == 1
 
 
-def test_a_file_that_is_no_socket_is_not_removed(tmp_path: Path) -> None:
+def test_server_does_not_remove_a_regular_file_at_the_socket_path(tmp_path: Path) -> None:
     path = tmp_path / "stackd.sock"
     path.write_text("precious")
     with Daemon(path, Handler()) as daemon:
@@ -236,20 +238,20 @@ def test_a_file_that_is_no_socket_is_not_removed(tmp_path: Path) -> None:
     assert path.read_text() == "precious"
 
 
-def test_a_path_that_no_socket_can_have_says_so(tmp_path: Path) -> None:
+def test_server_refuses_a_socket_path_that_is_too_long(tmp_path: Path) -> None:
     with Daemon(tmp_path / ("d" * 120) / "s", Handler()) as daemon:
         assert isinstance(daemon.error, Refused)
         assert daemon.error.code == "api.socket.path_too_long"
 
 
-def test_no_daemon_is_unavailable_and_says_how_to_start_one(tmp_path: Path) -> None:
+def test_client_without_a_daemon_raises_unavailable_with_a_start_hint(tmp_path: Path) -> None:
     with Client(f"unix://{tmp_path}/none.sock") as client, pytest.raises(Unavailable) as caught:
         client.call(STATUS, Empty())
     assert caught.value.code == "api.no_daemon"
     assert "stackd up" in (caught.value.hint or "")
 
 
-def test_an_address_of_another_form_is_refused() -> None:
+def test_client_rejects_an_address_with_an_unknown_scheme() -> None:
     with pytest.raises(StackdError) as caught:
         Client("http://localhost:1")
     assert caught.value.code == "api.host.bad"

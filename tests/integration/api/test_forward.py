@@ -1,4 +1,4 @@
-"""Calls to a manager that doesn't lead, over real TLS: carried to the leader in the caller's name, and by nobody else."""
+"""Tests of call forwarding from a follower to the leader over real TLS. Only managers may forward on behalf of a caller."""
 
 from __future__ import annotations
 
@@ -53,7 +53,7 @@ def material(name: str, role: Role) -> TlsMaterial:
 
 
 class Manager:
-    """A manager as far as calls go; `follows` is the one that leads, None if it leads itself."""
+    """A minimal manager that only routes calls. `follows` is its leader, or None if it is the leader."""
 
     def __init__(self, name: str) -> None:
         self.name = name
@@ -74,7 +74,7 @@ class Manager:
     def way_to(self, port: int) -> Forwarding:
         return Forwarding(secure_channel(f"127.0.0.1:{port}", self.material))
 
-    # The handler: what these tests call
+    # Handlers for the methods that these tests call
 
     @answers(SERVICES)
     async def services(self, _request: ListRequest, caller: Caller) -> Services:
@@ -112,7 +112,7 @@ class Manager:
 
 
 def call(manager: Manager, method: str, request: object, *, by: TlsMaterial | None = None, metadata: Any = None) -> list[bytes]:
-    """Call `method` as a worker (or with the certificate `by`), with all of `manager`'s cluster being served."""
+    """Serve `manager` and its leader, and call `method` as a worker or with the certificate `by`."""
 
     async def scenario() -> list[bytes]:
         async with AsyncExitStack() as stack:
@@ -147,39 +147,39 @@ def leader_of(follower: Manager) -> Manager:
     return follower.follows
 
 
-def test_a_call_to_a_follower_is_answered_by_the_leader_in_the_callers_name(follower: Manager) -> None:
+def test_follower_forwards_a_call_to_the_leader_with_the_original_caller(follower: Manager) -> None:
     (answer,) = call(follower, "Services", ListRequest())
     assert codec.decode(answer, Services).index == 7
     assert leader_of(follower).callers == ["node:w1"]
     assert follower.callers == []
 
 
-def test_a_stream_is_carried_item_by_item_and_ends_with_the_leaders_error(follower: Manager) -> None:
+def test_forwarded_stream_ends_with_the_leaders_error(follower: Manager) -> None:
     with pytest.raises(grpc.aio.AioRpcError) as caught:
         call(follower, "Events", EventsRequest())
     assert failure(caught.value).code == "events.gone"
     assert leader_of(follower).callers == ["node:w1"]
 
 
-def test_the_leaders_error_arrives_as_it_is(follower: Manager) -> None:
+def test_forwarded_call_returns_the_leaders_error_unchanged(follower: Manager) -> None:
     with pytest.raises(grpc.aio.AioRpcError) as caught:
         call(follower, "RemoveService", NameRequest(name="shop_web"))
     assert failure(caught.value) == Failure(kind="not_found", code="service.unknown", message='there is no service "shop_web"')
 
 
-def test_what_is_about_the_daemon_itself_is_answered_by_it(follower: Manager) -> None:
+def test_follower_handles_a_local_method_itself(follower: Manager) -> None:
     (answer,) = call(follower, "Version", Empty())
     assert codec.decode(answer, VersionResponse).version == "m2"
 
 
-def test_without_a_leader_the_caller_is_told_so(follower: Manager) -> None:
+def test_follower_without_a_leader_returns_no_leader(follower: Manager) -> None:
     follower.headless = True
     with pytest.raises(grpc.aio.AioRpcError) as caught:
         call(follower, "Services", ListRequest())
     assert failure(caught.value).code == "manager.no_leader"
 
 
-def test_of_a_leader_that_has_gone_it_is_told_that_it_has_heard_nothing(follower: Manager) -> None:
+def test_follower_returns_no_leader_if_it_cannot_connect_to_the_leader(follower: Manager) -> None:
     gone = leader_of(follower)
     gone.port = 1
     follower.follows = Manager("m3")
@@ -189,14 +189,14 @@ def test_of_a_leader_that_has_gone_it_is_told_that_it_has_heard_nothing(follower
     assert failure(caught.value).code == "manager.no_leader"
 
 
-def test_managers_that_take_each_other_for_the_leader_pass_nothing_round(follower: Manager) -> None:
+def test_call_is_not_forwarded_in_a_loop_when_managers_disagree_on_the_leader(follower: Manager) -> None:
     leader_of(follower).follows = follower
     with pytest.raises(grpc.aio.AioRpcError) as caught:
         call(follower, "Services", ListRequest())
     assert failure(caught.value).code == "manager.no_leader"
 
 
-def test_only_a_manager_may_name_a_caller() -> None:
+def test_only_a_manager_may_forward_a_call_for_another_caller() -> None:
     manager = Manager("m1")
     somebody = Caller(principal=Principal(kind=PrincipalKind.LOCAL_USER, name="0"))
     metadata = ((CALLER_KEY, encode(somebody)),)
@@ -211,7 +211,7 @@ def test_only_a_manager_may_name_a_caller() -> None:
     assert manager.callers == ["local-user:0"]
 
 
-def test_every_call_is_counted_also_those_that_are_carried_on_or_refused(follower: Manager) -> None:
+def test_metrics_count_local_forwarded_and_rejected_calls(follower: Manager) -> None:
     leader = leader_of(follower)
     call(follower, "Services", ListRequest())
     call(follower, "Version", Empty())

@@ -20,7 +20,7 @@ from tests.support.contracts.stream_contract import WAIT_SECONDS, Pair, StreamCo
 
 @asynccontextmanager
 async def a_session(path: Path) -> AsyncIterator[Pair]:
-    """One call; the manager's handler holds it until the block ends."""
+    """Open one agent session and yield both ends. The manager's handler runs until the block ends."""
     arrived: asyncio.Queue[Stream[FromAgent, FromManager]] = asyncio.Queue()
     done = asyncio.Event()
 
@@ -48,7 +48,7 @@ async def a_session(path: Path) -> AsyncIterator[Pair]:
 
 
 class _EndsWhenClosed:
-    """The manager's end as a session uses it: after closing, its handler returns."""
+    """A wrapper for the manager's end whose handler returns on `close`, as in a real session."""
 
     def __init__(self, stream: Stream[FromAgent, FromManager], done: asyncio.Event) -> None:
         self.receive = stream.receive
@@ -70,7 +70,7 @@ class TestGrpcStream(StreamContract):
         return a_session(self.path)
 
 
-def test_a_sender_that_is_cancelled_leaves_the_stream_to_the_others(tmp_path: Path) -> None:
+def test_cancelling_one_sender_keeps_the_grpc_stream_usable(tmp_path: Path) -> None:
     async def run() -> None:
         async with a_session(tmp_path / "s") as (agent, manager):
             for turns in range(6):
@@ -85,7 +85,7 @@ def test_a_sender_that_is_cancelled_leaves_the_stream_to_the_others(tmp_path: Pa
     asyncio.run(asyncio.wait_for(run(), WAIT_SECONDS))
 
 
-def test_a_message_that_fails_after_its_sender_has_left_is_no_bug() -> None:
+def test_write_failure_after_the_sender_is_cancelled_is_not_logged_as_unhandled() -> None:
     class Call:
         async def write(self, _payload: bytes) -> None:
             await broken.wait()
@@ -111,7 +111,7 @@ def test_a_message_that_fails_after_its_sender_has_left_is_no_bug() -> None:
     assert bugs == []
 
 
-def test_a_manager_that_dies_ends_the_agents_stream(tmp_path: Path) -> None:
+def test_agent_stream_closes_when_the_manager_stops(tmp_path: Path) -> None:
     async def run() -> None:
         async def serve(stream: Stream[FromAgent, FromManager], _peer: str) -> None:
             await stream.receive()
@@ -132,7 +132,7 @@ def test_a_manager_that_dies_ends_the_agents_stream(tmp_path: Path) -> None:
     asyncio.run(asyncio.wait_for(run(), WAIT_SECONDS))
 
 
-def test_no_manager_at_all_is_unavailable(tmp_path: Path) -> None:
+def test_open_session_raises_unavailable_without_a_manager(tmp_path: Path) -> None:
     async def run() -> None:
         async with grpc.aio.insecure_channel(f"unix:{tmp_path}/nobody") as channel:
             with pytest.raises(Unavailable) as caught:

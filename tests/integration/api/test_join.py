@@ -1,4 +1,4 @@
-"""Joining over real TLS on loopback: what is said to whom, what is refused, and how little an attacker can do."""
+"""Tests of the join protocol over real TLS on loopback: secrecy of the token, rejections and resource limits."""
 
 from __future__ import annotations
 
@@ -37,7 +37,7 @@ WAIT_SECONDS = 30.0
 
 @dataclass
 class Manager:
-    """A small real manager: issues certificates for the right secret."""
+    """A minimal join handler that issues real certificates for the correct secret."""
 
     authority: Authority = field(default_factory=lambda: Authority.create(NOW))
     secrets: JoinSecrets = field(default_factory=lambda: JoinSecrets(worker=new_secret(), manager=new_secret()))
@@ -86,7 +86,7 @@ def a_request(token: JoinToken, key: NodeKey) -> JoinRequest:
     return JoinRequest(secret=token.secret, request=key.request(), hostname="host1")
 
 
-def test_a_token_gets_a_certificate_of_its_role() -> None:
+def test_join_returns_a_certificate_with_the_tokens_role() -> None:
     manager, key = Manager(), NodeKey.create()
 
     async def scenario() -> JoinAnswer:
@@ -100,7 +100,7 @@ def test_a_token_gets_a_certificate_of_its_role() -> None:
     assert manager.seen[0].peer == "127.0.0.1"
 
 
-def test_a_node_whose_certificate_has_expired_asks_with_that_and_needs_no_token() -> None:
+def test_expired_certificate_is_renewed_without_a_token() -> None:
     manager, key = Manager(), NodeKey.create()
     old = manager.authority.issue(key.request(), NodeIdentity(NodeId("n1"), Role.WORKER, "cluster1"), NOW)
     request = RenewalRequest(certificate=old, request=key.request())
@@ -113,7 +113,7 @@ def test_a_node_whose_certificate_has_expired_asks_with_that_and_needs_no_token(
     assert manager.renewed == [request]
 
 
-def test_a_wrong_secret_is_refused_with_the_managers_words() -> None:
+def test_join_with_a_wrong_secret_raises_the_managers_error() -> None:
     manager = Manager()
     token = JoinToken(manager.token.digest, new_secret())
 
@@ -126,7 +126,7 @@ def test_a_wrong_secret_is_refused_with_the_managers_words() -> None:
     assert caught.value.code == "cluster.token.wrong"
 
 
-def test_the_secret_is_never_said_to_another_cluster() -> None:
+def test_join_never_sends_the_secret_to_another_cluster() -> None:
     manager = Manager()
     token = JoinToken(Authority.create(NOW).root.digest, manager.secrets.worker)
 
@@ -140,7 +140,7 @@ def test_the_secret_is_never_said_to_another_cluster() -> None:
     assert manager.seen == []
 
 
-def test_the_secret_is_never_said_to_who_shows_the_root_but_has_not_its_key() -> None:
+def test_join_never_sends_the_secret_to_a_server_without_the_root_key() -> None:
     manager = Manager()
 
     async def scenario() -> None:
@@ -153,7 +153,7 @@ def test_the_secret_is_never_said_to_who_shows_the_root_but_has_not_its_key() ->
     assert manager.seen == []
 
 
-def test_a_follower_sends_the_joiner_to_the_leader() -> None:
+def test_join_follows_a_followers_redirect_to_the_leader() -> None:
     leader = Manager()
     follower = Manager(authority=leader.authority, secrets=leader.secrets)
 
@@ -166,7 +166,7 @@ def test_a_follower_sends_the_joiner_to_the_leader() -> None:
     assert len(follower.seen) == len(leader.seen) == 1
 
 
-def test_managers_that_point_at_each_other_are_left_alone() -> None:
+def test_join_gives_up_on_a_redirect_loop() -> None:
     manager = Manager()
 
     async def scenario() -> None:
@@ -174,12 +174,12 @@ def test_managers_that_point_at_each_other_are_left_alone() -> None:
             manager.redirect = manager.address
             await join(manager.address, manager.token, a_request(manager.token, NodeKey.create()))
 
-    with pytest.raises(Unavailable, match="agree"):
+    with pytest.raises(Unavailable, match="disagree"):
         asyncio.run(scenario())
     assert len(manager.seen) == joining.REDIRECTS_LIMIT
 
 
-def test_nobody_there_is_said_with_the_address() -> None:
+def test_join_error_includes_the_address_of_an_unreachable_manager() -> None:
     manager = Manager()
 
     async def scenario() -> None:
@@ -187,12 +187,12 @@ def test_nobody_there_is_said_with_the_address() -> None:
             pass
         await join(manager.address, manager.token, a_request(manager.token, NodeKey.create()))
 
-    with pytest.raises(Unavailable, match="no manager takes joiners at 127"):
+    with pytest.raises(Unavailable, match="join port at 127"):
         asyncio.run(scenario())
 
 
 async def answered(manager: Manager, said: bytes) -> bytes:
-    """What the manager answers to these bytes until it ends the connection, be it in the middle of a slow handshake."""
+    """Send raw bytes and return what the manager sends until it closes the connection, even during the handshake."""
     async with asyncio.timeout(WAIT_SECONDS):
         with suppress(OSError):
             reader, writer = await asyncio.open_connection("127.0.0.1", manager.port, ssl=unverified_context())
@@ -215,7 +215,7 @@ async def answered(manager: Manager, said: bytes) -> bytes:
         b"\x00\x00\x00\x01\xc1",
     ],
 )
-def test_garbage_is_cut_off_and_the_next_joiner_served(said: bytes, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_join_listener_drops_garbage_and_still_serves_the_next_node(said: bytes, monkeypatch: pytest.MonkeyPatch) -> None:
     manager = Manager()
 
     async def scenario() -> bytes:
@@ -229,7 +229,7 @@ def test_garbage_is_cut_off_and_the_next_joiner_served(said: bytes, monkeypatch:
     assert asyncio.run(scenario()) == b""
 
 
-def test_who_dribbles_bytes_or_never_begins_tls_is_cut_off(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_join_listener_times_out_slow_and_idle_connections(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(joining, "SERVE_SECONDS", 1.0)
     manager = Manager()
 
@@ -245,7 +245,7 @@ def test_who_dribbles_bytes_or_never_begins_tls_is_cut_off(monkeypatch: pytest.M
     asyncio.run(scenario())
 
 
-def test_one_connection_too_many_takes_the_place_of_the_one_that_was_silent_longest(
+def test_join_listener_evicts_the_oldest_connection_at_its_limit(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     monkeypatch.setattr(joining, "CONNECTIONS_LIMIT", 2)
@@ -263,12 +263,12 @@ def test_one_connection_too_many_takes_the_place_of_the_one_that_was_silent_long
     asyncio.run(scenario())
 
 
-def test_a_token_is_not_in_a_repr() -> None:
+def test_join_request_repr_omits_the_secret() -> None:
     request = JoinRequest(secret="hush", request=b"")
     assert "hush" not in repr(request)
 
 
-def test_tls_below_1_3_is_refused() -> None:
+def test_join_listener_rejects_tls_older_than_1_3() -> None:
     manager = Manager()
     old = unverified_context()
     old.minimum_version = ssl.TLSVersion.TLSv1_2

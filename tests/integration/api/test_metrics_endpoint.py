@@ -1,4 +1,4 @@
-"""`/metrics` over real HTTP: what Prometheus and scripts read."""
+"""Tests of the Prometheus `/metrics` endpoint over real HTTP."""
 
 from __future__ import annotations
 
@@ -43,7 +43,7 @@ def values(text: bytes) -> dict[tuple[str, ...], float]:
     }
 
 
-def test_the_state_and_the_meters_are_one_text() -> None:
+def test_scrape_includes_both_state_gauges_and_counters() -> None:
     cluster = ToyCluster(nodes=2)
     cluster.run(wanted=settings(3))
     cluster.settle()
@@ -68,7 +68,7 @@ def test_the_state_and_the_meters_are_one_text() -> None:
     assert found["stackd_call_seconds_count", "here", "Control.Apply", "ok"] == 1
 
 
-def test_how_far_the_updates_under_way_are_is_counted_in_tasks() -> None:
+def test_rollout_tasks_gauge_reports_the_progress_of_running_updates() -> None:
     cluster = ToyCluster(nodes=1)
     cluster.run(a_spec("v1"), settings(4))
     cluster.settle()
@@ -87,7 +87,7 @@ def test_how_far_the_updates_under_way_are_is_counted_in_tasks() -> None:
     assert asyncio.run(gathered())["stackd_rollout_tasks", "left"] == 0
 
 
-def test_the_answer_is_http_with_its_length_and_the_last_one() -> None:
+def test_metrics_response_has_a_content_length_and_closes_the_connection() -> None:
     head, _, body = answered(b"GET /metrics?x=1 HTTP/1.1\r\n\r\n").partition(b"\r\n\r\n")
     assert head.startswith(b"HTTP/1.1 200 OK\r\n")
     assert f"Content-Length: {len(body)}".encode() in head
@@ -95,12 +95,12 @@ def test_the_answer_is_http_with_its_length_and_the_last_one() -> None:
     assert body == b"stackd_up 1.0\n"
 
 
-def test_anything_else_is_refused() -> None:
-    assert answered(b"GET / HTTP/1.1\r\n\r\n").endswith(b"\r\n\r\n/metrics is what there is\n")
+def test_metrics_listener_rejects_other_paths_and_methods() -> None:
+    assert answered(b"GET / HTTP/1.1\r\n\r\n").endswith(b"\r\n\r\nthe only path is /metrics\n")
     assert answered(b"POST /metrics HTTP/1.1\r\n\r\n").startswith(b"HTTP/1.1 405 ")
 
 
-def test_a_port_that_is_taken_is_named() -> None:
+def test_metrics_listener_error_names_the_port_in_use() -> None:
     async def body() -> bytes:
         return b""
 

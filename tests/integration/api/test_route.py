@@ -1,4 +1,4 @@
-"""The connection to the leader, over real TLS: one for as long as the same manager leads, and found again when it was gone."""
+"""Tests of a follower's connection to the leader over real TLS: reuse, replacement and reconnection."""
 
 from __future__ import annotations
 
@@ -46,7 +46,7 @@ async def _services(_request: bytes, _context: Any) -> bytes:
 
 @asynccontextmanager
 async def leader(port: int) -> AsyncIterator[int]:
-    """A leader that lists its services; the port that it is reached at."""
+    """Run a stub leader that handles `Services`, and yield its port."""
     theirs = material("m1")
     handler = grpc.method_handlers_generic_handler(
         codec.CONTROL_SERVICE, {"Services": grpc.unary_unary_rpc_method_handler(_services)}
@@ -56,7 +56,7 @@ async def leader(port: int) -> AsyncIterator[int]:
 
 
 async def answered(route: LeaderRoute) -> bool:
-    """Carry a call on to the leader; whether it was answered."""
+    """Forward a call to the leader, and return True if it responded."""
     leader = route.leader()
     assert leader is not None
     try:
@@ -66,7 +66,7 @@ async def answered(route: LeaderRoute) -> bool:
     return bool(codec.decode(answer, Services).index == 7)
 
 
-def test_calls_share_a_connection_until_another_manager_leads_or_the_certificate_is_new() -> None:
+def test_leader_connection_is_reused_until_the_leader_or_certificate_changes() -> None:
     where: ManagerAddress | None = ManagerAddress.parse("127.0.0.1:1")
     shown = OURS
 
@@ -88,7 +88,7 @@ def test_calls_share_a_connection_until_another_manager_leads_or_the_certificate
     asyncio.run(scenario())
 
 
-def test_a_leader_that_is_back_where_it_was_is_reached_again() -> None:
+def test_follower_reconnects_to_a_leader_that_restarts_at_the_same_address() -> None:
     async def scenario() -> None:
         async with asyncio.TaskGroup() as group:
             async with leader(free_port()) as port:

@@ -1,4 +1,4 @@
-"""The listener for nodes, over real TLS on loopback: who gets in, and how certificates are replaced under way."""
+"""Tests of the mTLS listener on loopback: authentication, and certificate rotation while serving."""
 
 from __future__ import annotations
 
@@ -37,7 +37,7 @@ def material(authority: Authority, name: str, role: Role = Role.WORKER, roots: b
 
 
 class Listener:
-    """A listener whose one method answers with the caller's node id; `material` can be replaced."""
+    """A listener whose only method returns the caller's node ID. Its `material` can be replaced."""
 
     def __init__(self, shown: TlsMaterial) -> None:
         self.material = shown
@@ -68,7 +68,7 @@ async def ask(channel: grpc.aio.Channel) -> str:
     return answer.decode()
 
 
-def test_a_node_of_the_cluster_is_known_by_its_certificate(authority: Authority) -> None:
+def test_mtls_identifies_a_node_by_its_certificate(authority: Authority) -> None:
     listener = Listener(material(authority, "m1", Role.MANAGER))
 
     async def scenario() -> None:
@@ -82,7 +82,7 @@ def test_a_node_of_the_cluster_is_known_by_its_certificate(authority: Authority)
     assert not peer.is_manager
 
 
-def test_each_call_is_its_own_callers_however_often_and_mixed_they_come(authority: Authority) -> None:
+def test_mtls_attributes_interleaved_calls_to_the_right_callers(authority: Authority) -> None:
     listener = Listener(material(authority, "m1", Role.MANAGER))
 
     async def scenario() -> None:
@@ -98,8 +98,8 @@ def test_each_call_is_its_own_callers_however_often_and_mixed_they_come(authorit
     asyncio.run(scenario())
 
 
-def test_nobody_else_gets_in(authority: Authority) -> None:
-    """No certificate at all, one of another authority, and an expired one."""
+def test_mtls_rejects_clients_without_a_valid_certificate(authority: Authority) -> None:
+    """The clients have no certificate, one from another CA, or an expired one."""
     listener = Listener(material(authority, "m1", Role.MANAGER))
     other = Authority.create(NOW)
     strangers = (
@@ -122,7 +122,7 @@ def test_nobody_else_gets_in(authority: Authority) -> None:
     assert listener.peers == []
 
 
-def test_a_manager_of_another_cluster_and_a_worker_that_poses_as_one_are_not_spoken_to(authority: Authority) -> None:
+def test_mtls_client_rejects_a_foreign_manager_and_a_worker_posing_as_manager(authority: Authority) -> None:
     other = Authority.create(NOW)
     client = material(authority, "w1")
 
@@ -137,7 +137,7 @@ def test_a_manager_of_another_cluster_and_a_worker_that_poses_as_one_are_not_spo
     asyncio.run(scenario())
 
 
-def test_a_root_is_replaced_without_closing_a_connection(authority: Authority) -> None:
+def test_root_ca_rotation_keeps_existing_mtls_connections_open(authority: Authority) -> None:
     new = authority.cross_sign(Authority.create(NOW))
     both = authority.root.pem + new.root.pem
     listener = Listener(material(authority, "m1", Role.MANAGER))
@@ -147,18 +147,18 @@ def test_a_root_is_replaced_without_closing_a_connection(authority: Authority) -
             old = secure_channel(f"127.0.0.1:{listener.port}", material(authority, "w1"))
             assert await ask(old) == "w1"
             listener.material = material(new, "m1", Role.MANAGER, roots=both)
-            assert await ask(old) == "w1"  # its connection goes on
+            assert await ask(old) == "w1"  # the existing connection stays open
             assert await listener.ask(material(authority, "w2")) == "w2"  # trusts the old root only
             assert await listener.ask(material(new, "w3", roots=new.root.pem)) == "w3"  # trusts the new root only
             listener.material = material(new, "m1", Role.MANAGER, roots=new.root.pem)
             with pytest.raises(grpc.aio.AioRpcError):
-                await listener.ask(material(authority, "w4", roots=both))  # the old root is over
+                await listener.ask(material(authority, "w4", roots=both))  # the old root is no longer trusted
             await old.close()
 
     asyncio.run(scenario())
 
 
-def test_nodes_talk_under_a_root_that_openssl_has_made() -> None:
+def test_mtls_works_with_a_root_ca_created_by_openssl() -> None:
     authority = Authority.given(*a_root(NOW), NOW)
     listener = Listener(material(authority, "m1", Role.MANAGER))
 
@@ -169,7 +169,7 @@ def test_nodes_talk_under_a_root_that_openssl_has_made() -> None:
     asyncio.run(scenario())
 
 
-def test_a_port_that_is_taken_is_named(authority: Authority) -> None:
+def test_mtls_listener_error_names_the_port_in_use(authority: Authority) -> None:
     listener = Listener(material(authority, "m1", Role.MANAGER))
 
     async def scenario() -> None:

@@ -9,6 +9,6 @@ from tests.support.hosts.cluster import Cluster, cluster_of
 
 @pytest.fixture
 def cluster() -> Iterator[Cluster]:
-    """Two hosts, on each of them a daemon that belongs to no cluster yet."""
+    """Yield two hosts, each running a daemon that isn't in a cluster yet."""
     with cluster_of(2) as cluster:
         yield cluster

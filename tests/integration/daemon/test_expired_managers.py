@@ -1,4 +1,4 @@
-"""Certificates that run out while there is no quorum: whoever can sign renews by itself, and nobody has to be restarted."""
+"""Tests of certificates that expire while there is no quorum. Managers must renew their own, without a restart."""
 
 from __future__ import annotations
 
@@ -11,10 +11,10 @@ from tests.support.pki.backdated import expire_in, has_expired
 pytestmark = pytest.mark.needs("root", "net")
 
 LEFT_SECONDS = 15.0
-"""Of the certificates when daemons start: longer than that takes."""
+"""Remaining certificate lifetime when the daemons start. It must exceed the startup time."""
 
 
-def test_a_manager_whose_certificate_runs_out_while_nobody_leads_is_there_as_soon_as_the_others_are() -> None:
+def test_cluster_recovers_without_restarts_after_certificates_expire_without_a_quorum() -> None:
     with cluster_of(4) as cluster:
         cluster.form(3)
         alone, *others, worker = cluster.nodes

@@ -1,4 +1,4 @@
-"""A role that can't be taken up, and one that is laid down while something in it fails: who waits hears why."""
+"""Tests of roles that fail to start or fail while stopping. Waiting callers must get the reason."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ async def life_of(node: Node) -> None:
 
 
 async def codes_of_init(data: Path, place: str) -> tuple[str, str]:
-    """What `cluster init` answers, and what the daemon ends with."""
+    """Run `cluster init`, and return its error code and the daemon's exit error code."""
     life = asyncio.create_task(life_of(Node(UpOptions(data_dir=data, executor="process", waits=True))))
     async with asyncio.timeout(WAIT_SECONDS):
         while not socket_path(data).exists():
@@ -43,15 +43,13 @@ async def codes_of_init(data: Path, place: str) -> tuple[str, str]:
     return answer.code, end.code
 
 
-def test_who_founds_a_cluster_hears_why_the_node_can_not_be_its_manager(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_cluster_init_reports_why_the_manager_role_failed_to_start(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     base = free_port(row=3)
     with closing(socket.socket()) as thief:
         thief.bind(("127.0.0.1", base + 2))
 
         def check(place: object) -> None:
-            """Somebody takes the port right after it was seen to be free."""
+            """Occupy the port right after the check finds it free."""
             check_free(place)  # type: ignore[arg-type]
             thief.listen()
 
@@ -62,14 +60,14 @@ def test_who_founds_a_cluster_hears_why_the_node_can_not_be_its_manager(
 
 
 async def failing() -> None:
-    """Fails when it is cancelled, as what waits for an entry does whose outcome nobody knows then."""
+    """Raise an error when cancelled, like a wait for a Raft entry whose outcome is then unknown."""
     try:
         await asyncio.sleep(3600)
     except asyncio.CancelledError:
         raise Unavailable("raft.closed", "the member is not running") from None
 
 
-def test_what_fails_because_a_role_ends_ends_nothing_else() -> None:
+def test_task_error_is_ignored_only_while_its_role_is_ending() -> None:
     async def main(*, ending: bool) -> None:
         over = asyncio.Event()
         async with asyncio.TaskGroup() as group:

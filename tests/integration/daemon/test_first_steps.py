@@ -1,4 +1,4 @@
-"""From empty data directories to a cluster that runs something: what the daemon of each host says and does."""
+"""Tests of the path from empty data directories to a cluster that runs a service."""
 
 from __future__ import annotations
 
@@ -43,7 +43,7 @@ def refusal(node: ClusterNode, method: AnyMethod, request: object) -> str:
     return caught.value.code
 
 
-def test_a_service_runs_on_the_manager_and_on_the_worker_that_joined(cluster: Cluster) -> None:
+def test_service_runs_on_the_manager_and_on_a_joined_worker(cluster: Cluster) -> None:
     manager, worker = cluster.nodes
     assert info(worker).state == "idle"
     assert refusal(worker, NODES, Empty()) == "daemon.no_cluster"
@@ -59,7 +59,7 @@ def test_a_service_runs_on_the_manager_and_on_the_worker_that_joined(cluster: Cl
     assert refusal(manager, INIT_CLUSTER, InitRequest()) == "daemon.in_cluster"
 
 
-def test_a_node_that_leaves_takes_its_tasks_with_it_and_may_join_again(cluster: Cluster) -> None:
+def test_leaving_node_removes_its_tasks_and_can_join_again(cluster: Cluster) -> None:
     manager, worker = cluster.nodes
     cluster.form(1)
     deploy(manager)
@@ -73,7 +73,7 @@ def test_a_node_that_leaves_takes_its_tasks_with_it_and_may_join_again(cluster: 
     cluster.until_ready(1)
 
 
-def test_a_wrong_token_leaves_the_node_as_it_was(cluster: Cluster) -> None:
+def test_join_with_a_wrong_token_leaves_the_node_idle(cluster: Cluster) -> None:
     manager, worker = cluster.nodes
     manager.init()
     token = cluster.token(Role.WORKER)
@@ -82,11 +82,11 @@ def test_a_wrong_token_leaves_the_node_as_it_was(cluster: Cluster) -> None:
         request = JoinClusterRequest(token=bad, manager=manager.join_address)
         assert refusal(worker, JOIN_CLUSTER, request) == code
         assert info(worker).state == "idle"
-    worker.join(token, manager.host_of.address)  # the ports are the usual ones
+    worker.join(token, manager.host_of.address)  # with the default ports
     cluster.until_ready(1)
 
 
-def test_both_come_back_from_their_disks_and_their_tasks_have_noticed_nothing(cluster: Cluster) -> None:
+def test_restarting_the_manager_and_worker_does_not_affect_tasks(cluster: Cluster) -> None:
     manager = cluster[0]
     cluster.form(1)
     deploy(manager)
@@ -98,7 +98,7 @@ def test_both_come_back_from_their_disks_and_their_tasks_have_noticed_nothing(cl
     assert running(manager) == before
 
 
-def test_a_cluster_of_one_opens_up_without_touching_its_tasks() -> None:
+def test_cluster_init_on_a_single_node_does_not_restart_its_tasks() -> None:
     with running_node("process") as node:
         node.write("stack.yaml", SLEEPERS)
         node.converged("shop_sleeper")
@@ -118,7 +118,7 @@ def test_a_cluster_of_one_opens_up_without_touching_its_tasks() -> None:
         assert {(task.id, task.pid) for task in node.tasks("shop_sleeper")} == before
 
 
-def test_prometheus_hears_of_raft_agents_steps_tasks_and_calls() -> None:
+def test_metrics_cover_raft_agents_steps_tasks_and_calls() -> None:
     with cluster_of(1, started=False) as cluster:
         node = cluster[0]
         node.options = ("--metrics-addr", "127.0.0.1:9323")
@@ -148,13 +148,13 @@ def scrape(node: ClusterNode) -> list[Metric]:
 
 
 def values(families: list[Metric], name: str) -> dict[tuple[str, ...], float]:
-    """The values of a metric by its labels' values."""
+    """Return a metric's values, keyed by label values."""
     samples = (sample for family in families for sample in family.samples)
     return {tuple(sample.labels.values()): sample.value for sample in samples if sample.name == name}
 
 
 def documented() -> dict[str, str]:
-    """The families of docs/metrics.md with their kinds, as the parser names them: counters without `_total`."""
+    """Return the metric families in docs/metrics.md with their types. Counters lack `_total`, as in the parser."""
     text = (Path(__file__).parents[3] / "docs/metrics.md").read_text()
     rows = re.findall(r"^\| `(stackd_[a-z_]+)(?:\{.*?\})?` \| (\w+) \|", text, re.MULTILINE)
     return {name.removesuffix("_total"): kind for name, kind in rows}

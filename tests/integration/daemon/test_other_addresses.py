@@ -1,5 +1,4 @@
-"""Managers whose hosts come back with other addresses, one of them or all: they say what to do, and then everybody knows
-where they are."""
+"""Tests of managers whose hosts restart with new IP addresses."""
 
 from __future__ import annotations
 
@@ -17,7 +16,7 @@ pytestmark = pytest.mark.needs("root", "net")
 
 
 def move(node: ClusterNode, address: str) -> None:
-    """Give the host of a node, whose daemon is off, another address."""
+    """Change the IP address of a stopped node's host."""
     host = node.host_of
     host.run("ip", "address", "flush", "dev", "eth0")
     host.run("ip", "address", "add", f"{address}/24", "dev", "eth0")
@@ -27,7 +26,7 @@ def knows(manager: ClusterNode, node: ClusterNode, place: str) -> bool:
     return manager.nodes()[node.name].manager_address == place
 
 
-def test_a_manager_is_known_at_the_address_that_it_is_started_with(cluster: Cluster) -> None:
+def test_manager_publishes_the_new_advertise_address_that_it_starts_with(cluster: Cluster) -> None:
     first, second = cluster.nodes
     cluster.form(2)
     deploy(first)
@@ -47,11 +46,11 @@ def test_a_manager_is_known_at_the_address_that_it_is_started_with(cluster: Clus
     assert running(first) == before
     node.options = ()
     first.kill()
-    first.start()  # it has remembered
+    first.start()  # the address was saved
     cluster.until_ready(2)
 
 
-def test_a_worker_whose_only_manager_has_moved_is_told_where_it_is(cluster: Cluster) -> None:
+def test_worker_finds_its_moved_manager_through_manager_addr(cluster: Cluster) -> None:
     manager, worker = cluster.nodes
     cluster.form(1)
     deploy(manager)
@@ -73,7 +72,7 @@ def test_a_worker_whose_only_manager_has_moved_is_told_where_it_is(cluster: Clus
         assert client.call(LOCAL_NODE, Empty()).managers == (f"10.213.0.101:{PORT}",)
 
 
-def test_managers_that_have_all_moved_find_each_other_where_they_are_told() -> None:
+def test_managers_that_all_moved_find_each_other_through_manager_addr() -> None:
     with cluster_of(4) as cluster:
         cluster.form(3)
         deploy(cluster[0])

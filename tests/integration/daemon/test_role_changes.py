@@ -1,4 +1,4 @@
-"""What a node is changes while its tasks run on: promoted, demoted, restarted, locked, renewed."""
+"""Tests that tasks keep running while nodes are promoted, demoted, restarted or locked, or renew their certificates."""
 
 from __future__ import annotations
 
@@ -36,7 +36,7 @@ def states(cluster: Cluster) -> Sequence[str]:
     return [node.state for node in cluster.nodes]
 
 
-def test_a_worker_is_promoted_and_the_former_leader_demoted_and_no_task_notices(cluster: Cluster) -> None:
+def test_promoting_a_worker_and_demoting_the_leader_does_not_affect_tasks(cluster: Cluster) -> None:
     first, second = cluster.nodes
     cluster.form(1)
     deploy(first)
@@ -44,7 +44,7 @@ def test_a_worker_is_promoted_and_the_former_leader_demoted_and_no_task_notices(
     make(first, second, Role.MANAGER)
     cluster.eventually(lambda: states(cluster) == ["manager", "manager"], "the worker is a manager")
     cluster.until_ready(2)
-    assert running(second) == before  # asked of the follower, answered by the leader
+    assert running(second) == before  # the follower forwards this to the leader
     make(second, first, Role.WORKER)
     cluster.eventually(lambda: states(cluster) == ["worker", "manager"], "the leader is a worker")
     cluster.eventually(lambda: second.nodes()["node1"].certificate_role == "worker", "it has a worker's certificate")
@@ -55,7 +55,7 @@ def test_a_worker_is_promoted_and_the_former_leader_demoted_and_no_task_notices(
     assert not (first.data / "key").exists()
 
 
-def test_a_manager_that_was_demoted_while_it_was_off_comes_back_as_a_worker() -> None:
+def test_manager_demoted_while_offline_restarts_as_a_worker() -> None:
     with cluster_of(3) as cluster:
         cluster.form(3)
         away = next(node for node in cluster.nodes if node is not cluster.leader())
@@ -68,7 +68,7 @@ def test_a_manager_that_was_demoted_while_it_was_off_comes_back_as_a_worker() ->
         assert not (away.data / "raft").exists()
 
 
-def test_a_manager_leaves_and_the_other_goes_on_alone(cluster: Cluster) -> None:
+def test_remaining_manager_keeps_working_after_the_other_leaves(cluster: Cluster) -> None:
     first, second = cluster.nodes
     cluster.form(2)
     deploy(first)
@@ -82,7 +82,7 @@ def test_a_manager_leaves_and_the_other_goes_on_alone(cluster: Cluster) -> None:
     assert caught.value.code == "node.demote.last"
 
 
-def test_a_manager_that_reaches_too_few_others_says_that_nobody_leads(cluster: Cluster) -> None:
+def test_manager_without_a_quorum_reports_that_there_is_no_leader(cluster: Cluster) -> None:
     cluster.form(2)
     leader = cluster.leader()
     (other,) = (node for node in cluster.nodes if node is not leader)
@@ -94,13 +94,13 @@ def test_a_manager_that_reaches_too_few_others_says_that_nobody_leads(cluster: C
         return caught.value.code
 
     cluster.eventually(lambda: trouble() == "manager.no_leader", "people are told")
-    what = f"a manager that leads: it reaches 1 of 2 managers, itself included, and not {leader.address}"
+    what = f"a leader: it can reach 1 of 2 managers, including itself, but not {leader.address}"
     cluster.eventually(lambda: other.lacks == what, "it says what it lacks")
     leader.start()
     cluster.until_ready(2)
 
 
-def test_a_locked_manager_waits_for_its_key_and_its_tasks_run_on(cluster: Cluster) -> None:
+def test_locked_manager_waits_for_its_unlock_key_while_tasks_keep_running(cluster: Cluster) -> None:
     manager = cluster[0]
     cluster.form(1)
     deploy(manager)
@@ -121,7 +121,7 @@ def test_a_locked_manager_waits_for_its_key_and_its_tasks_run_on(cluster: Cluste
         assert client.call(UNLOCK, UnlockRequest(key=key)).state == "manager"
     cluster.until_ready(1)
     make(manager, cluster[1], Role.MANAGER)
-    cluster.until_ready(2)  # a new manager is told the key; only its next start asks for it
+    cluster.until_ready(2)  # a new manager receives the key, and needs it only at its next start
     cluster[1].kill()
     cluster[1].start()
     assert cluster[1].state == "locked"
@@ -131,7 +131,7 @@ def test_a_locked_manager_waits_for_its_key_and_its_tasks_run_on(cluster: Cluste
     assert running(manager) == before
 
 
-def test_every_node_renews_when_the_root_is_replaced(cluster: Cluster) -> None:
+def test_root_ca_rotation_renews_the_certificate_of_every_node(cluster: Cluster) -> None:
     manager, worker = cluster.nodes
     cluster.form(1)
     deploy(manager)
@@ -148,7 +148,7 @@ def test_every_node_renews_when_the_root_is_replaced(cluster: Cluster) -> None:
     assert running(manager) == before
 
 
-def test_an_old_certificate_is_renewed_under_a_session_that_goes_on(cluster: Cluster) -> None:
+def test_old_certificate_is_renewed_without_interrupting_the_agent_session(cluster: Cluster) -> None:
     manager, worker = cluster.nodes
     cluster.form(1)
     worker.stop()
@@ -160,7 +160,7 @@ def test_an_old_certificate_is_renewed_under_a_session_that_goes_on(cluster: Clu
     assert [event for event in manager.events() if event.seq > seen and event.kind.startswith("node.")] == []
 
 
-def test_a_cluster_whose_certificates_have_all_expired_comes_back_by_itself(cluster: Cluster) -> None:
+def test_cluster_recovers_by_itself_after_all_certificates_expired(cluster: Cluster) -> None:
     manager = cluster[0]
     cluster.form(1)
     deploy(manager)

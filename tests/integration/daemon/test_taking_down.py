@@ -1,4 +1,4 @@
-"""`stackd down` where no daemon runs: a manager removes only what it certainly knows of."""
+"""Tests of `stackd down` without a running daemon. A manager must not remove anything unless its state is up to date."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from tests.support.hosts.cluster import Cluster
 pytestmark = pytest.mark.needs("root", "net")
 
 
-def test_a_manager_whose_fellow_is_away_does_not_claim_that_everything_is_down(cluster: Cluster) -> None:
+def test_down_fails_on_a_manager_whose_peer_is_offline(cluster: Cluster) -> None:
     cluster.form(2)
     first, second = cluster.nodes
     second.stop()

@@ -1,4 +1,4 @@
-"""Docker's own command from afar: with a certificate of the cluster, and as far as its role reaches."""
+"""Tests of the Docker CLI over the TLS port, with cluster user certificates and roles."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ pytestmark = pytest.mark.needs("docker")
 
 
 async def certified(host: DockerHost, issuer: Issuer, name: str, role: UserRole, folder: Path) -> Path:
-    """A folder with what $DOCKER_CERT_PATH wants, for a user of this role."""
+    """Create a user with this role, and return a directory for $DOCKER_CERT_PATH."""
     key, place = NodeKey.create(), folder / name
     await host.manager.submit(PutUser(name=name, role=role, principal=SYSTEM))
     place.mkdir()
@@ -52,7 +52,7 @@ async def docker(port: int, certificates: Path, *arguments: str) -> Ended:
     return Ended(process.returncode, out.decode(), err.decode())
 
 
-def test_people_do_what_their_role_allows(tmp_path: Path) -> None:
+def test_docker_tls_port_enforces_user_roles(tmp_path: Path) -> None:
     engine = SmallEngine()
 
     async def main() -> None:
@@ -94,7 +94,7 @@ def test_people_do_what_their_role_allows(tmp_path: Path) -> None:
     asyncio.run(main())
 
 
-def test_pages_in_a_browser_get_nothing() -> None:
+def test_docker_api_rejects_requests_from_browsers() -> None:
     async def main() -> None:
         async with docker_host(SmallEngine()) as host:
             for header in ("Origin: null", "Sec-Fetch-Mode: cors"):

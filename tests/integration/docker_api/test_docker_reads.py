@@ -1,4 +1,4 @@
-"""Docker's own command looks at a cluster, and at the engine of the node that it asks."""
+"""Tests of read-only Docker CLI commands against a cluster and the node's Docker Engine."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ SHOP = StackSpec(
 )
 
 
-def test_the_cluster_is_what_dockers_command_shows() -> None:
+def test_docker_cli_lists_and_inspects_the_clusters_objects() -> None:
     async def story(host: DockerHost) -> None:
         await host.manager.apply(SHOP)
         await host.manager.settle()
@@ -41,17 +41,17 @@ def test_the_cluster_is_what_dockers_command_shows() -> None:
         assert "Args:\t\tsleep 9" in pretty.out
         assert "no such service: nope" in (await host.docker("service", "inspect", "nope")).err
         assert "invalid filter 'bogus'" in (await host.docker("service", "ls", "--filter", "bogus=1")).err
-        assert "without a Docker engine" in (await host.docker("ps")).err
+        assert "without a Docker Engine" in (await host.docker("ps")).err
 
     with_docker(story)
 
 
-def test_everything_else_is_between_the_client_and_the_engine() -> None:
+def test_non_swarm_requests_are_proxied_to_the_docker_engine() -> None:
     engine = SmallEngine(oldest="1.44", api="1.50")
 
     async def story(host: DockerHost) -> None:
         assert [one["Names"] for one in await host.told("ps")] == ["there"]
-        assert [one["Name"] for one in await host.told("network", "ls")] == ["bridge"]  # not what stackd has made for itself
+        assert [one["Name"] for one in await host.told("network", "ls")] == ["bridge"]  # stackd's own networks are hidden
         status, _ = await host.ask("GET /v1.24/containers/json HTTP/1.1")
         assert status == 200
         assert engine.heads[-1].startswith(b"GET /v1.44/containers/json ")
@@ -61,7 +61,7 @@ def test_everything_else_is_between_the_client_and_the_engine() -> None:
         assert head.startswith(b"HTTP/1.1 101 UPGRADED")
         sent = bytes(range(256)) * 20_000
         writer.write(sent)
-        writer.write_eof()  # the answer to it comes all the same
+        writer.write_eof()  # the response must still arrive after a half-close
         async with asyncio.timeout(SECONDS):
             assert await reader.read() == sent + b"%d bytes" % len(sent)
         writer.close()
@@ -69,7 +69,7 @@ def test_everything_else_is_between_the_client_and_the_engine() -> None:
     with_docker(story, engine)
 
 
-def test_clients_that_leave_in_the_middle_leave_nothing_behind() -> None:
+def test_proxy_closes_engine_connections_when_clients_disconnect() -> None:
     engine = SmallEngine()
 
     async def story(host: DockerHost) -> None:
@@ -101,7 +101,7 @@ def test_clients_that_leave_in_the_middle_leave_nothing_behind() -> None:
         ("GET /services HTTP/1.1", 200),
     ],
 )
-def test_requests_get_the_status_that_clients_act_on(request_line: str, status: int) -> None:
+def test_docker_api_returns_the_expected_status_codes(request_line: str, status: int) -> None:
     async def story(host: DockerHost) -> None:
         answer = await host.ask(request_line)
         assert answer[0] == status

@@ -1,4 +1,4 @@
-"""Docker's own command on tasks that its engine doesn't have: files, output, figures, processes."""
+"""Tests of the Docker CLI on tasks that the local Docker Engine doesn't have: cp, logs, attach, stats, top and exec."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ pytestmark = pytest.mark.needs("docker", "root")
 
 @asynccontextmanager
 async def a_task(host: DockerHost, root: Path | None = None) -> AsyncIterator[tuple[PlainTasks, str]]:
-    """A task on a node without an engine, with the name that Docker's command knows."""
+    """Run a task on a node without Docker, and yield the node and the task's container name."""
     async with asyncio.TaskGroup() as group:
         node = PlainTasks(group, root)
         host.manager.logs.commands = node.session
@@ -42,7 +42,7 @@ async def until(true: Callable[[], object]) -> None:
             await asyncio.sleep(0.02)
 
 
-def test_a_task_elsewhere_is_a_container_to_dockers_command(tmp_path: Path) -> None:
+def test_docker_container_commands_work_on_a_remote_task(tmp_path: Path) -> None:
     root, mine = tmp_path / "root", tmp_path / "mine"
     (root / "data/deep").mkdir(parents=True)
     (root / "data/deep/page").write_text("hello")
@@ -58,14 +58,14 @@ def test_a_task_elsewhere_is_a_container_to_dockers_command(tmp_path: Path) -> N
                 assert ended.code == 0, ended.err
                 return ended.out
 
-            # out of it
+            # copy from the task
             await done("cp", f"{name}:/data", str(mine))
             assert (mine / "data/deep/page").read_text() == "hello"
             assert os.readlink(mine / "data/out") == "/etc"
             await done("cp", f"{name}:/data/deep/page", f"{mine}/called")
             assert (mine / "called").read_text() == "hello"
             assert "nowhere" in (await host.docker("cp", f"{name}:/nowhere", str(mine))).err
-            # and into it
+            # copy to the task
             await done("cp", f"{mine}/new", f"{name}:/data/deep")
             await done("cp", f"{mine}/new", f"{name}:/data/other")
             assert [(root / "data" / one).read_text() for one in ("deep/new", "other")] == ["new", "new"]
@@ -92,12 +92,12 @@ def test_a_task_elsewhere_is_a_container_to_dockers_command(tmp_path: Path) -> N
             node.ended.set()
             assert await attached == (3, "one\n", "two\n")
             deeds = {event.message for event in host.manager.view.events.values() if event.kind == "task.command"}
-            assert deeds >= {"/data is copied out of it", "files are copied to /data/deep in it", "what it writes is followed"}
+            assert deeds >= {"copying /data from the task", "copying files to /data/deep in the task", "attaching to the task"}
 
     with_docker(story)
 
 
-def test_a_shell_has_the_terminal_of_its_client() -> None:
+def test_docker_exec_forwards_terminal_size_and_ctrl_c() -> None:
     def size(terminal: int, rows: int, columns: int) -> None:
         fcntl.ioctl(terminal, termios.TIOCSWINSZ, struct.pack("HHHH", rows, columns, 0, 0))
 
@@ -125,7 +125,7 @@ def test_a_shell_has_the_terminal_of_its_client() -> None:
     with_docker(story)
 
 
-def test_commands_end_with_their_client_or_their_node_and_not_when_detached(tmp_path: Path) -> None:
+def test_docker_exec_ends_with_its_client_or_node_unless_detached(tmp_path: Path) -> None:
     async def story(host: DockerHost) -> None:
         async with a_task(host) as (node, name):
             left = await host.begin("exec", name, "sleep", "1000")

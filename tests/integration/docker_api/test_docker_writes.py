@@ -1,4 +1,4 @@
-"""Docker's own command, and its library for Python, change a cluster."""
+"""Tests that modify a cluster with the Docker CLI and docker-py."""
 
 from __future__ import annotations
 
@@ -41,7 +41,7 @@ async def done(host: DockerHost, line: str) -> str:
     return ended.out
 
 
-def test_the_tutorial_of_swarm_mode_works_as_it_stands() -> None:
+def test_commands_of_the_swarm_mode_tutorial_work_unchanged() -> None:
     async def story(host: DockerHost) -> None:
         progress = await done(host, "service create --replicas 1 --name helloworld alpine ping docker.com")
         assert "converged" in progress
@@ -61,7 +61,7 @@ def test_the_tutorial_of_swarm_mode_works_as_it_stands() -> None:
     with_docker(story)
 
 
-def test_a_stack_is_deployed_twice_and_removed(tmp_path: Path) -> None:
+def test_docker_stack_deploy_is_idempotent_and_stack_rm_removes_everything(tmp_path: Path) -> None:
     (tmp_path / "stack.yml").write_text(STACK)
     (tmp_path / "page").write_text("hello")
 
@@ -80,7 +80,7 @@ def test_a_stack_is_deployed_twice_and_removed(tmp_path: Path) -> None:
     with_docker(story)
 
 
-def test_what_the_library_reads_it_can_send_back() -> None:
+def test_docker_py_update_with_an_unchanged_spec_changes_nothing() -> None:
     def scripted(address: str) -> dict[str, Any]:
         client = APIClient(base_url=address, version="1.41")
         try:
@@ -105,7 +105,7 @@ def test_what_the_library_reads_it_can_send_back() -> None:
     with_docker(story)
 
 
-def test_the_library_has_services_with_all_that_they_use() -> None:
+def test_docker_py_manages_services_with_networks_configs_and_secrets() -> None:
     def scripted(address: str) -> None:
         client = DockerClient(base_url=address, version="1.41")
         try:
@@ -163,7 +163,7 @@ def test_the_library_has_services_with_all_that_they_use() -> None:
     with_docker(story)
 
 
-def test_a_command_runs_in_a_task_of_another_node() -> None:
+def test_docker_exec_runs_a_command_in_a_task_on_another_node() -> None:
     async def story(host: DockerHost) -> None:
         async with asyncio.TaskGroup() as group:
             host.manager.logs.commands = PlainTasks(group).session
@@ -179,7 +179,7 @@ def test_a_command_runs_in_a_task_of_another_node() -> None:
     with_docker(story)
 
 
-def test_logs_and_events_of_services_are_there() -> None:
+def test_docker_service_logs_and_events_report_the_service() -> None:
     async def story(host: DockerHost) -> None:
         await done(host, "service create --detach --no-resolve-image --name web --tty=false alpine")
         (task,) = host.manager.tasks("web")

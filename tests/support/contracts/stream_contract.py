@@ -1,4 +1,4 @@
-"""What every form of `Stream` promises. A form's test class says how to make a pair of connected ends."""
+"""Contract tests for every `Stream` implementation. Each implementation's test class supplies a pair of connected ends."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ WAIT_SECONDS = 30.0
 
 
 class StreamContract:
-    """Inherit and give `pair`."""
+    """Base class of the stream contract tests. Subclasses implement `pair`."""
 
     def pair(self) -> AbstractAsyncContextManager[Pair]:
         raise NotImplementedError
@@ -33,7 +33,7 @@ class StreamContract:
 
         asyncio.run(run())
 
-    def test_messages_arrive_whole_and_in_order_in_both_directions(self) -> None:
+    def test_stream_delivers_messages_intact_and_in_order_in_both_directions(self) -> None:
         async def scenario(agent: Any, manager: Any) -> None:
             for number in range(200):
                 await agent.send(LogChunk(request=number, line=b"x" * number))
@@ -44,7 +44,7 @@ class StreamContract:
 
         self.check(scenario)
 
-    def test_several_senders_at_once_do_not_mix_their_messages(self) -> None:
+    def test_concurrent_senders_do_not_interleave_their_messages(self) -> None:
         async def scenario(agent: Any, manager: Any) -> None:
             async def send(number: int) -> None:
                 for _ in range(20):
@@ -58,7 +58,7 @@ class StreamContract:
 
         self.check(scenario)
 
-    def test_what_was_sent_before_the_agent_closed_still_arrives(self) -> None:
+    def test_messages_sent_before_the_agent_closes_still_arrive(self) -> None:
         async def scenario(agent: Any, manager: Any) -> None:
             await agent.send(Heartbeat())
             await agent.send(LogChunk(request=7))
@@ -72,7 +72,7 @@ class StreamContract:
 
         self.check(scenario)
 
-    def test_what_was_sent_before_the_manager_closed_still_arrives(self) -> None:
+    def test_messages_sent_before_the_manager_closes_still_arrive(self) -> None:
         async def scenario(agent: Any, manager: Any) -> None:
             welcome = Welcome(session="1", heartbeat_ns=SECOND)
             await manager.send(welcome)
@@ -83,7 +83,7 @@ class StreamContract:
 
         self.check(scenario)
 
-    def test_nothing_can_be_sent_or_received_after_closing(self) -> None:
+    def test_send_and_receive_raise_on_a_closed_stream(self) -> None:
         async def scenario(agent: Any, manager: Any) -> None:
             await manager.close()
             await agent.close()
@@ -95,7 +95,7 @@ class StreamContract:
 
         self.check(scenario)
 
-    def test_a_waiting_receiver_learns_of_the_end(self) -> None:
+    def test_closing_a_stream_wakes_a_waiting_receiver(self) -> None:
         async def scenario(agent: Any, manager: Any) -> None:
             async def wait() -> None:
                 with pytest.raises(StreamClosed):
@@ -108,7 +108,7 @@ class StreamContract:
 
         self.check(scenario)
 
-    def test_closing_twice_is_closing_once(self) -> None:
+    def test_closing_a_stream_is_idempotent(self) -> None:
         async def scenario(agent: Any, manager: Any) -> None:
             for end in (agent, manager, agent, manager):
                 await end.close()
@@ -118,7 +118,7 @@ class StreamContract:
 
 @asynccontextmanager
 async def closing(agent: Any, manager: Any) -> AsyncIterator[Pair]:
-    """Both ends, closed when the block ends."""
+    """Yield both ends of a stream, and close them when the block ends."""
     try:
         yield agent, manager
     finally:

@@ -1,4 +1,4 @@
-"""A server of the Control service on a real unix socket, for tests of its clients; what it answers is the test's."""
+"""A Control service server on a real Unix socket, for testing clients. The test supplies the handlers."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ def local(uid: int) -> Caller:
 
 
 class Daemon:
-    """A server in a thread of its own, so that the blocking client can be used as a command uses it."""
+    """A server that runs in its own thread, so that tests can use the blocking client as the CLI does."""
 
     def __init__(self, path: Path, handler: Any) -> None:
         self.path = path
@@ -53,7 +53,7 @@ class Daemon:
 
     def __exit__(self, *exc_info: object) -> None:
         if self._loop and self._stop:
-            with contextlib.suppress(RuntimeError):  # it has ended by itself meanwhile, with `error`
+            with contextlib.suppress(RuntimeError):  # the server has already stopped, with `error`
                 self._loop.call_soon_threadsafe(self._stop.set)
         self._thread.join(WAIT_SECONDS)
         assert not self._thread.is_alive()

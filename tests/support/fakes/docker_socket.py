@@ -1,4 +1,4 @@
-"""Docker's real command against a live manager in this process, which stands before a small engine of ours."""
+"""A harness that runs the real Docker CLI against an in-process manager, backed by a fake Docker Engine."""
 
 from __future__ import annotations
 
@@ -24,18 +24,19 @@ from tests.support.hosts.node import Ended
 T = TypeVar("T")
 
 SECONDS = 30.0
-"""Longer than any command here takes."""
+"""Timeout for any Docker command in these tests."""
 
 
 class SmallEngine:
-    """What a Docker engine answers to the few requests of these tests. `heads` are those that came. `api` is its newest API,
-    and `oldest` the oldest that it still speaks."""
+    """A fake Docker Engine for the few requests that these tests make. `heads` records the received request heads. `api` and
+    `oldest` are its newest and oldest API versions.
+    """
 
     def __init__(self, api: str = "1.41", oldest: str = "1.12") -> None:
         self.api, self.oldest = api, oldest
         self.heads: list[bytes] = []
         self.open = 0
-        """Connections that were taken over."""
+        """Number of open hijacked connections."""
 
     async def answer(self, request: Request) -> Response | Takeover:
         self.heads.append(request.head.raw)
@@ -68,7 +69,7 @@ class SmallEngine:
         return Response(404, b'{"message":"the engine has no such thing"}', {"Content-Type": "application/json"})
 
     async def _silence(self, stream: Stream) -> None:
-        """An answer that goes on for as long as somebody listens."""
+        """Send a response head, and keep the connection open until the client closes it."""
         self.open += 1
         try:
             await stream.write(b"HTTP/1.1 200 OK\r\nContent-Type: application/json\r\n\r\n")
@@ -78,7 +79,7 @@ class SmallEngine:
             self.open -= 1
 
     async def _echo(self, stream: Stream) -> None:
-        """Everything comes back, and then the number of bytes: when the client has ended its input."""
+        """Echo all input, then send its length once the client has closed its side."""
         self.open += 1
         try:
             await stream.write(b"HTTP/1.1 101 UPGRADED\r\nConnection: Upgrade\r\nUpgrade: tcp\r\n\r\n")
@@ -97,7 +98,7 @@ def _json(value: object) -> Response:
 
 @dataclass
 class DockerHost:
-    """A manager with its `engine`, None for a node without one, and the command that asks them."""
+    """A manager with its fake `engine` (None for a node without Docker), and helpers to send it Docker requests."""
 
     manager: LiveManager
     engine: SmallEngine | None
@@ -123,13 +124,15 @@ class DockerHost:
         return Ended(process.returncode, out.decode(), err.decode())
 
     async def told(self, *arguments: str) -> Any:
-        """What a command that has to succeed prints: each line as JSON."""
+        """Run a Docker command that must succeed, and return its output lines parsed as JSON."""
         ended = await self.docker(*arguments, "--format", "{{json .}}")
         assert ended.code == 0, ended.err
         return [json.loads(line) for line in ended.out.splitlines()]
 
     async def ask(self, text: str, content: bytes = b"") -> tuple[int, bytes]:
-        """Status and body of the answer to a request as somebody writes it, without the last empty line, and `content`."""
+        """Send a raw HTTP request and return the status and body. `text` is the head without the final blank line, and
+        `content` is the body.
+        """
         reader, writer = await asyncio.open_unix_connection(str(self.socket))
         try:
             writer.write(text.replace("\n", "\r\n").encode() + b"\r\nConnection: close\r\nHost: x\r\n\r\n" + content)
@@ -140,7 +143,7 @@ class DockerHost:
             writer.close()
 
     async def post(self, path: str, told: object) -> tuple[int, bytes]:
-        """The same for one with JSON in its body."""
+        """POST a JSON body, and return the status and response body."""
         body = json.dumps(told).encode()
         return await self.ask(f"POST /v1.41{path} HTTP/1.1\nContent-Length: {len(body)}", body)
 
@@ -160,7 +163,7 @@ async def docker_host(engine: SmallEngine | None) -> AsyncIterator[DockerHost]:
 
 
 def with_docker(story: Callable[[DockerHost], Awaitable[T]], engine: SmallEngine | None = None) -> T:
-    """Run the story beside a live manager, in real time."""
+    """Run an async test scenario against a live manager, in real time."""
 
     async def main() -> T:
         async with docker_host(engine) as host:

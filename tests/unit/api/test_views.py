@@ -1,4 +1,4 @@
-"""How public records show what they have."""
+"""Tests of formatting in public views."""
 
 from __future__ import annotations
 
@@ -18,5 +18,5 @@ from stackd.base.time import Instant
         (0, None),
     ],
 )
-def test_an_instant_is_shown_to_the_millisecond_it_has_reached(at: int, text: str | None) -> None:
+def test_rfc3339_truncates_to_milliseconds(at: int, text: str | None) -> None:
     assert rfc3339(Instant(at)) == text

@@ -1,4 +1,4 @@
-"""The machine's clocks."""
+"""Tests of the system clock."""
 
 from __future__ import annotations
 
@@ -7,12 +7,12 @@ import time
 from stackd.daemon.clock import BOOT_ID, SystemClock
 
 
-def test_what_is_counted_goes_on_with_the_machine_whatever_the_time_of_day_is() -> None:
+def test_elapsed_time_is_monotonic_and_includes_suspend() -> None:
     clock = SystemClock()
     first = clock.elapsed()
     assert time.monotonic_ns() <= clock.elapsed(), "what a machine sleeps counts"
     assert first < clock.elapsed()
 
 
-def test_every_clock_of_one_boot_names_the_same_boot() -> None:
+def test_system_clock_reports_the_kernels_boot_id() -> None:
     assert SystemClock().boot == SystemClock().boot == BOOT_ID.read_text().strip()

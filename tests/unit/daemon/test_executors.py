@@ -1,4 +1,4 @@
-"""Which executor a node gets."""
+"""Tests of executor selection."""
 
 from __future__ import annotations
 
@@ -31,14 +31,14 @@ def identity(executor: str, docker_host: str = "") -> Identity:
 
 @pytest.fixture(autouse=True)
 def usual_socket(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
-    """Where the engine of this test's host would be."""
+    """Point the default Docker socket at a temporary path, and return that path."""
     path = tmp_path / "docker.sock"
     monkeypatch.setattr(executors, "_USUAL_SOCKET", os.fspath(path))
     monkeypatch.delenv("DOCKER_HOST", raising=False)
     return path
 
 
-def test_a_node_has_its_engine_also_while_it_is_in_no_cluster(tmp_path: Path, usual_socket: Path) -> None:
+def test_docker_address_is_known_even_before_the_node_joins_a_cluster(tmp_path: Path, usual_socket: Path) -> None:
     assert engine_of(options(tmp_path), None) == ""
     with socket.socket(socket.AF_UNIX) as listener:
         listener.bind(os.fspath(usual_socket))
@@ -49,7 +49,7 @@ def test_a_node_has_its_engine_also_while_it_is_in_no_cluster(tmp_path: Path, us
     assert engine_of(options(tmp_path), identity("docker", "unix:///here")) == "unix:///here"
 
 
-def test_the_engines_address_is_what_was_asked_for_else_the_last_one_else_the_environments_else_the_usual_one(
+def test_docker_host_precedence_is_option_then_saved_then_environment_then_default(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, usual_socket: Path
 ) -> None:
     assert docker_host(options(tmp_path)) == f"unix://{usual_socket}"
@@ -60,33 +60,36 @@ def test_the_engines_address_is_what_was_asked_for_else_the_last_one_else_the_en
     assert docker_host(options(tmp_path, docker_host="unix:///mine"), remembered) == "unix:///mine"
 
 
-def test_a_host_without_an_engine_runs_processes(tmp_path: Path) -> None:
+def test_auto_selects_the_process_executor_without_docker(tmp_path: Path) -> None:
     assert choose_executor(options(tmp_path), None, tasks_known=False) == "process"
 
 
-def test_a_file_that_is_no_socket_is_no_engine(tmp_path: Path, usual_socket: Path) -> None:
+def test_auto_ignores_a_regular_file_at_the_docker_socket_path(tmp_path: Path, usual_socket: Path) -> None:
     usual_socket.write_text("")
     assert choose_executor(options(tmp_path), None, tasks_known=False) == "process"
 
 
-def test_an_engine_that_answers_is_used(tmp_path: Path, usual_socket: Path) -> None:
+def test_auto_selects_docker_only_if_it_responds(tmp_path: Path, usual_socket: Path) -> None:
     with fake_engine(usual_socket):
         assert choose_executor(options(tmp_path), None, tasks_known=False) == "docker"
-    assert choose_executor(options(tmp_path), None, tasks_known=False) == "process"  # the socket is there, nobody listens
+    # the socket exists, but nothing is listening
+    assert choose_executor(options(tmp_path), None, tasks_known=False) == "process"
 
 
-def test_an_engine_that_is_asked_for_by_name_is_waited_for(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_auto_selects_docker_for_an_explicit_address_even_if_it_is_down(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     assert choose_executor(options(tmp_path, docker_host="unix:///not/there/yet"), None, tasks_known=False) == "docker"
     monkeypatch.setenv("DOCKER_HOST", "tcp://elsewhere:2375")
     assert choose_executor(options(tmp_path), None, tasks_known=False) == "docker"
 
 
-def test_what_was_decided_once_stays_although_the_engine_is_away(tmp_path: Path) -> None:
+def test_saved_executor_is_kept_while_docker_is_down(tmp_path: Path) -> None:
     assert choose_executor(options(tmp_path), identity("docker"), tasks_known=True) == "docker"
     assert choose_executor(options(tmp_path, "docker"), identity("docker"), tasks_known=True) == "docker"
 
 
-def test_the_kind_can_be_changed_only_while_no_task_is_left(tmp_path: Path) -> None:
+def test_executor_can_change_only_when_no_tasks_remain(tmp_path: Path) -> None:
     assert choose_executor(options(tmp_path, "process"), identity("docker"), tasks_known=False) == "process"
     with pytest.raises(Refused) as refused:
         choose_executor(options(tmp_path, "process"), identity("docker"), tasks_known=True)
@@ -94,12 +97,12 @@ def test_the_kind_can_be_changed_only_while_no_task_is_left(tmp_path: Path) -> N
     assert "--executor docker" in (refused.value.hint or "")
 
 
-def test_each_kind_is_built_by_its_name(tmp_path: Path) -> None:
+def test_build_executor_creates_the_kind_named_in_the_identity(tmp_path: Path) -> None:
     assert isinstance(build_executor(identity("docker", "unix:///run/docker.sock"), tmp_path), DockerExecutor)
     assert isinstance(build_executor(identity("process"), tmp_path), ProcessExecutor)
 
 
-def test_a_node_imports_the_executor_that_it_will_have_and_no_other() -> None:
+def test_import_executor_imports_only_the_selected_executor() -> None:
     script = """
 import sys
 from pathlib import Path

@@ -1,4 +1,4 @@
-"""What is done to the data directory of a daemon that doesn't run."""
+"""Tests of offline backup, restore and force-new on a data directory."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ from stackd.security.keys import Purpose
 
 @pytest.fixture
 def manager(tmp_path: Path) -> Path:
-    """The directory of the only manager of a cluster without certificates, in which nothing has happened yet."""
+    """Return the data directory of a new single-node cluster without certificates."""
     path = tmp_path / "manager"
     path.mkdir()
     home = Home(path)
@@ -41,9 +41,7 @@ def options(path: Path) -> UpOptions:
     return UpOptions(data_dir=path, executor="process")
 
 
-def test_a_restored_node_is_another_one_of_the_same_cluster_with_keys_of_its_own(
-    manager: Path, backup: Path, tmp_path: Path
-) -> None:
+def test_restore_creates_a_new_node_of_the_same_cluster_with_its_own_keys(manager: Path, backup: Path, tmp_path: Path) -> None:
     restored = restore_node(backup, options(tmp_path / "new"))
     old, new = Home(manager), Home(tmp_path / "new")
     assert new.mode is NodeMode.ALONE
@@ -57,7 +55,7 @@ def test_a_restored_node_is_another_one_of_the_same_cluster_with_keys_of_its_own
     assert new.open_log(keys).identity.member == new.identity.node_id
 
 
-def test_a_backup_is_restored_into_an_empty_directory_alone(manager: Path, backup: Path, tmp_path: Path) -> None:
+def test_restore_refuses_a_data_directory_that_is_not_empty(manager: Path, backup: Path, tmp_path: Path) -> None:
     before = (manager / "node.json").read_bytes()
     with pytest.raises(Refused) as refused:
         restore_node(backup, options(manager))
@@ -70,7 +68,7 @@ def test_a_backup_is_restored_into_an_empty_directory_alone(manager: Path, backu
     assert (tmp_path / "keyed" / "key").read_text() == "somebody's"
 
 
-def test_a_backup_that_is_damaged_leaves_an_empty_directory(backup: Path, tmp_path: Path) -> None:
+def test_restoring_a_corrupt_backup_leaves_the_directory_empty(backup: Path, tmp_path: Path) -> None:
     backup.write_bytes(backup.read_bytes()[:-10])
     with pytest.raises(StackdError) as damaged:
         restore_node(backup, options(tmp_path / "new"))
@@ -79,7 +77,7 @@ def test_a_backup_that_is_damaged_leaves_an_empty_directory(backup: Path, tmp_pa
     assert [path.name for path in (tmp_path / "new").iterdir()] == ["lock"]
 
 
-def test_what_is_locked_takes_the_unlock_key(manager: Path, tmp_path: Path) -> None:
+def test_backup_restore_and_force_new_need_the_unlock_key_with_autolock(manager: Path, tmp_path: Path) -> None:
     unlock_key = Home(manager).open_keys().lock()
     path = tmp_path / "locked.backup"
     for work in (
@@ -93,7 +91,7 @@ def test_what_is_locked_takes_the_unlock_key(manager: Path, tmp_path: Path) -> N
         work(unlock_key)
 
 
-def test_a_directory_that_a_daemon_uses_is_left_alone(manager: Path, tmp_path: Path) -> None:
+def test_backup_and_force_new_refuse_a_directory_in_use(manager: Path, tmp_path: Path) -> None:
     lock = DirectoryLock.acquire(manager)
     try:
         for work in (lambda: back_up(manager, tmp_path / "b"), lambda: force_new(manager)):
@@ -104,14 +102,14 @@ def test_a_directory_that_a_daemon_uses_is_left_alone(manager: Path, tmp_path: P
         lock.release()
 
 
-def test_only_a_manager_has_what_a_backup_needs(tmp_path: Path) -> None:
+def test_backup_and_force_new_refuse_a_node_that_is_not_a_manager(tmp_path: Path) -> None:
     for work in (lambda: back_up(tmp_path, tmp_path / "b"), lambda: force_new(tmp_path)):
         with pytest.raises(Refused) as refused:
             work()
         assert refused.value.code == "daemon.not_a_manager"
 
 
-def test_going_on_alone_begins_a_new_epoch(manager: Path) -> None:
+def test_force_new_starts_a_new_membership_epoch(manager: Path) -> None:
     identity = force_new(manager)
     home = Home(manager)
     keys = home.open_keys()
@@ -120,6 +118,6 @@ def test_going_on_alone_begins_a_new_epoch(manager: Path) -> None:
     assert (membership.voter_ids, membership.epoch) == ({identity.node_id}, 1)
 
 
-def test_the_backup_is_sealed_with_the_clusters_key(manager: Path, backup: Path) -> None:
+def test_backup_is_encrypted_with_the_cluster_key(manager: Path, backup: Path) -> None:
     with open_backup(backup, Home(manager).open_keys().cluster.sealer(Purpose.BACKUP)) as opened:
         assert opened.identity.cluster == Home(manager).identity.cluster_id

@@ -1,4 +1,4 @@
-"""The list of services is what each of them is now, however much of it was made before."""
+"""Tests that the cached service list always reflects the current state."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ def a_stack(image: str) -> StackSpec:
     return StackSpec(name="shop", services=services, networks=(NetworkSpec(name="shop_in"),))
 
 
-def test_a_list_holds_what_each_service_is_by_itself() -> None:
+def test_cached_service_list_matches_the_individually_rendered_services() -> None:
     questions = [{}, {"status": "1"}, {"insertDefaults": "true", "status": "true"}, {"filters": '{"name":["shop_web"]}'}]
 
     async def story() -> None:

@@ -1,4 +1,4 @@
-"""A service's spec as Docker's JSON and back, and what an update makes of one that says more than this JSON can."""
+"""Tests of service spec conversion to and from Docker's JSON, and of merging updates."""
 
 from __future__ import annotations
 
@@ -102,7 +102,7 @@ def with_container(**fields: Any) -> dict[str, Any]:
     return {"Name": "web", "TaskTemplate": {"ContainerSpec": container}}
 
 
-def test_everything_that_the_json_says_comes_back() -> None:
+def test_full_service_spec_round_trips_through_docker_json() -> None:
     assert shown(wanted_service(VIEW, WEB)) == WEB
 
 
@@ -115,11 +115,11 @@ def test_everything_that_the_json_says_comes_back() -> None:
         {"ReplicatedJob": {"MaxConcurrent": 4, "TotalCompletions": 4}},
     ],
 )
-def test_modes_come_back(mode: dict[str, Any]) -> None:
+def test_service_modes_round_trip_through_docker_json(mode: dict[str, Any]) -> None:
     assert shown(wanted_service(VIEW, {**WEB, "Mode": mode}))["Mode"] == mode
 
 
-def test_networks_may_stand_in_either_place() -> None:
+def test_task_template_networks_override_the_top_level_networks() -> None:
     def joined(told: dict[str, Any]) -> list[str]:
         return [one.network for one in wanted_service(VIEW, told).spec.networks]
 
@@ -129,7 +129,7 @@ def test_networks_may_stand_in_either_place() -> None:
         assert joined({**old, "TaskTemplate": {**old["TaskTemplate"], "Networks": networks}}) == found
 
 
-def test_what_can_only_fail_is_named() -> None:
+def test_validation_reports_each_invalid_value_in_a_service_spec() -> None:
     health = {"Test": ["CMD", "x"], "Interval": 5}
     twice = [{"Type": "volume", "Target": "/a"}, {"Type": "tmpfs", "Target": "/a"}]
     told = with_container(Mounts=twice, Healthcheck=health)
@@ -146,14 +146,14 @@ def test_what_can_only_fail_is_named() -> None:
     assert nonsense_in(wanted_service(VIEW, with_container()).spec) == ()
 
 
-def test_names_of_fields_may_have_any_case() -> None:
+def test_service_spec_field_names_are_case_insensitive() -> None:
     told = {**with_container(env=["A=1"], Labels={"Key": "Value"}), "mode": {"replicated": {"replicas": 3}}}
     wanted = wanted_service(VIEW, told)
     assert (wanted.settings.replicas, wanted.spec.container.env) == (3, ("A=1",))
     assert wanted.spec.container.labels == (("Key", "Value"),)
 
 
-def test_what_is_left_out_means_what_is_usual() -> None:
+def test_omitted_service_spec_fields_get_their_defaults() -> None:
     wanted = wanted_service(VIEW, with_container(Env=None))
     assert wanted_service(VIEW, shown(wanted, defaults=True)) == wanted
     assert (wanted.settings.replicas, wanted.spec) == (
@@ -182,12 +182,12 @@ def test_what_is_left_out_means_what_is_usual() -> None:
         {**WEB, "TaskTemplate": {**WEB["TaskTemplate"], "Networks": [{"Target": "nowhere"}]}},
     ],
 )
-def test_what_nobody_can_mean_is_refused(told: dict[str, Any]) -> None:
+def test_invalid_service_specs_are_rejected(told: dict[str, Any]) -> None:
     with pytest.raises((HttpError, StackdError)):
         wanted_service(VIEW, told)
 
 
-def test_an_update_keeps_what_the_json_has_no_word_for() -> None:
+def test_service_update_keeps_settings_that_docker_json_cannot_express() -> None:
     web = wanted_service(VIEW, WEB)
     mounts = (msgspec.structs.replace(web.spec.container.mounts[0], content="abc"), *web.spec.container.mounts[1:])
     container = msgspec.structs.replace(web.spec.container, devices=(Device(source="/dev/fuse", target="/f"),), mounts=mounts)
@@ -204,7 +204,7 @@ def test_an_update_keeps_what_the_json_has_no_word_for() -> None:
     assert merged(stored, before, before) is stored
 
 
-def test_a_network_has_its_pools_and_its_stack() -> None:
+def test_network_spec_is_parsed_with_its_address_pools_and_stack() -> None:
     told = {
         "Name": "shop_front",
         "Driver": "overlay",

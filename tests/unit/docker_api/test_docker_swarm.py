@@ -1,4 +1,4 @@
-"""What a client sends for the swarm as a whole, as the change that it means."""
+"""Tests of the parsing of Docker's swarm updates."""
 
 from __future__ import annotations
 
@@ -34,29 +34,29 @@ SHOWN = {**NEW, "EncryptionConfig": {"AutoLockManagers": True}}
         ({"CAConfig": {"ForceRotate": 1, "SigningCACert": "x"}}, SwarmChange(new_root=1, root="x")),
     ],
 )
-def test_only_what_differs_is_changed(told: Any, change: SwarmChange) -> None:
+def test_swarm_change_includes_only_changed_settings(told: Any, change: SwarmChange) -> None:
     assert swarm_change(SHOWN, told) == change
 
 
 @pytest.mark.parametrize(
     ("told", "says"),
     [
-        ({"CAConfig": {"ExternalCAs": [{"URL": "https://ca.test"}]}}, "leave --external-ca out"),
-        ({"Dispatcher": {"HeartbeatPeriod": -9}}, "can't be negative"),
-        ({"Raft": {"SnapshotInterval": "often"}}, "has to be a number"),
-        ({"Labels": ["a"]}, "JSON object of texts"),
+        ({"CAConfig": {"ExternalCAs": [{"URL": "https://ca.test"}]}}, "does not support the swarm setting --external-ca"),
+        ({"Dispatcher": {"HeartbeatPeriod": -9}}, "must be a non-negative number"),
+        ({"Raft": {"SnapshotInterval": "often"}}, "must be a non-negative number"),
+        ({"Labels": ["a"]}, "JSON object with string values"),
         ({"Name": "other"}, "must be named"),
-        ({"Orchestration": {"TaskHistoryRetentionLimit": "many"}}, "invalid settings"),
+        ({"Orchestration": {"TaskHistoryRetentionLimit": "many"}}, "invalid swarm spec"),
         (["a"], "JSON object"),
     ],
 )
-def test_what_there_is_no_setting_for_is_refused(told: Any, says: str) -> None:
+def test_swarm_change_rejects_unsupported_and_invalid_settings(told: Any, says: str) -> None:
     with pytest.raises(HttpError, match=says) as refused:
         swarm_change(SHOWN, told)
     assert refused.value.status == 400
 
 
-def test_what_only_clients_know_is_kept_for_them() -> None:
+def test_swarm_settings_without_effect_are_stored_and_cause_a_warning() -> None:
     def after(shown: Any, told: Any) -> Any:
         return {**shown, **json.loads(swarm_change(shown, told).kept or "{}")}
 
@@ -64,14 +64,14 @@ def test_what_only_clients_know_is_kept_for_them() -> None:
     changed = after(SHOWN, {"Labels": {"a": "b"}, "Raft": raft, "Dispatcher": dispatcher})
     assert (changed["Labels"], changed["Raft"]) == ({"a": "b"}, {**NEW["Raft"], **raft})
     (warning,) = without_effect(changed)
-    assert warning.endswith("no effect here: Raft.SnapshotInterval, Raft.KeepOldSnapshots, Dispatcher.HeartbeatPeriod")
+    assert warning.endswith("no effect in stackd: Raft.SnapshotInterval, Raft.KeepOldSnapshots, Dispatcher.HeartbeatPeriod")
     assert after(changed, {"Raft": {"SnapshotInterval": 0, "KeepOldSnapshots": 0}})["Raft"]["KeepOldSnapshots"] == 0
     assert after(changed, {"Labels": {}})["Labels"] == {}
     assert swarm_change(changed, changed) == SwarmChange()
     assert without_effect(SHOWN) == []
 
 
-def test_packets_between_tasks_go_to_the_address_of_the_node() -> None:
+def test_separate_data_path_address_or_port_is_rejected() -> None:
     check_data_path(InitRequest(advertise_addr="10.0.0.1:2377", data_path_addr="10.0.0.1"))
     for given in (JoinRequest(data_path_addr="eth1"), InitRequest(data_path_port=4789)):
         with pytest.raises(HttpError):
@@ -79,7 +79,7 @@ def test_packets_between_tasks_go_to_the_address_of_the_node() -> None:
 
 
 @pytest.mark.parametrize(("version", "status"), [("6", 500), ("", 400), ("x", 400)])
-def test_who_has_read_other_settings_is_told_so(version: str, status: int) -> None:
+def test_swarm_update_rejects_a_stale_or_invalid_version(version: str, status: int) -> None:
     check_version({"Version": {"Index": 7}}, "7")
     with pytest.raises(HttpError) as refused:
         check_version({"Version": {"Index": 7}}, version)

@@ -1,4 +1,4 @@
-"""What a page is told: of a change only what is new or gone."""
+"""Tests of dashboard snapshots and the deltas between them."""
 
 from __future__ import annotations
 
@@ -13,15 +13,15 @@ def nodes(*states: tuple[str, str], before: Picture | None = None) -> Picture:
     return {"nodes": table("nodes", views, before or {})}
 
 
-def test_a_record_that_has_not_changed_is_the_one_before() -> None:
+def test_dashboard_snapshot_reuses_unchanged_records() -> None:
     first = nodes(("east", "ready"), ("west", "ready"))
     second = nodes(("east", "ready"), ("west", "down"), before=first)
     assert second["nodes"]["east"] is first["nodes"]["east"]
-    assert second["nodes"]["west"].state == "down"  # type: ignore[attr-defined]  # a node's
+    assert second["nodes"]["west"].state == "down"  # type: ignore[attr-defined]  # it is a NodeView
     assert nodes(("east", "ready"), ("west", "down"), before=second)["nodes"] is second["nodes"]
 
 
-def test_news_are_what_is_new_and_what_is_gone() -> None:
+def test_dashboard_delta_lists_only_new_and_removed_records() -> None:
     first = nodes(("east", "ready"), ("west", "ready"))
     second = nodes(("east", "ready"), ("north", "ready"), before=first)
     assert news(first, second) == {"nodes": [second["nodes"]["north"]], "gone": {"nodes": ["west"]}}

@@ -1,4 +1,4 @@
-"""Calls without any door: who may, who answers, what is counted. Nothing here knows gRPC."""
+"""Tests of the RPC router without a transport: authorization, forwarding and metrics."""
 
 from __future__ import annotations
 
@@ -32,7 +32,7 @@ BOB = Caller(principal=Principal(kind=PrincipalKind.CERTIFICATE, name="bob"))
 
 
 class OnlyAnn:
-    """Access for one."""
+    """An authorization policy that allows only the user ann."""
 
     def check(self, caller: Caller, method: AnyMethod) -> None:
         if caller.principal != ANN.principal:
@@ -43,7 +43,7 @@ class OnlyAnn:
 
 
 class Manager:
-    """Handlers, and the way to another manager while `follows` is set: also calls, without a network between them."""
+    """A stub manager with handlers and a router. While `follows` is set, it forwards calls to that manager in memory."""
 
     def __init__(self, name: str) -> None:
         self.name = name
@@ -108,7 +108,7 @@ def refusal(call: Coroutine[Any, Any, object]) -> StackdError:
 
 
 async def heard(manager: Manager, number: int, limit: int) -> list[EventView]:
-    """The first events, after which nobody listens any more."""
+    """Read the first `number` events, then close the stream."""
     found: list[EventView] = []
     events = manager.calls.stream(EVENTS, EventsRequest(limit=limit), ANN)
     async for event in events:
@@ -119,39 +119,39 @@ async def heard(manager: Manager, number: int, limit: int) -> list[EventView]:
     return found
 
 
-def test_a_call_is_answered_by_the_leader_unless_it_is_about_the_node_that_is_asked(leader: Manager, follower: Manager) -> None:
+def test_router_forwards_calls_to_the_leader_unless_the_method_is_local(leader: Manager, follower: Manager) -> None:
     assert asyncio.run(follower.calls.call(SERVICES, ListRequest(), ANN)).index == len("leader")
     assert asyncio.run(follower.calls.call(VERSION, Empty(), ANN)).version == "follower"
     assert follower.counted == [("Control.Services", "ok", "leader"), ("Control.Version", "ok", "here")]
     assert leader.counted == [("Control.Services", "ok", "here")]
 
 
-def test_a_stream_comes_from_the_leader_and_ends_there_when_nobody_listens(leader: Manager, follower: Manager) -> None:
+def test_forwarded_stream_stops_on_the_leader_when_the_client_closes_it(leader: Manager, follower: Manager) -> None:
     assert [event.message for event in asyncio.run(heard(follower, 2, limit=9))] == ["leader", "leader"]
     assert leader.ended
     assert refusal(heard(follower, 2, limit=1)).code == "events.gone"
     assert follower.counted[1] == ("Control.Events", "events.gone", "leader")
 
 
-def test_who_may_not_call_reaches_neither_handler_nor_leader(leader: Manager, follower: Manager) -> None:
+def test_unauthorized_call_reaches_neither_the_handler_nor_the_leader(leader: Manager, follower: Manager) -> None:
     assert refusal(follower.calls.call(SERVICES, ListRequest(), BOB)).code == "api.access.denied"
     assert follower.counted == [("Control.Services", "api.access.denied", "here")]
     assert leader.counted == []
 
 
-def test_managers_that_take_each_other_for_the_leader_pass_nothing_round(leader: Manager, follower: Manager) -> None:
+def test_router_does_not_forward_a_call_twice(leader: Manager, follower: Manager) -> None:
     leader.follows = follower
     error = refusal(follower.calls.call(SERVICES, ListRequest(), ANN))
     assert isinstance(error, Unavailable)
     assert error.code == "manager.no_leader"
 
 
-def test_what_has_no_handler_is_refused_in_the_words_of_the_node(leader: Manager) -> None:
+def test_method_without_a_handler_raises_the_routers_fallback_error(leader: Manager) -> None:
     assert refusal(leader.calls.call(INSPECT, NameRequest(name="x"), ANN)).code == "api.method.unknown"
     worker = Calls({}, otherwise=Refused("daemon.not_a_manager", "this node is a worker"))
     assert refusal(worker.call(SERVICES, ListRequest(), ANN)).code == "daemon.not_a_manager"
 
 
-def test_two_handlers_of_one_call_are_a_defect() -> None:
+def test_handlers_of_rejects_two_handlers_for_one_method() -> None:
     with pytest.raises(AssertionError, match="has two handlers"):
         handlers_of(Manager("one"), Manager("two"))

@@ -1,4 +1,4 @@
-"""The in-memory form of the agent's stream."""
+"""Tests of the in-memory agent stream."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ class TestMemoryStream(StreamContract):
         return closing(*memory_pair())
 
 
-def test_a_slow_reader_bounds_how_much_is_queued() -> None:
+def test_memory_stream_blocks_the_sender_when_its_queue_is_full() -> None:
     async def run() -> None:
         agent, manager = memory_pair()
         for _ in range(QUEUE_LIMIT):

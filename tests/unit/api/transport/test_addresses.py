@@ -1,4 +1,4 @@
-"""Addresses of managers: one is written, three ports follow."""
+"""Tests of manager address parsing and the derived ports."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ from stackd.base.errors import StackdError
         ("[fd00::1]:4000", "[fd00::1]:4000", "[fd00::1]:4001", "[fd00::1]:4002"),
     ],
 )
-def test_the_ports_lie_next_to_each_other(text: str, base: str, consensus: str, joiners: str) -> None:
+def test_raft_and_join_ports_follow_the_base_port(text: str, base: str, consensus: str, joiners: str) -> None:
     address = ManagerAddress.parse(text)
     assert (str(address), address.consensus, address.joiners) == (base, consensus, joiners)
     assert ManagerAddress.of_consensus(consensus) == address
@@ -26,7 +26,7 @@ def test_the_ports_lie_next_to_each_other(text: str, base: str, consensus: str, 
 
 
 @pytest.mark.parametrize("text", ["", ":2377", "host:", "host:0", "host:65534", "host:port", "[fd00::1", "[]:1", "[::1]x"])
-def test_what_is_no_address_is_said_to_be_none(text: str) -> None:
+def test_parse_rejects_invalid_manager_addresses(text: str) -> None:
     with pytest.raises(StackdError) as caught:
         ManagerAddress.parse(text)
     assert caught.value.code == "api.address.bad"

@@ -1,4 +1,4 @@
-"""gRPC ignores an option that it doesn't know, in silence."""
+"""Tests of the gRPC channel options. gRPC silently ignores unknown options."""
 
 from __future__ import annotations
 
@@ -19,10 +19,10 @@ def library() -> bytes:
 
 
 @pytest.mark.parametrize("option", sorted(OPTIONS))
-def test_the_library_knows_each_option_that_is_set(option: str, library: bytes) -> None:
+def test_every_grpc_option_is_known_to_the_library(option: str, library: bytes) -> None:
     assert option.encode() + b"\0" in library
 
 
-def test_a_server_lets_clients_ask_as_often_as_they_do() -> None:
+def test_server_permits_the_clients_keepalive_ping_rate() -> None:
     allowed = dict(secure.SERVER_OPTIONS)["grpc.http2.min_ping_interval_without_data_ms"]
     assert allowed < dict(secure.CLIENT_OPTIONS)["grpc.keepalive_time_ms"]

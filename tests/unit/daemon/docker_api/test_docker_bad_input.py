@@ -1,4 +1,4 @@
-"""What Docker's API answers to clients that make mistakes, or leave: a status they act on, and nothing is left behind."""
+"""Tests of the Docker-compatible API with invalid requests and disconnecting clients."""
 
 from __future__ import annotations
 
@@ -77,7 +77,7 @@ REFUSED = [
 ]
 
 
-def test_mistakes_get_a_status_and_a_sentence(caplog: pytest.LogCaptureFixture) -> None:
+def test_invalid_docker_requests_get_an_error_status_and_message(caplog: pytest.LogCaptureFixture) -> None:
     async def story(host: DockerHost) -> list[object]:
         wrong: list[object] = []
         async with a_task(host) as task:
@@ -93,7 +93,7 @@ def test_mistakes_get_a_status_and_a_sentence(caplog: pytest.LogCaptureFixture) 
 
 
 @pytest.mark.parametrize("path", ["/services/create", "/networks/create", "/containers/TASK/exec", "/secrets/create"])
-def test_a_body_that_is_too_large_is_refused_before_it_has_come(path: str) -> None:
+def test_oversized_body_is_rejected_before_it_is_read(path: str) -> None:
     async def story(host: DockerHost) -> None:
         async with a_task(host) as task:
             head = f"POST /v1.41{path.replace('TASK', task)} HTTP/1.1\nContent-Length: {BODY_BYTES + 1}"
@@ -103,8 +103,8 @@ def test_a_body_that_is_too_large_is_refused_before_it_has_come(path: str) -> No
     with_docker(story)
 
 
-def test_clients_that_leave_at_any_moment_leave_nothing_behind() -> None:
-    """Neither a descriptor nor a task nor a process, wherever they stop: in a head, in a body, or while they listen."""
+def test_docker_clients_that_disconnect_at_any_point_leak_nothing() -> None:
+    """No descriptor, asyncio task or process may leak, whether the client stops in the head, the body or the response."""
     number = f"1000.{os.getpid()}"
     started = json.dumps({"Cmd": ["sleep", number], "AttachStdin": True, "AttachStdout": True})
 
@@ -150,7 +150,7 @@ def test_clients_that_leave_at_any_moment_leave_nothing_behind() -> None:
 
 
 def _held() -> tuple[int, int]:
-    """Descriptors and tasks of this process."""
+    """Return this process's numbers of open descriptors and asyncio tasks."""
     return len(os.listdir("/proc/self/fd")), len(asyncio.all_tasks())
 
 
@@ -159,7 +159,7 @@ def _is_below(now: tuple[int, int], before: tuple[int, int]) -> bool:
 
 
 def _is_running(number: str) -> bool:
-    """Whether there is a `sleep` for so many seconds."""
+    """Return True if a `sleep` process with this argument is running."""
     return any(f"sleep\0{number}\0".encode() == _content(path) for path in Path("/proc").glob("[0-9]*/cmdline"))
 
 

@@ -1,4 +1,4 @@
-"""Whose a container is that a client names: the engine's on this node, or a task's elsewhere."""
+"""Tests of the routing of Docker API requests between the local Docker Engine and the cluster."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ SHOP = StackSpec(name="shop", services=(ServiceSpec(name="web", task=TaskSpec(co
 
 
 @pytest.mark.parametrize("engine", [SmallEngine(), None])
-def test_the_engine_here_is_asked_before_the_cluster(engine: SmallEngine | None) -> None:
+def test_container_lookup_checks_the_local_docker_engine_before_the_cluster(engine: SmallEngine | None) -> None:
     async def story(host: DockerHost) -> None:
         await host.manager.apply(SHOP)
         await host.manager.settle()
@@ -30,7 +30,7 @@ def test_the_engine_here_is_asked_before_the_cluster(engine: SmallEngine | None)
     with_docker(story, engine)
 
 
-def test_bytes_between_client_and_engine_are_all_there() -> None:
+def test_hijacked_connection_relays_all_bytes_to_and_from_the_engine() -> None:
     engine = SmallEngine()
     sent = bytes(range(256)) * 40_000
 
@@ -39,7 +39,7 @@ def test_bytes_between_client_and_engine_are_all_there() -> None:
         writer.write(b"POST /v1.41/echo HTTP/1.1\r\nHost: x\r\nConnection: Upgrade\r\nUpgrade: tcp\r\n\r\n")
         assert (await reader.readuntil(b"\r\n\r\n")).startswith(b"HTTP/1.1 101 UPGRADED")
         writer.write(sent)
-        writer.write_eof()  # the answer to it comes all the same
+        writer.write_eof()  # the response must still arrive after a half-close
         async with asyncio.timeout(SECONDS):
             assert await reader.read() == sent + b"%d bytes" % len(sent)
         writer.close()
@@ -50,7 +50,7 @@ def test_bytes_between_client_and_engine_are_all_there() -> None:
     with_docker(story, engine)
 
 
-def test_networks_are_those_of_the_cluster_and_the_engines() -> None:
+def test_network_endpoints_combine_cluster_and_local_networks() -> None:
     engine = SmallEngine()
 
     async def story(host: DockerHost) -> None:
@@ -80,13 +80,13 @@ def test_networks_are_those_of_the_cluster_and_the_engines() -> None:
         assert end["IPv4Address"].partition("/")[0] == other["EndpointIP"] != ""
         assert [peer["Name"] for peer in told["Peers"]] == ["host1"]
 
-        for name, status in (("used", 400), ("docker0", 404)):  # 404 is what the engine here says to everything
+        for name, status in (("used", 400), ("docker0", 404)):  # the fake engine returns 404 for any other request
             told = await post("/containers/create", {"Image": "a", "HostConfig": {"NetworkMode": name}}, status)
             assert ("docker network connect used" in told["message"]) == (status == 400)
         refused = await post(
             "/services/create", {"Name": "x", "TaskTemplate": {**task, "Networks": [{"Target": "docker0"}]}}, 403
         )
-        assert "one of this node" in refused["message"]
+        assert "local to this node" in refused["message"]
         assert (await post("/networks/prune?filters=%7B%22label%22%3A%5B%22b%22%5D%7D", None))["NetworksDeleted"] == ["plain"]
         assert (await post("/networks/prune", None))["NetworksDeleted"] == ["idle", "plain"]
         assert b"stackd.data" in engine.heads[-1], "what stackd has made there stays"
@@ -95,7 +95,7 @@ def test_networks_are_those_of_the_cluster_and_the_engines() -> None:
     with_docker(story, engine)
 
 
-def test_the_labels_of_a_config_are_changed_by_who_has_seen_it_last() -> None:
+def test_config_label_update_requires_the_current_version() -> None:
     async def story(host: DockerHost) -> None:
         spec = {"Name": "page", "Data": "aGk="}
         assert (await host.post("/configs/create", {**spec, "Labels": {"a": "1"}}))[0] == 201
@@ -113,7 +113,7 @@ def test_the_labels_of_a_config_are_changed_by_who_has_seen_it_last() -> None:
 
 
 @pytest.mark.parametrize(("version", "status"), [("1.23", 400), ("1.24", 200), ("1.41", 200), ("1.42", 400)])
-def test_versions_that_nobody_here_speaks_are_refused(version: str, status: int) -> None:
+def test_docker_api_rejects_unsupported_versions(version: str, status: int) -> None:
     async def story(host: DockerHost) -> None:
         assert (await host.ask(f"GET /v{version}/services HTTP/1.1"))[0] == status
 

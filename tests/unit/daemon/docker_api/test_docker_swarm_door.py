@@ -1,4 +1,4 @@
-"""`docker swarm` makes the calls that `stackd cluster` makes."""
+"""Tests that the `docker swarm` endpoints make the same RPC calls as `stackd cluster`."""
 
 from __future__ import annotations
 
@@ -44,7 +44,7 @@ SHOWN = {"Version": {"Index": 7}, "Spec": NEW}
 
 
 class Both:
-    """This node and its cluster. `refusal` is what nodes are refused with that want to leave or to join."""
+    """Stub Node and Cluster handlers that record their requests. `refusal` is the error for join, leave and token calls."""
 
     def __init__(self, refusal: Exception | None = None) -> None:
         self.asked: list[Any] = []
@@ -97,7 +97,7 @@ class Both:
 
 
 def change(both: Both, command: str, body: object = None, *, from_afar: bool = False, **query: str) -> Any:
-    """What a client is answered."""
+    """Send a `docker swarm` command to the handlers, and return the response."""
     calls = Calls(handlers_of(both))
 
     async def read(word: str) -> Any:
@@ -110,7 +110,7 @@ def change(both: Both, command: str, body: object = None, *, from_afar: bool = F
     return asyncio.run(main())
 
 
-def test_a_cluster_is_founded_with_its_settings() -> None:
+def test_swarm_init_applies_the_requested_settings() -> None:
     both = Both()
     body = {"ListenAddr": "0.0.0.0:2377", "AdvertiseAddr": "eth0", "AutoLockManagers": True, "SubnetSize": 26, "Spec": None}
     assert change(both, "init", body) == "n1"
@@ -120,20 +120,20 @@ def test_a_cluster_is_founded_with_its_settings() -> None:
 @pytest.mark.parametrize(
     "body", [{"ForceNewCluster": True}, {"Spec": {"CAConfig": {"ExternalCAs": [{}]}}}, {"Availability": "x"}]
 )
-def test_what_can_not_be_done_changes_nothing(body: dict[str, object]) -> None:
+def test_swarm_init_with_unsupported_options_changes_nothing(body: dict[str, object]) -> None:
     both = Both()
     with pytest.raises(HttpError) as refused:
         change(both, "init", body)
     assert (refused.value.status, both.asked) == (400, [])
 
 
-def test_a_node_asks_one_manager_after_the_other_to_join() -> None:
+def test_swarm_join_tries_each_manager_address_in_turn() -> None:
     both = Both(Unavailable("api.manager.unreachable", "nobody there"))
     change(both, "join", {"RemoteAddrs": ["10.0.0.1:2377", "10.0.0.2"], "JoinToken": "t", "Availability": "drain"})
     assert [(one.manager, one.availability) for one in both.asked] == [("10.0.0.1:2377", "drain"), ("10.0.0.2", "drain")]
 
 
-def test_who_leaves_by_force_asks_first() -> None:
+def test_forced_swarm_leave_first_tries_to_leave_cleanly() -> None:
     polite, alone = Both(), Both(Refused("node.demote.last", "it is the last manager"))
     change(polite, "leave", force="1")
     change(alone, "leave", force="1")
@@ -144,7 +144,7 @@ def test_who_leaves_by_force_asks_first() -> None:
     assert refused.value.status == 503
 
 
-def test_an_update_changes_what_differs_and_rotates() -> None:
+def test_swarm_update_applies_changed_settings_and_rotates_tokens() -> None:
     both = Both()
     spec = {**NEW, "Orchestration": {"TaskHistoryRetentionLimit": 3}}
     change(both, "update", spec, version="7", rotateWorkerToken="true", rotateManagerToken="false")
@@ -158,7 +158,7 @@ def test_an_update_changes_what_differs_and_rotates() -> None:
             change(both, "update", None, **query)
 
 
-def test_from_afar_nobody_founds_joins_or_leaves() -> None:
+def test_remote_clients_cannot_init_join_leave_or_unlock() -> None:
     for command in ("init", "join", "leave", "unlock"):
         with pytest.raises(HttpError) as refused:
             change(Both(), command, {}, from_afar=True)
@@ -173,7 +173,9 @@ def test_from_afar_nobody_founds_joins_or_leaves() -> None:
         (Refused("api.access.denied", "a viewer"), None),
     ],
 )
-def test_tokens_are_for_who_may_have_them(refusal: Refused | None, tokens: dict[str, str] | None) -> None:
+def test_swarm_inspect_shows_join_tokens_only_to_authorized_callers(
+    refusal: Refused | None, tokens: dict[str, str] | None
+) -> None:
     calls = Calls(handlers_of(Both(refusal)))
     shown = asyncio.run(SwarmDoor(calls, lambda: calls).shown({"ID": "c1"}, ANN))
     assert shown.get("JoinTokens") == tokens

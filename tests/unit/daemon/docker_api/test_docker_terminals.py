@@ -1,4 +1,4 @@
-"""The terminal of a command elsewhere has the size that its client says, whenever it says it."""
+"""Tests of terminal resizing for `docker exec` in a remote task."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from tests.support.fakes.exec_node import PlainTasks
 SHOP = StackSpec(name="shop", services=(ServiceSpec(name="web", task=TaskSpec(container=ContainerSpec(image="a:1"))),))
 
 
-def test_a_size_counts_before_the_start_and_after_it() -> None:
+def test_exec_resize_applies_before_and_after_the_start() -> None:
     async def story(host: DockerHost) -> None:
         async with asyncio.TaskGroup() as group:
             host.manager.logs.commands = PlainTasks(group).session

@@ -1,4 +1,4 @@
-"""What the doctor says of hosts that nobody has here."""
+"""Tests of the doctor's findings for simulated hosts."""
 
 from __future__ import annotations
 
@@ -23,12 +23,12 @@ SERVER = HostFacts(
     ports_seen=3,
     version="0.1.0",
 )
-"""A Debian server that has everything."""
+"""A Debian server with all dependencies installed."""
 
 BARE = replace(
     SERVER, engine=Engine.NONE, engine_version="", port_way=PortWay.RELAY, port_reason="no nft", has_nftables=False, git=""
 )
-"""The same as its installer leaves it."""
+"""A fresh Debian installation, without Docker, nftables or git."""
 
 
 def found(facts: HostFacts, name: str) -> Finding:
@@ -36,46 +36,48 @@ def found(facts: HostFacts, name: str) -> Finding:
     return one
 
 
-def test_a_host_that_has_everything_is_ok_throughout() -> None:
+def test_doctor_reports_only_ok_for_a_fully_equipped_host() -> None:
     assert {finding.level for finding in examine(SERVER)} == {Level.OK}
     assert complaints(examine(SERVER)) == ()
 
 
-def test_a_bare_host_runs_tasks_without_an_engine_and_is_told_what_to_install() -> None:
+def test_doctor_lists_the_packages_to_install_on_a_bare_host() -> None:
     assert {finding.level for finding in examine(BARE)} == {Level.OK, Level.WARNING}
     assert [in_words(one) for one in complaints(examine(BARE))] == [
-        "there is no Docker engine: tasks run as processes of this host, and images with `x-stackd: {executor: container}` "
-        "(mend it: apt-get update && apt-get install docker.io)"
+        "Docker Engine not found: tasks run as host processes; to run an image, set `x-stackd: {executor: container}` "
+        "(fix: apt-get update && apt-get install docker.io)"
     ]
     assert found(BARE, "publishing").remedy.endswith("apt-get install nftables")
     assert found(BARE, "git").remedy.endswith("apt-get install git")
 
 
-def test_what_networks_lack_is_told_and_who_mends_it() -> None:
+def test_doctor_reports_network_faults_and_how_they_are_repaired() -> None:
     assert [one.name for one in examine(SERVER)].count("networks") == 0
     assert found(replace(SERVER, interfaces=3), "networks").level is Level.OK
     hurt = replace(SERVER, interfaces=3, network_faults=("eth1 of shop_web.1.x lacks 10.0.16.5/20",))
     assert (found(hurt, "networks").level, found(hurt, "networks").remedy) == (Level.WARNING, "start the daemon")
-    assert found(replace(hurt, daemon_version="0.1.0"), "networks").message.endswith("the daemon mends it within seconds")
+    assert found(replace(hurt, daemon_version="0.1.0"), "networks").message.endswith(
+        "the daemon will repair this within seconds"
+    )
 
 
-def test_it_is_told_how_containers_get_their_networks() -> None:
+def test_doctor_reports_which_networks_containers_use() -> None:
     assert "entrypoint" in found(SERVER, "containers").message
     podman = replace(SERVER, engine_networks="the engine is Podman")
-    assert found(podman, "networks").message == "those of Docker: the engine is Podman"
+    assert found(podman, "networks").message == "using Docker's networks: the engine is Podman"
     assert "containers" not in {one.name for facts in (podman, BARE) for one in examine(facts)}
 
 
-def test_packages_are_named_in_words_where_the_system_is_not_debian() -> None:
+def test_doctor_gives_generic_install_advice_on_other_distributions() -> None:
     facts = replace(BARE, is_debian=False, system="Alpine Linux v3.20")
-    assert found(facts, "git").remedy == "install git, as Alpine Linux v3.20 does it"
+    assert found(facts, "git").remedy == "install git with the package manager of Alpine Linux v3.20"
 
 
-def test_a_user_gets_commands_that_a_user_can_type() -> None:
+def test_doctor_suggests_sudo_commands_to_a_non_root_user() -> None:
     facts = replace(BARE, root=False, port_way=PortWay.DIRECT, images_trouble="the kernel forbids it")
     assert found(facts, "git").remedy == "sudo apt-get update && sudo apt-get install git"
-    assert "without root tasks are plain processes" in found(facts, "kernel").message
-    assert "without images: the kernel forbids it" in found(facts, "docker").message
+    assert "not running as root, so tasks run as plain processes" in found(facts, "kernel").message
+    assert "cannot use images: the kernel forbids it" in found(facts, "docker").message
 
 
 @pytest.mark.parametrize(
@@ -88,25 +90,25 @@ def test_a_user_gets_commands_that_a_user_can_type() -> None:
         (Engine.NONE, "process", Level.WARNING, "apt-get install docker.io"),
     ],
 )
-def test_an_engine_that_is_away_is_a_problem_only_for_a_node_that_needs_it(
+def test_unavailable_docker_is_a_problem_only_for_the_docker_executor(
     engine: Engine, executor: str, level: Level, remedy: str
 ) -> None:
     docker = found(replace(SERVER, engine=engine, executor=executor), "docker")
     assert (docker.level, remedy in docker.remedy, docker.matters) == (level, True, True)
 
 
-def test_a_node_of_processes_stays_one_though_an_engine_answers() -> None:
+def test_doctor_reports_a_process_executor_even_if_docker_is_running() -> None:
     facts = replace(SERVER, executor="process", port_way=PortWay.RELAY, port_reason="no nft")
-    assert "this node runs processes" in found(facts, "docker").message
+    assert "this node keeps using the process executor" in found(facts, "docker").message
     assert found(facts, "publishing").level is Level.WARNING
 
 
-def test_root_in_a_container_is_told_that_it_is_confined() -> None:
+def test_doctor_suggests_privileged_mode_to_root_in_a_container() -> None:
     facts = replace(BARE, confined=True, port_way=PortWay.DIRECT)
     assert found(facts, "kernel").remedy == "start the container with --privileged"
 
 
-def test_a_kernel_without_bridges_runs_no_isolated_task() -> None:
+def test_kernel_without_bridge_support_is_a_problem_for_process_tasks() -> None:
     facts = replace(BARE, isolation="operation not supported")
     kernel = found(facts, "kernel")
     assert (kernel.level, "operation not supported" in kernel.message) == (Level.PROBLEM, True)
@@ -116,36 +118,38 @@ def test_a_kernel_without_bridges_runs_no_isolated_task() -> None:
 @pytest.mark.parametrize(
     ("groups", "unlimited", "level", "words"),
     [
-        (2, (), Level.OK, "version 2 limit memory"),
-        (1, ("memory",), Level.WARNING, "can't limit memory"),
-        (0, (), Level.WARNING, "no control groups"),
+        (2, (), Level.OK, "v2 limits memory"),
+        (1, ("memory",), Level.WARNING, "cannot limit memory"),
+        (0, (), Level.WARNING, "no writable cgroups"),
     ],
 )
-def test_limits_that_cannot_be_enforced_are_named(groups: int, unlimited: tuple[str, ...], level: Level, words: str) -> None:
+def test_doctor_names_the_resource_limits_that_cannot_be_enforced(
+    groups: int, unlimited: tuple[str, ...], level: Level, words: str
+) -> None:
     limits = found(replace(BARE, groups=groups, unlimited=unlimited), "limits")
     assert (limits.level, words in limits.message) == (level, True)
 
 
-def test_nothing_is_to_be_installed_where_the_kernel_refuses_rules() -> None:
+def test_doctor_suggests_no_package_if_the_kernel_rejects_nftables_rules() -> None:
     publishing = found(replace(BARE, has_nftables=True, port_reason="the kernel refuses rules"), "publishing")
     assert (publishing.level, publishing.remedy) == (Level.WARNING, "")
 
 
-def test_a_port_that_a_service_publishes_and_another_program_has_is_a_problem() -> None:
+def test_published_port_used_by_another_program_is_a_problem() -> None:
     taken = TakenPort(WantedPort(8080, "tcp", "hello_web"), "nginx, process 77")
     ports = found(replace(SERVER, taken_ports=(taken,)), "ports")
     assert ports.level is Level.PROBLEM
-    assert ports.message == "port 8080/tcp, which hello_web publishes, is taken by nginx, process 77"
+    assert ports.message == "port 8080/tcp, published by hello_web, is already in use by nginx, process 77"
 
 
-def test_a_taken_port_of_managers_stops_no_task() -> None:
-    taken = TakenPort(WantedPort(2377, "tcp", "", "managers, for nodes and people"))
+def test_manager_port_in_use_is_only_a_warning() -> None:
+    taken = TakenPort(WantedPort(2377, "tcp", "", "manager API for nodes and users"))
     ports = found(replace(SERVER, taken_ports=(taken,)), "ports")
-    assert (ports.level, ports.message) == (Level.WARNING, "port 2377/tcp (managers, for nodes and people) is taken")
+    assert (ports.level, ports.message) == (Level.WARNING, "port 2377/tcp (manager API for nodes and users) is already in use")
 
 
 @pytest.mark.parametrize(("synchronized", "level"), [(True, Level.OK), (None, Level.OK), (False, Level.WARNING)])
-def test_a_clock_that_nobody_sets_is_a_warning(synchronized: bool | None, level: Level) -> None:
+def test_unsynchronized_clock_is_a_warning(synchronized: bool | None, level: Level) -> None:
     assert found(replace(SERVER, clock_synchronized=synchronized), "clock").level is level
 
 
@@ -158,31 +162,31 @@ def test_a_clock_that_nobody_sets_is_a_warning(synchronized: bool | None, level:
         (Room(80 * GIGABYTE, 100 * GIGABYTE), Room(0, 0), Level.OK),
     ],
 )
-def test_a_disk_is_full_when_it_lacks_bytes_or_files(disk_bytes: Room, inodes: Room, level: Level) -> None:
+def test_disk_check_considers_both_free_bytes_and_inodes(disk_bytes: Room, inodes: Room, level: Level) -> None:
     assert found(replace(SERVER, disk_bytes=disk_bytes, inodes=inodes), "disk").level is level
 
 
-def test_a_directory_of_somebody_else_is_a_problem() -> None:
+def test_unwritable_data_directory_is_a_problem() -> None:
     assert found(replace(SERVER, writable=False), "disk").level is Level.PROBLEM
 
 
-def test_low_limits_of_the_process_are_warnings_and_none_at_all_is_fine() -> None:
+def test_low_file_and_process_limits_are_warnings_and_unlimited_is_ok() -> None:
     low = replace(SERVER, open_files=1024, processes=200)
     assert {found(low, name).level for name in ("files", "processes")} == {Level.WARNING}
     none = replace(SERVER, open_files=-1, processes=-1)
     assert {found(none, name).level for name in ("files", "processes")} == {Level.OK}
 
 
-def test_a_daemon_of_another_version_is_a_warning() -> None:
+def test_daemon_version_mismatch_is_a_warning() -> None:
     assert found(replace(SERVER, daemon_version="0.0.9"), "daemon").level is Level.WARNING
     assert found(replace(SERVER, daemon_version="0.1.0"), "daemon").level is Level.OK
 
 
-def test_a_git_that_is_too_old_follows_no_repository() -> None:
+def test_outdated_git_is_a_warning_with_an_upgrade_hint() -> None:
     git = found(replace(SERVER, git="git version 2.11.0"), "git")
     assert (git.level, git.remedy.startswith("install git 2.")) == (Level.WARNING, True)
 
 
-def test_problems_come_before_warnings_when_nobody_asked() -> None:
+def test_startup_findings_list_problems_before_warnings() -> None:
     facts = replace(BARE, writable=False)
     assert [one.name for one in complaints(examine(facts))] == ["disk", "docker"]

@@ -1,4 +1,4 @@
-"""Webhooks: who is listened to, and what comes of it."""
+"""Tests of the webhook listener: authentication, coalescing of polls, and TLS."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ SECRET = "a-secret-of-the-forge"
 
 
 class Manager(ManagerRole):
-    """A manager as far as hooks know one: it notes what is synced, and answers when `may_answer` is set."""
+    """A stub manager that records sync requests, and responds once `may_answer` is set."""
 
     def __init__(self) -> None:
         self.manager: Any = SimpleNamespace(hook_secret=lambda name: SECRET if name == "main" else "")
@@ -57,7 +57,7 @@ async def answer(port: int, request: bytes, **options: Any) -> tuple[int, bytes]
         return int(head.split()[1]), body
 
 
-def test_a_genuine_message_has_the_source_looked_at_and_others_do_nothing() -> None:
+def test_only_a_correctly_signed_webhook_triggers_a_sync() -> None:
     async def main() -> None:
         manager = Manager()
         async with serve_hooks("127.0.0.1", 0, lambda: manager, None, None) as port:
@@ -82,7 +82,7 @@ def test_a_genuine_message_has_the_source_looked_at_and_others_do_nothing() -> N
     asyncio.run(main())
 
 
-def test_however_many_messages_come_at_once_one_look_follows_the_present_one() -> None:
+def test_concurrent_webhooks_share_one_queued_poll() -> None:
     async def main() -> None:
         manager = Manager()
         manager.may_answer.clear()
@@ -97,7 +97,7 @@ def test_however_many_messages_come_at_once_one_look_follows_the_present_one() -
     asyncio.run(main())
 
 
-def test_a_node_that_is_no_manager_says_so() -> None:
+def test_webhook_returns_503_on_a_node_that_is_not_a_manager() -> None:
     async def main() -> None:
         async with serve_hooks("127.0.0.1", 0, lambda: None, None, None) as port:
             assert (await answer(port, message()))[0] == 503
@@ -105,7 +105,7 @@ def test_a_node_that_is_no_manager_says_so() -> None:
     asyncio.run(main())
 
 
-def test_others_need_a_certificate_which_may_be_replaced(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_public_webhook_listener_requires_a_certificate_and_reloads_it(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(hooks, "RENEWAL_SECONDS", 0.01)
     authority, other = Authority(tmp_path), Authority(tmp_path, "other")
     certificate, key = authority.issue("server")
@@ -119,7 +119,7 @@ def test_others_need_a_certificate_which_may_be_replaced(tmp_path: Path, monkeyp
             assert refused.value.code == "api.hooks.certificate"
         async with serve_hooks("127.0.0.1", 0, lambda: manager, certificate, key) as port:
             assert (await answer(port, message(), ssl=trusting(authority), server_hostname="localhost"))[0] == 202
-            other.issue("server")  # in the same files
+            other.issue("server")  # overwrites the same files
             async with asyncio.timeout(10):
                 while True:
                     try:

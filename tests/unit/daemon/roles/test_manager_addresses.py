@@ -1,4 +1,4 @@
-"""Where a manager listens and what it advertises."""
+"""Tests of a manager's listen and advertise addresses."""
 
 from __future__ import annotations
 
@@ -26,12 +26,14 @@ from tests.support.hosts.node import free_port
         ("lo:5000", "lo", "127.0.0.1:5000", "127.0.0.1:5000"),
     ],
 )
-def test_what_is_asked_for_is_completed(listen: str, advertise: str, listens: str, advertised: str) -> None:
+def test_missing_parts_of_listen_and_advertise_addresses_get_defaults(
+    listen: str, advertise: str, listens: str, advertised: str
+) -> None:
     found = chosen(listen, advertise)
     assert (str(found.listen), str(found.advertise)) == (listens, advertised)
 
 
-def test_a_joiner_advertises_the_address_at_which_it_was_seen() -> None:
+def test_joining_node_advertises_the_address_that_the_manager_saw() -> None:
     assert str(chosen("0.0.0.0:5000", "", seen_as="10.0.0.9").advertise) == "10.0.0.9:5000"
 
 
@@ -46,20 +48,22 @@ def test_a_joiner_advertises_the_address_at_which_it_was_seen() -> None:
         (("10.0.0.1:2377", "10.0.0.1:2377"), "10.0.0.7", "example.org", ("10.0.0.7:2377", "example.org:2377")),
     ],
 )
-def test_a_node_keeps_what_it_is_not_told_anew(former: Sequence[str], listen: str, advertise: str, now: Sequence[str]) -> None:
+def test_address_update_keeps_the_parts_that_are_not_given(
+    former: Sequence[str], listen: str, advertise: str, now: Sequence[str]
+) -> None:
     before = Addresses(ManagerAddress.parse(former[0]), ManagerAddress.parse(former[1]))
     found = changed(before, listen, advertise)
     assert (str(found.listen), str(found.advertise)) == now
 
 
-def test_a_host_knows_its_own_addresses() -> None:
+def test_local_address_check_accepts_only_this_hosts_addresses() -> None:
     assert is_here("127.0.0.1")
     assert is_here("0.0.0.0")
-    assert is_here("example.org")  # nobody is asked
+    assert is_here("example.org")  # host names aren't resolved
     assert not is_here("192.0.2.1")
 
 
-def test_without_any_wish_it_is_an_address_that_others_can_reach() -> None:
+def test_default_advertise_address_is_neither_loopback_nor_wildcard() -> None:
     with contextlib.suppress(Refused):  # a host with no address, or with several and no route
         assert chosen("", "").advertise.host not in ("", "0.0.0.0", "127.0.0.1")
 
@@ -73,13 +77,13 @@ def test_without_any_wish_it_is_an_address_that_others_can_reach() -> None:
         ("10.0.0.1", "[::]:2377", "daemon.advertise.unclear"),
     ],
 )
-def test_what_can_not_be_is_refused(listen: str, advertise: str, code: str) -> None:
+def test_invalid_listen_or_advertise_address_is_rejected(listen: str, advertise: str, code: str) -> None:
     with pytest.raises(StackdError) as caught:
         chosen(listen, advertise)
     assert caught.value.code == code
 
 
-def test_a_port_that_is_taken_is_found_out_before_anything_is_done() -> None:
+def test_check_free_reports_a_manager_port_in_use() -> None:
     base = free_port()
     place = ManagerAddress("127.0.0.1", min(base, 65000))
     with socket.socket() as other:

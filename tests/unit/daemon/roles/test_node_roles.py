@@ -1,4 +1,4 @@
-"""What the local API answers on a node that is no manager."""
+"""Tests of the local API on a node that isn't a manager."""
 
 from __future__ import annotations
 
@@ -48,13 +48,13 @@ def code_of(call: Coroutine[Any, Any, object]) -> str:
     return caught.value.code
 
 
-def test_a_worker_says_who_it_is_and_refuses_everything_about_the_cluster() -> None:
+def test_worker_reports_its_version_and_rejects_cluster_calls() -> None:
     calls = Daemon().calls
     assert asyncio.run(calls.call(VERSION, Empty(), CALLER)).node_id == "n1"
     assert code_of(calls.call(SERVICES, ListRequest(), CALLER)) == "daemon.not_a_manager"
 
 
-def test_a_worker_can_be_ended_but_what_runs_on_it_is_not_its_own_to_remove() -> None:
+def test_down_stops_a_worker_but_cannot_remove_its_tasks() -> None:
     daemon = Daemon()
     assert code_of(daemon.down(remove=True)) == "daemon.not_a_manager"
     assert not daemon.stopped
@@ -62,8 +62,8 @@ def test_a_worker_can_be_ended_but_what_runs_on_it_is_not_its_own_to_remove() ->
     assert daemon.stopped
 
 
-def test_each_call_has_one_handler() -> None:
-    """Those of a manager and of the local API: the parts of Control make theirs when it is built."""
+def test_every_rpc_method_has_exactly_one_handler() -> None:
+    """This covers a manager and the local API. Control's handlers exist only once it has been built."""
 
     async def handlers(manager: LiveManager) -> Handlers:
         return manager.handlers
@@ -77,6 +77,6 @@ def test_each_call_has_one_handler() -> None:
     )
 
 
-def test_who_comes_by_the_socket_is_called_by_user_and_node() -> None:
+def test_local_caller_is_named_after_the_user_and_host() -> None:
     assert str(local_caller(0).principal) == f"local-user:root@{socket.gethostname()}"
     assert str(local_caller(4_000_000_000).principal) == f"local-user:4000000000@{socket.gethostname()}"

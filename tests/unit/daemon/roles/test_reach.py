@@ -1,4 +1,4 @@
-"""Where a node looks for managers."""
+"""Tests of the order in which a node tries manager addresses."""
 
 from __future__ import annotations
 
@@ -16,13 +16,13 @@ from stackd.security.identity import NodeIdentity, NodeKey
 NOW = Instant(1_800_000_000 * SECOND)
 
 
-def test_addresses_that_people_named_stay_in_use_when_managers_name_others(tmp_path: Path) -> None:
+def test_configured_manager_addresses_stay_in_use_alongside_published_ones(tmp_path: Path) -> None:
     home, authority, key = Home(tmp_path), Authority.create(NOW), NodeKey.create()
     identity = new_identity(random.Random(1), "process")
     named = NodeIdentity(identity.node_id, Role.WORKER, identity.cluster_id)
     home.enter(identity, authority.issue(key.request(), named, NOW), key, authority.root.pem, NOW)
     assert home.credentials is not None
     reach = Reach(home, home.credentials, ("10.0.0.101:2377", "10.0.0.102:2377"))
-    home.remember_managers(("10.0.0.101:2377", "10.0.0.2:2377"))  # the second has moved too, but has told nobody yet
+    home.remember_managers(("10.0.0.101:2377", "10.0.0.2:2377"))  # the second manager's new address isn't published yet
     reach.redirect("10.0.0.2:2377")
     assert list(reach.managers()) == ["10.0.0.2:2377", "10.0.0.101:2377", "10.0.0.102:2377"]

@@ -1,4 +1,4 @@
-"""When a certificate is renewed, by whom, and what comes of it: with managers that are played by the test."""
+"""Tests of node certificate renewal, against simulated managers."""
 
 from __future__ import annotations
 
@@ -30,14 +30,14 @@ BEGIN = Instant(1_800_000_000 * SECOND)
 
 
 class LoopClock:
-    """The loop's own time, from a day on."""
+    """A clock that follows the event loop's virtual time, starting at BEGIN."""
 
     def now(self) -> Instant:
         return Instant(BEGIN + int(asyncio.get_running_loop().time() * SECOND))
 
 
 class Node:
-    """A node with a certificate, and the managers that it asks (`reach`)."""
+    """A node with a certificate, which also acts as its own fake manager client."""
 
     def __init__(self, path: Path) -> None:
         self.authority = Authority.create(BEGIN)
@@ -97,7 +97,7 @@ def play(node: Node, story: Callable[[], Awaitable[None]]) -> None:
     run(main())
 
 
-def test_a_certificate_is_renewed_in_the_second_half_of_its_life_and_again_in_that_of_the_next(node: Node) -> None:
+def test_certificate_is_renewed_in_the_second_half_of_each_lifetime(node: Node) -> None:
     first = node.credentials.presented.not_after
 
     async def story() -> None:
@@ -113,7 +113,7 @@ def test_a_certificate_is_renewed_in_the_second_half_of_its_life_and_again_in_th
     play(node, story)
 
 
-def test_a_manager_may_ask_for_it_at_any_time_and_it_is_spread_over_the_time_that_it_gives(node: Node) -> None:
+def test_renewal_requested_by_a_manager_happens_within_the_given_period(node: Node) -> None:
     async def story() -> None:
         await asyncio.sleep(10)
         node.role = Role.MANAGER
@@ -131,7 +131,7 @@ def test_a_manager_may_ask_for_it_at_any_time_and_it_is_spread_over_the_time_tha
     play(node, story)
 
 
-def test_what_is_not_wanted_any_more_is_not_done(node: Node) -> None:
+def test_withdrawn_renewal_request_is_not_carried_out(node: Node) -> None:
     async def story() -> None:
         await asyncio.sleep(1)
         node.renewal.heed(Standing(renew_within_ns=Duration(100 * SECOND)))
@@ -142,7 +142,7 @@ def test_what_is_not_wanted_any_more_is_not_done(node: Node) -> None:
     play(node, story)
 
 
-def test_who_reaches_no_manager_tries_again_until_it_does(node: Node) -> None:
+def test_renewal_retries_until_a_manager_is_reachable(node: Node) -> None:
     async def story() -> None:
         node.trouble = 4
         node.renewal.heed(Standing(renew_within_ns=Duration(0)))
@@ -154,7 +154,7 @@ def test_who_reaches_no_manager_tries_again_until_it_does(node: Node) -> None:
     play(node, story)
 
 
-def test_a_certificate_that_has_expired_while_nobody_led_is_renewed_as_soon_as_the_node_can_sign(node: Node) -> None:
+def test_certificate_that_expired_without_a_leader_is_renewed_once_the_node_can_sign(node: Node) -> None:
     async def story() -> None:
         node.trouble = 10**6
         await asyncio.sleep(91 * 86400)
@@ -169,7 +169,7 @@ def test_a_certificate_that_has_expired_while_nobody_led_is_renewed_as_soon_as_t
     play(node, story)
 
 
-def test_new_roots_are_trusted_as_soon_as_a_manager_says_so(node: Node) -> None:
+def test_new_ca_roots_from_a_manager_are_trusted_immediately(node: Node) -> None:
     async def story() -> None:
         both = node.roots + Authority.create(BEGIN).root.pem
         node.renewal.heed(Standing(roots=both))
@@ -178,7 +178,7 @@ def test_new_roots_are_trusted_as_soon_as_a_manager_says_so(node: Node) -> None:
     play(node, story)
 
 
-def test_a_manager_whose_certificate_has_expired_signs_another_one_for_itself(node: Node) -> None:
+def test_manager_renews_its_expired_certificate_with_the_ca_copy(node: Node) -> None:
     key = RootKey.generate()
     sealer = key.sealer(Purpose.AUTHORITY)
     copy = AuthorityCopy(node.home.path)
@@ -193,7 +193,7 @@ def test_a_manager_whose_certificate_has_expired_signs_another_one_for_itself(no
         await asyncio.sleep(91 * 86400)
         assert node.credentials.presented.expired(LoopClock().now())
         renew_if_expired(node.credentials, copy, RootKey.generate().sealer(Purpose.AUTHORITY), LoopClock())
-        assert node.credentials.material() == before  # with another cluster's key nothing can be signed, and nothing breaks
+        assert node.credentials.material() == before  # another cluster's key can't sign, and causes no error
         renew_if_expired(node.credentials, copy, sealer, LoopClock())
         assert node.credentials.presented.not_after > LoopClock().now() + 89 * DAY
 

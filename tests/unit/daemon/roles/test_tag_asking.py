@@ -1,4 +1,4 @@
-"""A manager asks registries what tags stand for, and troubles none that doesn't answer."""
+"""Tests of a manager's resolution of image tags to digests."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ def asking(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> TagAsking:
     return TagAsking(home, lambda: Store().view, lambda sealed, _: sealed)
 
 
-def test_an_answer_counts_for_a_while(asking: TagAsking, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_resolved_image_digest_is_cached(asking: TagAsking, monkeypatch: pytest.MonkeyPatch) -> None:
     registry = Registry()
     digest = registry.tag("1", registry.blobs.put_image([b"layer"], {}))
     with registry.serving() as address:
@@ -36,7 +36,7 @@ def test_an_answer_counts_for_a_while(asking: TagAsking, monkeypatch: pytest.Mon
         assert len(registry.asked) == 2
 
 
-def test_a_registry_that_is_away_is_left_alone(asking: TagAsking) -> None:
+def test_unreachable_registry_is_marked_to_be_skipped(asking: TagAsking) -> None:
     address = f"127.0.0.1:{free_port()}"
     assert asyncio.run(asking.ask(f"{address}/web:1")) == ""
     assert list(asking._away) == [address]

@@ -1,4 +1,4 @@
-"""The certificate on disk is replaced whole, and only by one that works."""
+"""Tests that the node's certificate is replaced atomically, and only by a valid one."""
 
 from __future__ import annotations
 
@@ -37,20 +37,20 @@ def refused(change: object) -> str:
     return caught.value.code
 
 
-def test_what_was_stored_is_read_back(tmp_path: Path, credentials: Credentials) -> None:
+def test_credentials_round_trip_through_the_data_directory(tmp_path: Path, credentials: Credentials) -> None:
     assert Credentials.exist(tmp_path)
     again = Credentials.load(tmp_path)
     assert again.material() == credentials.material()
     assert again.presented.identity == WORKER
 
 
-def test_nobody_else_may_read_the_key(tmp_path: Path, credentials: Credentials) -> None:
+def test_node_key_is_readable_only_by_its_owner(tmp_path: Path, credentials: Credentials) -> None:
     assert (tmp_path / "tls").stat().st_mode & 0o777 == 0o700
     assert (tmp_path / "tls/node.pem").stat().st_mode & 0o777 == 0o600
     assert "PRIVATE" not in repr(credentials.material())
 
 
-def test_a_renewal_takes_effect_at_once_and_after_a_restart(
+def test_renewed_certificate_applies_immediately_and_after_a_restart(
     tmp_path: Path, credentials: Credentials, authority: Authority
 ) -> None:
     key = NodeKey.create()
@@ -59,7 +59,9 @@ def test_a_renewal_takes_effect_at_once_and_after_a_restart(
     assert Credentials.load(tmp_path).material() == credentials.material()
 
 
-def test_a_renewal_that_would_not_work_changes_nothing(tmp_path: Path, credentials: Credentials, authority: Authority) -> None:
+def test_invalid_renewed_certificate_is_rejected_without_changes(
+    tmp_path: Path, credentials: Credentials, authority: Authority
+) -> None:
     before = credentials.material()
     key, other = NodeKey.create(), NodeKey.create()
     stranger = NodeIdentity(NodeId("n2"), Role.WORKER, "cluster1")
@@ -76,7 +78,7 @@ def test_a_renewal_that_would_not_work_changes_nothing(tmp_path: Path, credentia
     assert credentials.material() == before == Credentials.load(tmp_path).material()
 
 
-def test_other_roots_are_trusted_after_a_restart_too(tmp_path: Path, credentials: Credentials, authority: Authority) -> None:
+def test_updated_ca_roots_survive_a_restart(tmp_path: Path, credentials: Credentials, authority: Authority) -> None:
     new = authority.cross_sign(Authority.create(NOW))
     assert credentials.trust(authority.root.pem + new.root.pem)
     assert not credentials.trust(authority.root.pem + new.root.pem)
@@ -86,12 +88,12 @@ def test_other_roots_are_trusted_after_a_restart_too(tmp_path: Path, credentials
     assert Credentials.load(tmp_path).material() == credentials.material()
 
 
-def test_a_crash_in_the_middle_leaves_the_pair_before(tmp_path: Path, credentials: Credentials) -> None:
+def test_crash_during_renewal_keeps_the_previous_certificate_and_key(tmp_path: Path, credentials: Credentials) -> None:
     (tmp_path / "tls/node.new").write_bytes(b"half of a certif")
     assert Credentials.load(tmp_path).presented.identity == WORKER
 
 
-def test_damage_is_said_with_the_place(tmp_path: Path, credentials: Credentials) -> None:
+def test_loading_corrupt_or_missing_credentials_raises_damaged(tmp_path: Path, credentials: Credentials) -> None:
     file = tmp_path / "tls/node.pem"
     whole = file.read_bytes()
     for content in (b"", whole[: len(whole) // 2], credentials.material().certificate + NodeKey.create().pem()):
@@ -102,7 +104,7 @@ def test_damage_is_said_with_the_place(tmp_path: Path, credentials: Credentials)
     assert refused(lambda: Credentials.load(tmp_path)) == "daemon.credentials.damaged"
 
 
-def test_a_place_that_can_not_be_written_is_an_error(tmp_path: Path, credentials: Credentials) -> None:
+def test_failed_write_of_ca_roots_raises_and_keeps_the_old_roots(tmp_path: Path, credentials: Credentials) -> None:
     (tmp_path / "tls/roots.new").mkdir()
     before = credentials.material()
     assert refused(lambda: credentials.trust(b"other")) == "daemon.credentials.not_written"

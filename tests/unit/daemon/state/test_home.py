@@ -1,4 +1,4 @@
-"""What a node is, read off its data directory; and that it becomes something else by whole steps."""
+"""Tests of how the data directory determines a node's role, and of atomic role changes."""
 
 from __future__ import annotations
 
@@ -34,17 +34,17 @@ def enter(home: Home, role: Role) -> None:
 
 
 def mode_of(path: Path) -> NodeMode:
-    """As the next start sees it."""
+    """Return the node's mode as the next start would see it."""
     return Home(path).mode
 
 
-def test_an_empty_directory_is_nobodys(tmp_path: Path) -> None:
+def test_empty_data_directory_is_idle_and_has_no_identity(tmp_path: Path) -> None:
     home = Home(tmp_path)
     assert (home.mode, home.known) == (NodeMode.IDLE, None)
     assert list(tmp_path.iterdir()) == []
 
 
-def test_a_name_alone_makes_no_node_and_a_log_with_it_makes_a_cluster_of_one(tmp_path: Path) -> None:
+def test_identity_alone_is_idle_and_with_a_raft_log_is_a_single_node_cluster(tmp_path: Path) -> None:
     home = Home(tmp_path)
     home.remember(an_identity())
     assert mode_of(tmp_path) is NodeMode.IDLE
@@ -52,7 +52,7 @@ def test_a_name_alone_makes_no_node_and_a_log_with_it_makes_a_cluster_of_one(tmp
     assert home.mode is mode_of(tmp_path) is NodeMode.ALONE
 
 
-def test_a_certificate_makes_a_worker_and_a_log_beside_it_a_manager(tmp_path: Path) -> None:
+def test_certificate_alone_is_a_worker_and_with_a_raft_log_is_a_manager(tmp_path: Path) -> None:
     home = Home(tmp_path)
     enter(home, Role.MANAGER)
     assert home.mode is mode_of(tmp_path) is NodeMode.WORKER
@@ -64,7 +64,7 @@ def test_a_certificate_makes_a_worker_and_a_log_beside_it_a_manager(tmp_path: Pa
     assert decode_membership(again.identity.membership).voter_ids == {"first"}
 
 
-def test_a_manager_of_a_locked_cluster_is_locked_from_the_first_moment(tmp_path: Path) -> None:
+def test_new_manager_of_an_autolocked_cluster_is_locked_from_the_start(tmp_path: Path) -> None:
     home = Home(tmp_path)
     enter(home, Role.MANAGER)
     other = Home(tmp_path / "other")
@@ -78,7 +78,7 @@ def test_a_manager_of_a_locked_cluster_is_locked_from_the_first_moment(tmp_path:
     assert home.open_keys(unlock_key).autolock
 
 
-def test_who_is_no_manager_any_more_keeps_its_name_and_certificate_and_nothing_that_managers_know(tmp_path: Path) -> None:
+def test_demoted_manager_keeps_only_its_identity_and_certificate(tmp_path: Path) -> None:
     home = Home(tmp_path)
     enter(home, Role.MANAGER)
     home.become_manager(RootKey.generate().material, "", MEMBERS)
@@ -89,7 +89,7 @@ def test_who_is_no_manager_any_more_keeps_its_name_and_certificate_and_nothing_t
     assert home.mode is NodeMode.MANAGER
 
 
-def test_who_leaves_leaves_nothing_behind(tmp_path: Path) -> None:
+def test_reset_empties_the_data_directory(tmp_path: Path) -> None:
     home = Home(tmp_path)
     enter(home, Role.MANAGER)
     home.become_manager(RootKey.generate().material, "", MEMBERS)
@@ -98,7 +98,7 @@ def test_who_leaves_leaves_nothing_behind(tmp_path: Path) -> None:
     assert list(tmp_path.iterdir()) == []
 
 
-def test_the_key_to_join_with_stays_the_same_until_the_node_is_in(tmp_path: Path) -> None:
+def test_joining_key_is_reused_until_the_join_succeeds(tmp_path: Path) -> None:
     key = Home(tmp_path).joining_key()
     home = Home(tmp_path)
     assert home.joining_key().pem() == key.pem()
@@ -107,7 +107,7 @@ def test_the_key_to_join_with_stays_the_same_until_the_node_is_in(tmp_path: Path
     assert not (tmp_path / "joining.pem").exists()
 
 
-def test_where_managers_are_is_remembered_and_nothing_said_is_no_news(tmp_path: Path) -> None:
+def test_manager_addresses_are_saved_and_an_empty_list_is_ignored(tmp_path: Path) -> None:
     home = Home(tmp_path)
     home.remember(msgspec.structs.replace(an_identity(), managers=("a:2377",)))
     home.remember_managers(())
