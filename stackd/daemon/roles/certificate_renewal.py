@@ -24,6 +24,7 @@ from stackd.daemon.state.credentials import Credentials
 from stackd.daemon.state.data_dir import Home
 from stackd.engine.state.values import NodeCertificate
 from stackd.security.identity import NodeKey, renew_at, retry_after
+from stackd.util.retry import wait_event
 
 log = logging.getLogger(__name__)
 
@@ -111,11 +112,7 @@ class Renewal:
     async def _wait_until_due(self) -> None:
         while (left := (self.due - self._clock.now()) / SECOND) > 0:
             self._changed.clear()
-            try:
-                async with asyncio.timeout(min(left, LOOK_SECONDS)):
-                    await self._changed.wait()
-            except TimeoutError:
-                pass  # renewal is due, or it is time to check the clock again
+            await wait_event(self._changed, min(left, LOOK_SECONDS))
 
     async def _renew(self) -> None:
         if self._has_expired():

@@ -5,12 +5,9 @@ node is treated as local, and isn't looked up.
 from __future__ import annotations
 
 import asyncio
-import contextlib
 import logging
 import os
-import threading
 import time
-from asyncio import Future
 from collections.abc import Callable
 from pathlib import Path
 from urllib.parse import quote
@@ -23,6 +20,7 @@ from stackd.daemon.state.data_dir import Home
 from stackd.engine.state.view import View
 from stackd.images.logins import RegistryLogin, registry_of
 from stackd.manager.images.registry_logins import login_for
+from stackd.util.threads import run_detached
 
 log = logging.getLogger(__name__)
 
@@ -96,25 +94,15 @@ def _is_loaded(place: Path, image: str) -> bool:
 
 async def _in_thread(image: str, login: RegistryLogin | None) -> str:
     """Query the registry for the image's digest, in a thread that doesn't delay the daemon's exit. Raises StackdError."""
-    loop = asyncio.get_running_loop()
-    done: Future[str] = loop.create_future()
 
-    def settle(digest: str, error: StackdError | None) -> None:
-        if not done.done():
-            done.set_exception(error) if error is not None else done.set_result(digest)
+    def query() -> str:
+        from stackd.images.registry import digest_of  # imported lazily: most daemons never need it
 
-    def work() -> None:
-        from stackd.images.registry import digest_of  # most daemons never need it
-
-        digest, trouble = "", None
         try:
-            digest = digest_of(image, login, SILENCE_SECONDS)
-        except StackdError as error:
-            trouble = error
+            return digest_of(image, login, SILENCE_SECONDS)
+        except StackdError:
+            raise
         except Exception as error:  # an unexpected error in the HTTP libraries must not block a deploy
-            trouble = StackdError("image.registry.unreachable", f"cannot query the registry for {image}: {error!r}")
-        with contextlib.suppress(RuntimeError):  # the daemon has stopped
-            loop.call_soon_threadsafe(settle, digest, trouble)
+            raise StackdError("image.registry.unreachable", f"cannot query the registry for {image}: {error!r}") from error
 
-    threading.Thread(target=work, name=f"tag of {image}", daemon=True).start()
-    return await done
+    return await asyncio.wrap_future(run_detached(query, name=f"tag of {image}"))

@@ -18,6 +18,7 @@ from stackd.daemon.roles.listen_addresses import check_free
 from stackd.daemon.roles.manager_client import Reach
 from stackd.daemon.state.data_dir import Home
 from stackd.engine.state.values import Role
+from stackd.util.retry import Backoff
 
 log = logging.getLogger(__name__)
 
@@ -54,7 +55,7 @@ class Worker:
         self._renewed.set()
 
     async def over(self) -> None:
-        pause = RETRY_FIRST_SECONDS
+        backoff = Backoff(RETRY_FIRST_SECONDS, RETRY_MOST_SECONDS)
         while True:
             while not self._is_promoted():
                 self._renewed.clear()
@@ -65,8 +66,7 @@ class Worker:
             except StackdError as error:
                 self._trouble = error.message
                 log.warning("failed to become a manager, retrying: code=%s reason=%s", error.code, error.message)
-            await asyncio.sleep(pause)
-            pause = min(2 * pause, RETRY_MOST_SECONDS)
+            await asyncio.sleep(backoff.next_delay())
 
     def _is_promoted(self) -> bool:
         credentials = self._home.credentials

@@ -15,7 +15,7 @@ import msgspec
 from stackd.base.errors import StackdError
 from stackd.base.records import decoder, encode
 from stackd.base.time import Clock
-from stackd.daemon.state.credentials import DIRECTORY, Credentials, replace_file
+from stackd.daemon.state.credentials import DIRECTORY, Credentials, write_private
 from stackd.engine.state.model import Authority
 from stackd.engine.state.store import Changes
 from stackd.manager.auth.issuer import Issuer, roots_of
@@ -49,7 +49,7 @@ class AuthorityCopy:
     def keep(self, authority: Authority) -> None:
         """Replace the copy. If the write fails, log the error and keep the old copy."""
         try:
-            replace_file(self._path, encode(authority))
+            write_private(self._path, encode(authority))
         except OSError as error:
             log.error("failed to save the copy of the cluster CA: reason=%s", error)
 

@@ -9,13 +9,13 @@ certificate, so a crash always leaves a working pair.
 
 from __future__ import annotations
 
-import os
 from pathlib import Path
 
 from stackd.api.transport.mtls import TlsMaterial
 from stackd.base.errors import StackdError
 from stackd.base.time import Instant
 from stackd.security.identity import NodeKey, Presented, read_certificate, verify_certificate
+from stackd.util.files import write_atomic
 
 DIRECTORY = "tls"
 _NODE = "node.pem"
@@ -45,8 +45,8 @@ class Credentials:
         material = TlsMaterial(certificate, key.pem(), roots)
         try:
             directory.mkdir(mode=0o700, exist_ok=True)
-            replace_file(directory / _ROOTS, roots)
-            replace_file(directory / _NODE, certificate + material.key)
+            write_private(directory / _ROOTS, roots)
+            write_private(directory / _NODE, certificate + material.key)
         except OSError as exc:
             raise _not_written(directory, exc) from exc
         return cls(directory, material)
@@ -88,7 +88,7 @@ class Credentials:
             raise StackdError("security.certificate.other_node", f"the new certificate is for node {its.node_id}")
         material = TlsMaterial(certificate, key.pem(), self._material.roots)
         try:
-            replace_file(self._directory / _NODE, certificate + material.key)
+            write_private(self._directory / _NODE, certificate + material.key)
         except OSError as exc:
             raise _not_written(self._directory, exc) from exc
         self._material, self._presented = material, presented
@@ -100,7 +100,7 @@ class Credentials:
         if roots == self._material.roots:
             return False
         try:
-            replace_file(self._directory / _ROOTS, roots)
+            write_private(self._directory / _ROOTS, roots)
         except OSError as exc:
             raise _not_written(self._directory, exc) from exc
         self._material = TlsMaterial(self._material.certificate, self._material.key, roots)
@@ -116,20 +116,9 @@ def _check(certificate: bytes, key: NodeKey, roots: bytes, now: Instant) -> Pres
     return presented
 
 
-def replace_file(path: Path, content: bytes) -> None:
-    """Replace a file that nobody else may read: whole or not at all, and durably. Raises OSError."""
-    fresh = path.with_suffix(".new")
-    descriptor = os.open(fresh, os.O_WRONLY | os.O_CREAT | os.O_TRUNC | os.O_NOFOLLOW | os.O_CLOEXEC, 0o600)
-    with os.fdopen(descriptor, "wb") as file:
-        file.write(content)
-        file.flush()
-        os.fsync(file.fileno())
-    fresh.replace(path)
-    folder = os.open(path.parent, os.O_RDONLY | os.O_DIRECTORY)
-    try:
-        os.fsync(folder)
-    finally:
-        os.close(folder)
+def write_private(path: Path, content: bytes) -> None:
+    """Atomically and durably replace a file that only its owner may read. Raises OSError."""
+    write_atomic(path, content, mode=0o600, durable=True)
 
 
 def _damaged(directory: Path, why: str) -> StackdError:

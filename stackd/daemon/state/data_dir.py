@@ -21,7 +21,7 @@ import msgspec
 from stackd.base.errors import StackdError
 from stackd.base.time import Instant
 from stackd.daemon.state.credentials import DIRECTORY as TLS
-from stackd.daemon.state.credentials import Credentials, replace_file
+from stackd.daemon.state.credentials import Credentials, write_private
 from stackd.daemon.state.identity import Identity, forget_identity, load_identity, save_identity
 from stackd.raft.directory import Directory, is_created, open_directory
 from stackd.raft.frame import Identity as LogIdentity
@@ -129,7 +129,7 @@ class Home:
         if path.exists():
             return NodeKey.load(path.read_bytes())
         key = NodeKey.create()
-        replace_file(path, key.pem())
+        write_private(path, key.pem())
         return key
 
     def enter(self, identity: Identity, certificate: bytes, key: NodeKey, roots: bytes, now: Instant) -> None:

@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
-import os
 from pathlib import Path
 
 import msgspec
 
 from stackd.base.errors import StackdError
 from stackd.base.ids import Entropy, NodeId, new_id
+from stackd.util.files import write_atomic
 
 _NAME = "node.json"
 
@@ -56,18 +56,7 @@ def new_identity(entropy: Entropy, executor: str) -> Identity:
 
 def save_identity(data_dir: Path, identity: Identity) -> None:
     """Write the identity file atomically and durably."""
-    path = data_dir / _NAME
-    fresh = path.with_suffix(".new")
-    with fresh.open("wb") as file:
-        file.write(msgspec.json.format(msgspec.json.encode(identity)) + b"\n")
-        file.flush()
-        os.fsync(file.fileno())
-    fresh.replace(path)
-    descriptor = os.open(data_dir, os.O_RDONLY | os.O_DIRECTORY)
-    try:
-        os.fsync(descriptor)
-    finally:
-        os.close(descriptor)
+    write_atomic(data_dir / _NAME, msgspec.json.format(msgspec.json.encode(identity)) + b"\n", durable=True)
 
 
 def forget_identity(data_dir: Path) -> None:

@@ -89,7 +89,7 @@ def test_updated_ca_roots_survive_a_restart(tmp_path: Path, credentials: Credent
 
 
 def test_crash_during_renewal_keeps_the_previous_certificate_and_key(tmp_path: Path, credentials: Credentials) -> None:
-    (tmp_path / "tls/node.new").write_bytes(b"half of a certif")
+    (tmp_path / "tls/node.pem.new").write_bytes(b"half of a certif")
     assert Credentials.load(tmp_path).presented.identity == WORKER
 
 
@@ -105,7 +105,7 @@ def test_loading_corrupt_or_missing_credentials_raises_damaged(tmp_path: Path, c
 
 
 def test_failed_write_of_ca_roots_raises_and_keeps_the_old_roots(tmp_path: Path, credentials: Credentials) -> None:
-    (tmp_path / "tls/roots.new").mkdir()
+    (tmp_path / "tls/roots.pem.new").mkdir()
     before = credentials.material()
     assert refused(lambda: credentials.trust(b"other")) == "daemon.credentials.not_written"
     assert credentials.material() == before

@@ -40,7 +40,7 @@ def test_save_identity_replaces_the_file_and_leaves_no_temporary_file(tmp_path: 
 
 def test_leftover_temporary_file_does_not_affect_the_identity(tmp_path: Path) -> None:
     made = a_saved_identity(tmp_path)
-    (tmp_path / "node.new").write_bytes(b'{"node_id": "ha')
+    (tmp_path / "node.json.new").write_bytes(b'{"node_id": "ha')
     assert load_identity(tmp_path) == made
     save_identity(tmp_path, made)
     assert load_identity(tmp_path) == made
