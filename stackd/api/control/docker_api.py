@@ -28,7 +28,7 @@ class DockerRequest(Message, frozen=True, kw_only=True):
     as_written: bool = False
     """If True, image tags are not resolved to digests."""
     seconds: float | None = None
-    """How long to follow events, or None to follow until the client disconnects."""
+    """Duration for which to follow events, or None to follow until the client disconnects."""
 
     def __repr__(self) -> str:
         return f"DockerRequest(method={self.method!r}, path={self.path!r})"

@@ -20,7 +20,7 @@ from stackd.api.rpc.stream import Stream, StreamClosed
 from stackd.base.errors import Unavailable
 
 CLOSE_SECONDS = 1.0
-"""How long to wait for the peer to end its half of the call when closing."""
+"""Timeout for the peer to end its half of the call when closing."""
 
 In = TypeVar("In")
 Out = TypeVar("Out")

@@ -45,7 +45,7 @@ SERVE_SECONDS = 10.0
 """Time limit for one connection, from handshake to response. It cuts off clients that send very slowly."""
 
 ASK_SECONDS = 15.0
-"""How long a joining node waits for one response."""
+"""A joining node's timeout for one response."""
 
 REDIRECTS_LIMIT = 3
 

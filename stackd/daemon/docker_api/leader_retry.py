@@ -10,7 +10,7 @@ from stackd.api.rpc.router import Calls
 from stackd.base.errors import Unavailable
 
 ELECTION_SECONDS = 20.0
-"""How long to retry. An election takes less than this if the managers have a quorum."""
+"""Time limit for retries. An election takes less than this if the managers have a quorum."""
 
 _LOOK_SECONDS = 0.2
 

@@ -62,7 +62,7 @@ NO_TOKEN = "none-before-docker-swarm-init"
 """Placeholder that `docker swarm join-token` prints while the cluster can't be joined yet."""
 
 LEAVE_SECONDS = 20.0
-"""How long a forced leave waits for the managers to remove the node before it leaves without them."""
+"""Timeout of the clean attempt in a forced leave. After it, the node leaves without the managers' consent."""
 
 
 class SwarmDoor:

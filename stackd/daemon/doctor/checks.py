@@ -98,13 +98,9 @@ def _engine(facts: HostFacts) -> Finding:
     where = facts.engine_address.removeprefix("unix://")
     match facts.engine:
         case Engine.UNASKED:
-            return _ok("docker", "not checked: the process executor was selected")
+            return _ok("docker", "not checked: tasks are configured to run as processes")
         case Engine.ANSWERS:
-            runs = (
-                "tasks run as containers"
-                if facts.uses_docker
-                else "this node keeps using the process executor that it started with"
-            )
+            runs = "tasks run as containers" if facts.uses_docker else "this node was set up to run tasks as processes"
             return _ok("docker", f"Docker {facts.engine_version} is running: {runs}")
         case Engine.DENIED:
             return Finding(

@@ -17,7 +17,7 @@ class Engine(enum.Enum):
 
 
 class PortWay(enum.Enum):
-    """How published ports are forwarded to process tasks."""
+    """The mechanism that forwards published ports to process tasks."""
 
     RULES = "rules"
     RELAY = "relay"

@@ -37,7 +37,7 @@ HOME = "page"
 """URL path of the dashboard. It doesn't have to be secret, because the session cookie applies to the whole host."""
 
 CODE_SECONDS = 3600.0
-"""How long an unused invitation stays valid, which allows time to deliver it."""
+"""Lifetime of an unused invitation, which allows time to deliver it."""
 
 _LIMITS = Limits(connections=512, head_bytes=16 * 1024, silent_seconds=60.0)
 _ASK = "ask an admin to create a link with `stackd ui invite NAME`"

@@ -66,10 +66,10 @@ from stackd.security.tokens import JoinToken
 log = logging.getLogger(__name__)
 
 SETTLE_SECONDS = 20.0
-"""How long a command waits for the node to be ready in its new role. The change continues after the timeout."""
+"""Timeout for the node to become ready in its new role. The role change continues after the timeout."""
 
 DISMISSAL_SECONDS = 50.0
-"""How long a leaving manager waits to be removed from Raft. A leader has to transfer leadership first."""
+"""Timeout for a leaving manager to be removed from Raft. A leader has to transfer leadership first."""
 
 
 _LOOK_SECONDS = 0.02
@@ -340,7 +340,7 @@ class LocalNode:
             log.warning("timed out waiting for the node to become ready: seconds=%s", SETTLE_SECONDS)
 
     def _has_its_role(self) -> bool:
-        """Whether a node that joined as a manager is one, and knows who leads."""
+        """Return True once a joined node has the role in its certificate and, if it is a manager, knows the leader."""
         role, credentials = self._supervisor.present, self._home.credentials
         if credentials is None or credentials.presented.node.role is Role.WORKER:
             return role is not None

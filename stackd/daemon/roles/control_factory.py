@@ -28,7 +28,7 @@ if TYPE_CHECKING:
 
 
 LEAD_SECONDS = 15.0
-"""How long to wait for leadership. A cluster's only manager becomes the leader within a second or two."""
+"""Timeout for becoming the leader. A cluster's only manager is elected within a second or two."""
 
 
 class NodeControl(Control):

@@ -28,10 +28,10 @@ SWITCH = "STACKD_RESOLVE_IMAGE"
 """Environment variable that disables registry lookups when set to `never`."""
 
 KNOWN_SECONDS = 60.0
-"""How long a resolved digest is cached. One commit may change many services that use the same image."""
+"""Cache lifetime of a resolved digest. One commit may change many services that use the same image."""
 
 AWAY_SECONDS = 300.0
-"""How long to skip a registry after it was unreachable."""
+"""Time for which an unreachable registry is skipped."""
 
 SILENCE_SECONDS = 4.0
 

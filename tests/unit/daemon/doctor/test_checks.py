@@ -99,7 +99,7 @@ def test_unavailable_docker_is_a_problem_only_for_the_docker_executor(
 
 def test_doctor_reports_a_process_executor_even_if_docker_is_running() -> None:
     facts = replace(SERVER, executor="process", port_way=PortWay.RELAY, port_reason="no nft")
-    assert "this node keeps using the process executor" in found(facts, "docker").message
+    assert "this node was set up to run tasks as processes" in found(facts, "docker").message
     assert found(facts, "publishing").level is Level.WARNING
 
 

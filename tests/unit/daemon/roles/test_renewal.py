@@ -131,7 +131,7 @@ def test_renewal_requested_by_a_manager_happens_within_the_given_period(node: No
     play(node, story)
 
 
-def test_withdrawn_renewal_request_is_not_carried_out(node: Node) -> None:
+def test_certificate_is_not_renewed_after_the_request_is_withdrawn(node: Node) -> None:
     async def story() -> None:
         await asyncio.sleep(1)
         node.renewal.heed(Standing(renew_within_ns=Duration(100 * SECOND)))

@@ -4,12 +4,11 @@ from __future__ import annotations
 
 import asyncio
 from pathlib import Path
-from types import SimpleNamespace
-from typing import Any
 
 import pytest
 
 from stackd.daemon.roles.tag_lookup import SWITCH, TagAsking
+from stackd.daemon.state.data_dir import Home
 from stackd.engine.state.store import Store
 from tests.support.hosts.node import free_port
 from tests.support.servers.registry import Registry
@@ -19,8 +18,7 @@ from tests.support.servers.registry import Registry
 def asking(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> TagAsking:
     monkeypatch.delenv(SWITCH)
     monkeypatch.setenv("DOCKER_CONFIG", str(tmp_path))
-    home: Any = SimpleNamespace(known=None)
-    return TagAsking(home, lambda: Store().view, lambda sealed, _: sealed)
+    return TagAsking(Home(tmp_path), lambda: Store().view, lambda sealed, _: sealed)
 
 
 def test_resolved_image_digest_is_cached(asking: TagAsking, monkeypatch: pytest.MonkeyPatch) -> None:
