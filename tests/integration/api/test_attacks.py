@@ -107,7 +107,7 @@ def test_worker_certificate_is_denied_manager_calls_and_raft_connections() -> No
         assert await manager.call(shown, "JoinToken", JoinTokenRequest(role=Role.MANAGER)) == "api.access.denied"
         assert await manager.call(shown, "UpdateNode", promote) == "api.access.denied"
         assert "no manager's certificate" in await manager.raft_refusal(shown, worker.node_id)
-        assert any(f"access denied: who=node:{worker.node_id}" in line for line in manager.log.lines)
+        assert any(f"refused: who=node:{worker.node_id}" in line for line in manager.log.lines)
 
     attack(story)
 
