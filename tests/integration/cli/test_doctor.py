@@ -39,7 +39,7 @@ def doctor(place: Path, *arguments: str) -> tuple[int, dict[str, dict[str, str]]
 
 def test_the_doctor_looks_at_a_machine_without_a_daemon(tmp_path: Path) -> None:
     _, found = doctor(tmp_path)
-    assert found["daemon"]["message"].startswith("none runs on ")
+    assert found["daemon"]["message"].startswith("not running for ")
     assert found["docker"]["level"] == "warning"
     assert found["kernel"]["message"].count(os.uname().release) == 1
     assert not (tmp_path / "data").exists()
@@ -51,7 +51,7 @@ def test_a_port_that_a_stack_wants_and_somebody_has_is_a_problem(tmp_path: Path,
     stack.write_text(f'name: shop\nservices:\n  web:\n    image: nginx:1.25\n    ports: ["{port}:80"]\n')
     code, found = doctor(tmp_path, "-f", str(stack))
     assert code == 1
-    assert found["ports"]["message"].startswith(f"port {port}/tcp, which shop_web publishes, is taken by ")
+    assert found["ports"]["message"].startswith(f"port {port}/tcp, published by shop_web, is already in use by ")
     assert f"process {os.getpid()}" in found["ports"]["message"]
 
 
@@ -59,5 +59,5 @@ def test_the_doctor_knows_the_daemon_that_runs() -> None:
     with running_node("process", uid=None if os.geteuid() else NOBODY) as node:
         ended = node.cli("doctor", "--data-dir", node.data, "-o", "json", "--docker-host", f"unix://{node.home}/no-engine.sock")
         found = {item["name"]: item for item in ended.json()["items"]}
-        assert found["daemon"]["message"].endswith(f"runs on {node.data}")
+        assert found["daemon"]["message"].endswith(f"is running on {node.data}")
         assert "processes" in found["docker"]["message"]

@@ -109,7 +109,7 @@ def test_a_container_joins_a_network_and_leaves_it(cluster: Cluster) -> None:
         assert refused.code == 3 or refused.code == 1
         assert reason in refused.err
     elsewhere = manager.cli("network", "attach", "common", "shop")
-    assert "type this on the node where the container runs" in elsewhere.err
+    assert "run this command on the container's node" in elsewhere.err
 
     # Off the network it is as before, and one that is removed goes by itself.
     before = engine.docker("exec", "shop", "cat", "/etc/resolv.conf")

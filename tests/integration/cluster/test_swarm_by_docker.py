@@ -54,7 +54,7 @@ def test_the_tutorial_of_swarm_forms_a_cluster_that_outlives_its_leader(cluster:
     two("swarm update --task-history-limit 3 --autolock --dispatcher-heartbeat 9s")
     shown = two("info")
     assert "Heartbeat Period: 9 seconds" in shown
-    assert "no effect here: Dispatcher.HeartbeatPeriod" in shown
+    assert "no effect in stackd: Dispatcher.HeartbeatPeriod" in shown
     key = two("swarm unlock-key --quiet").strip()
     cluster.eventually(lambda: keys.read_bytes() != unlocked, "the third manager has locked its keys")
     cluster[2].kill()

@@ -64,7 +64,7 @@ def running_on(cluster: Cluster, manager: ClusterNode) -> Counter[str]:
 
 def test_from_init_to_leave(cluster: Cluster) -> None:
     one, two, three = cluster.nodes
-    assert "no cluster" in refused(one, "node", "ls")
+    assert "not in a cluster" in refused(one, "node", "ls")
     form(cluster)
     formed = {
         "node1": ("Ready", "Active", "Leader"),

@@ -143,10 +143,10 @@ def test_behind_a_proxy_the_page_answers_under_the_name_that_people_know() -> No
 def test_nobody_is_invited_who_is_no_user_or_where_there_is_no_page() -> None:
     async def story(manager: LiveManager, page: PagePort, port: int, issuer: Issuer) -> None:
         if port:
-            with pytest.raises(NotFound, match="no user"):
+            with pytest.raises(NotFound, match='user "eve" not found'):
                 await invited(page, "eve")
         else:
-            with pytest.raises(Refused, match="serves no page"):
+            with pytest.raises(Refused, match="does not serve the dashboard"):
                 await invited(page, "ann")
 
     on_a_manager(f"{HERE}:{free_port()}", story)

@@ -101,6 +101,6 @@ def visits() -> list[str]:
 
 def _is_visit(pid: str) -> bool:
     try:
-        return b"visit.py" in Path(f"/proc/{pid}/cmdline").read_bytes()
+        return b"monitor/exec.py" in Path(f"/proc/{pid}/cmdline").read_bytes()
     except OSError:
         return False
