@@ -58,6 +58,12 @@ NOW_PACKAGES = {"stackd.api.control": "stackd.api.control.service"}
 """Former modules that are packages now, with the module that holds their content."""
 
 RENAMED: dict[str, dict[str, str]] = {
+    "stackd.api.transport.client": {
+        "CALL_SECONDS": "stackd.api.rpc.method:CALL_SECONDS",
+        "CHANGE_SECONDS": "stackd.api.node:CHANGE_SECONDS",
+        "CLUSTER": "stackd.api.transport.first_release:CLUSTER",
+        "NODE": "stackd.api.transport.first_release:NODE",
+    },
     "stackd.api.control.service": {
         "Caller": "stackd.api.rpc.method:Caller",
         "Failure": "stackd.api.rpc.codec:Failure",

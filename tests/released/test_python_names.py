@@ -11,7 +11,6 @@ from tests.released.python_names import public_names, why_broken
 from tests.released.releases import RECORDED, RELEASES
 
 LOST_BEFORE_E7D1E62 = (
-    "stackd.api.client:",
     "stackd.api.cluster:ClusterHandler",
     "stackd.api.control:ControlHandler",
     "stackd.api.forward:",
