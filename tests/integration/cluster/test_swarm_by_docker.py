@@ -2,13 +2,18 @@
 
 from __future__ import annotations
 
+import subprocess
 from collections.abc import Iterator
+from contextlib import ExitStack
+from functools import partial
 
 import pytest
 
 from tests.support.clients.docker_cli import DockerCommand, type_all
-from tests.support.hosts.cluster import Cluster, cluster_of
-from tests.support.images.archives import busybox_image
+from tests.support.hosts.cluster import Cluster, ClusterNode, cluster_of
+from tests.support.hosts.dockerd import PATH, private_dockerd
+from tests.support.hosts.namespaces import network_of_hosts
+from tests.support.images.archives import busybox_image, docker_archive
 
 pytestmark = [pytest.mark.needs("root", "net", "docker"), pytest.mark.timeout(240)]
 
@@ -17,9 +22,22 @@ IMAGE = "hello:1"
 
 @pytest.fixture
 def cluster() -> Iterator[Cluster]:
-    """Three daemons that belong to no cluster yet."""
-    with cluster_of(3) as cluster:
-        yield cluster
+    """Start three daemons that are not in a cluster yet, each on a freshly installed Docker Engine."""
+    with network_of_hosts(3) as network, ExitStack() as stack:
+        engines = [
+            stack.enter_context(private_dockerd(namespace=host.namespace, hostname=f"node{host.number + 1}", firewall=True))
+            for host in network.hosts
+        ]
+        yield stack.enter_context(cluster_of(3, engines=engines, network=network))
+
+
+def serves_hello(node: ClusterNode, client: ClusterNode) -> bool:
+    """Return True if an HTTP request from `client` to port 8080 of `node` gets the test page."""
+    command = [*client.where, "busybox", "wget", "-q", "-O", "-", f"http://{node.host_of.address}:8080/"]
+    try:
+        return subprocess.run(command, capture_output=True, env={"PATH": PATH}, timeout=3, check=False).stdout == b"hello\n"
+    except subprocess.TimeoutExpired:
+        return False
 
 
 def test_the_tutorial_of_swarm_forms_a_cluster_that_outlives_its_leader(cluster: Cluster) -> None:
@@ -35,9 +53,19 @@ def test_the_tutorial_of_swarm_forms_a_cluster_that_outlives_its_leader(cluster:
     cluster.until_ready(3)
 
     archive = cluster[0].home / "hello.tar"
-    archive.write_bytes(busybox_image(name=IMAGE))
+    archive.write_bytes(busybox_image(name=IMAGE, form=docker_archive))
     assert cluster[0].cli("image", "push", "--file", archive).code == 0
     type_all(two, cluster[1].home, image=IMAGE, node="node2")
+
+    # Two replicas on one node share a port, and the routing mesh serves it on every node. Both need stackd's own networking.
+    two(
+        "service create --detach --no-resolve-image --name mesh --replicas 2 --constraint node.hostname==node1 "
+        f"--publish 8080:80 {IMAGE} sh -c 'echo hello > /index.html; exec busybox httpd -f -p 80 -h /'"
+    )
+    cluster.eventually(lambda: "2/2" in two("service ls --filter name=mesh"), "both replicas run")
+    for node in cluster.nodes:
+        cluster.eventually(partial(serves_hello, node, cluster[0]), f"{node.name} serves the published port")
+    two("service rm mesh")
 
     one("service create --detach --no-resolve-image --name before IMAGE sleep 1000".replace("IMAGE", IMAGE))
     cluster[0].kill()

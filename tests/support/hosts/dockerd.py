@@ -1,11 +1,15 @@
-"""A private dockerd for tests and benchmarks: its own directory, socket, bridge and containerd; nothing left afterwards.
+"""A private dockerd for tests and benchmarks, with its own directory, socket, bridge and containerd. It leaves nothing behind.
 
-It lives beside any other engine of the machine: it changes neither the firewall nor sysctls (published ports work through
-the engine's userland proxy), and its bridge has a name and a subnet of its own. With `isolated=True` the engine gets a
-network namespace, for what insists on host-wide names (swarm mode's docker_gwbridge); with `namespace` it is in that one, as on
-a host of `hosts.py`. With `hostname` it takes itself to be on a host of that name. With `firewall=True` it makes rules as
-engines usually do: for who runs all of it in a network namespace. `default_ip` is where it publishes ports that name no
-address.
+It can run next to any other dockerd on the machine: by default it changes neither the firewall nor sysctls (published ports use
+Docker's userland proxy), and its bridge has a unique name and subnet. Options:
+
+- `namespace`: run in this network namespace, such as that of a test host. There dockerd creates `docker0` itself, exactly as
+  after a fresh installation.
+- `isolated`: run in a new network namespace, for features that need host-wide names (swarm mode's docker_gwbridge). The bridge
+  gets an unusual subnet, so that it can't be mistaken for the machine's own `docker0`.
+- `hostname`: the host name that dockerd sees.
+- `firewall`: create the usual iptables rules. Use this only inside a network namespace.
+- `default_ip`: the address for published ports that specify none.
 """
 
 from __future__ import annotations
@@ -55,14 +59,16 @@ class PrivateDockerd:
         self._firewall = firewall
         self._default_ip = default_ip
         self._namespace = self._name if isolated else namespace
+        self._uses_docker0 = bool(namespace) and not isolated
         self._process: subprocess.Popen[bytes] | None = None
         directory.mkdir(parents=True, exist_ok=True)
-        self._make_network()
+        if not self._uses_docker0:
+            self._make_network()
 
     def start(self) -> None:
         """Start the engine and return when its API answers."""
         arguments = ["--data-root", "data", "--exec-root", "exec", "--pidfile", "pid", "-H", f"unix://{self.socket}"]
-        arguments += [f"--bridge={self._name}"]
+        arguments += [] if self._uses_docker0 else [f"--bridge={self._name}"]
         arguments += [] if self._firewall else ["--iptables=false", "--ip-masq=false", "--ip-forward=false"]
         arguments += ["--config-file", "daemon.json", "--cgroup-parent", f"/{self._name}"]
         (self.directory / "daemon.json").write_text(json.dumps({"ip": self._default_ip} if self._default_ip else {}))
@@ -216,7 +222,7 @@ class PrivateDockerd:
         if self._isolated:
             _run("ip", "netns", "delete", self._name)
         else:
-            self._ip("link", "delete", self._name)
+            self._ip("link", "delete", "docker0" if self._uses_docker0 else self._name)
 
     def _ip(self, *arguments: str) -> None:
         _run("ip", *(("-n", self._namespace) if self._namespace else ()), *arguments)

@@ -7,6 +7,7 @@ import shutil
 import subprocess
 from collections.abc import Mapping
 from dataclasses import dataclass
+from ipaddress import IPv4Network
 from pathlib import Path
 from typing import Any
 
@@ -35,7 +36,7 @@ def home_of(info: Mapping[str, Any], bridge: object) -> Home | None:
     if not isinstance(bridge, dict) or any("rootless" in option for option in info.get("SecurityOptions") or ()):
         return None
     pools = (bridge.get("IPAM") or {}).get("Config") or ()
-    gateways = [pool.get("Gateway", "") for pool in pools if ":" not in pool.get("Subnet", "")]
+    gateways = [_gateway_of(pool) for pool in pools if ":" not in pool.get("Subnet", "")]
     if not any(gateway and is_local(gateway) for gateway in gateways):
         return None
     default_ip = (bridge.get("Options") or {}).get(_BINDING, "")
@@ -45,6 +46,19 @@ def home_of(info: Mapping[str, Any], bridge: object) -> Home | None:
     if forwards and open_nft() is None:
         return None
     return Home(default_ip="" if default_ip in ANY_ADDRESS else default_ip, forwards=forwards)
+
+
+def _gateway_of(pool: Mapping[str, str]) -> str:
+    """Return the bridge's own address in an IPv4 pool, or "" if the pool is empty.
+
+    dockerd reports `Gateway` only if it was configured, or if the bridge existed when dockerd started. After its first start
+    the field is missing, and the bridge has the first usable address of the pool.
+    """
+    if pool.get("Gateway") or not pool.get("Subnet"):
+        return pool.get("Gateway", "")
+    subnet = IPv4Network(pool["Subnet"], strict=False)
+    allocatable = IPv4Network(pool.get("IPRange") or subnet, strict=False)
+    return str(max(subnet.network_address + 1, allocatable.network_address))
 
 
 def runs_ours(info: Mapping[str, Any], place: Path) -> bool:

@@ -86,6 +86,28 @@ def test_containers_are_reached_if_the_engines_bridge_is_on_this_host() -> None:
 
 
 @pytest.mark.usefixtures("as_root")
+@pytest.mark.parametrize(
+    ("pool", "is_on_this_host"),
+    [
+        ({"Subnet": "172.17.0.0/16"}, True),
+        ({"Subnet": "172.17.0.0/16", "Gateway": ""}, True),
+        ({"Subnet": "172.17.0.0/16", "IPRange": "172.17.0.0/24"}, True),
+        ({"Subnet": "172.20.0.0/16", "IPRange": "172.20.8.0/24"}, True),
+        ({"Subnet": "172.17.0.0/16", "Gateway": "172.17.0.9"}, False),
+        ({"Subnet": "172.18.0.0/16"}, False),
+        ({"Subnet": "fd00::/64"}, False),
+        ({}, False),
+    ],
+)
+def test_docker_bridge_without_a_reported_gateway_is_recognized_by_its_first_address(
+    monkeypatch: pytest.MonkeyPatch, pool: dict[str, str], is_on_this_host: bool
+) -> None:
+    """dockerd omits the gateway until it has been restarted once."""
+    monkeypatch.setattr(home, "is_local", {"172.17.0.1", "172.20.8.0"}.__contains__)
+    assert (home_of({}, {"IPAM": {"Config": [pool]}}) is not None) is is_on_this_host
+
+
+@pytest.mark.usefixtures("as_root")
 def test_who_cannot_lead_clients_on_as_the_engine_does_leaves_all_ports_to_it(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(home, "_has_rules", lambda: True)
     monkeypatch.setattr(home, "open_nft", lambda: None)
