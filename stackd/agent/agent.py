@@ -130,7 +130,7 @@ class Agent:
         self._files = files
         self._mesh = mesh or PortMesh()
         self._cache = cache
-        self._entry = EntryNode(executor)
+        self._entry = EntryNode(executor.networks)
         self._redirected = False
         self._shown: NodeCertificate | None = None
         self._reporter = Reporter()
@@ -162,7 +162,7 @@ class Agent:
     @property
     def mended(self) -> int:
         """How often a part of the networks had to be put back on this host, as somebody else had changed it."""
-        return self._executor.mended + self._mesh.mended
+        return self._executor.networks.mended + self._mesh.mended
 
     def names_seconds(self, share: float) -> float:
         """Within which time this share of the last changes of host names was served here."""
@@ -181,7 +181,7 @@ class Agent:
         if self._workforce is not None:
             self._workforce.apply(Assignments(sequence=0, complete=True))
             await self._workforce.wait_idle()
-        self._executor.heed_networks(NodeNetworks(generation=0, complete=True, peers=(), guests=()))
+        self._executor.networks.heed(NodeNetworks(generation=0, complete=True, peers=(), guests=()))
         await self._entry.remove()
         await self._mesh.remove()
 
@@ -192,9 +192,10 @@ class Agent:
 
     async def run(self) -> None:
         """Take up what was running, then serve managers until cancelled. The tasks go on without the agent."""
-        self._executor.tell_of_guests(self._reporter.put)
+        self._executor.networks.set_status_callback(self._reporter.put)
         await self._executor.start()
-        await self._mesh.open(self._executor.stands_in_for)
+        migration = self._executor.migration
+        await self._mesh.open(lambda service: migration is not None and migration.is_redirected(service))
         self._lease = Lease(self._clock.boot, self._state.load_lease())
         try:
             async with asyncio.TaskGroup() as group:
@@ -207,7 +208,7 @@ class Agent:
                 group.create_task(self._keep_lease(workforce), name="lease")
                 await workforce.restore()
                 holding = Holding(self._state, workforce.worker)
-                self._keeper = VolumeKeeper(self._executor, workforce, holding, lambda: self._description.hostname)
+                self._keeper = VolumeKeeper(self._executor.volumes, workforce, holding, lambda: self._description.hostname)
                 group.create_task(holding.run(), name="paused tasks")
                 await self._look_for_trouble()
                 group.create_task(self._keep_fit(), name="fitness")
@@ -360,17 +361,17 @@ class Agent:
                     if volumes is not None:
                         volumes.handle(message)
                 case RemoveVolumes():
-                    group.create_task(remove_volumes(self._executor, message, stream))
+                    group.create_task(remove_volumes(self._executor.volumes, message, stream))
                 case NodeNetworks(peers=peers):
-                    self._executor.heed_networks(message)
+                    self._executor.networks.heed(message)
                     if peers:
                         group.create_task(self._tell_of_keys())
                 case Settle(number=number):
-                    group.create_task(say_settled(self._executor, self._mesh, self._entry, number, stream))
+                    group.create_task(say_settled(self._executor.networks, self._mesh, self._entry, number, stream))
                 case NetworkQuestion(request=request):
-                    group.create_task(report_networks(self._executor, request, stream))
+                    group.create_task(report_networks(self._executor.networks, request, stream))
                 case SwarmQuestion():
-                    group.create_task(take_step(self._executor, self._mesh, message, stream))
+                    group.create_task(take_step(self._executor.migration, self._mesh, message, stream))
                 case NodeEntrances():
                     self._mesh.heed(message)
                 case NodeEntry():
@@ -388,7 +389,7 @@ class Agent:
 
     async def _tell_of_keys(self) -> None:
         """Others wait to hear what the node makes of their keys, and which one is its own now."""
-        await self._executor.settle_networks()
+        await self._executor.networks.settle()
         self._described = False
         self._news.set()
 

@@ -12,7 +12,7 @@ from typing import Any
 
 import msgspec
 
-from stackd.agent.executor.base import Executor
+from stackd.agent.executor.base import NetworkBackend
 from stackd.agent.executor.network import proxy_namespace as proxynetwork
 from stackd.agent.executor.network.listeners import listener
 from stackd.api.agent.messages import KNOWS_NETWORKS, TAKES_NAMES, TAKES_NO_NAMES
@@ -25,8 +25,8 @@ from stackd.net.kernel import namespaces
 class EntryNode:
     """That of one executor."""
 
-    def __init__(self, executor: Executor) -> None:
-        self._executor = executor
+    def __init__(self, networks: NetworkBackend) -> None:
+        self._networks = networks
         self._proxy: Proxy | None = None
 
     @property
@@ -48,7 +48,7 @@ class EntryNode:
     def heed(self, message: NodeEntry) -> None:
         """A manager says what to serve."""
         if self._proxy is None:
-            self._proxy = Proxy(_Host(self._executor))
+            self._proxy = Proxy(_Host(self._networks))
             self._proxy.open()
         self._proxy.heed(message)
 
@@ -59,7 +59,7 @@ class EntryNode:
 
     async def remove(self) -> None:
         """The node has left its cluster: nothing is left of this."""
-        proxy = self._proxy or Proxy(_Host(self._executor))
+        proxy = self._proxy or Proxy(_Host(self._networks))
         await asyncio.to_thread(proxy.remove)
 
     async def close(self) -> None:
@@ -71,11 +71,11 @@ class EntryNode:
 class _Host:
     """What the proxy needs of the host."""
 
-    def __init__(self, executor: Executor) -> None:
-        self._executor = executor
+    def __init__(self, networks: NetworkBackend) -> None:
+        self._networks = networks
 
     def connect(self, attachments: Sequence[Attachment]) -> Path | None:
-        return self._executor.connect_proxy(attachments)
+        return self._networks.connect_proxy(attachments)
 
     def forget(self, folder: Path) -> None:
         proxynetwork.forget(folder)

@@ -12,7 +12,7 @@ from pathlib import Path
 
 import msgspec
 
-from stackd.agent.executor.base import Executor
+from stackd.agent.executor.base import NetworkBackend
 from stackd.agent.executor.network.listeners import listener
 from stackd.agent.ingress import EntryNode
 from stackd.api.agent.messages import LEADS_PORTS_ON, FromAgent, FromManager, NetworkReport, Settled
@@ -94,16 +94,16 @@ class PortMesh:
 
 
 async def say_settled(
-    executor: Executor, mesh: PortMesh, entry: EntryNode, number: int, stream: Stream[FromManager, FromAgent]
+    networks: NetworkBackend, mesh: PortMesh, entry: EntryNode, number: int, stream: Stream[FromManager, FromAgent]
 ) -> None:
     """Tell managers once kernel and proxy are as they have said."""
-    await asyncio.gather(executor.settle_networks(), mesh.settle(), entry.settle())
+    await asyncio.gather(networks.settle(), mesh.settle(), entry.settle())
     await stream.send(Settled(number=number))
 
 
-async def report_networks(executor: Executor, request: int, stream: Stream[FromManager, FromAgent]) -> None:
+async def report_networks(networks: NetworkBackend, request: int, stream: Stream[FromManager, FromAgent]) -> None:
     """Tell managers how the node's networks are."""
-    await stream.send(NetworkReport(request=request, networks=await executor.look_at_networks()))
+    await stream.send(NetworkReport(request=request, networks=await networks.sights()))
 
 
 def holders(ports: Collection[tuple[str, int]]) -> Mapping[tuple[str, int], str]:

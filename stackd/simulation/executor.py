@@ -16,7 +16,6 @@ from stackd.agent.executor.exec import Command, Running
 from stackd.agent.executor.pushed_images import PushedImages
 from stackd.api.agent.messages import LogLine
 from stackd.api.agent.task_request import TaskRequest
-from stackd.api.control.swarm_migration import SwarmRequest, SwarmView
 from stackd.base.errors import Retry, TaskFault, Unavailable
 from stackd.base.ids import TaskId
 from stackd.base.time import Clock, Instant
@@ -174,8 +173,10 @@ class FakeExecutor:
     def __init__(self, host: FakeHost, clock: Clock) -> None:
         self._host = host
         self._clock = clock
-        self.logins = Logins()
-        self.pushed = PushedImages()
+        self.networks = FakeNetworks()
+        self.volumes = FakeVolumes(host)
+        self.images = FakeImages()
+        self.migration = None
 
     async def start(self) -> None:
         self._host.attend(True)
@@ -199,44 +200,54 @@ class FakeExecutor:
             raise Unavailable("fake.engine.away", "the engine does not answer")
         return tuple(self._host.containers)
 
-    async def remove_volume(self, name: str) -> None:
-        if not self._host.engine_up:
-            raise Unavailable("fake.engine.away", "the engine does not answer")
+    async def close(self) -> None:
+        self._host.attend(False)
 
-    async def volume_folder(self, name: str, *, make: bool = False) -> Path | None:
-        """Simulated hosts have no files."""
-        return None
 
-    @property
-    def mended(self) -> int:
-        return 0
+class FakeNetworks:
+    """A `NetworkBackend` that does nothing, because simulated hosts have no networks."""
 
-    def heed_networks(self, message: NodeNetworks) -> None:
-        """No manager says anything: simulated hosts have no networks."""
+    mended = 0
 
-    def tell_of_guests(self, report: Callable[[TaskStatus], None]) -> None:
-        """Simulated hosts have none."""
+    def heed(self, message: NodeNetworks) -> None:
+        pass
 
-    async def take(self, image: PushedImage) -> None:
-        """Simulated hosts have every image."""
+    async def settle(self) -> None:
+        pass
 
-    async def look_at_networks(self) -> tuple[NetworkSight, ...]:
+    async def sights(self) -> tuple[NetworkSight, ...]:
         return ()
 
     def connect_proxy(self, attachments: Sequence[Attachment]) -> Path | None:
         return None
 
-    async def settle_networks(self) -> None:
-        """There is nothing to wait for."""
+    def set_status_callback(self, report: Callable[[TaskStatus], None]) -> None:
+        pass
 
-    async def take_step(self, asked: SwarmRequest) -> SwarmView:
-        raise NotImplementedError  # its nodes don't have the feature
 
-    def stands_in_for(self, service: str) -> bool:
-        return False
+class FakeVolumes:
+    """A `VolumeBackend` without files. Removal fails while the simulated Docker Engine is down."""
 
-    async def close(self) -> None:
-        self._host.attend(False)
+    def __init__(self, host: FakeHost) -> None:
+        self._host = host
+
+    async def remove_volume(self, name: str) -> None:
+        if not self._host.engine_up:
+            raise Unavailable("fake.engine.away", "the engine does not answer")
+
+    async def volume_folder(self, name: str, *, make: bool = False) -> Path | None:
+        return None
+
+
+class FakeImages:
+    """An `ImageBackend` that already has every image."""
+
+    def __init__(self) -> None:
+        self.logins = Logins()
+        self.pushed = PushedImages()
+
+    async def take(self, image: PushedImage) -> None:
+        pass
 
 
 def _handle(container: Container) -> Handle:

@@ -152,95 +152,131 @@ class Controller(Protocol):
         ...
 
 
+class NetworkBackend(Protocol):
+    """An executor's side of the cluster networks."""
+
+    @property
+    def mended(self) -> int:
+        """Return how many times network state was repaired after another program changed it."""
+        ...
+
+    def heed(self, message: NodeNetworks) -> None:
+        """Start applying the manager's desired network state, and return at once. Requires the feature `KNOWS_NETWORKS`."""
+        ...
+
+    async def settle(self) -> None:
+        """Wait until every network update received so far is in the kernel."""
+        ...
+
+    async def sights(self) -> tuple[NetworkSight, ...]:
+        """Return the observed state of each cluster network that has tasks on this node."""
+        ...
+
+    def connect_proxy(self, attachments: Sequence[Attachment]) -> Path | None:
+        """Attach the ingress proxy's network namespace to exactly these networks, and return the namespace's path.
+
+        Return None if the host doesn't support cluster networks. Thread-safe. Raises OSError.
+        """
+        ...
+
+    def set_status_callback(self, report: Callable[[TaskStatus], None]) -> None:
+        """Set the callback for status changes of standalone containers that are attached to cluster networks."""
+        ...
+
+
+class VolumeBackend(Protocol):
+    """An executor's named volumes."""
+
+    async def remove_volume(self, name: str) -> None:
+        """Delete a named volume and its contents, if it exists. Raises TaskFault."""
+        ...
+
+    async def volume_folder(self, name: str, *, make: bool = False) -> Path | None:
+        """Return the directory of a named volume, or None if the volume doesn't exist. With `make`, create a missing volume.
+
+        The directory's parent belongs to this volume alone. Raises TaskFault.
+        """
+        ...
+
+
+class ImageBackend(Protocol):
+    """An executor's image sources."""
+
+    @property
+    def logins(self) -> Logins:
+        """Return the cluster's credentials for the registries that this node pulls from."""
+        ...
+
+    @property
+    def pushed(self) -> PushedImages:
+        """Return the images that were pushed to the cluster."""
+        ...
+
+    async def take(self, image: PushedImage, /) -> None:
+        """Load a pushed image before any task needs it. Raises StackdError."""
+        ...
+
+
+class MigrationBackend(Protocol):
+    """An executor's part in migrating stacks from Docker Swarm (the feature `MOVES_STACKS`)."""
+
+    async def take_step(self, asked: SwarmRequest, /) -> SwarmView:
+        """Run one migration step, as defined in `api.control.swarm_migration`. Raises StackdError."""
+        ...
+
+    def is_redirected(self, service: str) -> bool:
+        """Return True if the service's clients are redirected to stackd while Swarm may still hold its ports."""
+        ...
+
+
 class Executor(Protocol):
-    """A way to run tasks on this host."""
+    """A runtime for the tasks of this host."""
 
     @property
     def name(self) -> str:
-        """`docker` or `process`."""
+        """Return `docker` or `process`."""
         ...
 
     async def start(self) -> None:
-        """Connect and begin to watch. An engine that is away is not an error here: it is waited for in the background."""
+        """Connect to the runtime and start watching it. An unavailable Docker Engine is retried in the background."""
         ...
 
     async def describe(self) -> NodeDescription:
-        """The host as this executor sees it."""
+        """Return the host's platform, resources and features."""
         ...
 
     async def trouble(self) -> NodeTrouble | None:
-        """What keeps it from running tasks, found out within seconds; None if nothing. While an engine is away, operations
-        raise TaskFault with Retry.LATER and `wait` goes on waiting: that says nothing about its tasks."""
+        """Return the condition that prevents this node from running tasks, or None. Takes at most a few seconds.
+
+        While the Docker Engine is unavailable, operations raise TaskFault with Retry.LATER and `Controller.wait` keeps waiting,
+        because the tasks may still be running.
+        """
         ...
 
     async def strangers(self) -> str:
-        """What runs here of stackd's and isn't this node's, in a clause that says how to end it; "" if nothing does."""
+        """Return a warning about orphaned stackd containers on this host, with the command that removes them, or ""."""
         ...
 
     def controller(self, context: TaskContext) -> Controller: ...
 
     async def known_tasks(self) -> tuple[TaskId, ...]:
-        """Tasks of this data directory that exist on the host, running or not; what isn't assigned is then removed."""
-        ...
-
-    async def remove_volume(self, name: str) -> None:
-        """Delete a named volume with all that is in it; fine if there is none. Raises TaskFault."""
-        ...
-
-    async def volume_folder(self, name: str, *, make: bool = False) -> Path | None:
-        """Where the files of a named volume lie; None if there is none, which `make` changes. The folder has one of its own
-        around it. Raises TaskFault."""
-        ...
-
-    @property
-    def mended(self) -> int:
-        """How often a part of the networks had to be put back here since the start, as somebody else had changed it."""
-        ...
-
-    def heed_networks(self, message: NodeNetworks) -> None:
-        """A manager says how the cluster's networks are to be here. Returns at once. Only for executors whose node has the
-        feature `KNOWS_NETWORKS`."""
-        ...
-
-    def tell_of_guests(self, report: Callable[[TaskStatus], None]) -> None:
-        """Whom to tell what becomes of the containers that are no tasks, and on networks of the cluster (`Guest`)."""
-        ...
-
-    async def look_at_networks(self) -> tuple[NetworkSight, ...]:
-        """How each of the cluster's networks is that has tasks here."""
-        ...
-
-    @property
-    def logins(self) -> Logins:
-        """The cluster's logins to the registries that tasks here pull from."""
-        ...
-
-    @property
-    def pushed(self) -> PushedImages:
-        """The images that the cluster has itself."""
-        ...
-
-    async def take(self, image: PushedImage) -> None:
-        """Have one of these ahead of the tasks that need it. Raises StackdError and TaskFault."""
-        ...
-
-    def connect_proxy(self, attachments: Sequence[Attachment]) -> Path | None:
-        """Have the network namespace of the node's proxy on these networks of the cluster, and no others; its file. None if the
-        host can't have that. May be called from any thread. Raises OSError."""
-        ...
-
-    async def settle_networks(self) -> None:
-        """Return once all that managers have said so far of networks is in the kernel."""
-        ...
-
-    async def take_step(self, asked: SwarmRequest) -> SwarmView:
-        """Do what `api.control.swarm_migration` says. Only for executors whose node has the feature `MOVES_STACKS`. Raises StackdError."""
-        ...
-
-    def stands_in_for(self, service: str) -> bool:
-        """Whether clients of the service are led past a swarm on this host, which may have its ports."""
+        """Return this data directory's tasks that exist on the host, running or not. The agent removes the unassigned ones."""
         ...
 
     async def close(self) -> None:
-        """Let go; tasks keep running."""
+        """Release the executor's resources. Tasks keep running."""
+        ...
+
+    @property
+    def networks(self) -> NetworkBackend: ...
+
+    @property
+    def volumes(self) -> VolumeBackend: ...
+
+    @property
+    def images(self) -> ImageBackend: ...
+
+    @property
+    def migration(self) -> MigrationBackend | None:
+        """Return the Swarm migration backend, or None if this executor has no Docker Engine."""
         ...

@@ -184,9 +184,9 @@ class Workforce:
             raise OutOfStep(f"assignments {message.sequence} after {self._sequence}")
         self._sequence = message.sequence
         if message.complete or message.logins is not None:
-            self._executor.logins.heed(message.logins or ())
+            self._executor.images.logins.heed(message.logins or ())
         if message.complete or message.images is not None:
-            news = self._executor.pushed.heed(message.images or ())
+            news = self._executor.images.pushed.heed(message.images or ())
             for image in () if message.complete else news:  # else it has been there for a while: tasks will ask for it
                 self._group.create_task(self._take(image), name=f"image {image.name}")
         self._specs.update((content.digest, content.spec) for content in message.specs)
@@ -214,7 +214,7 @@ class Workforce:
 
     async def _take(self, image: PushedImage) -> None:
         try:
-            await self._executor.take(image)
+            await self._executor.images.take(image)
         except (StackdError, OSError) as error:
             log.info("a pushed image isn't here yet: image=%s error=%s", image.name, error)
 

@@ -17,7 +17,7 @@ from contextlib import asynccontextmanager, contextmanager
 from pathlib import Path
 from typing import Protocol
 
-from stackd.agent.executor.base import Executor
+from stackd.agent.executor.base import VolumeBackend
 from stackd.agent.executor.exec import Command
 from stackd.agent.executor.monitor.kernel import exchange
 from stackd.agent.tasks.runner import Worker
@@ -52,8 +52,8 @@ class Tell(Protocol):
 class VolumeKeeper:
     """Works on one volume at a time for each, over all sessions with managers."""
 
-    def __init__(self, executor: Executor, workforce: Workforce, holding: Holding, hostname: Callable[[], str]) -> None:
-        self._executor = executor
+    def __init__(self, volumes: VolumeBackend, workforce: Workforce, holding: Holding, hostname: Callable[[], str]) -> None:
+        self._volumes = volumes
         self._workforce = workforce
         self._holding = holding
         self._hostname = hostname
@@ -103,7 +103,7 @@ class VolumeKeeper:
                 yield _result(second, first.added_bytes, time.monotonic() - begun)
 
     async def _folder(self, volume: str) -> Path:
-        folder = await self._executor.volume_folder(volume)
+        folder = await self._volumes.volume_folder(volume)
         if folder is None:
             raise StackdError("backup.volume.missing", f"this node has no volume {volume}")
         return folder
@@ -149,11 +149,11 @@ class VolumeKeeper:
     async def restore(self, restic: Restic, order: Restore, tell: Tell) -> bool:
         """Returns whether there was something in the volume before, which is in `into` now."""
         with self._alone(order.over or order.into):
-            if await self._executor.volume_folder(order.into) is not None:
+            if await self._volumes.volume_folder(order.into) is not None:
                 raise StackdError("backup.volume.exists", f"this node has a volume {order.into} already")
             is_done = False
             try:
-                folder = await self._executor.volume_folder(order.into, make=True)
+                folder = await self._volumes.volume_folder(order.into, make=True)
                 assert folder is not None
                 tell("restores")
                 await _lay_out(restic, order.snapshot, folder)
@@ -162,11 +162,11 @@ class VolumeKeeper:
                 is_done = True
             finally:
                 if not is_done:
-                    await self._executor.remove_volume(order.into)
+                    await self._volumes.remove_volume(order.into)
             if not order.over:
                 return False
             if was_empty:
-                await self._executor.remove_volume(order.into)
+                await self._volumes.remove_volume(order.into)
             return not was_empty
 
     async def _exchange(self, volume: str, fresh: Path, tell: Tell) -> bool:
@@ -175,7 +175,7 @@ class VolumeKeeper:
             if self._workforce.users_of(volume):
                 tell("waits until what uses it has stopped", stops=True)
                 await self._workforce.until_unused(volume)
-            present = await self._executor.volume_folder(volume, make=True)
+            present = await self._volumes.volume_folder(volume, make=True)
             assert present is not None
             was_empty = not any(present.iterdir())
             _exchange(present, fresh)

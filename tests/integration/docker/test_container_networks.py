@@ -102,7 +102,7 @@ def test_a_container_finds_and_reaches_others_in_its_first_moment(bench: Bench, 
         async with bench.executor() as executor:
             assert KNOWS_NETWORKS in (await executor.describe()).features
             server = a_server("one", "10.9.0.2")
-            executor.heed_networks(intent(server))
+            executor.networks.heed(intent(server))
             await serving(executor, server)
             words = await said(await running(executor, on(a_context(shell(FIRST_WORDS)), {"front": "10.9.0.3"})))
             assert words.startswith("one\n")
@@ -128,7 +128,7 @@ def test_names_and_addresses_outlive_daemons_and_are_mended(bench: Bench, run: R
     async def scenario() -> None:
         server = a_server("one", "10.9.0.2")
         async with bench.executor() as executor:
-            executor.heed_networks(intent(server))
+            executor.networks.heed(intent(server))
             task = await serving(executor, server)
             container, pid = bench.containers()[0], await task.pid()
         assert await asked(bench, container, "wget -qO- http://web/") == "one\n"
@@ -139,10 +139,10 @@ def test_names_and_addresses_outlive_daemons_and_are_mended(bench: Bench, run: R
             await asyncio.to_thread(
                 subprocess.run, ["nsenter", "-t", str(pid), "-n", "ip", "link", "delete", "eth1"], check=True
             )
-            assert look_at_networks(bench.state_dir)[1] or executor.mended
+            assert look_at_networks(bench.state_dir)[1] or executor.networks.mended
             while look_at_networks(bench.state_dir) != (1, []):
                 await asyncio.sleep(0.1)
-            assert executor.mended
+            assert executor.networks.mended
             await found.stop()
             await found.remove()
             assert await executor.known_tasks() == ()
@@ -160,7 +160,7 @@ def test_containers_on_the_engines_networks_go_on_and_find_new_ones(bench: Bench
             before = await serving(executor, old)
             container, pid = bench.containers()[0], await before.pid()
         async with bench.executor() as executor:
-            executor.heed_networks(intent(old, new))
+            executor.networks.heed(intent(old, new))
             found = executor.controller(old)
             await found.adopt()
             assert await found.pid() == pid

@@ -490,10 +490,10 @@ def test_a_container_is_paused_and_its_volume_lies_where_we_can_see_it(bench: Be
     async def scenario() -> None:
         async with bench.executor() as executor:
             task = executor.controller(context)
-            assert await executor.volume_folder("paused_data") is None
+            assert await executor.volumes.volume_folder("paused_data") is None
             await task.prepare()
             await task.start()
-            folder = await executor.volume_folder("paused_data")
+            folder = await executor.volumes.volume_folder("paused_data")
             assert folder is not None
             file = folder / "file"
             while not file.exists():
@@ -509,6 +509,6 @@ def test_a_container_is_paused_and_its_volume_lies_where_we_can_see_it(bench: Be
             await task.pause()
             assert await task.stop() is not None, "a paused one can be stopped as well"
             await task.remove()
-            await executor.remove_volume("paused_data")
+            await executor.volumes.remove_volume("paused_data")
 
     run(scenario)

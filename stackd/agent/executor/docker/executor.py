@@ -11,7 +11,7 @@ import contextlib
 import os
 import secrets
 import socket
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Mapping
 from pathlib import Path
 
 import msgspec
@@ -26,7 +26,6 @@ from stackd.agent.executor.docker.controller import DockerController
 from stackd.agent.executor.docker.engine.client import PING_SECONDS, EngineRefused
 from stackd.agent.executor.docker.engine.container_config import DATA_LABEL, FRONTED
 from stackd.agent.executor.docker.engine.engine import DockerEngine
-from stackd.agent.executor.docker.engine.errors import faults
 from stackd.agent.executor.docker.engine.events import ContainerWatch
 from stackd.agent.executor.docker.engine.host_network import why_not_ours
 from stackd.agent.executor.docker.engine.records import ContainerEvent
@@ -34,22 +33,20 @@ from stackd.agent.executor.docker.host import DockerHost
 from stackd.agent.executor.docker.images import Images
 from stackd.agent.executor.docker.network.bridges import DockerNetworks
 from stackd.agent.executor.docker.network.overlay import TaskNetworks
-from stackd.agent.executor.docker.network.shared_ports import Front, Listening
+from stackd.agent.executor.docker.network.shared_ports import Front
+from stackd.agent.executor.docker.network_backend import DockerNetworkBackend
 from stackd.agent.executor.docker.orphans import in_words
 from stackd.agent.executor.docker.registry_logins import EngineLogins
 from stackd.agent.executor.docker.secret_files import TaskFiles, memory_directory
+from stackd.agent.executor.docker.volumes import DockerVolumes
 from stackd.agent.executor.pid_limit import trouble_of_host
-from stackd.agent.executor.pushed_images import PushedImages
 from stackd.api.agent.messages import KNOWS_NETWORKS, REMOVES_VOLUMES
-from stackd.api.control.swarm_migration import MOVES_STACKS, SwarmRequest, SwarmView
+from stackd.api.control.swarm_migration import MOVES_STACKS
 from stackd.base.errors import TaskFault
 from stackd.base.ids import TaskId
 from stackd.base.time import SECOND
 from stackd.engine.schedule.filters import ON_ONE_ADDRESS, SHARES_PORTS
-from stackd.engine.state.status import TaskStatus
-from stackd.engine.state.values import Attachment, NodeDescription, NodeTrouble, PushedImage
-from stackd.images.logins import Logins
-from stackd.net.desired_state import NetworkSight, NodeNetworks
+from stackd.engine.state.values import NodeDescription, NodeTrouble
 from stackd.spec.stack import CONTAINER, Resources
 
 THOROUGH_SECONDS = 30.0
@@ -96,6 +93,10 @@ class DockerExecutor:
             hidden=hidden or state_dir,
         )
         self.guests = Guests(ForeignContainers(self._engine), self._host.tasks)
+        self.networks = DockerNetworkBackend(self._host.tasks, self.guests)
+        self.volumes = DockerVolumes(self._engine)
+        self.images = self._host.images
+        self.migration = self._host.moves
 
     @property
     def name(self) -> str:
@@ -173,62 +174,6 @@ class DockerExecutor:
         taken = (one.task for one in self.adoption.ledger.taken)
         known = (*self._host.files.tasks(), *self._host.front.tasks(), *self._host.tasks.tasks())
         return tuple(sorted({*containers.values(), *known, *taken}))
-
-    async def remove_volume(self, name: str) -> None:
-        try:
-            await asyncio.wrap_future(self._engine.remove_volume(name))
-        except EngineRefused as refused:
-            raise TaskFault("agent.docker.volume", refused.words) from refused
-
-    async def volume_folder(self, name: str, *, make: bool = False) -> Path | None:
-        with faults("agent.docker.volume"):
-            volume = await asyncio.wrap_future(self._engine.volume(name, make=make))
-        if volume is None:
-            return None
-        folder = Path(volume["Mountpoint"])
-        if volume["Driver"] != "local" or volume.get("Options") or not folder.is_dir():
-            raise TaskFault("agent.docker.volume_elsewhere", f"this daemon doesn't see the files of the volume {name}")
-        return folder
-
-    @property
-    def mended(self) -> int:
-        return self._host.tasks.mended
-
-    def heed_networks(self, message: NodeNetworks) -> None:
-        self._host.tasks.heed(message)
-        self.guests.heed(message)
-
-    def tell_of_guests(self, report: Callable[[TaskStatus], None]) -> None:
-        self.guests.report = report
-
-    @property
-    def logins(self) -> Logins:
-        return self._host.images.logins
-
-    @property
-    def pushed(self) -> PushedImages:
-        return self._host.images.pushed
-
-    async def take(self, image: PushedImage) -> None:
-        try:
-            await self._host.images.take(image)
-        except EngineRefused as refused:
-            raise TaskFault("agent.docker.image", refused.words) from refused
-
-    async def look_at_networks(self) -> tuple[NetworkSight, ...]:
-        return await self._host.tasks.sights()
-
-    def connect_proxy(self, attachments: Sequence[Attachment]) -> Path | None:
-        return self._host.tasks.connect_proxy(attachments)
-
-    async def settle_networks(self) -> None:
-        await self._host.tasks.settle()
-
-    async def take_step(self, asked: SwarmRequest) -> SwarmView:
-        return await self._host.moves.take_step(asked)
-
-    def stands_in_for(self, service: str) -> bool:
-        return self._host.front.listening_of(service) is not Listening.OWN
 
     async def close(self) -> None:
         await self.guests.close()

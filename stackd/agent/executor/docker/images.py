@@ -7,6 +7,7 @@ import logging
 
 from stackd.agent.executor.docker.engine.client import EngineRefused
 from stackd.agent.executor.docker.engine.engine import DockerEngine
+from stackd.agent.executor.docker.engine.errors import faults
 from stackd.agent.executor.docker.registry_logins import EngineLogins
 from stackd.agent.executor.pull_policy import Pulls, by_tag
 from stackd.agent.executor.pushed_images import PushedImages
@@ -45,12 +46,13 @@ class Images:
 
     async def take(self, image: PushedImage) -> None:
         """Have an image as it was last pushed. Raises StackdError and EngineRefused."""
-        if await self._has(image):
-            return
-        async with self.pushed.archive(image) as archive:
-            if not await self._has(image):
-                await asyncio.wrap_future(self._engine.load(archive, image.name if image.renamed else ""))
-                self._loaded.add(f"{image.name} {image.content}")
+        with faults("agent.docker.image"):
+            if await self._has(image):
+                return
+            async with self.pushed.archive(image) as archive:
+                if not await self._has(image):
+                    await asyncio.wrap_future(self._engine.load(archive, image.name if image.renamed else ""))
+                    self._loaded.add(f"{image.name} {image.content}")
 
     async def _has(self, image: PushedImage) -> bool:
         id = await asyncio.wrap_future(self._engine.image_id(image.name))

@@ -20,6 +20,7 @@ from stackd.api.agent.messages import ENCRYPTS, KNOWS_NETWORKS, SPANS_NETWORKS
 from stackd.base.errors import TaskFault
 from stackd.base.ids import TaskId
 from stackd.engine.allocate.networks import is_addressed
+from stackd.engine.state.status import TaskStatus
 from stackd.engine.state.values import Attachment
 from stackd.net.bridge.ipam import DEFAULT_POOLS, prefix_length
 from stackd.net.desired_state import Known, NetworkSight, NodeNetworks
@@ -111,6 +112,9 @@ class ClusterNetworks:
         """Have the network namespace of the node's proxy on these networks, and no others; its file. None where there are none.
         Raises OSError."""
         return self._proxy.connect(self._wiring, attachments) if self._wiring is not None else None
+
+    def set_status_callback(self, report: Callable[[TaskStatus], None]) -> None:
+        """Do nothing: only the Docker executor has attached containers, and it tracks them itself."""
 
     def serve(self, task_id: TaskId, *, serves: bool) -> None:
         """Lead new connections to a task, or no more."""

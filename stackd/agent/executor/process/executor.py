@@ -10,7 +10,6 @@ import asyncio
 import hashlib
 import logging
 import os
-from collections.abc import Callable, Sequence
 from pathlib import Path
 
 from stackd.agent.executor.base import Controller, TaskContext
@@ -20,13 +19,8 @@ from stackd.agent.executor.process.controller import ProcessController
 from stackd.agent.executor.process.host import ProcessHost
 from stackd.agent.executor.process.orphans import end_ghosts
 from stackd.agent.executor.process.plan.rootless import may_isolate, trouble_with_images
-from stackd.agent.executor.pushed_images import PushedImages
-from stackd.api.control.swarm_migration import SwarmRequest, SwarmView
 from stackd.base.ids import TaskId
-from stackd.engine.state.status import TaskStatus
-from stackd.engine.state.values import Attachment, NodeDescription, NodeTrouble, PushedImage
-from stackd.images.logins import Logins
-from stackd.net.desired_state import NetworkSight, NodeNetworks
+from stackd.engine.state.values import NodeDescription, NodeTrouble
 from stackd.net.ports.backend import find_publishing
 
 log = logging.getLogger(__name__)
@@ -42,6 +36,10 @@ class ProcessExecutor:
         self._isolated = may_isolate()
         self._groups = self._detect_groups(state_dir, cgroup_root)
         self._host = ProcessHost(state_dir, hidden or state_dir, isolated=self._isolated, groups=self._groups)
+        self.networks = self._host.networks
+        self.volumes = ProcessVolumes(self._host)
+        self.images = self._host.images
+        self.migration = None
 
     def _detect_groups(self, state_dir: Path, cgroup_root: Path) -> Groups | None:
         if not self._isolated:
@@ -81,50 +79,21 @@ class ProcessExecutor:
     async def known_tasks(self) -> tuple[TaskId, ...]:
         return self._host.task_ids()
 
+    async def close(self) -> None:
+        self._host.close()
+
+
+class ProcessVolumes:
+    """Named volumes of the process executor. Implements `VolumeBackend`."""
+
+    def __init__(self, host: ProcessHost) -> None:
+        self._host = host
+
     async def remove_volume(self, name: str) -> None:
         await asyncio.to_thread(self._host.remove_volume, name)
 
     async def volume_folder(self, name: str, *, make: bool = False) -> Path | None:
         return await asyncio.to_thread(self._host.volume_folder, name, make=make)
-
-    @property
-    def mended(self) -> int:
-        return self._host.networks.mended
-
-    def heed_networks(self, message: NodeNetworks) -> None:
-        self._host.networks.heed(message)
-
-    def tell_of_guests(self, report: Callable[[TaskStatus], None]) -> None:
-        """There are none: a process that is no task has the host's network."""
-
-    async def look_at_networks(self) -> tuple[NetworkSight, ...]:
-        return await self._host.networks.sights()
-
-    @property
-    def logins(self) -> Logins:
-        return self._host.images.logins
-
-    @property
-    def pushed(self) -> PushedImages:
-        return self._host.images.pushed
-
-    async def take(self, image: PushedImage) -> None:
-        await self._host.images.take(image)
-
-    def connect_proxy(self, attachments: Sequence[Attachment]) -> Path | None:
-        return self._host.networks.connect_proxy(attachments)
-
-    async def settle_networks(self) -> None:
-        await self._host.networks.settle()
-
-    async def take_step(self, asked: SwarmRequest) -> SwarmView:
-        raise NotImplementedError  # its nodes don't have the feature
-
-    def stands_in_for(self, service: str) -> bool:
-        return False
-
-    async def close(self) -> None:
-        self._host.close()
 
 
 def way_of_ports() -> tuple[str, str]:

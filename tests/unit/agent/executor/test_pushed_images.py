@@ -38,8 +38,8 @@ def prepared(engine: FakeEngine, tmp_path: Path, carrier: Carrier, *, is_manager
 
     async def main() -> None:
         executor = DockerExecutor(engine.url, tmp_path / "state")
-        executor.pushed.connect(carrier, lambda: is_manager)
-        executor.pushed.heed((WEB,))
+        executor.images.pushed.connect(carrier, lambda: is_manager)
+        executor.images.pushed.heed((WEB,))
         try:
             await executor.start()
             for _ in range(tasks):

@@ -60,6 +60,9 @@ class Moves:
         move = self._moves.get(service)
         return move.listening if move is not None else Listening.OWN
 
+    def is_redirected(self, service: str) -> bool:
+        return self.listening_of(service) is not Listening.OWN
+
     async def take_step(self, asked: SwarmRequest) -> SwarmView:
         """Raises TaskFault in the engine's words."""
         with in_words():

@@ -11,7 +11,7 @@ from __future__ import annotations
 import asyncio
 import logging
 import os
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator
 from functools import partial
 from pathlib import Path
 
@@ -37,8 +37,7 @@ from stackd.agent.executor.task_dir import HOSTS_FILE, TaskDirectory, TaskRecord
 from stackd.base.errors import Retry, TaskFault
 from stackd.base.ids import NetworkId, TaskId
 from stackd.engine.state.model import Guest
-from stackd.engine.state.values import Attachment
-from stackd.net.desired_state import NetworkSight, NodeNetworks
+from stackd.net.desired_state import NodeNetworks
 from stackd.net.kernel.nftables import NftFailed
 
 log = logging.getLogger(__name__)
@@ -57,7 +56,7 @@ class TaskNetworks:
     def __init__(self, state_dir: Path) -> None:
         self._tasks = state_dir / "tasks"
         self._names = Resolving(state_dir / "names")
-        self._networks = ClusterNetworks(state_dir, self._names.heed, tuple)
+        self.overlay = ClusterNetworks(state_dir, self._names.heed, tuple)
         self._keeping = Keeping(state_dir / "keeper")
         self._outside: dict[TaskId, tuple[TaskContext, Container]] = {}
         """Containers on networks of the engine whose addresses on ours no manager has said: an earlier version leads."""
@@ -66,11 +65,7 @@ class TaskNetworks:
     @property
     def features(self) -> tuple[str, ...]:
         """What the node can say of its networks."""
-        return self._networks.features
-
-    @property
-    def mended(self) -> int:
-        return self._networks.mended
+        return self.overlay.features
 
     async def open(self) -> None:
         """Go on with what an earlier daemon has left."""
@@ -79,7 +74,7 @@ class TaskNetworks:
         living = await asyncio.to_thread(lambda: list(self._living()))
         for id, record in living:
             self._names.enter(id, record, self._directory(id).path)
-        await asyncio.to_thread(lambda: self._networks.open((id, one, self._directory(id).started()) for id, one in living))
+        await asyncio.to_thread(lambda: self.overlay.open((id, one, self._directory(id).started()) for id, one in living))
         if not self.features:
             return
         for id, record in living:
@@ -88,13 +83,13 @@ class TaskNetworks:
             await self._answer_again(id, record)
 
     def close(self) -> None:
-        self._networks.close()
+        self.overlay.close()
         self._names.close()
 
     def heed(self, message: NodeNetworks) -> None:
         """A manager says how networks are to be, and with it the addresses of tasks that it knows better than an earlier
         one."""
-        self._networks.heed(message)
+        self.overlay.heed(message)
         for id, (context, container) in list(self._outside.items()):
             if told := with_addresses(context, message):
                 del self._outside[id]
@@ -105,18 +100,6 @@ class TaskNetworks:
     async def _come_in(self, context: TaskContext, container: Container) -> None:
         await self.take_up(context, container)
         await self.announce(context.id)
-
-    def connect_proxy(self, attachments: Sequence[Attachment]) -> Path | None:
-        """See `ClusterNetworks`."""
-        return self._networks.connect_proxy(attachments)
-
-    async def settle(self) -> None:
-        """Return once all that managers have said so far is in the kernel."""
-        await self._networks.settle()
-
-    async def sights(self) -> tuple[NetworkSight, ...]:
-        """How each network is that has tasks here."""
-        return await self._networks.sights()
 
     def tasks(self) -> tuple[TaskId, ...]:
         """Those that have something here."""
@@ -161,7 +144,7 @@ class TaskNetworks:
             return
         await asyncio.to_thread(lead_back, container.resolver_file if container else "", directory.path / _RESOLVER)
         if container is not None and container.pid:
-            await asyncio.to_thread(self._networks.release, id)
+            await asyncio.to_thread(self.overlay.release, id)
         await self.leave(id)
 
     # Before the container is made
@@ -264,11 +247,11 @@ class TaskNetworks:
             await until_listening(pid, further=wanted)
 
     def _awaited_ports(self, context: TaskContext) -> set[int]:
-        records = [self._directory(other).record() for other in self._networks.stand_ins(context.id)]
+        records = [self._directory(other).record() for other in self.overlay.stand_ins(context.id)]
         others = [open_ports(int(record.init.partition(" ")[0])) for record in records if record is not None]
         published = {port.target for port in context.spec.ports if port.protocol == "tcp"}
-        before = self._networks.listened(context.assignment.service)
-        return awaited_ports(published, others, before, has_company=self._networks.has_company(context.id))
+        before = self.overlay.listened(context.assignment.service)
+        return awaited_ports(published, others, before, has_company=self.overlay.has_company(context.id))
 
     async def announce(self, task_id: TaskId) -> None:
         """The task runs and is healthy: let others find it."""
@@ -284,7 +267,7 @@ class TaskNetworks:
             (directory.path / _SERVES).unlink(missing_ok=True)
             await asyncio.to_thread(self._show, task_id, False)
             listening = open_ports(pid)
-            self._networks.note_listening(record.service, listening)
+            self.overlay.note_listening(record.service, listening)
             await until_left(pid, listening, patience_seconds)
 
     def _show(self, task_id: TaskId, present: bool) -> None:
@@ -292,7 +275,7 @@ class TaskNetworks:
             self._names.announce(task_id)
         else:
             self._names.hide(task_id)
-        self._networks.serve(task_id, serves=present)
+        self.overlay.serve(task_id, serves=present)
 
     async def withdraw(self, task_id: TaskId) -> None:
         """The container has ended: let go of its namespace."""
@@ -304,7 +287,7 @@ class TaskNetworks:
 
     def _withdraw(self, task_id: TaskId, directory: TaskDirectory) -> None:
         self._names.withdraw(task_id)
-        self._networks.serve(task_id, serves=False)
+        self.overlay.serve(task_id, serves=False)
         self._keeping.drop(directory.path)
 
     async def leave(self, task_id: TaskId) -> None:
@@ -315,7 +298,7 @@ class TaskNetworks:
 
     def _leave(self, task_id: TaskId, directory: TaskDirectory) -> None:
         self._names.leave(task_id)
-        self._networks.leave(task_id)
+        self.overlay.leave(task_id)
         self._keeping.drop(directory.path)
         self.turn_away(task_id)  # an engine that is killed while it starts a container may lose sight of it
         directory.remove()
@@ -323,7 +306,7 @@ class TaskNetworks:
     async def _connect(self, task_id: TaskId, record: TaskRecord) -> None:
         """Interfaces, virtual addresses and names. Raises TaskFault, OSError and NftFailed."""
         directory = self._directory(task_id)
-        await asyncio.to_thread(self._networks.join, task_id, record)
+        await asyncio.to_thread(self.overlay.join, task_id, record)
         await asyncio.to_thread(self._names.enter, task_id, record, directory.path)
         await self._answer(task_id, record)
         await asyncio.to_thread(directory.write_record, record)

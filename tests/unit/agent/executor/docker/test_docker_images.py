@@ -85,7 +85,7 @@ def test_the_clusters_login_counts_before_the_nodes_own(engine: FakeEngine, sett
         try:
             await executor.start()
             for given in ((RegistryLogin(registry="registry.example.org", user="ann", password="of the cluster"),), ()):
-                executor.logins.heed(given)
+                executor.images.logins.heed(given)
                 engine.images.clear()
                 await prepare(executor)
         finally:
@@ -170,7 +170,7 @@ def test_what_a_tag_stood_for_gives_way_to_what_is_here_under_it(tmp_path: Path,
         executor = DockerExecutor(url, tmp_path / "state")
         try:
             await executor.start()
-            return (await executor._host.images.when_missing(wanted, EngineRefused(404, "No such image"))).image
+            return (await executor.images.when_missing(wanted, EngineRefused(404, "No such image"))).image
         finally:
             await executor.close()
 

@@ -1,0 +1,34 @@
+"""Named volumes of the Docker executor."""
+
+from __future__ import annotations
+
+import asyncio
+from pathlib import Path
+
+from stackd.agent.executor.docker.engine.client import EngineRefused
+from stackd.agent.executor.docker.engine.engine import DockerEngine
+from stackd.agent.executor.docker.engine.errors import faults
+from stackd.base.errors import TaskFault
+
+
+class DockerVolumes:
+    """The named volumes of one Docker Engine. Implements `VolumeBackend`."""
+
+    def __init__(self, engine: DockerEngine) -> None:
+        self._engine = engine
+
+    async def remove_volume(self, name: str) -> None:
+        try:
+            await asyncio.wrap_future(self._engine.remove_volume(name))
+        except EngineRefused as refused:
+            raise TaskFault("agent.docker.volume", refused.words) from refused
+
+    async def volume_folder(self, name: str, *, make: bool = False) -> Path | None:
+        with faults("agent.docker.volume"):
+            volume = await asyncio.wrap_future(self._engine.volume(name, make=make))
+        if volume is None:
+            return None
+        folder = Path(volume["Mountpoint"])
+        if volume["Driver"] != "local" or volume.get("Options") or not folder.is_dir():
+            raise TaskFault("agent.docker.volume_elsewhere", f"this daemon doesn't see the files of the volume {name}")
+        return folder
