@@ -14,17 +14,15 @@ from collections.abc import Awaitable, Callable
 from pathlib import Path
 from typing import assert_never
 
-import msgspec
-
 from stackd import __version__
 from stackd.agent.exec import Commands
 from stackd.agent.executor.base import Executor
 from stackd.agent.ingress import EntryNode
 from stackd.agent.logs import LogStreams
-from stackd.agent.node_health import Fitness
+from stackd.agent.node_describer import NodeDescriber
 from stackd.agent.routing_mesh import PortMesh, report_networks, say_settled
 from stackd.agent.swarm_migration import take_step
-from stackd.agent.tasks.lease import Lease, LeaseNote
+from stackd.agent.tasks.lease_keeper import LeaseKeeper
 from stackd.agent.tasks.mounted_files import SideFiles
 from stackd.agent.tasks.state_store import TaskStateStore
 from stackd.agent.tasks.status_reporter import Reporter
@@ -34,8 +32,6 @@ from stackd.agent.volumes.paused_tasks import Holding
 from stackd.agent.volumes.removal import remove_volumes
 from stackd.agent.volumes.requests import VolumeWorks
 from stackd.api.agent.messages import (
-    OPENS_TASKS,
-    RUNS_COMMANDS,
     Assignments,
     CommandInput,
     CommandRequest,
@@ -53,14 +49,12 @@ from stackd.api.agent.messages import (
     SwarmQuestion,
     Welcome,
 )
-from stackd.api.agent.volumes import MAKES_BACKUPS, VolumeRequest
+from stackd.api.agent.volumes import VolumeRequest
 from stackd.api.rpc.stream import Stream, StreamClosed
-from stackd.backup.restic import is_installed
 from stackd.base.errors import StackdError, Unavailable
 from stackd.base.ids import Entropy, NodeId
 from stackd.base.time import SECOND, Duration, SteadyClock
-from stackd.engine.schedule.filters import FETCHES_FILES
-from stackd.engine.state.values import NodeCertificate, NodeDescription, NodeTrouble
+from stackd.engine.state.values import NodeCertificate
 from stackd.ingress.desired_state import NodeEntry
 from stackd.net.desired_state import NodeNetworks
 from stackd.net.routing_mesh.desired_state import NodeEntrances
@@ -85,13 +79,6 @@ DESCRIBE_SECONDS = 20.0
 HEARTBEAT_SPREAD = 0.1
 """Heartbeats come earlier by up to this share of their period, on each node by another (semantics 16): nodes that lost their
 leader in the same moment don't stay in step."""
-
-WELL_LOOK_SECONDS = 3.0
-SICK_LOOK_SECONDS = 1.0
-"""How often the node is asked whether it can do its work, while it can and while it can't."""
-
-LEASE_LOOK_SECONDS = 1.0
-"""How often the lease is looked at where tasks depend on it: whoever waits for its end doesn't count what a machine sleeps."""
 
 Connect = Callable[[], Awaitable[Stream[FromManager, FromAgent]]]
 
@@ -134,16 +121,18 @@ class Agent:
         self._redirected = False
         self._shown: NodeCertificate | None = None
         self._reporter = Reporter()
-        self._fitness = Fitness()
-        self._remark = ""
-        self._description = NodeDescription(hostname=node_id)
-        self._described = False
+        self._describer = NodeDescriber(
+            node_id,
+            executor,
+            state,
+            self._mesh,
+            self._entry,
+            fetches_files=files is not None,
+            has_backup_cache=cache is not None,
+        )
         self._welcomed = False
         self._workforce: Workforce | None = None
         self._keeper: VolumeKeeper | None = None
-        self._lease = Lease(clock.boot)
-        self._noted: LeaseNote | None = None
-        self._renewed = asyncio.Event()
         self._news = asyncio.Event()
         self._contact: asyncio.Task[None] | None = None
         self._trouble = "none has been asked yet"
@@ -196,88 +185,69 @@ class Agent:
         await self._executor.start()
         migration = self._executor.migration
         await self._mesh.open(lambda service: migration is not None and migration.is_redirected(service))
-        self._lease = Lease(self._clock.boot, self._state.load_lease())
         try:
             async with asyncio.TaskGroup() as group:
                 workforce = Workforce(
                     self._node_id, self._executor, self._state, self._reporter.put, self._clock, group, files=self._files
                 )
                 self._workforce = workforce
-                if not self._lease_left():
-                    workforce.fence()
-                group.create_task(self._keep_lease(workforce), name="lease")
+                lease = LeaseKeeper(self._node_id, self._state, self._clock, workforce)
+                group.create_task(lease.run(), name="lease")
                 await workforce.restore()
                 holding = Holding(self._state, workforce.worker)
-                self._keeper = VolumeKeeper(self._executor.volumes, workforce, holding, lambda: self._description.hostname)
+                self._keeper = VolumeKeeper(
+                    self._executor.volumes, workforce, holding, lambda: self._describer.description.hostname
+                )
                 group.create_task(holding.run(), name="paused tasks")
-                await self._look_for_trouble()
-                group.create_task(self._keep_fit(), name="fitness")
-                self._contact = group.create_task(self._keep_in_touch(workforce), name="contact")
+                await self._describer.probe_health()
+                group.create_task(self._describer.monitor_health(self._news.set), name="health")
+                self._contact = group.create_task(self._keep_in_touch(workforce, lease), name="contact")
         finally:
             await self._entry.close()
             await self._mesh.close()
             await self._executor.close()
 
-    async def _keep_fit(self) -> None:
-        """Tell managers as soon as the node can't do its work, or can again."""
-        while True:
-            before = self._fitness.trouble
-            await asyncio.sleep(WELL_LOOK_SECONDS if before is None else SICK_LOOK_SECONDS)
-            await self._look_for_trouble()
-            if self._fitness.trouble != before:
-                log.info("fitness: node=%s trouble=%s", self._node_id, self._fitness.trouble)
-                self._news.set()
-
-    async def _look_for_trouble(self) -> None:
-        trouble = await self._executor.trouble()
-        if trouble is None:
-            try:
-                self._state.check()
-            except OSError as exc:
-                trouble = NodeTrouble(reason=f"nothing can be written to its data directory ({exc.strerror})")
-        self._fitness.look(trouble, _now())
-
-    async def _keep_in_touch(self, workforce: Workforce) -> None:
+    async def _keep_in_touch(self, workforce: Workforce, lease: LeaseKeeper) -> None:
         pause = BACKOFF_FIRST_SECONDS
         while True:
             self._welcomed = self._redirected = False
-            why = self._trouble = await self._session(workforce)
+            why = self._trouble = await self._session(workforce, lease)
             if self._welcomed or self._redirected:
                 pause = BACKOFF_FIRST_SECONDS
             log.info("no manager: node=%s reason=%s", self._node_id, why)
             await asyncio.sleep(pause * (0.5 + self._entropy.getrandbits(16) / 2**17))
             pause = min(2 * pause, BACKOFF_MAX_SECONDS)
 
-    async def _session(self, workforce: Workforce) -> str:
+    async def _session(self, workforce: Workforce, lease: LeaseKeeper) -> str:
         """One session from connecting to its end; returns why it ended. Whatever goes wrong in it, the next one is tried."""
         try:
-            return await self._hold(await self._connect(), workforce)
+            return await self._hold(await self._connect(), workforce, lease)
         except StackdError as error:
             return error.message
         except Exception as exc:
             log.exception("session broke: node=%s", self._node_id)
             return f"internal error: {type(exc).__name__}"
 
-    async def _hold(self, stream: Stream[FromManager, FromAgent], workforce: Workforce) -> str:
+    async def _hold(self, stream: Stream[FromManager, FromAgent], workforce: Workforce, lease: LeaseKeeper) -> str:
         try:
-            welcome = await self._open(stream, workforce)
+            welcome = await self._open(stream, lease)
             self._welcomed = True
             self._trouble = ""
-            return await self._serve(stream, welcome, workforce)
+            return await self._serve(stream, welcome, workforce, lease)
         finally:
             await stream.close()
 
-    async def _open(self, stream: Stream[FromManager, FromAgent], workforce: Workforce) -> Welcome:
-        await self._look_at_host()
-        number = self._lease.ask(self._clock.elapsed())
+    async def _open(self, stream: Stream[FromManager, FromAgent], lease: LeaseKeeper) -> Welcome:
+        await self._describer.refresh()
+        number = lease.begin_heartbeat()
         self._shown = self._certificate()
         hello = Hello(
             node_id=self._node_id,
-            description=self._description,
+            description=self._describer.description,
             version=__version__,
             certificate=self._shown,
-            trouble=self._fitness.trouble,
-            remark=self._remark,
+            trouble=self._describer.condition,
+            remark=self._describer.warning,
             at=self._clock.now(),
         )
         await stream.send(hello)
@@ -288,7 +258,7 @@ class Agent:
             raise Unavailable("agent.manager.silent", "the manager does not answer") from None
         match answer:
             case Welcome():
-                self._grant(number, workforce, answer.lease_ns)
+                lease.renew(number, answer.lease_ns)
                 self._heed(answer.standing)
                 return answer
             case Goodbye():
@@ -313,42 +283,37 @@ class Agent:
             case unknown:
                 assert_never(unknown)
 
-    async def _serve(self, stream: Stream[FromManager, FromAgent], welcome: Welcome, workforce: Workforce) -> str:
+    async def _serve(
+        self, stream: Stream[FromManager, FromAgent], welcome: Welcome, workforce: Workforce, lease: LeaseKeeper
+    ) -> str:
         """Everything between welcome and end; the first part that fails ends all of them."""
         why = "the session has ended"
         try:
             async with asyncio.TaskGroup() as group:
                 group.create_task(self._reporter.run(stream))
-                group.create_task(self._beat(stream, welcome.heartbeat_ns))
+                group.create_task(self._beat(stream, lease, welcome.heartbeat_ns))
                 silence_seconds = SILENT_HEARTBEATS * welcome.heartbeat_ns / SECOND
-                logs, commands = LogStreams(workforce.worker, stream, group), Commands(workforce.worker, stream, group)
-                volumes = self._volume_works(stream, group)
-                await self._listen(stream, workforce, logs, commands, volumes, silence_seconds, group)
+                await self._listen(stream, workforce, lease, silence_seconds, group)
         except* StackdError as errors:
             why = _first(errors)
         _pass_on_cancellation()
         return why
 
-    def _volume_works(self, stream: Stream[FromManager, FromAgent], group: asyncio.TaskGroup) -> VolumeWorks | None:
-        if self._keeper is None or self._cache is None:
-            return None
-        return VolumeWorks(self._keeper, self._cache, stream, group)
-
     async def _listen(
         self,
         stream: Stream[FromManager, FromAgent],
         workforce: Workforce,
-        logs: LogStreams,
-        commands: Commands,
-        volumes: VolumeWorks | None,
+        lease: LeaseKeeper,
         silence_seconds: float,
         group: asyncio.TaskGroup,
     ) -> None:
+        logs, commands = LogStreams(workforce.worker, stream, group), Commands(workforce.worker, stream, group)
+        volumes = None if self._keeper is None or self._cache is None else VolumeWorks(self._keeper, self._cache, stream, group)
         while True:
             match message := await _next(stream, silence_seconds):
                 case Assignments():
                     workforce.apply(message)
-                    self._note_lease(workforce)
+                    lease.save()
                     if message.complete:
                         self._reporter.compare((task.status for task in message.tasks), workforce.statuses())
                 case LogRequest():
@@ -377,7 +342,7 @@ class Agent:
                 case NodeEntry():
                     self._entry.heed(message)
                 case Renewal(number=number):
-                    self._grant(number, workforce)
+                    lease.renew(number)
                 case Standing():
                     self._heed(message)
                 case Goodbye():
@@ -390,7 +355,7 @@ class Agent:
     async def _tell_of_keys(self) -> None:
         """Others wait to hear what the node makes of their keys, and which one is its own now."""
         await self._executor.networks.settle()
-        self._described = False
+        self._describer.is_stale = True
         self._news.set()
 
     def _dismissal(self, goodbye: Goodbye) -> StreamClosed:
@@ -399,23 +364,23 @@ class Agent:
         self._dismissed(goodbye)
         return StreamClosed(goodbye.reason)
 
-    async def _beat(self, stream: Stream[FromManager, FromAgent], period: Duration) -> None:
+    async def _beat(self, stream: Stream[FromManager, FromAgent], lease: LeaseKeeper, period: Duration) -> None:
         """Say that the node is alive, and how it has changed."""
         looked_at = _now()
         seconds = period / SECOND * (1 - HEARTBEAT_SPREAD * zlib.crc32(self._node_id.encode()) / 2**32)
         while True:
             await self._pause(seconds)
             changed = None
-            if _now() - looked_at >= DESCRIBE_SECONDS or not self._described:
+            if _now() - looked_at >= DESCRIBE_SECONDS or self._describer.is_stale:
                 looked_at = _now()
-                changed = await self._look_at_host()
-            number = self._lease.ask(self._clock.elapsed())
+                changed = await self._describer.refresh()
+            number = lease.begin_heartbeat()
             beat = Heartbeat(
                 description=changed,
                 number=number,
                 certificate=self._renewed_certificate(),
-                trouble=self._fitness.trouble,
-                remark=self._remark,
+                trouble=self._describer.condition,
+                remark=self._describer.warning,
                 at=self._clock.now(),
             )
             await stream.send(beat)
@@ -436,56 +401,6 @@ class Agent:
             return None
         self._shown = present
         return present
-
-    def _grant(self, number: int, workforce: Workforce, lasts: Duration | None = None) -> None:
-        self._lease.grant(number, lasts)
-        self._note_lease(workforce)
-        if self._lease_left():
-            workforce.unfence()
-        self._renewed.set()
-
-    def _note_lease(self, workforce: Workforce) -> None:
-        """For the next life of the agent. What can't be noted ends sooner there: it goes by what was noted before."""
-        if self._lease.note == self._noted or not workforce.has_tasks_to_fence:
-            return
-        try:
-            self._state.save_lease(self._lease.note)
-            self._noted = self._lease.note
-        except OSError as exc:
-            log.warning("lease not on file: node=%s error=%s", self._node_id, exc)
-
-    async def _keep_lease(self, workforce: Workforce) -> None:
-        """Stop the tasks that are to be fenced whenever the lease has run out."""
-        while True:
-            while left := self._lease_left():
-                await asyncio.sleep(min(left / SECOND, LEASE_LOOK_SECONDS) if workforce.has_tasks_to_fence else left / SECOND)
-            workforce.fence()
-            self._renewed.clear()
-            await self._renewed.wait()
-
-    def _lease_left(self) -> Duration:
-        return self._lease.left(self._clock.elapsed())
-
-    async def _look_at_host(self) -> NodeDescription | None:
-        """The host's description if it has changed. An engine that doesn't answer leaves the last one standing."""
-        self._remark = "; ".join(filter(None, (await self._executor.strangers(), self._mesh.remark, self._entry.remark)))
-        try:
-            description = await self._executor.describe()
-            description = msgspec.structs.replace(description, features=(*description.features, RUNS_COMMANDS, OPENS_TASKS))
-            if self._files is not None:
-                description = msgspec.structs.replace(description, features=(*description.features, FETCHES_FILES))
-            if self._cache is not None and is_installed():
-                description = msgspec.structs.replace(description, features=(*description.features, MAKES_BACKUPS))
-            description = self._entry.described(self._mesh.described(description))
-            self._described = True
-        except StackdError as error:
-            self._described = False
-            log.info("the host can't be described now: node=%s error=%s", self._node_id, error)
-            return None
-        if description == self._description:
-            return None
-        self._description = description
-        return description
 
 
 async def _next(stream: Stream[FromManager, FromAgent], silence_seconds: float) -> FromManager:

@@ -1,0 +1,108 @@
+"""Collects the node status that heartbeats carry: its description, its health and its warnings."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from collections.abc import Callable
+
+import msgspec
+
+from stackd.agent.executor.base import Executor
+from stackd.agent.ingress import EntryNode
+from stackd.agent.node_health import Fitness
+from stackd.agent.routing_mesh import PortMesh
+from stackd.agent.tasks.state_store import TaskStateStore
+from stackd.api.agent.messages import OPENS_TASKS, RUNS_COMMANDS
+from stackd.api.agent.volumes import MAKES_BACKUPS
+from stackd.backup.restic import is_installed
+from stackd.base.errors import StackdError
+from stackd.base.ids import NodeId
+from stackd.engine.schedule.filters import FETCHES_FILES
+from stackd.engine.state.values import NodeDescription, NodeTrouble
+
+log = logging.getLogger(__name__)
+
+HEALTHY_PROBE_SECONDS = 3.0
+"""Interval between health probes while the node is healthy."""
+UNHEALTHY_PROBE_SECONDS = 1.0
+"""Interval between health probes while the node is unhealthy."""
+
+
+class NodeDescriber:
+    """Holds the latest description, health condition and warnings of this node."""
+
+    def __init__(
+        self,
+        node_id: NodeId,
+        executor: Executor,
+        store: TaskStateStore,
+        mesh: PortMesh,
+        ingress: EntryNode,
+        *,
+        fetches_files: bool,
+        has_backup_cache: bool,
+    ) -> None:
+        self.description = NodeDescription(hostname=node_id)
+        self.warning = ""
+        """The current warnings of the executor, the routing mesh and the ingress proxy, joined by semicolons."""
+        self.is_stale = True
+        """True if the description must be refreshed before the next heartbeat."""
+        self._node_id = node_id
+        self._executor = executor
+        self._store = store
+        self._mesh = mesh
+        self._ingress = ingress
+        self._fetches_files = fetches_files
+        self._has_backup_cache = has_backup_cache
+        self._health = Fitness()
+
+    @property
+    def condition(self) -> NodeTrouble | None:
+        """Return the condition that prevents this node from running tasks, or None if the node is healthy."""
+        return self._health.trouble
+
+    async def refresh(self) -> NodeDescription | None:
+        """Describe the host again, and return the description if it has changed.
+
+        If the Docker Engine doesn't respond, the previous description is kept.
+        """
+        self.warning = "; ".join(filter(None, (await self._executor.strangers(), self._mesh.remark, self._ingress.remark)))
+        try:
+            description = await self._executor.describe()
+        except StackdError as error:
+            self.is_stale = True
+            log.info("failed to describe the host: node=%s error=%s", self._node_id, error)
+            return None
+        self.is_stale = False
+        features = [*description.features, RUNS_COMMANDS, OPENS_TASKS]
+        if self._fetches_files:
+            features.append(FETCHES_FILES)
+        if self._has_backup_cache and is_installed():
+            features.append(MAKES_BACKUPS)
+        description = msgspec.structs.replace(description, features=tuple(features))
+        description = self._ingress.described(self._mesh.described(description))
+        if description == self.description:
+            return None
+        self.description = description
+        return description
+
+    async def probe_health(self) -> None:
+        """Check that the executor works and that the data directory is writable, and update `condition`."""
+        condition = await self._executor.trouble()
+        if condition is None:
+            try:
+                self._store.check()
+            except OSError as exc:
+                condition = NodeTrouble(reason=f"data directory is not writable ({exc.strerror})")
+        self._health.look(condition, asyncio.get_running_loop().time())
+
+    async def monitor_health(self, on_change: Callable[[], None]) -> None:
+        """Probe the node's health until cancelled, and call `on_change` whenever `condition` changes."""
+        while True:
+            before = self.condition
+            await asyncio.sleep(HEALTHY_PROBE_SECONDS if before is None else UNHEALTHY_PROBE_SECONDS)
+            await self.probe_health()
+            if self.condition != before:
+                log.info("node health changed: node=%s condition=%s", self._node_id, self.condition)
+                on_change()

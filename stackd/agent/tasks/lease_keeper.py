@@ -1,0 +1,70 @@
+"""Enforces the node's lease: fences tasks when it expires, and saves it for the next agent process."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+
+from stackd.agent.tasks.lease import Lease, LeaseNote
+from stackd.agent.tasks.state_store import TaskStateStore
+from stackd.agent.tasks.task_set import Workforce
+from stackd.base.ids import NodeId
+from stackd.base.time import SECOND, Duration, SteadyClock
+
+log = logging.getLogger(__name__)
+
+POLL_INTERVAL_SECONDS = 1.0
+"""Interval between lease checks while tasks depend on the lease. One long sleep would not count time spent in suspend."""
+
+
+class LeaseKeeper:
+    """Owns the node's lease. If no valid lease is on disk, the tasks are fenced as soon as this object is created."""
+
+    def __init__(self, node_id: NodeId, store: TaskStateStore, clock: SteadyClock, tasks: Workforce) -> None:
+        self._node_id = node_id
+        self._store = store
+        self._clock = clock
+        self._tasks = tasks
+        self._lease = Lease(clock.boot, store.load_lease())
+        self._saved: LeaseNote | None = None
+        self._renewed = asyncio.Event()
+        if not self._remaining():
+            tasks.fence()
+
+    async def run(self) -> None:
+        """Fence the tasks each time the lease expires, until cancelled."""
+        while True:
+            while remaining := self._remaining():
+                seconds = remaining / SECOND
+                await asyncio.sleep(min(seconds, POLL_INTERVAL_SECONDS) if self._tasks.has_tasks_to_fence else seconds)
+            self._tasks.fence()
+            self._renewed.clear()
+            await self._renewed.wait()
+
+    def begin_heartbeat(self) -> int:
+        """Record that a heartbeat is about to be sent, and return its sequence number."""
+        return self._lease.ask(self._clock.elapsed())
+
+    def renew(self, heartbeat: int, duration: Duration | None = None) -> None:
+        """Extend the lease after a manager has acknowledged `heartbeat`. `duration` sets a new lease length."""
+        self._lease.grant(heartbeat, duration)
+        self.save()
+        if self._remaining():
+            self._tasks.unfence()
+        self._renewed.set()
+
+    def save(self) -> None:
+        """Write the lease to disk if any task depends on it.
+
+        A failed write is safe: after a restart the agent uses the older record, which expires sooner.
+        """
+        if self._lease.note == self._saved or not self._tasks.has_tasks_to_fence:
+            return
+        try:
+            self._store.save_lease(self._lease.note)
+            self._saved = self._lease.note
+        except OSError as exc:
+            log.warning("failed to save the lease: node=%s error=%s", self._node_id, exc)
+
+    def _remaining(self) -> Duration:
+        return self._lease.left(self._clock.elapsed())
