@@ -24,6 +24,7 @@ from stackd.agent.executor.monitor.identity import identity
 from stackd.base.records import Pairs, Record, decoder, encode
 from stackd.base.time import Instant
 from stackd.engine.state.values import Attachment
+from stackd.util.files import write_atomic
 
 log = logging.getLogger(__name__)
 
@@ -119,7 +120,7 @@ class TaskDirectory:
         return record
 
     def write_record(self, record: TaskRecord) -> None:
-        _write_whole(self.path / "record", encode(record))
+        write_atomic(self.path / "record", encode(record))
 
     def monitor_pid(self) -> int:
         """The process that holds the task; 0 if it has ended. A recycled process id doesn't fool this."""
@@ -162,7 +163,7 @@ class TaskDirectory:
     def write_lost(self, at: Instant) -> Exit:
         """Record the end of a task whose monitor is gone without a word."""
         cause = "its monitor was killed or the host went down"
-        _write_whole(self.path / "exit", f"code={KILLED_CODE}\noom=0\nat={at}\nerror={cause}\n".encode())
+        write_atomic(self.path / "exit", f"code={KILLED_CODE}\noom=0\nat={at}\nerror={cause}\n".encode())
         return exit_of(KILLED_CODE, at=at, cause=cause)
 
     def complaint(self) -> str:
@@ -185,12 +186,6 @@ def exit_of(code: int, *, at: Instant, oom: bool = False, cause: str = "") -> Ex
         return Exit(code=0, at=at)
     sentence = f"task: non-zero exit ({code})" if code else ""
     return Exit(code=code, error=": ".join(filter(None, (sentence, cause))), oom=oom, at=at)
-
-
-def _write_whole(path: Path, data: bytes) -> None:
-    fresh = path.with_suffix(".new")
-    fresh.write_bytes(data)
-    os.replace(fresh, path)
 
 
 def _remove_tree(path: Path) -> None:

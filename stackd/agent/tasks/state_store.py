@@ -25,6 +25,7 @@ from stackd.base.records import Record, decoder, encode
 from stackd.base.time import Duration
 from stackd.engine.state.status import TaskStatus
 from stackd.spec.stack import TaskSpec
+from stackd.util.files import write_atomic
 
 log = logging.getLogger(__name__)
 
@@ -115,10 +116,7 @@ class TaskFiles:
         return tuple(tasks)
 
     def save(self, task: StoredTask) -> None:
-        path = self._path(task.assignment.id)
-        fresh = path.with_suffix(".new")
-        fresh.write_bytes(encode(task))
-        os.replace(fresh, path)
+        write_atomic(self._path(task.assignment.id), encode(task))
 
     def delete(self, task_id: TaskId) -> None:
         self._path(task_id).unlink(missing_ok=True)
@@ -176,9 +174,7 @@ class TaskFiles:
         if not names:
             path.unlink(missing_ok=True)
             return
-        fresh = path.with_suffix(".new")
-        fresh.write_text(" ".join(names), "utf-8")
-        os.replace(fresh, path)
+        write_atomic(path, " ".join(names).encode())
 
     def _path(self, task_id: TaskId) -> Path:
         return self._directory / f"{task_id}{_SUFFIX}"

@@ -48,6 +48,7 @@ from stackd.base.time import SECOND
 from stackd.engine.schedule.filters import ON_ONE_ADDRESS, SHARES_PORTS
 from stackd.engine.state.values import NodeDescription, NodeTrouble
 from stackd.spec.stack import CONTAINER, Resources
+from stackd.util.files import write_atomic
 
 THOROUGH_SECONDS = 30.0
 """Between two looks at all parts of the engine: one takes it some 15 ms."""
@@ -216,9 +217,7 @@ def _data_id(path: Path) -> str:
     try:
         return path.read_text().strip()
     except FileNotFoundError:
-        draft = path.with_suffix(".draft")
-        draft.write_text(secrets.token_hex(8) + "\n")
-        draft.replace(path)
+        write_atomic(path, f"{secrets.token_hex(8)}\n".encode(), durable=True)
         return path.read_text().strip()
 
 

@@ -4,11 +4,11 @@ authority lies where the engine looks for it."""
 from __future__ import annotations
 
 import logging
-import os
 from collections.abc import Mapping
 from pathlib import Path
 
 from stackd.images.logins import Logins, RegistryLogin
+from stackd.util.files import write_atomic
 
 log = logging.getLogger(__name__)
 
@@ -49,6 +49,4 @@ def _write(path: Path, text: str) -> None:
     if path.exists() and path.read_text() == text:
         return
     path.parent.mkdir(parents=True, exist_ok=True)
-    draft = path.with_suffix(".draft")
-    draft.write_text(text)
-    os.replace(draft, path)
+    write_atomic(path, text.encode())

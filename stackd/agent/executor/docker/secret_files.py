@@ -20,6 +20,7 @@ from stackd.base.errors import Retry, TaskFault
 from stackd.base.ids import TaskId
 from stackd.engine.state.values import NodeDescription
 from stackd.spec.stack import FileRef
+from stackd.util.files import write_atomic
 
 
 class TaskFiles:
@@ -86,9 +87,7 @@ def _write_once(path: Path, data: bytes, ref: FileRef) -> None:
     try:
         path.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
         if not (path.exists() and path.read_bytes() == data):
-            draft = path.with_suffix(".draft")
-            draft.write_bytes(data)
-            draft.replace(path)
+            write_atomic(path, data)
         _own(path, ref)
         path.chmod(ref.mode)
     except OSError as error:

@@ -11,6 +11,8 @@ from pathlib import Path
 
 import msgspec
 
+from stackd.util.files import write_atomic
+
 log = logging.getLogger(__name__)
 
 MOST = 1_000
@@ -38,10 +40,8 @@ class FormerPorts:
             known[service] = sorted(ports)
         for oldest in list(known)[:-MOST]:
             del known[oldest]
-        fresh = self._path.with_suffix(".new")
         try:
-            fresh.write_bytes(msgspec.json.encode(known))
-            fresh.replace(self._path)
+            write_atomic(self._path, msgspec.json.encode(known))
         except OSError as error:
             log.warning("ports not on file: service=%s error=%s", service, error)
 

@@ -6,13 +6,13 @@ way back.
 
 from __future__ import annotations
 
-import os
 import time
 from pathlib import Path
 
 import msgspec
 
 from stackd.base.ids import TaskId
+from stackd.util.files import write_atomic
 
 OFFER_SECONDS = 600.0
 """An offer is for the tasks that a command is about to make; a later update must not take it up."""
@@ -115,19 +115,9 @@ class Ledger:
             self._write(msgspec.structs.replace(self._pages, taken=taken, replaced=replaced))
 
     def _write(self, pages: _Pages) -> None:
-        put_on_file(self._path, pages)
+        write_atomic(self._path, msgspec.json.encode(pages), durable=True)
         self._pages = pages
 
 
 def _without_offer(pages: _Pages, slot: str) -> _Pages:
     return msgspec.structs.replace(pages, offers={name: one for name, one in pages.offers.items() if name != slot})
-
-
-def put_on_file(path: Path, content: object) -> None:
-    """As JSON: whole or not at all, and durably. Raises OSError."""
-    fresh = path.with_suffix(".new")
-    with fresh.open("wb") as file:
-        file.write(msgspec.json.encode(content))
-        file.flush()
-        os.fsync(file.fileno())
-    fresh.replace(path)

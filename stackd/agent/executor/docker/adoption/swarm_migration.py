@@ -16,7 +16,6 @@ from pathlib import Path
 import msgspec
 
 from stackd.agent.executor.docker.adoption.foreign_containers import ForeignContainers, in_words
-from stackd.agent.executor.docker.adoption.records import put_on_file
 from stackd.agent.executor.docker.adoption.swarm_services import SERVICE_NAME, STACK, TASK_NAME, SwarmServices, labels_of
 from stackd.agent.executor.docker.engine.container_config import DATA_LABEL, STACK_LABEL, Body
 from stackd.agent.executor.docker.engine.events import ContainerWatch
@@ -24,6 +23,7 @@ from stackd.agent.executor.docker.network.shared_ports import Front, Listening, 
 from stackd.agent.executor.network.listeners import until_listening
 from stackd.api.control.swarm_migration import SwarmRequest, SwarmServiceView, SwarmTaskView, SwarmView
 from stackd.base.errors import Retry, TaskFault
+from stackd.util.files import write_atomic
 
 log = logging.getLogger(__name__)
 
@@ -182,7 +182,7 @@ class Moves:
         self._write(moves)
 
     def _write(self, moves: dict[str, Move]) -> None:
-        put_on_file(self._path, moves)
+        write_atomic(self._path, msgspec.json.encode(moves), durable=True)
         self._moves = moves
 
 

@@ -39,6 +39,7 @@ from stackd.net.ports.relay_client import PortUnusable, Relays
 from stackd.net.ports.rules import Place, PublishedPort
 from stackd.net.ports.swarm_redirect import Detour, Detours
 from stackd.spec.stack import Port, PublishMode, TaskSpec
+from stackd.util.files import write_atomic
 
 log = logging.getLogger(__name__)
 
@@ -91,6 +92,9 @@ class Front:
     def reopen(self) -> None:
         """Go on with what an earlier daemon has left."""
         for path in self._records.iterdir() if self._records.is_dir() else ():
+            if path.suffix == ".new":  # left by an interrupted write
+                path.unlink(missing_ok=True)
+                continue
             try:
                 shared = _decode(path.read_bytes())
             except (OSError, msgspec.DecodeError) as error:
@@ -270,9 +274,7 @@ class Front:
         self._shared[task_id] = shared
         try:
             self._records.mkdir(mode=0o700, exist_ok=True)
-            draft = self._records.with_name("ports.new")
-            draft.write_bytes(encode(shared))
-            draft.replace(self._records / task_id)
+            write_atomic(self._records / task_id, encode(shared))
         except OSError as error:
             log.warning("a later daemon won't know which ports a container shares: task=%s error=%s", task_id, error)
 

@@ -5,6 +5,8 @@ from __future__ import annotations
 import time
 from pathlib import Path
 
+import pytest
+
 from stackd.agent.executor.docker.adoption.records import OFFER_SECONDS, Ledger, Offer, Replaced, Taken
 from stackd.base.ids import TaskId
 
@@ -38,3 +40,10 @@ def test_only_the_stack_that_is_released_is_let_go(tmp_path: Path) -> None:
     assert [one.released for one in ledger.taken] == [True]
     ledger.forget("c1")
     assert Ledger(tmp_path / "taken.json").taken == ()
+
+
+def test_adoption_records_sync_both_the_file_and_its_directory(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    synced: list[Path] = []
+    monkeypatch.setattr("os.fsync", lambda descriptor: synced.append(Path(f"/proc/self/fd/{descriptor}").readlink()))
+    Ledger(tmp_path / "taken.json").offer({})
+    assert synced == [tmp_path / "taken.json.new", tmp_path]
