@@ -58,6 +58,7 @@ from stackd.engine.state.values import NodeCertificate
 from stackd.ingress.desired_state import NodeEntry
 from stackd.net.desired_state import NodeNetworks
 from stackd.net.routing_mesh.desired_state import NodeEntrances
+from stackd.util.retry import Backoff, wait_event
 
 log = logging.getLogger(__name__)
 
@@ -208,15 +209,14 @@ class Agent:
             await self._executor.close()
 
     async def _keep_in_touch(self, workforce: Workforce, lease: LeaseKeeper) -> None:
-        pause = BACKOFF_FIRST_SECONDS
+        backoff = Backoff(BACKOFF_FIRST_SECONDS, BACKOFF_MAX_SECONDS, lambda: 1 - self._entropy.getrandbits(16) / 2**16)
         while True:
             self._welcomed = self._redirected = False
             why = self._trouble = await self._session(workforce, lease)
             if self._welcomed or self._redirected:
-                pause = BACKOFF_FIRST_SECONDS
+                backoff.reset()
             log.info("no manager: node=%s reason=%s", self._node_id, why)
-            await asyncio.sleep(pause * (0.5 + self._entropy.getrandbits(16) / 2**17))
-            pause = min(2 * pause, BACKOFF_MAX_SECONDS)
+            await asyncio.sleep(backoff.next_delay())
 
     async def _session(self, workforce: Workforce, lease: LeaseKeeper) -> str:
         """One session from connecting to its end; returns why it ended. Whatever goes wrong in it, the next one is tried."""
@@ -369,7 +369,8 @@ class Agent:
         looked_at = _now()
         seconds = period / SECOND * (1 - HEARTBEAT_SPREAD * zlib.crc32(self._node_id.encode()) / 2**32)
         while True:
-            await self._pause(seconds)
+            await wait_event(self._news, seconds)
+            self._news.clear()
             changed = None
             if _now() - looked_at >= DESCRIBE_SECONDS or self._describer.is_stale:
                 looked_at = _now()
@@ -384,15 +385,6 @@ class Agent:
                 at=self._clock.now(),
             )
             await stream.send(beat)
-
-    async def _pause(self, seconds: float) -> None:
-        """Until the next heartbeat is due, or there is something to tell."""
-        try:
-            async with asyncio.timeout(seconds):
-                await self._news.wait()
-        except TimeoutError:
-            pass  # all is as it was
-        self._news.clear()
 
     def _renewed_certificate(self) -> NodeCertificate | None:
         """The node's certificate if it is another one than the manager was told of."""

@@ -31,6 +31,7 @@ from stackd.engine.allocate.networks import PREDEFINED
 from stackd.engine.state.status import TaskStatus
 from stackd.engine.state.taskstate import Step, TaskState, fault_state, is_terminal, may_move, next_step
 from stackd.spec.stack import TaskSpec
+from stackd.util.retry import Backoff
 
 log = logging.getLogger(__name__)
 
@@ -218,7 +219,7 @@ class Worker:
         return self._adopt, self._stop, self._fence_off, self._remove
 
     async def _repeat(self, operation: Operation) -> None:
-        pause = RETRY_FIRST_SECONDS
+        backoff = Backoff(RETRY_FIRST_SECONDS, RETRY_MAX_SECONDS)
         while True:
             try:
                 return await operation()
@@ -232,8 +233,7 @@ class Worker:
                 operation = functools.partial(self._fail, fault)
                 continue
             self._note(fault)
-            await asyncio.sleep(pause)
-            pause = min(2 * pause, RETRY_MAX_SECONDS)
+            await asyncio.sleep(backoff.next_delay())
 
     async def _adopt(self) -> None:
         """Find out what is true on the host before anything is done there."""

@@ -30,6 +30,7 @@ from stackd.engine.state.status import TaskStatus
 from stackd.engine.state.taskstate import TaskState, is_terminal
 from stackd.engine.state.values import PushedImage
 from stackd.spec.stack import ContainerSpec, NetworkSpec, TaskSpec
+from stackd.util.retry import Backoff
 
 log = logging.getLogger(__name__)
 
@@ -296,15 +297,14 @@ class Workforce:
 
     async def _sweep(self) -> None:
         """Remove what earlier lives of this agent left on the host and nobody assigns any more."""
-        pause = RETRY_FIRST_SECONDS
+        backoff = Backoff(RETRY_FIRST_SECONDS, RETRY_MAX_SECONDS)
         while True:
             try:
                 found = await self._executor.known_tasks()
                 break
             except StackdError as error:
                 log.info("leftovers not listed yet: error=%s", error)
-            await asyncio.sleep(pause)
-            pause = min(2 * pause, RETRY_MAX_SECONDS)
+            await asyncio.sleep(backoff.next_delay())
         for task_id in found:
             if task_id not in self._workers:
                 log.info("removing a task nobody assigns: task=%s", task_id)

@@ -7,7 +7,6 @@ id of the data directory, so other containers of the engine, also another stackd
 from __future__ import annotations
 
 import asyncio
-import contextlib
 import os
 import secrets
 import socket
@@ -49,6 +48,7 @@ from stackd.engine.schedule.filters import ON_ONE_ADDRESS, SHARES_PORTS
 from stackd.engine.state.values import NodeDescription, NodeTrouble
 from stackd.spec.stack import CONTAINER, Resources
 from stackd.util.files import write_atomic
+from stackd.util.retry import wait_event
 
 THOROUGH_SECONDS = 30.0
 """Between two looks at all parts of the engine: one takes it some 15 ms."""
@@ -108,9 +108,7 @@ class DockerExecutor:
         await self._host.tasks.open()
         self.guests.open()
         self._engine.watch(asyncio.get_running_loop(), self, self._state_dir)
-        with contextlib.suppress(TimeoutError):  # it hangs, which is no other matter than if it were away
-            async with asyncio.timeout(PING_SECONDS):
-                await self._reached.wait()
+        await wait_event(self._reached, PING_SECONDS)  # a dockerd that hangs is treated like one that is down
 
     async def describe(self) -> NodeDescription:
         """The engine's own description; before it has first answered, what this process sees of the host."""

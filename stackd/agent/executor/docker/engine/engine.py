@@ -43,6 +43,7 @@ from stackd.agent.executor.docker.engine.records import (
 from stackd.base.ids import TaskId
 from stackd.base.time import SECOND, Instant
 from stackd.engine.state.values import NodeDescription
+from stackd.util.retry import Backoff
 
 T = TypeVar("T")
 
@@ -292,8 +293,7 @@ class DockerEngine:
             with contextlib.suppress(RuntimeError):  # the loop has closed: nobody listens any more
                 loop.call_soon_threadsafe(callback, *arguments)
 
-        first, longest = RECONNECT_SECONDS
-        pause = first
+        backoff = Backoff(*RECONNECT_SECONDS)
         while not self._closing.is_set():
             try:
                 client = Client(self._base_url)
@@ -301,7 +301,8 @@ class DockerEngine:
                 events = client.events(since=_seconds(instant_of(info["SystemTime"])), filters=self._filters, decode=True)
                 self._root = info.get("DockerRootDir", "") if self._base_url.startswith("unix:") else ""
                 self.home = find_home(client, info, place) if self._base_url.startswith("unix:") else None
-                self._client, pause = client, first
+                self._client = client
+                backoff.reset()
                 tell(listener.connected, description_of(info))
                 for message in events:
                     tell(listener.event, event_of(message))
@@ -311,8 +312,7 @@ class DockerEngine:
                 log.exception("engine not understood: host=%s", self._base_url)
             self._client = None
             tell(listener.disconnected)
-            self._closing.wait(pause)
-            pause = min(2 * pause, longest)
+            self._closing.wait(backoff.next_delay())
 
 
 def _label_filters(labels: Mapping[str, str]) -> dict[str, list[str]]:
