@@ -11,6 +11,7 @@ import logging
 from collections.abc import Callable
 from contextlib import aclosing
 
+from stackd.agent.credit import Credit
 from stackd.agent.executor.exec import Command, CommandFailed, Running
 from stackd.agent.tasks.runner import Worker
 from stackd.api.agent.messages import COMMAND_WINDOW, CommandInput, CommandOutput, CommandRequest, FromAgent, FromManager
@@ -32,15 +33,8 @@ class _Open:
 
     def __init__(self) -> None:
         self.inputs: asyncio.Queue[CommandInput] = asyncio.Queue()
-        self.room = COMMAND_WINDOW
-        self.granted = asyncio.Event()
+        self.credit = Credit(COMMAND_WINDOW)
         self.task: asyncio.Task[None] | None = None
-
-    async def take_room(self, size: int) -> None:
-        while self.room < size:
-            self.granted.clear()
-            await self.granted.wait()
-        self.room -= size
 
 
 class Commands:
@@ -70,8 +64,7 @@ class Commands:
         if message.cancel:
             mine.task.cancel()
             return
-        mine.room = min(COMMAND_WINDOW, mine.room + message.more)
-        mine.granted.set()
+        mine.credit.grant(message.more)
         if message.data or message.end or message.rows:
             mine.inputs.put_nowait(message)
 
@@ -112,7 +105,7 @@ class Commands:
             await running.close()
 
     async def _say(self, number: int, mine: _Open, stream: str, piece: bytes) -> None:
-        await mine.take_room(len(piece))
+        await mine.credit.take(len(piece), len(piece))
         await self._stream.send(CommandOutput(number=number, stream=stream, data=piece))
 
     async def _feed(self, number: int, running: Running, mine: _Open) -> None:

@@ -10,6 +10,7 @@ import asyncio
 import logging
 from collections.abc import AsyncGenerator, Callable, Sequence
 
+from stackd.agent.credit import Credit
 from stackd.agent.tasks.runner import Worker
 from stackd.api.agent.messages import LOG_WINDOW, FromAgent, FromManager, LogBlock, LogChunk, LogLine, LogRequest
 from stackd.api.rpc.stream import Stream
@@ -35,7 +36,7 @@ class LogStreams:
         self._find = find
         self._stream = stream
         self._group = group
-        self._open: dict[int, tuple[asyncio.Task[None], _Credit]] = {}
+        self._open: dict[int, tuple[asyncio.Task[None], Credit]] = {}
 
     def handle(self, request: LogRequest) -> None:
         """Open, extend or cancel a stream."""
@@ -47,12 +48,12 @@ class LogStreams:
             if known:
                 known[1].grant(request.more)
         elif known is None:
-            credit = _Credit()
+            credit = Credit(LOG_WINDOW)
             pump = self._group.create_task(self._pump(request, credit), name=f"logs {request.task_id}")
             self._open[request.request] = (pump, credit)
             pump.add_done_callback(lambda _: self._open.pop(request.request, None))
 
-    async def _pump(self, request: LogRequest, credit: _Credit) -> None:
+    async def _pump(self, request: LogRequest, credit: Credit) -> None:
         error = ""
         try:
             await self._send_lines(request, credit)
@@ -63,7 +64,7 @@ class LogStreams:
             error = f"internal error: {type(exc).__name__}: {exc}"
         await self._stream.send(LogChunk(request=request.request, end=True, error=error))
 
-    async def _send_lines(self, request: LogRequest, credit: _Credit) -> None:
+    async def _send_lines(self, request: LogRequest, credit: Credit) -> None:
         worker = self._find(request.task_id)
         if worker is None:
             raise StackdError("agent.logs.unknown_task", f"task {request.task_id} is not on this node")
@@ -77,10 +78,10 @@ class LogStreams:
             if isinstance(blocks, AsyncGenerator):
                 await blocks.aclose()
 
-    async def _send_block(self, request: LogRequest, block: Sequence[LogLine], credit: _Credit) -> None:
+    async def _send_block(self, request: LogRequest, block: Sequence[LogLine], credit: Credit) -> None:
         sent = 0
         while sent < len(block):
-            taken = await credit.take(len(block) - sent if request.blocks else 1)
+            taken = await credit.take(1, len(block) - sent if request.blocks else 1)
             lines = tuple(block[sent : sent + taken])
             await self._stream.send(
                 LogBlock(request=request.request, lines=lines) if request.blocks else _alone(request, *lines)
@@ -91,24 +92,3 @@ class LogStreams:
 def _alone(request: LogRequest, line: LogLine) -> LogChunk:
     """A line for a manager that knows no blocks."""
     return LogChunk(request=request.request, at_ns=line.at, stream=line.stream, line=line.line)
-
-
-class _Credit:
-    """How many lines the reader still takes."""
-
-    def __init__(self) -> None:
-        self._lines = LOG_WINDOW
-        self._granted = asyncio.Event()
-
-    def grant(self, lines: int) -> None:
-        self._lines += min(lines, LOG_WINDOW)
-        self._granted.set()
-
-    async def take(self, most: int) -> int:
-        """Up to `most` lines; waits until there is at least one."""
-        while not self._lines:
-            self._granted.clear()
-            await self._granted.wait()
-        taken = min(self._lines, most)
-        self._lines -= taken
-        return taken

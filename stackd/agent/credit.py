@@ -1,0 +1,28 @@
+"""Credit-based flow control for log and exec output on the agent's stream."""
+
+from __future__ import annotations
+
+import asyncio
+
+
+class Credit:
+    """The number of units (lines or bytes) that may still be sent. It starts at `window` and never exceeds it."""
+
+    def __init__(self, window: int) -> None:
+        self._window = window
+        self._available = window
+        self._granted = asyncio.Event()
+
+    def grant(self, amount: int) -> None:
+        """Add credit for units that the reader has consumed."""
+        self._available = min(self._window, self._available + amount)
+        self._granted.set()
+
+    async def take(self, minimum: int, maximum: int) -> int:
+        """Wait until `minimum` units are available, then take up to `maximum`. Return the number taken."""
+        while self._available < minimum:
+            self._granted.clear()
+            await self._granted.wait()
+        taken = min(self._available, maximum)
+        self._available -= taken
+        return taken
