@@ -15,7 +15,6 @@ _NOBODYS_LABELS = ("com.docker.", "stackd.")
 """Labels that Compose, Swarm and we put on containers."""
 
 _USUAL_SHM_BYTES = 64 << 20
-_USUAL_LOG = "json-file"
 
 
 def differences(body: Body, container: Body, image: Body) -> tuple[str, ...]:
