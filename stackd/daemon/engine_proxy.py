@@ -14,14 +14,13 @@ import json
 import re
 import socket
 import time
-from collections.abc import AsyncGenerator
+from collections.abc import AsyncGenerator, Iterator
 from typing import Any
 
 from stackd.base.errors import Unavailable
+from stackd.http.client import fetch, open_socket, read_head, send_request
 from stackd.http.messages import Head, Takeover
 from stackd.http.stream import Stream
-
-CHUNK = 256 * 1024
 
 KNOWN_SECONDS = 30.0
 """How long what the engine has said of itself counts: it may have been replaced by another release."""
@@ -55,33 +54,22 @@ class EngineWay:
 
     async def get(self, target: str, method: str = "GET") -> Any:
         """A small answer to a request without a body. Raises Unavailable."""
-        reader, writer = await self._connect()
-        try:
-            writer.write(f"{method} {target} HTTP/1.0\r\nHost: docker\r\n\r\n".encode())
-            async with asyncio.timeout(ANSWER_SECONDS):
-                head, _, body = (await reader.read()).partition(b"\r\n\r\n")
-            if not head.split(b" ", 2)[1:2] == [b"200"]:
-                raise self._away(body.decode(errors="replace").strip() or "no answer")
+        with self._translate_errors():
+            status, body = await fetch(self.address, method, target, timeout_seconds=ANSWER_SECONDS)
+            if status != 200:
+                raise _unavailable(body.decode(errors="replace").strip())
             return json.loads(body)
-        except (OSError, ValueError) as error:
-            raise self._away(str(error) or "no answer") from error
-        finally:
-            writer.close()
 
     async def lines(self, target: str) -> AsyncGenerator[bytes, None]:
         """An answer that goes on, line by line. Raises Unavailable."""
-        reader, writer = await self._connect()
-        try:
-            writer.write(f"GET {target} HTTP/1.0\r\nHost: docker\r\n\r\n".encode())
-            head = await reader.readuntil(b"\r\n\r\n")
-            if head.split(b" ", 2)[1:2] != [b"200"]:
-                raise self._away((await reader.read()).decode(errors="replace").strip())
-            while line := await reader.readline():
-                yield line
-        except (OSError, EOFError, ValueError) as error:
-            raise self._away(str(error) or "no answer") from error
-        finally:
-            writer.close()
+        with self._translate_errors():
+            reader, writer = await send_request(self.address, "GET", target)
+            with contextlib.closing(writer):
+                status, _ = await read_head(reader)
+                if status != 200:
+                    raise _unavailable((await reader.read()).decode(errors="replace").strip())
+                while line := await reader.readline():
+                    yield line
 
     async def passage(self, head: Head, body: bytes | None = None) -> Takeover:
         """The rest of the connection is between the client and the engine. `body` is that of the request, if it has been read.
@@ -89,7 +77,8 @@ class EngineWay:
         told = (await self.version()).get("MinAPIVersion") or "1.24"
         major, _, minor = told.partition(".")
         request = rewritten(head.raw, (int(major), int(minor)), body)
-        engine = await self._open()
+        with self._translate_errors():
+            engine = await open_socket(self.address)
 
         async def carry(client: Stream) -> None:
             sending = asyncio.create_task(_send(client, engine, request), name="to the engine")
@@ -104,42 +93,18 @@ class EngineWay:
 
         return Takeover(carry)
 
-    async def _open(self) -> socket.socket:
-        """A connection without asyncio's streams, for bytes that nobody here looks at. Raises Unavailable."""
-        loop = asyncio.get_running_loop()
-        kind, _, place = self.address.partition("://")
+    @contextlib.contextmanager
+    def _translate_errors(self) -> Iterator[None]:
+        """Raise Unavailable for a failed request, and drop the cached version, because dockerd may be getting upgraded."""
         try:
-            family: int = socket.AF_UNIX
-            address: object = place
-            if kind != "unix":
-                host, _, port = place.rpartition(":")
-                family, _, _, _, address = (await loop.getaddrinfo(host, int(port), type=socket.SOCK_STREAM))[0]
-            connection = socket.socket(family, socket.SOCK_STREAM | socket.SOCK_NONBLOCK)
-        except (OSError, ValueError) as error:
-            raise self._away(str(error)) from error
-        try:
-            await loop.sock_connect(connection, address)  # type: ignore[arg-type]  # of whatever family it is
-        except BaseException as error:
-            connection.close()
-            if not isinstance(error, OSError):
-                raise
-            self._version = None
-            raise self._away(str(error)) from error
-        return connection
-
-    async def _connect(self) -> tuple[asyncio.StreamReader, asyncio.StreamWriter]:
-        kind, _, place = self.address.partition("://")
-        try:
-            if kind == "unix":
-                return await asyncio.open_unix_connection(place, limit=CHUNK)
-            host, _, port = place.rpartition(":")
-            return await asyncio.open_connection(host, int(port), limit=CHUNK)
+            yield
         except (OSError, ValueError) as error:
             self._version = None
-            raise self._away(str(error)) from error
+            raise _unavailable(str(error)) from error
 
-    def _away(self, why: str) -> Unavailable:
-        return Unavailable("docker.engine.away", f"this node's Docker engine doesn't answer: {why}")
+
+def _unavailable(reason: str) -> Unavailable:
+    return Unavailable("docker.engine.away", f"this node's Docker Engine is unavailable: {reason or 'no response'}")
 
 
 async def _send(client: Stream, engine: socket.socket, request: bytes) -> None:

@@ -7,8 +7,9 @@ import contextlib
 from collections.abc import AsyncGenerator
 
 from stackd.agent.executor.docker.engine.client import engine_away
-from stackd.agent.executor.docker.engine.exec import CHUNK, connect
+from stackd.agent.executor.docker.engine.exec import CHUNK
 from stackd.api.agent.task_request import HEAD, AnswerHead, TaskRequest
+from stackd.http.client import UPGRADE, read_head, send_request
 
 _PASSED_ON = ("Content-Type", "X-Docker-Container-Path-Stat")
 _SWITCHED = 101
@@ -25,24 +26,26 @@ class EngineAnswer:
     @classmethod
     async def begin(cls, engine: str, container_id: str, request: TaskRequest) -> EngineAnswer:
         """Ask the engine at this address. Raises TaskFault."""
-        reader, writer = await connect(engine)
-        line = f"{request.method} /containers/{container_id}/{request.target}"
-        match request.step:
-            case "attach":
-                head = f"{line} HTTP/1.1\r\nHost: docker\r\nConnection: Upgrade\r\nUpgrade: tcp\r\nContent-Length: 0\r\n\r\n"
-            case "archive" if request.method == "PUT":
-                head = f"{line} HTTP/1.1\r\nHost: docker\r\nConnection: close\r\nTransfer-Encoding: chunked\r\n\r\n"
-            case _:  # the old version, whose answers end with the connection and have no chunks
-                head = f"{line} HTTP/1.0\r\nHost: docker\r\nContent-Length: 0\r\n\r\n"
-        writer.write(head.encode())
+        headers = {}
+        if request.step == "attach":
+            headers = UPGRADE
+        elif request.step == "archive" and request.method == "PUT":
+            headers = {"Connection": "close", "Transfer-Encoding": "chunked"}
+        try:
+            target = f"/containers/{container_id}/{request.target}"
+            reader, writer = await send_request(engine, request.method, target, headers=headers)
+        except OSError as error:
+            raise engine_away(error) from error
         return cls(request, reader, writer)
 
     async def output(self) -> AsyncGenerator[tuple[str, bytes], None]:
         """Raises TaskFault if the engine goes away before it answers."""
         try:
-            yield HEAD, _head_of(await self._reader.readuntil(b"\r\n\r\n")).encode()
-        except (OSError, EOFError, ValueError) as error:
+            status, received = await read_head(self._reader)
+        except OSError as error:
             raise engine_away(error) from error
+        headers = {name: received[name.lower()] for name in _PASSED_ON if name.lower() in received}
+        yield HEAD, AnswerHead(status=200 if status == _SWITCHED else status, headers=headers).encode()
         with contextlib.suppress(OSError):  # then it isn't whole, as its reader finds
             while data := await self._reader.read(CHUNK):
                 yield "", data
@@ -68,12 +71,3 @@ class EngineAnswer:
 
     async def close(self) -> None:
         self._writer.close()
-
-
-def _head_of(raw: bytes) -> AnswerHead:
-    """Raises ValueError."""
-    line, *fields = raw.decode("latin-1").split("\r\n")
-    status = int(line.split(" ", 2)[1])
-    told = {name.lower(): value.strip() for name, _, value in (field.partition(":") for field in fields)}
-    headers = {name: told[name.lower()] for name in _PASSED_ON if name.lower() in told}
-    return AnswerHead(status=200 if status == _SWITCHED else status, headers=headers)

@@ -18,6 +18,7 @@ from typing import Any
 from stackd.agent.executor.docker.engine.client import engine_away
 from stackd.agent.executor.exec import STDERR, STDOUT, Command, CommandFailed
 from stackd.base.errors import TaskFault
+from stackd.http.client import UPGRADE, fetch, read_head, send_request
 
 CHUNK = 64 * 1024
 _HEADER_BYTES = 8
@@ -58,22 +59,18 @@ class EngineCommand:
 
     async def _start(self) -> None:
         body = json.dumps({"Detach": False, "Tty": self._command.terminal}).encode()
-        self._reader, self._writer = await connect(self._engine)
-        head = f"POST /exec/{self._number}/start HTTP/1.1\r\nHost: docker\r\nConnection: Upgrade\r\nUpgrade: tcp\r\n"
-        self._writer.write(f"{head}Content-Type: application/json\r\nContent-Length: {len(body)}\r\n\r\n".encode() + body)
         try:
-            answer = await self._reader.readuntil(b"\r\n\r\n")
-            status = int(answer.split()[1])
-            if status not in (101, 200):
-                async with asyncio.timeout(_ANSWER_SECONDS):
-                    said = _message(await self._reader.read(CHUNK))
-                raise CommandFailed(said or f"the engine refused: {status}", _FAILED)
-        except (OSError, EOFError) as error:
-            self._writer.close()
+            self._reader, self._writer = await send_request(self._engine, "POST", f"/exec/{self._number}/start", body, UPGRADE)
+            with contextlib.ExitStack() as on_failure:
+                on_failure.callback(self._writer.close)
+                status, _ = await read_head(self._reader)
+                if status not in (101, 200):
+                    async with asyncio.timeout(_ANSWER_SECONDS):
+                        said = _message(await self._reader.read(CHUNK))
+                    raise CommandFailed(said or f"the engine refused: {status}", _FAILED)
+                on_failure.pop_all()
+        except OSError as error:
             raise engine_away(error) from error
-        except CommandFailed:
-            self._writer.close()
-            raise
         if self._command.rows and self._command.columns:
             await self.resize(self._command.rows, self._command.columns)
 
@@ -156,33 +153,16 @@ class DetachedCommand(EngineCommand):
         """It goes on."""
 
 
-async def connect(engine: str) -> tuple[asyncio.StreamReader, asyncio.StreamWriter]:
-    kind, _, place = engine.partition("://")
-    try:
-        if kind == "unix":
-            return await asyncio.open_unix_connection(place, limit=CHUNK)
-        host, _, port = place.rpartition(":")
-        return await asyncio.open_connection(host, int(port), limit=CHUNK)
-    except (OSError, ValueError) as error:
-        raise engine_away(error) from error
-
-
 async def _ask(engine: str, method: str, target: str, told: object = None) -> Any:
     """What the engine answers, None for nothing. Raises TaskFault."""
     body = b"" if told is None else json.dumps(told).encode()
-    reader, writer = await connect(engine)
     try:
-        head = f"{method} {target} HTTP/1.0\r\nHost: docker\r\nContent-Type: application/json\r\n"
-        writer.write(f"{head}Content-Length: {len(body)}\r\n\r\n".encode() + body)
-        async with asyncio.timeout(_ANSWER_SECONDS):
-            answer, _, content = (await reader.read()).partition(b"\r\n\r\n")
-        if int(answer.split()[1]) not in _OK:
+        status, content = await fetch(engine, method, target, body, timeout_seconds=_ANSWER_SECONDS)
+        if status not in _OK:
             raise TaskFault("agent.command.refused", _message(content) or "the engine refused")
         return json.loads(content) if content.strip() else None
-    except (OSError, IndexError, ValueError) as error:
+    except (OSError, ValueError) as error:
         raise engine_away(error) from error
-    finally:
-        writer.close()
 
 
 def _message(content: bytes) -> str:
