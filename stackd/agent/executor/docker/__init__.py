@@ -1,14 +1,14 @@
-"""Tasks as containers of a Docker engine (API 1.41 and later). Importing it loads docker-py, some 12 MB and 0.3 s.
+"""The Docker executor, which runs tasks as containers (Docker API 1.41 and later).
 
-executor    the port: one per engine
-task        the controller: one per task
-spec        stackd's records to the engine's JSON and back (pure)
-watch       what the event stream says of containers, and waiting for it
-tasknetworks  containers on networks of the cluster; entrance: how they are held until these are there
-files       contents of configs and secrets
-logs        lines from frames
-engine      lanes of threads for calls, the event thread
-client      the one door to docker-py
+Importing this package loads docker-py, which costs about 12 MB and 0.3 s.
+
+    executor, controller    the `Executor` for one Docker Engine, and the `Controller` for one task
+    engine/                 the Docker API: client, thread pools, events, logs, exec, JSON mapping
+    network/                overlay networks, bridges, shared ports and DNS for containers
+    adoption/               taking over containers from Compose and services from Swarm
+    start_gate, prestart    holding a started container until its networks are ready, or until its turn
+    attached_containers     standalone containers on cluster networks
+    images, volumes, secret_files, registry_logins, orphans
 """
 
 from stackd.agent.executor.docker.engine.client import engine_version, ping, way_of_networks

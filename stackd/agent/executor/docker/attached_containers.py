@@ -1,7 +1,8 @@
-"""Containers of others on the cluster's networks, because somebody has attached them (`stackd network attach`).
+"""Standalone containers that the user has attached to cluster networks with `stackd network attach`.
 
-Managers say which, and with which addresses. What they are now, the engine says: one that starts again is put on its networks
-again, and managers hear whether it runs or is gone. They are told again until they say the same.
+The manager sends the list of containers and their addresses, and Docker reports their state. A restarted container is
+reconnected. The agent reports whether each container is running or removed, and repeats the report until the manager's list
+agrees.
 """
 
 from __future__ import annotations
@@ -26,11 +27,11 @@ from stackd.net.desired_state import NodeNetworks
 
 log = logging.getLogger(__name__)
 
-AGAIN_SECONDS = 3.0
-"""After this, what has failed is tried again, and what managers haven't taken in is said again."""
+RETRY_SECONDS = 3.0
+"""Delay before a failed attachment is retried, or an unacknowledged status is reported again."""
 
 JOIN_SECONDS = 15.0
-"""How long somebody who attaches a container waits for its interface."""
+"""Timeout for `stackd network attach` to wait for the container's interface."""
 
 CLOSE_SECONDS = 5.0
 
@@ -38,7 +39,7 @@ _WATCHED = ("start", "die", "destroy")
 
 
 class Guests:
-    """Those of one engine. For use in the loop only."""
+    """The attached containers of one Docker Engine. Not thread-safe: use it only from the event loop."""
 
     def __init__(self, containers: ForeignContainers, networks: TaskNetworks) -> None:
         self.report: Callable[[TaskStatus], None] = lambda _status: None
@@ -55,7 +56,7 @@ class Guests:
         self._keeping = asyncio.get_running_loop().create_task(self._keep(), name="guests")
 
     async def close(self) -> None:
-        """Finish what is due. The containers keep what they have."""
+        """Finish pending work and stop reconciling. The containers stay on their networks."""
         if self._keeping is None:
             return
         with suppress(TimeoutError):
@@ -65,47 +66,47 @@ class Guests:
         await asyncio.wait([self._keeping])
 
     def heed(self, message: NodeNetworks) -> None:
-        """A manager says which there are."""
+        """Apply the manager's list of attached containers."""
         if message.guests is not None:
             before, self._wanted = self._wanted, {guest.id: guest for guest in message.guests}
             self._look_at((*before, *self._wanted, *self._networks.guests()))
 
     def event(self, event: ContainerEvent) -> None:
-        """Something has happened to a container of the engine."""
+        """Reconcile an attached container after Docker reports that it started, exited or was removed."""
         if event.action in _WATCHED and event.container_id in self._wanted:
             self._look_at([TaskId(event.container_id)])
 
     def look_at_all(self) -> None:
-        """The engine was away."""
+        """Reconcile all attached containers, for example after a reconnect to Docker."""
         self._look_at(self._wanted)
 
-    # For whoever attaches one
+    # Used by `stackd network attach`
 
     async def find(self, name: str) -> tuple[TaskId, str]:
-        """Id and name of a container that can be attached. Raises NotFound, Refused and Unavailable."""
+        """Return the ID and name of a container that can be attached. Raises NotFound, Refused or Unavailable."""
         try:
             found = await self._containers.inspect(name)
         except (EngineRefused, TaskFault) as error:
-            raise Unavailable("network.attach.engine", f"Docker doesn't say what {name} is: {error}") from error
+            raise Unavailable("network.attach.engine", f"cannot inspect container {name}: {error}") from error
         if not found:
-            hint = "type this on the node where it runs; `docker ps` lists those of a node"
-            raise NotFound("network.container.unknown", f'no container of this node is called "{name}"', hint=hint)
+            hint = "run this command on the container's node; `docker ps` lists a node's containers"
+            raise NotFound("network.container.unknown", f'no container named "{name}" on this node', hint=hint)
         if why := why_not(found):
             raise Refused("network.attach.refused", why[0], hint=why[1] or None)
         return TaskId(found["Id"]), found["Name"].removeprefix("/")
 
     async def wait_until_on(self, id: TaskId, network: NetworkId) -> None:
-        """Return once the container has its interface. Raises Refused if it can't have one, Unavailable if that takes long."""
+        """Wait until the container has an interface on `network`. Raises Refused on failure, and Unavailable on timeout."""
         try:
             async with asyncio.timeout(JOIN_SECONDS), self._looked:
                 await self._looked.wait_for(lambda: id in self._faults or self._networks.has_on(id, network))
         except TimeoutError:
-            text = "the container has its address, but not yet its interface"
-            raise Unavailable("network.attach.slow", text, hint="it gets it as soon as the node can; see its log") from None
+            text = "the container has an address, but its network interface is not ready yet"
+            raise Unavailable("network.attach.slow", text, hint="the node keeps retrying; check its log for errors") from None
         if fault := self._faults.get(id):
             raise Refused(fault.code, fault.message, hint=fault.hint)
 
-    # What is done
+    # Reconciliation
 
     def _look_at(self, ids: Iterable[TaskId]) -> None:
         self._due |= dict.fromkeys(ids)
@@ -120,18 +121,18 @@ class Guests:
                     is_done = await self._see_to(id)
                 except (TaskFault, EngineRefused) as error:
                     is_done = False
-                    log.info("a container is not on its networks: container=%s reason=%s", id, error)
+                    log.info("failed to attach a container: container=%s reason=%s", id, error)
                 except Exception:
                     is_done = False
-                    log.exception("a container is not on its networks: container=%s", id)
+                    log.exception("failed to attach a container: container=%s", id)
                 del self._due[id]
                 if not is_done:
-                    asyncio.get_running_loop().call_later(AGAIN_SECONDS, self._look_at, [id])
+                    asyncio.get_running_loop().call_later(RETRY_SECONDS, self._look_at, [id])
             async with self._looked:
                 self._looked.notify_all()
 
     async def _see_to(self, id: TaskId) -> bool:
-        """Bring one container to what it is to be; whether managers know all of it."""
+        """Connect or disconnect one container as needed. Return True if the manager's view of it is up to date."""
         found = await self._containers.inspect(id)
         container = container_of(found) if found else None
         guest = self._wanted.get(id)
@@ -148,7 +149,7 @@ class Guests:
         return guest is None or self._say(guest, container)
 
     def _say(self, guest: Guest, container: Container | None) -> bool:
-        """Tell managers what has become of it, unless they know."""
+        """Report the container's state if the manager's view is out of date. Return True if no report was needed."""
         runs = container is not None and bool(container.pid)
         if container is not None and runs is guest.runs:
             return True
@@ -158,14 +159,14 @@ class Guests:
 
 
 def why_not(found: Body) -> tuple[str, str] | None:
-    """Why a container can't be attached, and what to do; None if it can. `found` is what the engine says of it."""
+    """Return a message and a hint if the container with the inspect data `found` can't be attached, else None."""
     name, mode = found["Name"].removeprefix("/"), str((found.get("HostConfig") or {}).get("NetworkMode", ""))
     if TASK_LABEL in ((found.get("Config") or {}).get("Labels") or {}):
-        return f"{name} is a task of the cluster", "its stack file says which networks it joins"
+        return f"{name} is a task of the cluster", "set its networks in the stack file"
     if not found["State"]["Running"]:
-        return f"the container {name} has stopped", f"docker start {name}"
+        return f"container {name} has stopped", f"docker start {name}"
     if mode == "host":
-        return f"the container {name} has the network of its host", "run it without `--network host`"
+        return f"container {name} uses the host's network", "run it without `--network host`"
     if mode.startswith("container:"):
-        return f"the container {name} has the network of another one", "attach that one"
+        return f"container {name} shares another container's network", "attach the container that owns the network"
     return None

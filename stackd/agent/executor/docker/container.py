@@ -1,4 +1,4 @@
-"""The one container of a task: finding it, looking at it, one change at a time."""
+"""Finds, inspects and signals a task's container, with one change in flight at a time."""
 
 from __future__ import annotations
 
@@ -19,11 +19,11 @@ from stackd.base.ids import TaskId
 T = TypeVar("T")
 
 KILL_SECONDS = 30.0
-"""How long a killed container may take to end (a process stuck in the kernel) before the stop is tried again."""
+"""Timeout for a container to exit after SIGKILL (it may be stuck in the kernel), after which the stop is retried."""
 
 
 class OwnContainer:
-    """`id` is "" until it was made or found."""
+    """The container of one task. `id` is "" until the container has been created or found."""
 
     def __init__(self, host: DockerHost, task_id: TaskId) -> None:
         self.id = ""
@@ -32,7 +32,7 @@ class OwnContainer:
         self._pending: Future[Any] | None = None
 
     async def look(self, watched: Watched) -> Container | None:
-        """Inspect a watched container; None if it is gone."""
+        """Inspect a watched container and update its state. Return None if it no longer exists."""
         container = await self._inspect(watched.container_id)
         if container is None:
             watched.missing()
@@ -41,7 +41,7 @@ class OwnContainer:
         return container
 
     async def find(self) -> Container | None:
-        """The task's container, wherever it comes from."""
+        """Return the task's container, whether created or adopted, or None if there is none."""
         for container_id in await self.ids():
             if container := await self._inspect(container_id):
                 self.id = container_id
@@ -58,7 +58,7 @@ class OwnContainer:
             raise TaskFault("agent.docker.inspect", refused.words) from refused
 
     async def ids(self) -> tuple[str, ...]:
-        """Its id; several only where somebody has copied labels."""
+        """Return the IDs of the task's containers. There is more than one only if another container copied its labels."""
         if self.id:
             return (self.id,)
         if taken := self._host.adoption.ledger.of_task(self._task_id):
@@ -69,20 +69,22 @@ class OwnContainer:
         return tuple(found)
 
     async def kill(self, watched: Watched) -> None:
-        """Return once it has ended, whatever it thinks of that. Raises TaskFault."""
+        """Send SIGKILL and wait until the container has exited. Raises TaskFault."""
         if not await self.has_ended(watched):
             await self.signal(watched, "SIGKILL", KILL_SECONDS)
         if not await self.has_ended(watched):
-            raise TaskFault("agent.docker.stop", f"the container survives SIGKILL for {KILL_SECONDS:.0f} s", retry=Retry.LATER)
+            raise TaskFault(
+                "agent.docker.stop", f"the container is still running {KILL_SECONDS:.0f} s after SIGKILL", retry=Retry.LATER
+            )
 
     async def signal(self, watched: Watched, signal: str, seconds: float) -> None:
-        """Send a signal and return when the container has ended, or after `seconds`."""
+        """Send a signal, and wait up to `seconds` for the container to exit."""
         try:
             await self.call(self._host.engine.kill, watched.container_id, signal)
         except EngineRefused as refused:
             if refused.status not in (404, 409):
                 raise TaskFault("agent.docker.stop", refused.words) from refused
-            watched.stale = True  # gone, or not running any more: see for yourself
+            watched.stale = True  # already removed or stopped: inspect it
         try:
             async with asyncio.timeout(seconds):
                 while True:
@@ -94,19 +96,19 @@ class OwnContainer:
             return
 
     async def has_ended(self, watched: Watched) -> bool:
-        """Whether it has ended, as far as the events say; looked up after a gap in them."""
+        """Return True if the container has exited. Inspect it first if events may have been missed."""
         if watched.stale and not watched.ended:
             await self.look(watched)
         return watched.ended
 
     async def call(self, operation: Callable[..., Future[T]], *arguments: Any) -> T:
-        """Do something to the container; if this is cancelled, `settled` knows what is still being done."""
+        """Run a Docker call on the container. If the caller is cancelled, `wait_pending` can still wait for the call."""
         future = operation(*arguments)
         self._pending = future
         return await asyncio.wrap_future(future)
 
     async def settled(self) -> None:
-        """Wait for a call that a cancelled operation has left behind."""
+        """Wait for a Docker call that is still in flight from a cancelled operation."""
         if self._pending is not None and not self._pending.done():
             earlier = asyncio.wrap_future(self._pending)
             earlier.add_done_callback(_noted)
@@ -114,6 +116,6 @@ class OwnContainer:
 
 
 def _noted(future: asyncio.Future[Any]) -> None:
-    """Take note of an outcome that nobody waits for any more."""
+    """Retrieve the exception of an abandoned future, so that asyncio doesn't log it."""
     if not future.cancelled():
         future.exception()

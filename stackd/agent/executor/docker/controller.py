@@ -1,8 +1,8 @@
-"""One task as one container: the controller of the Docker executor.
+"""The Docker executor's controller, which runs one task as one container.
 
-Every operation finds by label what is already there, so each may be repeated, also by another process. A call that was
-cancelled while the engine worked on it is waited for before the next operation begins: there is never more than one change
-under way for a container, and none comes late. Faults carry the engine's own words.
+Every operation finds existing state by label, so it can be repeated, even by a new daemon process. If an operation is cancelled
+during a Docker call, the next operation waits for that call. A container therefore has at most one change in flight, and none
+takes effect late. Errors carry Docker's own messages.
 """
 
 from __future__ import annotations
@@ -45,18 +45,18 @@ T = TypeVar("T")
 log = logging.getLogger(__name__)
 
 PROBE_CHARACTERS = 500
-"""How much of the last health probe's output goes into a task's error."""
+"""Maximum length of the health check output that is included in a task's error."""
 KILLED_CODE = 137
-"""128 + SIGKILL: also what the kernel's out-of-memory killer leaves behind."""
+"""The exit code for SIGKILL (128 + 9), which is also the result of an OOM kill."""
 OOM_SECONDS = 0.2
-"""How long after a container's end its engine may say that memory had run out."""
+"""Time to wait for Docker's `oom` event after a container has exited."""
 
 
-_GONE = exit_of(UNKNOWN_CODE, at=Instant(0), cause="the container is gone from the engine")
+_GONE = exit_of(UNKNOWN_CODE, at=Instant(0), cause="the container no longer exists")
 
 
 class DockerController:
-    """One task; see the `Controller` port for what each operation promises."""
+    """Runs one task as a Docker container. See `Controller` for the contract of each operation."""
 
     def __init__(self, host: DockerHost, context: TaskContext) -> None:
         self._host = host
@@ -64,14 +64,14 @@ class DockerController:
         self._context = context
         self._own = OwnContainer(host, context.id)
         self._fresh = False
-        """Created by this object and not started since: nobody else can have done anything to it yet."""
+        """True if this object created the container and hasn't started it, so its state is known without an inspect."""
         self._cause = ""
-        """Why it was ended from here, to go with its exit."""
+        """The reason why stackd stopped the container, which is added to its exit error."""
         self._may_wait = False
-        """Whether the container may be started before its turn."""
+        """True if the container may be prestarted and held at the start gate."""
         self._readying: asyncio.Task[None] | None = None
         self._inside: Container | None = None
-        """As it was when it last began: started ahead, or for good. What doesn't change while it runs is still true."""
+        """The container's inspect data from its last start or prestart. Its PID and addresses stay valid while it runs."""
 
     async def adopt(self) -> Found | None:
         await self._settled()
@@ -101,7 +101,7 @@ class DockerController:
         if self._host.adoption.concerns(context) and (taken := await self._claim(context, files)):
             return taken
         home = self._host.front.home
-        if home is not None and home.runs_ours:
+        if home is not None and home.supports_start_gate:
             if connects := self._host.tasks.connects(context):
                 context = replace(context, spec=engine_side(context))
             is_early = context.assignment.desired is TaskState.READY and entrance.program() is not None
@@ -120,8 +120,9 @@ class DockerController:
         return Handle(container_id=self._own.id)
 
     async def _claim(self, context: TaskContext, files: Sequence[FileMount]) -> Handle | None:
-        """Take over the container that somebody has offered for this task. It joins the engine's networks: it has no
-        entrance."""
+        """Adopt the container that was offered for this task, if it matches. It joins Docker networks, as it has no start
+        gate.
+        """
         joined = await self._host.networks.join(context)
         body = create_body(context, self._host.data_id, files, joined)
         taken = await self._host.adoption.claim(context, body, joined)
@@ -132,31 +133,31 @@ class DockerController:
         return Handle(container_id=taken)
 
     async def stand_by(self) -> None:
-        """Once begun this is brought to its end, whatever is asked for meanwhile: that waits for it."""
+        """Prestart the container if possible. A prestart is never cancelled: later operations wait for it to finish."""
         if self._may_wait and self._fresh:
             await self._settled()
             self._readying = asyncio.get_running_loop().create_task(self._start_ahead())
             await asyncio.shield(self._readying)
 
     async def _start_ahead(self) -> None:
-        """Have the container wait at its entrance, on its networks."""
+        """Start the container, hold it at the start gate, and connect it to its networks."""
         try:
             await self._look_again()
             container = await self._start()
             if container is not None:
                 await self._host.tasks.connect(self._context, container)
                 self._inside = container
-        except Exception as error:  # whatever it is: `start` meets it again, and tells
-            log.info("a task is not started ahead: task=%s error=%s", self._context.assignment.name, error)
+        except Exception as error:  # `start` will hit the same error and report it
+            log.info("prestart failed, the task will start normally: task=%s error=%s", self._context.assignment.name, error)
 
     async def start(self) -> Handle:
-        """The engine starts a container that has ended once more, so only one whose own program never began is started."""
+        """Start the container only if its program has never run, because Docker would restart an exited container."""
         await self._settled()
         container = self._waiting_inside()
         if container is None and (not self._fresh or self._context.spec.ports):
             container = await self._own.find()
         if not self._own.id:
-            raise TaskFault("agent.docker.gone", "the container was removed before it was started")
+            raise TaskFault("agent.docker.gone", "the container was removed before it could be started")
         if container is None or not self._host.tasks.has_begun(container):
             container = await self._begin(container)
         if container is None:
@@ -171,19 +172,21 @@ class DockerController:
         return container.handle
 
     def _waiting_inside(self) -> Container | None:
-        """The container, if it was started ahead and nothing has happened to it since."""
+        """Return the container if it was prestarted and is known to be still waiting at the start gate, else None."""
         watched = self._host.watch.track(self._own.id) if self._inside is not None else None
         return self._inside if watched is not None and not (watched.stale or watched.ended) else None
 
     async def _take_up(self, container: Container) -> None:
-        """Let others find a container that runs and is healthy."""
+        """Add a running, healthy container to DNS and load balancing."""
         if self._host.front.home is not None:
             await self._host.tasks.take_up(self._context, container)
         await self._host.tasks.announce(self._context.id)
 
     async def _begin(self, container: Container | None) -> Container | None:
-        """Start the container, unless it waits at its entrance. Its ports first: whether they are to be had must be known
-        before its program runs."""
+        """Start the container, unless it is already waiting at the start gate.
+
+        Its ports are reserved first, so that a port conflict is detected before its program runs.
+        """
         front, task = self._host.front, self._context
         try:
             await self._look_again()
@@ -192,7 +195,7 @@ class DockerController:
             if container is not None and container.is_fronted:
                 await front.reserve(task.id, task.assignment.service, task.spec)
             if container is not None and container.ended:
-                self._host.watch.forget(container.id)  # it gets another life
+                self._host.watch.forget(container.id)  # it will be started again
             if container is None or not container.running:
                 with self._networks_doubted():
                     self._inside = await self._start()
@@ -204,7 +207,7 @@ class DockerController:
         return self._inside or container
 
     async def _start(self) -> Container | None:
-        """Have the engine start it, and look at it then."""
+        """Start the container and return its inspect data."""
         watched = self._host.watch.track(self._own.id)
         self._fresh = False
         with faults("agent.docker.start"):
@@ -253,7 +256,7 @@ class DockerController:
         return await self._exit(watched)
 
     async def _dismiss(self, container: Container | None) -> None:
-        """End a container that was started ahead and isn't needed."""
+        """Kill a prestarted container that is no longer needed."""
         if container is not None and container.started:
             await self._own.kill(self._host.watch.track(container.id))
             await self._host.tasks.withdraw(self._context.id)
@@ -276,13 +279,13 @@ class DockerController:
         try:
             await self._own.call(self._engine.remove, container_id)
         except EngineRefused as refused:
-            if refused.status not in (404, 409):  # 409: somebody else is just removing it
+            if refused.status not in (404, 409):  # 409: removal is already in progress
                 raise TaskFault("agent.docker.remove", refused.words) from refused
         self._host.adoption.ledger.forget(container_id)
 
     @property
     def _is_released(self) -> bool:
-        """Whether the container was taken over, and is to go on without us."""
+        """Return True if the container was adopted and is to keep running after the task is removed."""
         taken = self._host.adoption.ledger.of_task(self._context.id)
         return taken is not None and taken.released
 
@@ -307,13 +310,13 @@ class DockerController:
 
     async def _present(self) -> str:
         if (container := await self._own.find()) is None:
-            raise TaskFault("agent.docker.gone", "the container is gone from the engine")
+            raise TaskFault("agent.docker.gone", "the container no longer exists")
         return container.id
 
     async def pause(self) -> None:
         container = await self._own.find()
         if container is None or container.status != "running" or not self._host.tasks.has_begun(container):
-            raise TaskFault("agent.task.not_running", "the task doesn't run")
+            raise TaskFault("agent.task.not_running", "the task is not running")
         with faults("agent.docker.pause"):
             await self._own.call(self._engine.pause, container.id)
 
@@ -328,14 +331,17 @@ class DockerController:
         return container.pid if container is not None else 0
 
     async def _settled(self) -> None:
-        """Wait for what a cancelled operation has left behind."""
+        """Wait for any prestart or Docker call that a cancelled operation left in flight."""
         if self._readying is not None and not self._readying.done():
             await asyncio.wait([self._readying])
         await self._own.settled()
 
     async def _look_again(self) -> None:
-        """Links may lead elsewhere by now, and the engine follows them only when it starts the container. A reboot loses the
-        files of secrets, and the daemon may have been another one when they were made."""
+        """Recheck the host policy, and write the config and secret files again.
+
+        Docker resolves symlinks only at container start, and they may have changed since `prepare`. A reboot loses the secret
+        files, and a different daemon process may have prepared the task.
+        """
         node = self._host.describe()
         context = expanded(self._context, node)
         await check_host(context, self._host.hidden)
@@ -343,7 +349,9 @@ class DockerController:
 
     @contextlib.contextmanager
     def _networks_doubted(self) -> Iterator[None]:
-        """A failure may be that somebody has removed a network: the next task had better look."""
+        """Clear the cache of existing Docker networks if the block fails, because a network may have been removed
+        externally.
+        """
         try:
             yield
         except TaskFault:
@@ -351,7 +359,7 @@ class DockerController:
             raise
 
     async def _create_with_image(self, spec: ContainerSpec, body: Body) -> None:
-        """Create the container, pulling its image if that is missing or the policy wants it."""
+        """Create the container, pulling its image if it is missing or the pull policy requires it."""
         with faults("agent.docker.image"):
             await self._host.images.before_create(spec)
         missing = await self._create_unless_missing(spec, body)
@@ -363,7 +371,7 @@ class DockerController:
             raise TaskFault("agent.docker.image", missing.words)
 
     async def _create_unless_missing(self, spec: ContainerSpec, body: Body) -> EngineRefused | None:
-        """Create the container; the engine's refusal if it lacks the image."""
+        """Create the container. If the image is missing, return Docker's error instead of raising it."""
         with faults("agent.docker.create"):
             try:
                 if self._host.tasks.has_entrance(self._context.id):
@@ -378,7 +386,7 @@ class DockerController:
         return None
 
     async def _connect(self, network: Joined) -> None:
-        """Join one more network, unless an earlier attempt has."""
+        """Connect the container to an additional network, unless an earlier attempt already did."""
         try:
             await self._own.call(self._engine.connect, network.name, self._own.id, network.endpoint)
         except EngineRefused as refused:
@@ -386,7 +394,7 @@ class DockerController:
                 raise TaskFault("agent.docker.network", refused.words) from refused
 
     async def _create(self, body: Body, platform: str) -> None:
-        """A container of this task that is already there is taken as it is: the spec of a task never changes."""
+        """Create the container, or reuse the task's existing one. That is safe because a task's spec never changes."""
         try:
             self._own.id = await self._own.call(self._engine.create, self._context.assignment.name, body, platform)
             self._fresh = True
@@ -395,7 +403,7 @@ class DockerController:
                 raise
 
     async def _healthy(self, watched: Watched) -> None:
-        """Return when the health check has passed; raises TaskEnded if the container ends before or because of it."""
+        """Wait until the health check passes. Raises TaskEnded if the container exits or becomes unhealthy first."""
         while True:
             change = watched.next_change()
             if await self._own.has_ended(watched):
@@ -414,7 +422,7 @@ class DockerController:
             await change.wait()
 
     async def _end_unhealthy(self, watched: Watched) -> Exit:
-        """Stop the container; the last probe's output goes with the exit, or the evidence would be gone with it."""
+        """Stop an unhealthy container. The exit error includes the last health check output, which would otherwise be lost."""
         container = await self._own.look(watched)
         probe = both_ends(container.last_probe, PROBE_CHARACTERS) if container is not None else ""
         self._cause = f"unhealthy container: {probe}" if probe else "unhealthy container"
@@ -422,8 +430,11 @@ class DockerController:
         return await self._exit(watched)
 
     async def _exit(self, watched: Watched) -> Exit:
-        """How it ended. The engine tells the exit code some 50 ms before it has cleaned up, and answers an inspection only
-        after that: so it is asked only where that matters, which is when ports must be free or memory may have run out."""
+        """Release the container's ports and DNS names, and return its exit status.
+
+        Docker sends the exit code about 50 ms before its cleanup ends, and inspect blocks until then. So the container is
+        inspected only if its ports must be free or it may have been OOM-killed.
+        """
         await self._host.front.vacate(self._context.id)
         await self._host.tasks.withdraw(self._context.id)
         code, spec = watched.exit_code, self._context.spec

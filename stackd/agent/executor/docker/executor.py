@@ -1,7 +1,7 @@
-"""The Docker executor: one engine, the containers of one data directory on it.
+"""The Docker executor, which manages one data directory's containers on one Docker Engine.
 
-It owns what all its controllers share (engine, event watch, files, pulls). Containers are recognised by a label with the
-id of the data directory, so other containers of the engine, also another stackd's, are never touched.
+It owns the state that its controllers share: the connection, the event watch, files and pulls. Containers are identified by a
+label with the data directory's ID, so other containers, including those of another stackd, are never touched.
 """
 
 from __future__ import annotations
@@ -38,7 +38,7 @@ from stackd.agent.executor.docker.orphans import in_words
 from stackd.agent.executor.docker.registry_logins import EngineLogins
 from stackd.agent.executor.docker.secret_files import TaskFiles, memory_directory
 from stackd.agent.executor.docker.volumes import DockerVolumes
-from stackd.agent.executor.pid_limit import trouble_of_host
+from stackd.agent.executor.pid_limit import check_process_limit
 from stackd.api.agent.messages import KNOWS_NETWORKS, REMOVES_VOLUMES
 from stackd.api.control.swarm_migration import MOVES_STACKS
 from stackd.base.errors import TaskFault
@@ -51,16 +51,18 @@ from stackd.util.files import write_atomic
 from stackd.util.retry import wait_event
 
 THOROUGH_SECONDS = 30.0
-"""Between two looks at all parts of the engine: one takes it some 15 ms."""
+"""Interval between health checks that include containerd. Each costs dockerd about 15 ms."""
 
 ROOM_BYTES = 4 * 1024**2
-"""With less the engine can't make a container, however small: it writes several files for each."""
+"""Minimum free space in Docker's data root. With less, Docker can't write the files for even a small container."""
 
 
 class DockerExecutor:
-    """Runs tasks on the engine at `base_url`; `state_dir` holds what must outlive the daemon and is made if missing. `hidden`
-    is the daemon's data directory (by default `state_dir`), which is no deployer's to bind. Raises
-    StackdError("agent.docker.host") if `base_url` is no address of an engine."""
+    """Runs tasks on the Docker Engine at `base_url`.
+
+    `state_dir` holds persistent state, and is created if missing. `hidden` is the daemon's data directory (by default
+    `state_dir`), which deployers may not bind-mount. Raises StackdError("agent.docker.host") if `base_url` is invalid.
+    """
 
     def __init__(self, base_url: str, state_dir: Path, *, hidden: Path | None = None) -> None:
         state_dir.mkdir(mode=0o700, parents=True, exist_ok=True)
@@ -71,11 +73,11 @@ class DockerExecutor:
         self._state_dir = state_dir.resolve()
         self._description: NodeDescription | None = None
         self._thorough_at = 0.0
-        """When the engine is asked thoroughly again: at once after no answer."""
+        """Time of the next health check that includes containerd. After a failed ping it is due at once."""
         self._strangers: str | None = None
-        """What was said of them last, None if they are to be looked for."""
+        """The last warning about orphaned containers, or None if they have to be listed again."""
         self._holds_ports: bool | None = None
-        """Whether containers keep others from sharing their ports; None if they are to be looked for."""
+        """True if containers hold ports that prevent port sharing, or None if this has to be checked again."""
         self._reached = asyncio.Event()
         foreign, watch, front = ForeignContainers(self._engine), ContainerWatch(), Front(state_dir, data_id)
         self.adoption = Adoption(foreign, Ledger(state_dir / "taken.json"), data_id)
@@ -111,14 +113,17 @@ class DockerExecutor:
         await wait_event(self._reached, PING_SECONDS)  # a dockerd that hangs is treated like one that is down
 
     async def describe(self) -> NodeDescription:
-        """The engine's own description; before it has first answered, what this process sees of the host."""
+        """Return Docker's description of the host, or a locally gathered one until Docker has first responded."""
         if self._holds_ports is not False:
             self._holds_ports = await self._look_for_held_ports()
         return self._describe()
 
     async def _look_for_held_ports(self) -> bool | None:
-        """Whether a container of ours runs whose ports the engine publishes though they could be shared: one of an earlier
-        version, or taken over. Looked for after each connection, and again only while there are some."""
+        """Return True if a task runs whose ports are published by Docker and so can't be shared, or None on error.
+
+        Such containers were adopted, or created by an older stackd. The check runs after each connection, and repeats only
+        while some exist.
+        """
         if any(not taken.released for taken in self.adoption.ledger.taken):
             return True
         try:
@@ -129,11 +134,11 @@ class DockerExecutor:
 
     @property
     def why_no_guests(self) -> str:
-        """Why other containers can't join networks of the cluster here, "" if they can."""
+        """Return the reason why standalone containers can't join cluster networks on this node, or "" if they can."""
         if not self._engine.available:
-            return "its Docker engine doesn't answer"
+            return "the Docker Engine is not responding"
         why = why_not_ours(self._engine.home)
-        return why or ("" if self._host.tasks.features else "nftables are missing")
+        return why or ("" if self._host.tasks.features else "nftables is missing")
 
     async def trouble(self) -> NodeTrouble | None:
         now = asyncio.get_running_loop().time()
@@ -142,22 +147,25 @@ class DockerExecutor:
             await asyncio.wrap_future(self._engine.ping(thorough=is_thorough))
         except (EngineRefused, TaskFault):
             self._thorough_at = now
+            # Managers, including older ones, match this text to choose a hint (`manager.views.hints`).
             return NodeTrouble(reason="no answer from its Docker engine", unattended=True)
         if is_thorough:
             self._thorough_at = now + THOROUGH_SECONDS
         room = self._engine.room
         if room is not None and room < ROOM_BYTES:
-            return NodeTrouble(reason="no room where its Docker engine keeps containers")
-        return trouble_of_host()
+            return NodeTrouble(reason="no space left in Docker's data directory")
+        return check_process_limit()
 
     async def strangers(self) -> str:
-        """Looked for after each connection, and again only while there are some: that costs the engine a list."""
+        """Return the warning about orphaned containers. They are listed after each connection, and again only while some
+        exist.
+        """
         if self._strangers != "":
             try:
                 async with asyncio.timeout(PING_SECONDS):
                     containers = await asyncio.wrap_future(self._engine.labels_of_running(DATA_LABEL))
                 self._strangers = await asyncio.to_thread(in_words, containers, self._host.data_id, self._base_url)
-            except (EngineRefused, TaskFault, TimeoutError, RuntimeError):  # the last: no thread can be started
+            except (EngineRefused, TaskFault, TimeoutError, RuntimeError):  # RuntimeError: no thread could be started
                 return self._strangers or ""
         return self._strangers
 
@@ -181,7 +189,7 @@ class DockerExecutor:
         await self._engine.close()
 
     def connected(self, description: NodeDescription) -> None:
-        """The engine answers (again): everything that is waited for is looked at anew."""
+        """Handle a new connection to Docker by discarding all cached state."""
         self._description = description
         self._strangers = None
         self._holds_ports = None
@@ -199,8 +207,11 @@ class DockerExecutor:
         description = self._description or _local_description()
         home = self._host.front.home
         shares = home is not None and self._holds_ports is False
-        # Told of networks in any case: the engine may come later. But tasks elsewhere can only reach those that are on ours.
-        networks = [one for one in self._host.tasks.features if one == KNOWS_NETWORKS or (home is not None and home.runs_ours)]
+        # Always ask for network updates, because Docker may start later. Advertise overlay features only if containers can use
+        # stackd's networks, since remote tasks can't reach them otherwise.
+        networks = [
+            one for one in self._host.tasks.features if one == KNOWS_NETWORKS or (home is not None and home.supports_start_gate)
+        ]
         alone = [ON_ONE_ADDRESS] if shares and home is not None and home.default_ip else []
         own = (*([SHARES_PORTS] if shares else []), *alone, *networks, MOVES_STACKS)
         return msgspec.structs.replace(description, features=(*description.features, *own))
@@ -211,7 +222,7 @@ class DockerExecutor:
 
 
 def _data_id(path: Path) -> str:
-    """The id of the data directory, made at its first use."""
+    """Return the data directory's ID, generating it on first use."""
     try:
         return path.read_text().strip()
     except FileNotFoundError:

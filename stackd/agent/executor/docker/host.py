@@ -1,4 +1,4 @@
-"""What all containers of one executor share."""
+"""The dependencies that all controllers of one Docker executor share."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ from stackd.engine.state.values import NodeDescription
 
 @dataclass(frozen=True, slots=True)
 class DockerHost:
-    """`describe` tells of the node, as far as it is known; `hidden` is the daemon's data directory."""
+    """Shared state of a Docker executor. `describe` returns the latest node description; `hidden` is the data directory."""
 
     engine: DockerEngine
     watch: ContainerWatch

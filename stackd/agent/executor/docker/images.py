@@ -1,4 +1,4 @@
-"""The images of an engine: pulled when a task needs them, or when its policy says so."""
+"""Pulls and loads images into Docker, when a task needs them or its pull policy requires it."""
 
 from __future__ import annotations
 
@@ -19,19 +19,23 @@ log = logging.getLogger(__name__)
 
 
 class Images:
-    """The pulls of one engine, with the cluster's `logins` or those of the user who runs the daemon."""
+    """The images of one Docker Engine. Pulls use the cluster's `logins`, or else the daemon user's Docker credentials."""
 
     def __init__(self, engine: DockerEngine, logins: EngineLogins) -> None:
         self.logins = logins
         self.pushed = PushedImages()
         self._engine = engine
         self._loaded: set[str] = set()
-        """Names and contents of what this daemon has loaded: not every engine says by which id an archive knows an image."""
+        """Name and content digest of each archive that this daemon has loaded. Some Docker versions report a different image ID
+        than the archive has.
+        """
         self._pulls = Pulls(lambda image, platform: engine.pull(image, platform, logins.credentials(image)))
 
     async def before_create(self, spec: ContainerSpec) -> None:
-        """Pull the image if its policy asks for that though it may be there, or have it as it was pushed to the cluster. Raises
-        TaskFault, also for a policy nobody knows."""
+        """Load the image if it was pushed to the cluster, or pull it if the pull policy requires that.
+
+        Raises TaskFault, also for an unknown pull policy.
+        """
         try:
             is_due = self._pulls.is_due(spec)
         except ValueError as error:
@@ -45,7 +49,7 @@ class Images:
             await self._pulls.pull(spec)
 
     async def take(self, image: PushedImage) -> None:
-        """Have an image as it was last pushed. Raises StackdError and EngineRefused."""
+        """Load the latest pushed version of an image into Docker, unless it is already there. Raises StackdError."""
         with faults("agent.docker.image"):
             if await self._has(image):
                 return
@@ -59,9 +63,11 @@ class Images:
         return bool(id) and (id.removeprefix("sha256:") in image.ids or f"{image.name} {image.content}" in self._loaded)
 
     async def when_missing(self, spec: ContainerSpec, missing: EngineRefused) -> ContainerSpec:
-        """Pull the image, which the engine doesn't have; the spec with the name under which there is one then. Raises `missing`
-        again if the policy forbids that."""
-        if spec.pull_policy == "never" or spec.image.startswith("sha256:"):  # an id is no name in a registry
+        """Pull a missing image, and return the spec to use. Re-raise `missing` if the pull policy forbids pulling.
+
+        If a pull by digest fails but the tag exists locally, the returned spec uses the tag.
+        """
+        if spec.pull_policy == "never" or spec.image.startswith("sha256:"):  # an image ID can't be pulled
             raise missing
         try:
             await self._pulls.pull(spec)
@@ -69,6 +75,6 @@ class Images:
             written = by_tag(spec)
             if written is None or not await asyncio.wrap_future(self._engine.image_id(written.image)):
                 raise
-            log.warning("runs what is here under the tag: image=%s reason=%s", written.image, error)
+            log.warning("pull failed, using the local image with this tag: image=%s reason=%s", written.image, error)
             return written
         return spec

@@ -1,7 +1,7 @@
-"""Containers of stackd on this engine that nobody looks after, as far as can be told: those of a data directory that was lost
-or restored elsewhere. They run on beside their replacements, on their ports and volumes.
+"""Detects orphaned stackd containers, whose data directory was lost or restored elsewhere.
 
-Another stackd may use the same engine, so they are named, with the command that removes them, and never touched.
+Orphans keep running next to their replacements, and use the same ports and volumes. Another stackd may share the Docker Engine,
+so they are never removed automatically: the node reports them with the command that removes them.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ _USUAL_ENGINE = ("unix:///var/run/docker.sock", "unix:///run/docker.sock")
 
 
 def in_words(containers: Iterable[Mapping[str, str]], own_id: str, base_url: str) -> str:
-    """What to say of these running containers, given by their labels; "" if somebody looks after each of them."""
+    """Return a warning about the orphans among these running containers (given by their labels), or "" if there are none."""
     counts = Counter(labels.get(DATA_LABEL, "") for labels in containers)
     del counts[own_id], counts[""]
     if not counts:
@@ -31,23 +31,23 @@ def in_words(containers: Iterable[Mapping[str, str]], own_id: str, base_url: str
     docker = "docker" if base_url in _USUAL_ENGINE else f"docker -H {base_url}"
     what = "1 container" if number == 1 else f"{number} containers"
     return (
-        f"{what} of an earlier life of this node, or of a stackd that can't be seen from here, still on its Docker engine; "
-        f"`{docker} rm -f $({docker} ps -q --filter label={DATA_LABEL}={data_id})` removes them"
+        f"found {what} from an earlier installation or another stackd on this node; to remove orphans, run `{docker} rm "
+        f"-f $({docker} ps -q --filter label={DATA_LABEL}={data_id})`"
     )
 
 
 def _living() -> set[str]:
-    """The ids of the data directories that daemons on this host hold at the moment: each has its lock open."""
+    """Return the IDs of the data directories that are in use on this host. Each daemon keeps its lock file open."""
     found = set()
     for process in Path("/proc").glob("[0-9]*"):
-        with contextlib.suppress(OSError):  # it has ended meanwhile, or is another user's
+        with contextlib.suppress(OSError):  # the process has exited, or belongs to another user
             if b"stackd" in (process / "cmdline").read_bytes():
                 found |= {data_id for file in (process / "fd").iterdir() if (data_id := _id_beside(process, file))}
     return found
 
 
 def _id_beside(process: Path, file: Path) -> str:
-    """The id of the data directory whose lock this open file is, "" if it is none."""
+    """Return the data directory's ID if the open `file` is a data directory's lock, else ""."""
     with contextlib.suppress(OSError):
         place = Path(os.readlink(file))
         if place.name == "lock":

@@ -1,8 +1,8 @@
-"""Which containers the engine may start before their turn. Pure.
+"""Decides which containers may be prestarted, that is, started before their turn and held at the start gate.
 
-Most of what it takes to replace a task is the engine's start of a container. One that begins at our entrance (entrance.py) can
-be started while its predecessor still runs, as nothing of the user's runs in it. That may be done only where nobody notices:
-all that the start itself takes has to be the container's own.
+Starting the container takes most of the time of a task replacement. A container at the start gate (see `start_gate`) runs no
+user code, so it can be started while its predecessor still runs. This is allowed only if the start has no effect outside the
+container.
 """
 
 from __future__ import annotations
@@ -15,8 +15,10 @@ from stackd.spec.stack import Healthcheck, Mount, MountType, Port, TaskSpec
 
 
 def may_wait(spec: TaskSpec, shared: Collection[Port]) -> bool:
-    """Whether a container may wait inside, by what its engine is told of the task. Ports that aren't `shared` are taken by the
-    engine at the start, and its own networks hear then who is there."""
+    """Return True if a container with this spec, as given to Docker, may be prestarted.
+
+    At the start, Docker binds the ports that aren't `shared`, and registers the container on its user-defined networks.
+    """
     return (
         not _is_probed(spec.container.healthcheck)
         and all(port in shared for port in spec.ports)
@@ -27,7 +29,7 @@ def may_wait(spec: TaskSpec, shared: Collection[Port]) -> bool:
 
 
 def is_probed_by_image(image: Body) -> bool:
-    """Whether an image brings a health check, which the engine runs from the start on."""
+    """Return True if the image defines a health check, which Docker would run as soon as the container starts."""
     test = (image.get("Healthcheck") or {}).get("Test") or ["NONE"]
     return bool(test[0] != "NONE")
 
@@ -37,6 +39,8 @@ def _is_probed(check: Healthcheck | None) -> bool:
 
 
 def _is_own(mount: Mount) -> bool:
-    """Drivers of volumes may give one to a single container at a time, and what a path of the host means may change until the
-    container's turn."""
+    """Return True if a mount is safe to set up early.
+
+    A volume driver may allow only one container at a time, and a host path may change before the container's turn.
+    """
     return mount.type is MountType.TMPFS or (mount.type is MountType.VOLUME and not (mount.driver or mount.driver_options))

@@ -1,5 +1,4 @@
-"""The cluster's logins to registries as an engine takes them: a password goes with each pull, and the certificate of a private
-authority lies where the engine looks for it."""
+"""Passes the cluster's registry logins to Docker: credentials go with each pull, and private CAs into `certs.d`."""
 
 from __future__ import annotations
 
@@ -13,11 +12,11 @@ from stackd.util.files import write_atomic
 log = logging.getLogger(__name__)
 
 CERTIFICATES = Path("/etc/docker/certs.d")
-"""Where an engine reads certificates, at each pull."""
+"""The directory from which Docker reads registry CA certificates at each pull."""
 
 
 class EngineLogins(Logins):
-    """Those for one engine. `owner` tells our files from those of people and of other daemons."""
+    """Registry logins for one Docker Engine. `owner` goes into file names, to keep them apart from other certificate files."""
 
     def __init__(self, owner: str, certificates: Path = CERTIFICATES) -> None:
         super().__init__()
@@ -34,10 +33,10 @@ class EngineLogins(Logins):
             for registry, authority in trusted.items():
                 _write(self._certificates / registry / self._file, authority)
         except OSError as error:
-            log.warning("the engine isn't given certificates of registries: error=%s", error)
+            log.warning("failed to install registry CA certificates for Docker: error=%s", error)
 
     def credentials(self, image: str) -> Mapping[str, str] | None:
-        """What to log in with for an image, in docker-py's words; None if the cluster says nothing."""
+        """Return the credentials for an image in docker-py's format, or None if the cluster has no login for its registry."""
         login = self.find(image)
         if login is None or not (login.user or login.token):
             return None
@@ -45,7 +44,7 @@ class EngineLogins(Logins):
 
 
 def _write(path: Path, text: str) -> None:
-    """In one step: the engine may read at any moment."""
+    """Write the file atomically if its content has changed, because Docker may read it at any time."""
     if path.exists() and path.read_text() == text:
         return
     path.parent.mkdir(parents=True, exist_ok=True)

@@ -1,7 +1,8 @@
-"""The way into a container on networks of ours: its program begins once they are there.
+"""The start gate, which delays a container's program until its overlay networks are ready.
 
-The engine makes a container's network namespace when it starts it, so nothing can be put in there before. The container
-therefore starts with a small program of ours (`entrance/enter.c`), which waits at a FIFO, and then becomes the container's own.
+Docker creates a container's network namespace only when it starts the container, so interfaces can't be added earlier. The
+container's entrypoint is therefore a small program (`gate_binaries/enter.c`) that waits on a FIFO and then executes the real
+entrypoint.
 """
 
 from __future__ import annotations
@@ -17,30 +18,30 @@ from pathlib import Path
 from stackd.agent.executor.docker.engine.container_config import ENTER, ENTRANCE, Body, FileMount
 
 ARRIVAL_SECONDS = 30.0
-"""How long a started container may take to come to the entrance, on a machine that has much to do."""
+"""Timeout for a started container to reach the start gate, allowing for a loaded machine."""
 
 _BECOME_SECONDS = 10.0
-"""How long it may take to load its program."""
+"""Timeout for the start gate to execute the container's program."""
 
 _PROGRAMS = Path(__file__).with_name("gate_binaries")
 _OPEN, _REFUSED = "open", "refused"
 _PAUSES_SECONDS = (0.0005, 0.01)
-"""Between two looks whether a container has come: the first, and the longest after some time."""
+"""Initial and maximum interval between checks whether a container has reached the start gate."""
 
 
 def program() -> Path | None:
-    """What the kernel of this host can run; None if we have nothing for it."""
+    """Return the start gate binary for this host's architecture, or None if there is none."""
     path = _PROGRAMS / f"enter-{platform.machine()}"
     return path if path.exists() else None
 
 
 def lay_out(directory: Path) -> FileMount:
-    """Make the entrance of one container, and say how it is mounted. Raises OSError."""
+    """Create the start gate's binary and FIFOs for one container, and return their mount. Raises OSError."""
     source = program()
     if source is None:
         raise OSError(errno.ENOEXEC, os.strerror(errno.ENOEXEC), platform.machine())
     directory.mkdir(mode=0o755, exist_ok=True)
-    directory.chmod(0o755)  # the container's user may be anybody
+    directory.chmod(0o755)  # the container may run as any user
     enter = directory / Path(ENTER).name
     enter.write_bytes(source.read_bytes())
     enter.chmod(0o755)
@@ -52,19 +53,25 @@ def lay_out(directory: Path) -> FileMount:
 
 
 def entered(body: Body, image: Body) -> Body:
-    """The same container, but it starts at the entrance. What the service doesn't say is the `image`'s: the engine takes the
-    image's command only together with its entrypoint."""
+    """Return a copy of `body` with the start gate before the entrypoint.
+
+    The entrypoint and command default to the image's. As in Docker, the image's command is used only with the image's
+    entrypoint.
+    """
     given = body.get("Entrypoint")
     entrypoint = [word for word in given if word] if given is not None else list(image.get("Entrypoint") or ())
     command = body.get("Cmd") or (list(image.get("Cmd") or ()) if given is None else [])
     if not (entrypoint or command):
-        return body  # the engine refuses it, in its own words
+        return body  # Docker will reject this with its own error
     return {**body, "Entrypoint": [ENTER, *entrypoint], "Cmd": command}
 
 
 def let_in(directory: Path, is_alive: Callable[[], bool], begins: Callable[[], None] = lambda: None) -> int:
-    """Let the container go on: 0 once it has become its program or has ended, else why it can't (errno). Fine if it has long
-    been in. Just before its program may begin `begins` is called. Blocks for a moment."""
+    """Open the start gate, and block until the container has executed its program. Idempotent.
+
+    Return 0 on success or if the container has exited, else the errno of the failed exec. `on_open` is called just before the
+    gate opens.
+    """
     refused = os.open(directory / _REFUSED, os.O_RDONLY | os.O_NONBLOCK)
     try:
         gate = _gate(directory, is_alive)
@@ -79,21 +86,21 @@ def let_in(directory: Path, is_alive: Callable[[], bool], begins: Callable[[], N
         reason = os.read(refused, 1)
         return reason[0] if reason else 0
     except BrokenPipeError:
-        return 0  # it has just been killed
+        return 0  # the container has just been killed
     finally:
         os.close(refused)
 
 
 def turn_away(directory: Path) -> None:
-    """End a container that still waits; fine if none does."""
+    """Make a container that waits at the start gate exit. Does nothing if none is waiting."""
     try:
         os.close(os.open(directory / _OPEN, os.O_WRONLY | os.O_NONBLOCK))
     except OSError:
-        pass  # nobody is there
+        pass  # no container is waiting
 
 
 def _gate(directory: Path, is_alive: Callable[[], bool]) -> int | None:
-    """The FIFO, once the container waits there."""
+    """Wait until the container reads from the gate's FIFO, and return the write end. Return None on exit or timeout."""
     deadline = time.monotonic() + ARRIVAL_SECONDS
     pause, longest = _PAUSES_SECONDS
     while True:
@@ -109,14 +116,14 @@ def _gate(directory: Path, is_alive: Callable[[], bool]) -> int | None:
 
 
 def _until_left(gate: int) -> None:
-    """Until nobody has the other end open any more: it closes by itself when another program begins."""
+    """Wait until the read end of the FIFO is closed, which happens automatically on exec."""
     waiting = select.poll()
     waiting.register(gate, 0)
     waiting.poll(_BECOME_SECONDS * 1000)
 
 
 def in_words(reason: int, command: Sequence[str]) -> str:
-    """Why a program can't be run, as the engine says it."""
+    """Return Docker's error message for a program that failed to execute with the errno `reason`."""
     name = command[0] if command else ""
     if reason == errno.ENOENT:
         words = f"stat {name}: no such file or directory" if "/" in name else "executable file not found in $PATH"

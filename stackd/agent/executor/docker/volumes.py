@@ -30,5 +30,5 @@ class DockerVolumes:
             return None
         folder = Path(volume["Mountpoint"])
         if volume["Driver"] != "local" or volume.get("Options") or not folder.is_dir():
-            raise TaskFault("agent.docker.volume_elsewhere", f"this daemon doesn't see the files of the volume {name}")
+            raise TaskFault("agent.docker.volume_elsewhere", f"cannot access the files of volume {name} on this host")
         return folder

@@ -1,1 +1,1 @@
-"""TODO: say in one sentence what this package does."""
+"""Takes over running workloads in place: containers from Docker Compose, and services from Docker Swarm."""

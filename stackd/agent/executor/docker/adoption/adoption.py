@@ -1,8 +1,8 @@
-"""Takes over containers that Compose runs, or a swarm that the engine has left: where one does what a new task would, the task
-gets it as it is. While there is a swarm, it decides about its containers (`moves`).
+"""Adopts containers that were started by Compose, or by a swarm that the Docker Engine has left.
 
-Where it does something else, the task's own container is made ahead, and starts the moment the old one has ended. Both can be
-given back. Only what was offered by a person (`apply --in-place`) is ever touched.
+If a container matches a new task's spec, the task adopts it without a restart. Otherwise the task's own container is created in
+advance and started as soon as the old one has stopped. Both can be undone. Only containers that the user offered with `apply
+--in-place` are touched. Containers of an active swarm are handled by `swarm_migration`.
 """
 
 from __future__ import annotations
@@ -28,17 +28,20 @@ NUMBER = "com.docker.compose.container-number"
 ONE_OFF = "com.docker.compose.oneoff"
 
 _CLUSTERS: Restart = {"Name": "no"}
-"""Restarts are the cluster's affair."""
+"""The Docker restart policy of adopted containers: none, because the cluster decides about restarts."""
 
 
 _FIXED_NETWORKS = ("host", "none")
-"""A container has them from the start, or never."""
+"""Networks that a container can only get when it is created."""
 
 
 @dataclass(frozen=True, slots=True)
 class Match:
-    """A container that runs, and what becomes of it. `service` is the full name, `slot` that of the task which gets the
-    container or its place; None if no task needs it. `differences` are keys of a stack file; with none it is taken over."""
+    """A running container, compared with the task that would adopt or replace it.
+
+    `service` is the full service name. `slot` is that task's slot, or None if no task needs the container. `differences` lists
+    the stack file keys that differ; if there are none, the container is adopted.
+    """
 
     service: str
     slot: int | None
@@ -53,7 +56,7 @@ class Match:
 
 
 class Adoption:
-    """What an executor's controllers ask before they create, start, stop and remove containers."""
+    """Decides which existing containers tasks adopt or replace. Controllers consult it before they change a container."""
 
     def __init__(self, containers: ForeignContainers, ledger: Ledger, data_id: str) -> None:
         self.ledger = ledger
@@ -63,7 +66,7 @@ class Adoption:
         self._turn = asyncio.Lock()
 
     async def compare(self, tasks: Sequence[TaskContext], node: NodeDescription) -> tuple[Match, ...]:
-        """What would become of the containers that run for the services of `tasks`, all of one stack. Raises TaskFault."""
+        """Compare the running containers of one stack's services with the tasks that would replace them. Raises TaskFault."""
         known = self.ledger.containers
         stack = tasks[0].assignment.stack if tasks else ""
         found: list[Match] = []
@@ -80,7 +83,7 @@ class Adoption:
         return tuple(found)
 
     async def _matches(self, tasks: Sequence[TaskContext], containers: Iterable[Body], node: NodeDescription) -> list[Match]:
-        """Those that are equal come first, so that as many as possible go on."""
+        """Pair containers with task slots. Matching containers get slots first, so that as many as possible keep running."""
         body = create_body(expanded(tasks[0], node), self._data_id, ())
         found = [
             Match(
@@ -98,27 +101,30 @@ class Adoption:
         return [replace(match, slot=next(slots, None)) for match in found]
 
     async def _differences(self, task: TaskContext, body: Body, container: Body) -> tuple[str, ...]:
-        """Configs and secrets of ours are files of ours, which no other container has."""
+        """Return the stack file keys in which a container differs from the task.
+
+        Configs and secrets always differ, because only stackd's own containers mount stackd's files.
+        """
         image = await self._containers.image(body["Image"])
         spec = task.spec.container
         files = (("configs", spec.configs), ("secrets", spec.secrets))
         return (*differences(body, container, image), *(key for key, refs in files if refs))
 
     def offer(self, matches: Iterable[Match]) -> None:
-        """Let the next tasks in these slots have these containers, and no others that were offered before."""
+        """Offer these containers to the next tasks in their slots, replacing all earlier offers."""
         now = time.time()
         slots = {_slot(one.service, one.slot): one.container for one in matches if one.slot is not None}
         self.ledger.offer({slot: Offer(container=container, at=now) for slot, container in slots.items()})
 
-    # What controllers ask
+    # Used by task controllers
 
     def concerns(self, task: TaskContext) -> bool:
-        """Whether there is a container that the task has, or that is offered for its slot."""
+        """Return True if the task has adopted a container, or a container is offered for its slot."""
         slot = _slot(task.assignment.service, task.assignment.slot)
         return self.ledger.of_task(task.id) is not None or self.ledger.offered(slot) is not None
 
     async def claim(self, task: TaskContext, body: Body, joined: Sequence[Joined]) -> str:
-        """The id of the container that the task takes over; "" if it has to have one of its own. Raises TaskFault."""
+        """Adopt the offered container and return its ID, or return "" if the task needs a new container. Raises TaskFault."""
         with in_words():
             async with self._turn:
                 taken = self.ledger.of_task(task.id) or await self._choose(task, body)
@@ -130,8 +136,7 @@ class Adoption:
         return taken.container
 
     async def _choose(self, task: TaskContext, body: Body) -> Taken | None:
-        """Take the container that was offered for the task's slot, if it is equal also now; else note that the task takes its
-        place."""
+        """Record the offered container as adopted if it still matches the task, or else as replaced by the task."""
         assignment = task.assignment
         slot = _slot(assignment.service, assignment.slot)
         offered = self.ledger.offered(slot)
@@ -153,7 +158,7 @@ class Adoption:
         return taken
 
     async def make_way(self, task: TaskId) -> None:
-        """End the container whose place the task takes. It stays, stopped, for the way back. Raises TaskFault."""
+        """Stop the container that the task replaces, and keep it for a rollback. Raises TaskFault."""
         replaced = self.ledger.replaced_by(task)
         if replaced is None:
             return
@@ -164,18 +169,20 @@ class Adoption:
                 await self._containers.stop(replaced.container)
 
     def users(self) -> Mapping[str, set[TaskId]]:
-        """Which networks of the cluster are used by containers that have no label for it."""
+        """Return the adopted tasks on each cluster network. Adopted containers lack the label that normally records this."""
         found: dict[str, set[TaskId]] = {}
         for taken in self.ledger.taken:
             for network in taken.networks:
                 found.setdefault(network, set()).add(taken.task)
         return found
 
-    # The way back
+    # Rollback
 
     async def give_back(self, task: TaskContext, engine_name: Callable[[str], str]) -> None:
-        """Make the task's container what it was; `engine_name` says what the engine calls a network of ours. Its processes go
-        on. Raises TaskFault."""
+        """Restore an adopted container's name, restart policy and networks, without stopping it. Raises TaskFault.
+
+        `engine_name` maps a cluster network's name to its name in Docker.
+        """
         taken = self.ledger.of_task(task.id)
         if taken is None:
             return
@@ -187,14 +194,14 @@ class Adoption:
         self.ledger.forget(taken.container)
 
     async def waiting(self, stack: str) -> tuple[str, ...]:
-        """The names of the containers that are tasks of the stack still: taken over, or made for it."""
+        """Return the names of the containers, adopted or created, that still belong to the stack's tasks."""
         taken = [one.name for one in self.ledger.taken if one.stack == stack]
         with in_words():
             own = await self._containers.named({DATA_LABEL: self._data_id, STACK_LABEL: stack})
         return (*taken, *own)
 
     async def restore(self, stack: str) -> tuple[str, ...]:
-        """Start what tasks of the stack have replaced, now that these are gone; the names."""
+        """Restart the containers that the stack's tasks had replaced, and return their names. The tasks must be gone."""
         restored = []
         for replaced in self.ledger.replaced(stack):
             with in_words():
@@ -211,13 +218,13 @@ def _slot(service: str, slot: int) -> str:
 
 
 def _service(container: Body, stack: str) -> str:
-    """The full name of the service that it runs for."""
+    """Return the full name of the service that a Compose or Swarm container belongs to."""
     labels = container["Config"]["Labels"]
     return str(labels.get(SERVICE_NAME) or f"{stack}_{labels.get(SERVICE)}")
 
 
 def _place(container: Body) -> int:
-    """Its number among those of its service."""
+    """Return the container's replica number within its service, or 0 if it has none."""
     labels = container["Config"]["Labels"]
     text = labels.get(NUMBER) or labels.get(TASK_NAME, "").removeprefix(f"{labels.get(SERVICE_NAME)}.").partition(".")[0]
     return int(text) if text.isdecimal() else 0

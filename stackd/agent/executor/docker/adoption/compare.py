@@ -1,7 +1,7 @@
-"""Whether a container that somebody else has made is what a task's own would be. Pure: the engine's JSON in, keys out.
+"""Compares an existing container with the container that a task would create. Pure: Docker JSON in, stack file keys out.
 
-Compared is what a container does, not how it was asked for: what its image says by itself counts as said, and what can be
-changed without a restart (name, restart policy, networks) doesn't count.
+Effective settings are compared, so defaults from the image count as if they had been specified. Settings that can change
+without a restart (name, restart policy, networks) are ignored.
 """
 
 from __future__ import annotations
@@ -12,14 +12,17 @@ from typing import Any
 from stackd.agent.executor.docker.engine.container_config import Body
 
 _NOBODYS_LABELS = ("com.docker.", "stackd.")
-"""Labels that Compose, Swarm and we put on containers."""
+"""Prefixes of the labels that Compose, Swarm and stackd add to containers."""
 
 _USUAL_SHM_BYTES = 64 << 20
 
 
 def differences(body: Body, container: Body, image: Body) -> tuple[str, ...]:
-    """The keys of a stack file in which `container` (an answer of `GET /containers/{id}/json`) isn't what `body` would create.
-    `image` is that of the body (`GET /images/{name}/json`), {} if the engine lacks it."""
+    """Return the stack file keys in which `container` differs from the container that `body` would create.
+
+    `container` is a response of `GET /containers/{id}/json`. `image` is the `GET /images/{name}/json` response for the body's
+    image, or {} if Docker doesn't have that image.
+    """
     if image.get("Id") != container["Image"]:
         return ("image",)
     found = [*_of_process(body, container["Config"], image.get("Config") or {}), *_of_host(body, container)]
@@ -79,7 +82,7 @@ def _wanted_mounts(wanted: Body) -> set[tuple[str, str, str, bool]]:
 
 
 def _present_mounts(container: Body, wanted: Body) -> set[tuple[str, str, str, bool]]:
-    """Without the volumes that an image has by itself: those have no name that anybody chose."""
+    """Return the container's mounts, excluding the anonymous volumes that its image declares."""
     targets = {target for _, _, target, _ in _wanted_mounts(wanted)}
     found = set()
     for mount in container.get("Mounts") or ():
@@ -93,7 +96,7 @@ def _present_mounts(container: Body, wanted: Body) -> set[tuple[str, str, str, b
 
 
 def _words(value: object) -> list[str]:
-    """The engine says null, and stackd [""], for an entrypoint that there isn't."""
+    """Normalize an entrypoint or command to a list. Docker writes null for an empty entrypoint, and stackd writes [""]."""
     words = [value] if isinstance(value, str) else list(value) if isinstance(value, Iterable) else []
     return [] if words == [""] else words
 
@@ -107,13 +110,13 @@ def _own(labels: Mapping[str, str]) -> dict[str, str]:
 
 
 def _health(check: Body | None, base: Body) -> Body:
-    """Zero and nothing said mean what the image says."""
+    """Return the effective health check. Fields that are zero or missing are inherited from the image."""
     said = {key: value for key, value in (check or {}).items() if value}
     return {**(base.get("Healthcheck") or {}), **said}
 
 
 def _ports(bindings: Mapping[str, Any] | None) -> set[tuple[str, str, str]]:
-    """Each address means all where none is said."""
+    """Normalize port bindings, treating `0.0.0.0`, `::` and a missing host address as the same."""
     return {
         (port, "" if one.get("HostIp") in ("0.0.0.0", "::", None) else one["HostIp"], one.get("HostPort") or "")
         for port, ones in (bindings or {}).items()
@@ -134,7 +137,7 @@ def _shm(value: int | None) -> int:
 
 
 def _limit(value: int | None) -> int:
-    """The engine says -1 or null for none."""
+    """Normalize a resource limit. Docker writes -1 or null for unlimited."""
     return max(value or 0, 0)
 
 
@@ -165,4 +168,4 @@ _SETTINGS: Mapping[str, tuple[str, Callable[[Any], Any]]] = {
     "PidsLimit": ("deploy.resources.limits.pids", _limit),
     "MemoryReservation": ("deploy.resources.reservations.memory", _limit),
 }
-"""Settings of the host's side, with the key that a stack file has for each and the form in which two are compared."""
+"""The `HostConfig` fields to compare, each with its stack file key and a function that normalizes its value."""

@@ -1,4 +1,4 @@
-"""The engine's calls for containers that others have made."""
+"""Docker API calls for containers that stackd did not create."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ from stackd.base.errors import TaskFault
 
 @contextlib.contextmanager
 def in_words() -> Iterator[None]:
-    """Make a fault of the engine's refusal."""
+    """Convert a Docker API error inside the block to a TaskFault with the same message."""
     try:
         yield
     except EngineRefused as refused:
@@ -25,43 +25,43 @@ def in_words() -> Iterator[None]:
 
 
 class ForeignContainers:
-    """The engine's calls for containers that others have made."""
+    """Inspects and modifies containers that stackd did not create."""
 
     def __init__(self, engine: DockerEngine) -> None:
         self._engine = engine
 
     async def running(self, labels: Mapping[str, str]) -> list[Body]:
-        """Everything about the containers that run with these labels."""
+        """Return the inspect data of all running containers with these labels."""
         filters = _filters(labels)
         ids = await self.ask(lambda client: [one["Id"] for one in client.containers(filters=filters)])
         found = [await self.inspect(container) for container in ids]
         return [one for one in found if one]
 
     async def named(self, labels: Mapping[str, str], *, running: bool = False) -> list[str]:
-        """The names of all containers that have these labels, or of those that run."""
+        """Return the names of the containers with these labels. With `running`, skip stopped containers."""
         filters = _filters(labels)
         found = await self.ask(lambda client: client.containers(all=not running, filters=filters))
         return [one["Names"][0].removeprefix("/") for one in found]
 
     async def inspect(self, container: str) -> Body:
-        """{} if it is gone."""
+        """Return a container's inspect data, or {} if it doesn't exist."""
         found: Body = await self.found(lambda client: client.inspect_container(container))
         return found
 
     async def image(self, name: str) -> Body:
-        """{} if there is none."""
+        """Return an image's inspect data, or {} if it doesn't exist."""
         found: Body = await self.found(lambda client: client.inspect_image(name))
         return found
 
     async def change(self, container: str, name: str, restart: Restart) -> None:
-        """Give it a name and a restart policy; fine if it has them."""
+        """Set a container's name and restart policy. Idempotent."""
         present = await self.inspect(container)
         await self.ask(lambda client: client.update_container(container, restart_policy=restart))
         if present.get("Name", "").removeprefix("/") != name:
             await self.ask(lambda client: client.rename(container, name))
 
     async def join(self, container: str, network: Joined) -> None:
-        """Beside the networks that it is in; fine if it is in this one."""
+        """Connect a container to an additional network, unless it is already connected."""
         try:
             await self.ask(lambda client: client.join_network(network.name, container, network.endpoint))
         except EngineRefused as refused:
@@ -69,7 +69,7 @@ class ForeignContainers:
                 raise
 
     async def leave(self, container: str, network: str) -> None:
-        """Fine if it isn't there."""
+        """Disconnect a container from a network, if it is connected."""
         try:
             await self.ask(lambda client: client.disconnect_container_from_network(container, network))
         except EngineRefused as refused:
@@ -77,14 +77,14 @@ class ForeignContainers:
                 raise
 
     async def stop(self, container: str) -> None:
-        """Ask it to end, as `docker stop` does; fine if it has ended or is gone."""
+        """Stop a container as `docker stop` does. Does nothing if it has exited or doesn't exist."""
         await self.found(lambda client: client.stop(container), Lane.START)
 
     async def start(self, container: str) -> None:
         await self.found(lambda client: client.start(container), Lane.START)
 
     async def found(self, operation: Any, lane: Lane = Lane.CONTROL) -> Any:
-        """What the engine answers, {} if it has no such thing."""
+        """Run a Docker API call and return its result, or {} on HTTP 404."""
         try:
             return await self.ask(operation, lane)
         except EngineRefused as refused:

@@ -1,7 +1,7 @@
-"""What this node has taken over from others on its engine: one small file, written before anything is done to a container.
+"""The on-disk record of the containers that this node has adopted or replaced. It is written before a container is changed.
 
-Labels can't be put on a container that is there, so this stands in for them. It holds what a container was like before, for the
-way back.
+Docker can't add labels to an existing container, so this file takes their place. It also keeps each container's original
+settings for a rollback.
 """
 
 from __future__ import annotations
@@ -15,22 +15,25 @@ from stackd.base.ids import TaskId
 from stackd.util.files import write_atomic
 
 OFFER_SECONDS = 600.0
-"""An offer is for the tasks that a command is about to make; a later update must not take it up."""
+"""Lifetime of an offer. An offer is meant for the tasks of the current command, and a later update must not use it."""
 
 Restart = dict[str, str | int]
-"""The engine's restart policy."""
+"""A Docker restart policy, as JSON."""
 
 
 class Offer(msgspec.Struct, frozen=True, kw_only=True):
-    """A container that a task may have, or whose place it may take, for OFFER_SECONDS from `at`."""
+    """A container that a task may adopt or replace. The offer expires OFFER_SECONDS after `at`."""
 
     container: str
     at: float
 
 
 class Taken(msgspec.Struct, frozen=True, kw_only=True):
-    """A container that is a task now. `name` and `restart` are what it had; `networks` are the cluster's that it uses.
-    `released`: it is to be let go instead of stopped."""
+    """A container that a task has adopted.
+
+    `name` and `restart` are its original settings, and `networks` are the cluster networks that it uses. If `released` is set,
+    the container keeps running when the task ends.
+    """
 
     task: TaskId
     stack: str
@@ -42,7 +45,7 @@ class Taken(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class Replaced(msgspec.Struct, frozen=True, kw_only=True):
-    """A container that a task stands in for: `task` starts once it has ended. It stays, stopped."""
+    """A container that `task` replaces. The task starts once the container has stopped, and the container is not removed."""
 
     task: TaskId
     stack: str
@@ -58,7 +61,7 @@ class _Pages(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class Ledger:
-    """The file at `path`. `offers` are containers that the next tasks may take, by their slots: `shop_web.1`."""
+    """The adoption records in the JSON file at `path`. Offers are keyed by task slot, such as `shop_web.1`."""
 
     def __init__(self, path: Path) -> None:
         self._path = path
@@ -69,7 +72,7 @@ class Ledger:
         return found if found is not None and 0 <= time.time() - found.at < OFFER_SECONDS else None
 
     def offer(self, offers: dict[str, Offer]) -> None:
-        """From now on these, and no earlier ones."""
+        """Replace all current offers with `offers`."""
         self._write(msgspec.structs.replace(self._pages, offers=offers))
 
     def of_task(self, task: TaskId) -> Taken | None:
@@ -87,21 +90,21 @@ class Ledger:
 
     @property
     def containers(self) -> frozenset[str]:
-        """All that is in here in any way, except what is only offered."""
+        """Return the IDs of all adopted and replaced containers."""
         return frozenset(one.container for one in self.taken) | {one.container for one in self._pages.replaced}
 
     def take(self, slot: str, taken: Taken) -> None:
-        """The task in the slot has the container that was offered."""
+        """Record that the task in `slot` has adopted the offered container."""
         pages = msgspec.structs.replace(self._pages, taken={**self._pages.taken, taken.task: taken})
         self._write(_without_offer(pages, slot))
 
     def replace(self, slot: str, replaced: Replaced) -> None:
-        """The task in the slot takes its place."""
+        """Record that the task in `slot` replaces the offered container."""
         pages = msgspec.structs.replace(self._pages, replaced=(*self._pages.replaced, replaced))
         self._write(_without_offer(pages, slot))
 
     def release(self, stack: str, released: bool) -> None:
-        """Let go of the stack's containers when their tasks end, or not after all."""
+        """Set whether the stack's adopted containers keep running when their tasks end."""
         taken = {
             task: msgspec.structs.replace(one, released=released) if one.stack == stack else one
             for task, one in self._pages.taken.items()

@@ -1,7 +1,7 @@
-"""This node's part in moving stacks from a swarm to stackd and back (`api.control.swarm_migration`).
+"""This node's part in migrating stacks from Docker Swarm to stackd and back (see `api.control.swarm_migration`).
 
-What was agreed on is in a small file, so a later daemon knows it. Nothing is done to a container of the swarm's: the swarm ends
-its tasks itself, once it is told to.
+Migration state is kept in a small file, so it survives a daemon restart. Swarm's containers are never touched directly: Swarm
+stops its own tasks when their service is scaled down.
 """
 
 from __future__ import annotations
@@ -28,14 +28,14 @@ from stackd.util.files import write_atomic
 log = logging.getLogger(__name__)
 
 WAIT_SECONDS = 600.0
-"""How long tasks wait for Swarm's to end before they say so: whoever has begun a move brings it to its end."""
+"""Timeout for Swarm's tasks to stop, after which a waiting task reports an error. The migration command normally stops them."""
 
 _NAMELESS = 64
-"""Characters in the name of a volume that nobody has named."""
+"""Length of the generated name of an anonymous volume."""
 
 
 class Move(msgspec.Struct, frozen=True, kw_only=True):
-    """A service that this node has, or is about to have, in place of Swarm."""
+    """A service that this node is taking over from Swarm, or has taken over."""
 
     stack: str
     at: float
@@ -43,7 +43,7 @@ class Move(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class Moves:
-    """What runs on this engine for a swarm, and what stackd's tasks have to do with it."""
+    """Runs migration steps on this node, and coordinates stackd's tasks with the Swarm tasks that they replace."""
 
     def __init__(self, containers: ForeignContainers, watch: ContainerWatch, front: Front, path: Path, data_id: str) -> None:
         self._containers = containers
@@ -56,7 +56,7 @@ class Moves:
         front.listening_of = self.listening_of
 
     def listening_of(self, service: str) -> Listening:
-        """Where the clients of a service are taken in."""
+        """Return the ports on which the relay listens for a service: its own, alternate ones, or both."""
         move = self._moves.get(service)
         return move.listening if move is not None else Listening.OWN
 
@@ -64,7 +64,7 @@ class Moves:
         return self.listening_of(service) is not Listening.OWN
 
     async def take_step(self, asked: SwarmRequest) -> SwarmView:
-        """Raises TaskFault in the engine's words."""
+        """Run one migration step and return the resulting state. Raises TaskFault with Docker's error message."""
         with in_words():
             match asked.step:
                 case "take":
@@ -89,12 +89,14 @@ class Moves:
                 case "forget":
                     self._write({name: move for name, move in self._moves.items() if move.stack not in asked.stacks})
                 case _:
-                    pass  # all that is to be done is to look
+                    pass  # this step only reports the state
             return await self._look(asked.stacks)
 
     async def make_way(self, service: str) -> None:
-        """Return when nothing of the service runs for Swarm here, if a task has to wait for that: two might write to the same
-        data. Raises TaskFault if it takes too long."""
+        """Wait until Swarm runs no local task of the service, unless the two may run side by side.
+
+        This keeps two tasks from writing to the same data. Raises TaskFault on timeout.
+        """
         move = self._moves.get(service)
         if move is None or move.listening is not Listening.OWN:
             return
@@ -104,11 +106,13 @@ class Moves:
                     async with asyncio.timeout(max(0.0, move.at + WAIT_SECONDS - time.time())):
                         await self._until_ended(running[0]["Id"])
                 except TimeoutError:
-                    message = f"Swarm still runs {service} on this host; `docker service scale {service}=0` ends that"
+                    message = f"Swarm still runs {service} on this host; run `docker service scale {service}=0` to stop it"
                     raise TaskFault("agent.docker.swarm", message, retry=Retry.LATER) from None
 
     async def _until_ended(self, container: str) -> None:
-        """The engine answers once it has cleaned up, so the ports are free then."""
+        """Wait until a container has stopped. Docker responds to inspect only after its cleanup, so the ports are free by
+        then.
+        """
         watched = self._watch.track(container)
         try:
             while True:
@@ -121,14 +125,14 @@ class Moves:
             self._watch.forget(container)
 
     async def _see_off(self, asked: SwarmRequest) -> None:
-        """Their clients are led to tasks of ours by now: let those that are left get their answers."""
+        """Wait for open connections to Swarm's containers to finish. New connections already go to stackd's tasks."""
         pids, ports = await self._pids(asked.services), frozenset(asked.ports)
         await asyncio.gather(
             *(until_left(pid, ports, asked.seconds) for pid in pids if os.access(f"/proc/{pid}/net/tcp", os.R_OK))
         )
 
     async def _pids(self, services: Iterable[str]) -> list[int]:
-        """The first process of each container that runs for them here."""
+        """Return the main PID of each local Swarm container of these services."""
         found = [one for service in services for one in await self._swarm.containers({SERVICE_NAME: service})]
         return [int(one["State"]["Pid"]) for one in found]
 
@@ -171,7 +175,7 @@ class Moves:
         )
 
     def _note(self, stacks: Sequence[str], chosen: dict[str, Listening]) -> None:
-        """What has its ports already keeps them."""
+        """Record the services as migrating. A service that already holds its own ports keeps them."""
         moves = dict(self._moves)
         for service, listening in chosen.items():
             stack = max((one for one in stacks if service.startswith(f"{one}_")), key=len, default="")

@@ -1,7 +1,7 @@
-"""What this node's engine has of a swarm: the containers that run for it, and, on a manager, its services.
+"""Access to Docker Swarm through the local Docker Engine: its task containers and, on a Swarm manager, its services.
 
-A swarm restarts a container that somebody stops, so a service that moves is told to have none. It stays, for the way back, and
-says itself what it was like before: so whoever manages the swarm can bring it back.
+Swarm restarts stopped containers, so a migrating service is scaled to zero instead. The service is kept for a rollback, with
+its former replica count in a label, so that any Swarm manager can restore it.
 """
 
 from __future__ import annotations
@@ -21,18 +21,18 @@ SERVICE_NAME = "com.docker.swarm.service.name"
 TASK_NAME = "com.docker.swarm.task.name"
 
 SILENT = "stackd.replicas"
-"""Label of a service that was silenced: how many tasks it had."""
+"""The label in which a scaled-down Swarm service keeps its former number of tasks."""
 
 _NOWHERE = "node.id == taken-over-by-stackd"
-"""A global service can't be scaled; with this constraint no node has its task."""
+"""A placement constraint that matches no node. It stops a global service, which can't be scaled."""
 
 _ATTEMPTS = 5
-"""The swarm writes to its services as well, and refuses a change of what was read before that."""
+"""Number of attempts for a service update. Swarm also writes to its services, and rejects updates based on an old version."""
 
 
 @dataclass(frozen=True, slots=True)
 class Standing:
-    """The engine's id and name in its swarm, "" if it is in none, and whether it manages that."""
+    """The Docker Engine's Swarm node ID and host name ("" outside a swarm), and whether it is a Swarm manager."""
 
     node: str = ""
     host: str = ""
@@ -40,13 +40,13 @@ class Standing:
 
 
 class SwarmServices:
-    """What the engine's swarm is asked and told."""
+    """Queries and updates Swarm services through the local Docker Engine."""
 
     def __init__(self, containers: ForeignContainers) -> None:
         self._containers = containers
 
     async def containers(self, labels: Mapping[str, str]) -> list[Body]:
-        """Those that run for a swarm with these labels, also for one that the engine has left."""
+        """Return the running Swarm task containers with these labels, even if the Docker Engine has left that swarm."""
         found = await self._containers.running(labels)
         return [one for one in found if SERVICE_ID in labels_of(one) and TASK_LABEL not in labels_of(one)]
 
@@ -58,14 +58,14 @@ class SwarmServices:
         return Standing(str(told.get("NodeID", "")), str(info.get("Name", "")), manages=bool(told.get("ControlAvailable")))
 
     async def services(self, stack: str) -> list[SwarmServiceView]:
-        """Those of a stack. Only for a manager."""
+        """Return the Swarm services of a stack. Works only on a Swarm manager."""
         filters = {"label": f"{STACK}={stack}"}
         found = await self._containers.ask(lambda client: client.services(filters=filters))
         tasks = await self._containers.ask(lambda client: client.tasks(filters={**filters, "desired-state": "running"}))
         return [_service(one["Spec"], [task for task in tasks if task["ServiceID"] == one["ID"]]) for one in found]
 
     async def silence(self, service: str) -> None:
-        """Have the service run no task; fine if it has none, or is gone."""
+        """Scale a Swarm service to zero tasks. Does nothing if it has none or doesn't exist."""
 
         def quiet(spec: Body, tasks: int) -> Body:
             labels, mode = spec.get("Labels") or {}, spec["Mode"]
@@ -84,7 +84,9 @@ class SwarmServices:
         await self._change(service, quiet)
 
     async def pin(self, service: str, host: str) -> None:
-        """Have a service that was silenced come back on this host alone. A swarm knows nothing of where data is."""
+        """Constrain a scaled-down service to `host`, so that a rollback starts it where its data is. Swarm doesn't track
+        volumes.
+        """
         constraint = f"node.hostname == {host}"
 
         def pinned(spec: Body, _tasks: int) -> Body:
@@ -95,7 +97,7 @@ class SwarmServices:
         await self._change(service, pinned)
 
     async def wake(self, service: str) -> None:
-        """The service as it was; fine if it wasn't silenced, or is gone."""
+        """Restore a scaled-down service's tasks. Does nothing if it wasn't scaled down or doesn't exist."""
 
         def awake(spec: Body, _tasks: int) -> Body:
             labels = dict(spec.get("Labels") or {})
@@ -110,7 +112,9 @@ class SwarmServices:
         await self._change(service, awake)
 
     async def _change(self, service: str, change: Callable[[Body, int], Body]) -> None:
-        """`change` is told what the service is, and how many tasks it has."""
+        """Update a service, retrying on version conflicts. `change` receives its spec and task count, and returns the
+        changes.
+        """
 
         def update(client: Any) -> None:
             found = client.inspect_service(service)
@@ -133,7 +137,7 @@ def labels_of(container: Body) -> Mapping[str, str]:
 
 
 def _service(spec: Body, tasks: list[Body]) -> SwarmServiceView:
-    """`wanted` of one that was silenced is what it had."""
+    """Return the view of a Swarm service. For a scaled-down service, `wanted` is its former number of tasks."""
     before, mode = (spec.get("Labels") or {}).get(SILENT), spec["Mode"]
     running = [task for task in tasks if task["Status"]["State"] == "running"]
     replicas = (mode.get("Replicated") or {}).get("Replicas", 0)

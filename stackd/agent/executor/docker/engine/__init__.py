@@ -1,1 +1,1 @@
-"""TODO: say in one sentence what this package does."""
+"""The Docker Engine API: the docker-py adapter, thread pools, events, logs, exec, and the mapping to and from JSON."""

@@ -1,8 +1,8 @@
-"""The one door to docker-py: its blocking client, and the end of its exceptions.
+"""The adapter for docker-py. It wraps the blocking client and translates its exceptions.
 
-A refusal becomes `EngineRefused` (the engine said no, in its own words), silence a TaskFault with Retry.LATER (the engine is
-away, which says nothing about its containers). Importing this module loads docker-py, some 12 MB: only a daemon that uses
-Docker does so.
+An API error becomes `DockerApiError`, with Docker's message. A connection failure becomes a TaskFault with Retry.LATER, because
+the containers may still be running. Importing this module loads docker-py (about 12 MB), so only daemons that use Docker import
+it.
 """
 
 from __future__ import annotations
@@ -25,24 +25,24 @@ from docker.utils.config import find_config_file
 from urllib3.exceptions import HTTPError
 
 from stackd.agent.executor.docker.engine.container_config import Body
-from stackd.agent.executor.docker.engine.host_network import Home, home_of, runs_ours, why_not_ours
+from stackd.agent.executor.docker.engine.host_network import Home, home_of, supports_start_gate, why_not_ours
 from stackd.agent.executor.docker.engine.log_frames import Chunks
 from stackd.base.errors import Retry, StackdError, TaskFault
 
 T = TypeVar("T")
 
 CALL_SECONDS = 120
-"""A call without an answer for so long counts as an engine that is away. A start on a loaded machine takes seconds."""
+"""Timeout after which a Docker call counts as a connection failure. A container start takes seconds on a loaded machine."""
 PING_SECONDS = 3
 READ_BYTES = 65536
-"""How much of a log is read at once."""
+"""Read size for container logs."""
 
 AWAY = (DockerException, requests.RequestException)
-"""What the client raises for an engine that is away, or is cut off in the middle of a message."""
+"""The exceptions that docker-py raises if dockerd is unreachable or the connection breaks during a response."""
 
 
 class EngineRefused(Exception):
-    """The engine's answer was no: the HTTP status and its own words."""
+    """An error response from the Docker API, with its HTTP status and message."""
 
     def __init__(self, status: int, words: str) -> None:
         super().__init__(words)
@@ -51,12 +51,12 @@ class EngineRefused(Exception):
 
 
 def engine_away(why: object) -> TaskFault:
-    """The fault of an operation that the engine could not be asked for; the same operation may succeed later."""
-    return TaskFault("agent.docker.engine_away", f"the Docker engine is away: {why}", retry=Retry.LATER)
+    """Return the retryable TaskFault for an operation that could not reach the Docker Engine."""
+    return TaskFault("agent.docker.engine_away", f"the Docker Engine is unavailable: {why}", retry=Retry.LATER)
 
 
 def ping(base_url: str) -> bool:
-    """Whether an engine answers at `base_url` within PING_SECONDS."""
+    """Return True if a Docker Engine at `base_url` responds within PING_SECONDS."""
     try:
         Client(base_url, PING_SECONDS).close()
     except AWAY:
@@ -65,7 +65,7 @@ def ping(base_url: str) -> bool:
 
 
 def engine_version(base_url: str) -> str:
-    """The version of the engine at `base_url`, which has PING_SECONDS to answer. Raises TaskFault if it doesn't."""
+    """Return the version of the Docker Engine at `base_url`. Raises TaskFault if it doesn't respond within PING_SECONDS."""
     try:
         with contextlib.closing(Client(base_url, PING_SECONDS)) as client:
             return str(client.version()["Version"])
@@ -74,8 +74,10 @@ def engine_version(base_url: str) -> str:
 
 
 def way_of_networks(base_url: str, place: Path) -> str:
-    """Why containers of the engine at `base_url` would be on networks of the engine; "" if they would be on ours. `place` is a
-    directory where a daemon has its data. Raises TaskFault if the engine doesn't answer."""
+    """Return the reason why containers would use Docker's networks instead of stackd's, or "" if they can use stackd's.
+
+    `data_dir` is the daemon's data directory. Raises TaskFault if the Docker Engine at `base_url` doesn't respond.
+    """
     try:
         with contextlib.closing(Client(base_url, PING_SECONDS)) as client:
             return why_not_ours(find_home(client, client.info(), place) if base_url.startswith("unix:") else None)
@@ -84,29 +86,29 @@ def way_of_networks(base_url: str, place: Path) -> str:
 
 
 def check_address(base_url: str) -> None:
-    """Raises StackdError("agent.docker.host") for a URL that no engine can have."""
+    """Raise StackdError("agent.docker.host") if `base_url` is not a valid Docker host address."""
     try:
         parse_host(base_url, False, False)
     except DockerException as error:
-        raise StackdError("agent.docker.host", f"not an address of a Docker engine: {base_url} ({error})") from error
+        raise StackdError("agent.docker.host", f"invalid Docker host address: {base_url} ({error})") from error
 
 
 class LogStream:
-    """An open log: bytes in the engine's form, read in a thread of the caller's choice."""
+    """An open container log in Docker's wire format. Reads block, so the caller must provide a thread."""
 
     def __init__(self, pieces: Iterator[bytes], response: Any) -> None:
         self._pieces = pieces
         self._response = response
 
     def pieces(self) -> Iterator[bytes]:
-        """Whatever has arrived, again and again. Raises TaskFault if the engine goes away before the end."""
+        """Yield data as it arrives. Raises TaskFault if the connection to Docker breaks before the log ends."""
         try:
             yield from self._pieces
-        except (OSError, ValueError, HTTPError) as error:  # ValueError: closed in the middle of a read
+        except (OSError, ValueError, HTTPError) as error:  # ValueError: closed during a read
             raise engine_away(error) from error
 
     def close(self) -> None:
-        """End the stream, also from another thread in the middle of a read."""
+        """Close the stream. This may be called from another thread to interrupt a read."""
         _end(CancellableStream(self._pieces, self._response))
 
 
@@ -114,8 +116,10 @@ _NO_IMAGE = f"sha256:{'0' * 64}"
 
 
 class _NoSettings:
-    """In place of the docker command's settings, which docker-py reads as soon as a client is made: nothing in them concerns
-    the connection, and a file that can't be read must not prevent it. Credentials are read when they are needed."""
+    """A descriptor that hides the Docker CLI config file from docker-py, which would read it when a client is created.
+
+    The file doesn't affect the connection, and an unreadable file must not prevent it. Credentials are read on demand.
+    """
 
     def __get__(self, _client: object, _kind: object = None) -> Body:
         return {"auths": None}
@@ -125,38 +129,44 @@ class _NoSettings:
 
 
 class Client(APIClient):  # type: ignore[misc] # docker-py has no types
-    """docker-py's low-level client in the engine's API version, with streams that another thread can end."""
+    """docker-py's low-level client, with API version negotiation and streams that another thread can close."""
 
     _general_configs = _NoSettings()
 
     def __init__(self, base_url: str, timeout_seconds: int = CALL_SECONDS) -> None:
         self._streams: set[Any] = set()
         self._parts: set[str] = set()
-        """What the engine consists of."""
+        """The names of all components (containerd, runc) that dockerd has reported so far."""
         super().__init__(base_url=base_url, version="auto", timeout=timeout_seconds)
 
     def ask_soon(self) -> None:
-        """Ask for nothing but an answer."""
+        """Ping dockerd with a short timeout."""
         self._raise_for_status(self._get(self._url("/_ping"), timeout=PING_SECONDS))
 
     def ask_all_parts(self) -> None:
-        """Ask the engine for its version: it asks containerd for that, waits if that hangs, and leaves it out if it is dead."""
+        """Check that dockerd and its components respond.
+
+        `GET /version` queries containerd: the request blocks if containerd hangs, and omits it if it is dead.
+        """
         response = self._get(self._url("/version", versioned_api=False), timeout=PING_SECONDS)
         parts = {part["Name"] for part in self._result(response, json=True).get("Components", ())}
         self._parts |= parts
         if silent := self._parts - parts:
-            raise DockerException(f"no answer from {', '.join(sorted(silent))}")
+            raise DockerException(f"no response from {', '.join(sorted(silent))}")
 
     def bridge(self) -> object:
-        """The default network as the engine describes it; None if it has none."""
+        """Return the inspect data of Docker's default bridge network, or None if there is none."""
         try:
             return self.inspect_network("bridge")
         except APIError:
             return None
 
     def sees(self, place: Path) -> bool:
-        """Whether a path of ours is the same to the engine: it looks at what is to be mounted before it looks for the image,
-        and there is none."""
+        """Return True if `path` exists in dockerd's file system too.
+
+        This tries to create a container that mounts the path, from an image that doesn't exist. Docker validates mounts first,
+        so a 404 for the image means that the path was accepted.
+        """
         mount = {"Type": "bind", "Source": str(place), "Target": "/place"}
         try:
             self.create_container_from_config({"Image": _NO_IMAGE, "HostConfig": {"Mounts": [mount]}})
@@ -165,22 +175,22 @@ class Client(APIClient):  # type: ignore[misc] # docker-py has no types
         return False
 
     def open_logs(self, container_id: str, params: Body) -> LogStream:
-        """The log as it comes; docker-py's own form loses which of the two outputs wrote."""
+        """Open a container's raw log stream. docker-py's `logs` doesn't distinguish stdout from stderr."""
         response = self._get(self._url("/containers/{0}/logs", container_id), params=params, stream=True, timeout=None)
         self._raise_for_status(response)
         return LogStream(self._registered(response, _arriving(response.raw)), response)
 
     def make_network(self, body: Body) -> None:
-        """Create a network; docker-py's own form knows fewer settings."""
+        """Create a network from a raw request body. docker-py's `create_network` supports fewer settings."""
         self._raise_for_status(self._post_json(self._url("/networks/create"), data=body))
 
     def join_network(self, network: str, container_id: str, endpoint: Body) -> None:
-        """Connect a container; docker-py's own form takes its settings one by one."""
+        """Connect a container to a network, with raw endpoint settings."""
         body = {"Container": container_id, "EndpointConfig": endpoint}
         self._raise_for_status(self._post_json(self._url("/networks/{0}/connect", network), data=body))
 
     def find_volume(self, name: str, *, make: bool) -> Body | None:
-        """A volume as the engine describes it; None if there is none, which `make` changes."""
+        """Return a volume's inspect data, or None if it doesn't exist. With `make`, create a missing volume."""
         try:
             found: Body = self.create_volume(name) if make else self.inspect_volume(name)
         except NotFound:
@@ -188,12 +198,12 @@ class Client(APIClient):  # type: ignore[misc] # docker-py has no types
         return found
 
     def drop_volume(self, name: str) -> None:
-        """Delete a named volume; fine if there is none."""
+        """Delete a named volume, if it exists."""
         with contextlib.suppress(NotFound):
             self.remove_volume(name)
 
     def end_streams(self) -> None:
-        """End every open stream: events, pulls, logs."""
+        """Close all open event, pull and log streams."""
         for stream in tuple(self._streams):
             _end(stream)
 
@@ -211,9 +221,11 @@ class Client(APIClient):  # type: ignore[misc] # docker-py has no types
 
 
 def _arriving(raw: Any) -> Iterator[bytes]:
-    """A response's content, whatever has come by now at a time. The engine sends each line of a log as an HTTP chunk of its
-    own, and urllib3 takes longer for a chunk than the engine for the line; so they are read together, from the file below it,
-    which docker-py uses as well. Raises ConnectionError if the end is missing."""
+    """Yield a response's body as it arrives. Raises ConnectionError if it is truncated.
+
+    Docker sends each log line as its own HTTP chunk, and urllib3 is slower per chunk than Docker is per line. So this reads
+    many chunks at once from the underlying file, as docker-py also does.
+    """
     if not raw.chunked:
         yield from raw.stream(READ_BYTES)
         return
@@ -221,26 +233,29 @@ def _arriving(raw: Any) -> Iterator[bytes]:
     while not chunks.ended:
         data = raw._fp.fp.read1(READ_BYTES)
         if not data:
-            raise ConnectionError("it has cut off the log")
+            raise ConnectionError("the log stream was cut off")
         if content := chunks.content(data):
             yield content
 
 
 def find_home(client: Client, info: Body, place: Path) -> Home | None:
-    """The engine's network, if that is this host's own. `info` is what it says of itself, `place` a directory of ours."""
+    """Return the Docker Engine's network settings if it shares this host's network namespace, else None.
+
+    `info` is its `GET /info` response, and `data_dir` is a directory that stackd owns.
+    """
     home = home_of(info, client.bridge())
-    if home is not None and runs_ours(info, place) and client.sees(place):
-        return replace(home, runs_ours=True)
+    if home is not None and supports_start_gate(info, place) and client.sees(place):
+        return replace(home, supports_start_gate=True)
     return home
 
 
 def _end(stream: Any) -> None:
-    with contextlib.suppress(OSError, AttributeError):  # it has ended by itself in this moment
+    with contextlib.suppress(OSError, AttributeError):  # the stream has just ended on its own
         stream.close()
 
 
 def translated(client: Client, operation: Callable[[Client], T]) -> T:
-    """The result of an operation. Raises EngineRefused or TaskFault, and nothing of docker-py."""
+    """Run a docker-py operation, and translate its exceptions to DockerApiError or TaskFault."""
     try:
         return operation(client)
     except APIError as error:
@@ -262,18 +277,21 @@ _GOING_AWAY = (
     "daemon is shutting down",
     "ttrpc: closed",
 )
-"""What an engine says of calls while it goes down: they are no verdict on the container."""
+"""Error messages that dockerd returns while it shuts down. They say nothing about the container, so the call is retried."""
 
 
 def pull_image(client: Client, image: str, platform: str, given: Mapping[str, str] | None) -> None:
-    """Pull with the credentials of this moment. As with the docker command, one that can't get any may still pull what is
-    public; if that is refused, both reasons are told."""
+    """Pull an image, with the given credentials or else those of the Docker CLI.
+
+    As with `docker pull`, a failure to load credentials doesn't prevent pulling public images. If the pull then fails, the
+    error includes both causes.
+    """
     credentials, trouble = (dict(given), "") if given else _credentials(client, image)
 
     def pull(client: Client) -> None:
         for line in client.pull(image, platform=platform or None, stream=True, decode=True, auth_config=credentials):
             detail = line.get("errorDetail") or {}
-            if words := detail.get("message") or line.get("error"):  # newer engines leave out the second
+            if words := detail.get("message") or line.get("error"):  # newer Docker versions omit "error"
                 raise EngineRefused(500, str(words))
 
     try:
@@ -286,7 +304,7 @@ _LOADED = re.compile(r"Loaded image(?: ID)?: (\S+)")
 
 
 def image_id_of(client: Client, name: str) -> str:
-    """The id of an image; "" if there is none of this name."""
+    """Return an image's ID, or "" if no image has this name."""
     try:
         return str(client.inspect_image(name)["Id"])
     except NotFound:
@@ -294,7 +312,7 @@ def image_id_of(client: Client, name: str) -> str:
 
 
 def load_images(client: Client, archive: Path, name: str) -> None:
-    """Have the engine take the images of an archive. `name` is for one that has none there."""
+    """Load the images of an archive into Docker. If `name` is given, tag the loaded image with it."""
     with open(archive, "rb") as file:
         for line in client.load_image(file):
             if words := line.get("error") or (line.get("errorDetail") or {}).get("message"):
@@ -304,13 +322,15 @@ def load_images(client: Client, archive: Path, name: str) -> None:
 
 
 def _credentials(client: Client, image: str) -> tuple[Body, str]:
-    """What the docker command would log in with ({} for nothing), and what to add to an error if that can't be found out. The
-    file is read anew each time: people log in while the daemon runs, and programs renew tokens that last for hours."""
+    """Return the Docker CLI's credentials for an image's registry ({} if none), and an error suffix if they can't be loaded.
+
+    The config file is read on every call, because users log in while the daemon runs and credential helpers renew their tokens.
+    """
     registry, _ = resolve_repository_name(parse_repository_tag(image)[0])
     try:
         if (file := find_config_file()) and file.endswith(".json"):
-            json.loads(Path(file).read_bytes())  # docker-py takes a file that it can't read for an empty one
+            json.loads(Path(file).read_bytes())  # docker-py would treat an unreadable file as empty
         client.reload_config()
         return client._auth_configs.resolve_authconfig(registry) or {}, ""
-    except Exception as error:  # docker-py doesn't check what the file says, and runs other people's programs
+    except Exception as error:  # docker-py doesn't validate the file, and runs external credential helpers
         return {}, f" (no credentials for {registry}: {error.__cause__ or error})"

@@ -1,4 +1,4 @@
-"""What the engine says about a task's container, passed on as it comes: files, output, figures, processes."""
+"""Proxies requests about a task's container (archive, attach, stats, top) to the Docker API, and streams the responses."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ _SWITCHED = 101
 
 
 class EngineAnswer:
-    """Implements `Running`."""
+    """A streamed Docker API response about one container. Implements `ExecSession`."""
 
     def __init__(self, request: TaskRequest, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         self._request = request
@@ -25,7 +25,7 @@ class EngineAnswer:
 
     @classmethod
     async def begin(cls, engine: str, container_id: str, request: TaskRequest) -> EngineAnswer:
-        """Ask the engine at this address. Raises TaskFault."""
+        """Send the request to the Docker Engine at the address `engine`. Raises TaskFault."""
         headers = {}
         if request.step == "attach":
             headers = UPGRADE
@@ -39,32 +39,32 @@ class EngineAnswer:
         return cls(request, reader, writer)
 
     async def output(self) -> AsyncGenerator[tuple[str, bytes], None]:
-        """Raises TaskFault if the engine goes away before it answers."""
+        """Yield the response head, then the body. Raises TaskFault if the connection breaks before the head arrives."""
         try:
             status, received = await read_head(self._reader)
         except OSError as error:
             raise engine_away(error) from error
         headers = {name: received[name.lower()] for name in _PASSED_ON if name.lower() in received}
         yield HEAD, AnswerHead(status=200 if status == _SWITCHED else status, headers=headers).encode()
-        with contextlib.suppress(OSError):  # then it isn't whole, as its reader finds
+        with contextlib.suppress(OSError):  # the client will notice that the body is truncated
             while data := await self._reader.read(CHUNK):
                 yield "", data
 
     async def write(self, data: bytes) -> None:
-        with contextlib.suppress(OSError):  # it has answered already
+        with contextlib.suppress(OSError):  # Docker has already responded and closed the connection
             match self._request.step:
                 case "attach" if data:
                     self._writer.write(data)
                 case "attach":
                     self._writer.write_eof()
                 case "archive" if self._request.method == "PUT":
-                    self._writer.write(b"%x\r\n%s\r\n" % (len(data), data))  # an empty chunk is the end
+                    self._writer.write(b"%x\r\n%s\r\n" % (len(data), data))  # an empty chunk ends the body
                 case _:
                     return
             await self._writer.drain()
 
     async def resize(self, rows: int, columns: int) -> None:
-        """That is a request of its own."""
+        """Do nothing: clients resize an attached terminal with a separate request."""
 
     async def ended(self) -> int:
         return 0

@@ -1,7 +1,7 @@
-"""What a container is created with: a task's spec as the engine's JSON (API 1.41 and later).
+"""Converts a task spec to the JSON body of Docker's container create request (API 1.41 and later).
 
-Pure: no connection, no files, no clock. Where stackd says nothing, the key is left out, so that the image's or the
-engine's own default holds. What an engine of this version can't do is refused (`check_supported`), never left out.
+Pure: no I/O and no clock. Unset fields are omitted, so that the defaults of the image or of Docker apply. A setting that the
+Docker version doesn't support is rejected by `check_supported`, never silently dropped.
 """
 
 from __future__ import annotations
@@ -18,22 +18,24 @@ from stackd.spec.stack import ContainerSpec, Healthcheck, LogDriver, Mount, Moun
 
 TASK_LABEL = "stackd.task"
 DATA_LABEL = "stackd.data"
-"""Names the data directory, so that two daemons on one engine leave each other's containers alone."""
+"""The label with the data directory's ID. It keeps two daemons on one Docker Engine from touching each other's containers."""
 STACK_LABEL = "stackd.stack"
 NETWORKS_LABEL = "stackd.networks"
-"""Which networks of ours a container needs, by their names in the cluster, with commas between."""
+"""The label with the comma-separated names of the cluster networks that a container uses."""
 
 Body = dict[str, Any]
-"""JSON on its way to the engine."""
+"""A JSON object of the Docker API."""
 
 FRONTED = "stackd.ports"
-"""Who publishes a container's ports in ingress mode: stackd if they are SHARED (front.py), else the engine. Those of earlier
-versions don't say."""
+"""The label that says who publishes a container's ingress-mode ports: stackd if it is SHARED (see `network.shared_ports`),
+otherwise Docker. Containers from older stackd versions don't have it.
+"""
 SHARED, ALONE = "shared", "alone"
 
 ENTRANCE = "/.stackd"
-"""Where a container has the program that it begins with, if it has to wait for its networks (entrance.py). At its root, as
-Docker's own /.dockerenv is: services mount their things elsewhere."""
+"""Mount point of the start gate inside a container (see `start_gate`). It is at the root, like Docker's /.dockerenv, where it
+doesn't collide with a service's mounts.
+"""
 ENTER = f"{ENTRANCE}/enter"
 
 ApiVersion = tuple[int, int]
@@ -41,7 +43,7 @@ ApiVersion = tuple[int, int]
 
 @dataclass(frozen=True, slots=True)
 class FileMount:
-    """A file or directory of the host that appears, read-only, at `target` inside the container."""
+    """A host file or directory that is mounted read-only at `target` in the container."""
 
     source: str
     target: str
@@ -49,8 +51,11 @@ class FileMount:
 
 @dataclass(frozen=True, slots=True)
 class Joined:
-    """A network of the engine that a container joins, with its names and the addresses it has to have there. The engine's
-    own networks know neither. `links` are names that mean one service to this container, whoever has them too: `FULL:NAME`."""
+    """A container's endpoint on a Docker network, with its aliases and static addresses. Docker's predefined networks support
+    neither.
+
+    `links` have the form `FULL:NAME`, and make a short name resolve to one service even if other services share that name.
+    """
 
     name: str
     aliases: tuple[str, ...] = ()
@@ -60,37 +65,39 @@ class Joined:
 
     @property
     def endpoint(self) -> Body:
-        """The engine's EndpointSettings."""
+        """Return the endpoint as Docker's `EndpointSettings` JSON."""
         fixed = {"IPv6Address" if ":" in address else "IPv4Address": address for address in self.addresses}
         named = {"Aliases": list(self.aliases), "Links": list(self.links)}
         return _given({**named, "DriverOpts": dict(self.options), "IPAMConfig": fixed})
 
 
 def check_supported(spec: TaskSpec, api: ApiVersion, system: str) -> None:
-    """Raise TaskFault for what an engine with this API on this operating system can't do."""
+    """Raise TaskFault if the spec needs a feature that this Docker API version or operating system lacks."""
     container = spec.container
     check = container.healthcheck
     mounts = container.mounts
     wanted = (
         ("healthcheck.start_interval", (1, 44), check is not None and check.start_interval_ns > 0),
         ("volume.subpath", (1, 45), any(mount.subpath for mount in mounts if mount.type is MountType.VOLUME)),
-        ("a mount of type image", (1, 48), any(mount.type is MountType.IMAGE for mount in mounts)),
+        ("an image mount", (1, 48), any(mount.type is MountType.IMAGE for mount in mounts)),
     )
     for what, since, asked in wanted:
         if asked and api < since:
-            raise _unsupported(f"{what} needs Docker API {since[0]}.{since[1]}, and the engine has {api[0]}.{api[1]}")
+            raise _unsupported(f"{what} needs Docker API {since[0]}.{since[1]}, but this node has {api[0]}.{api[1]}")
     for mount in mounts:
         if mount.type is MountType.CLUSTER:
-            raise _unsupported(f"the cluster volume at {mount.target}: Docker has them in swarm mode only")
+            raise _unsupported(
+                f"cannot mount the cluster volume at {mount.target}: Docker supports cluster volumes in swarm mode only"
+            )
         if mount.create_host_path and ":" in mount.source + mount.target:
-            raise _unsupported(f"a source that is created can't have a colon in its path: {mount.source}")
+            raise _unsupported(f"cannot use create_host_path with a path that contains a colon: {mount.source}")
         if mount.subpath and mount.type not in (MountType.VOLUME, MountType.IMAGE):
-            raise _unsupported(f"the {mount.type} mount at {mount.target} can't have a subpath")
+            raise _unsupported(f"the {mount.type} mount at {mount.target} does not support a subpath")
     for port in spec.ports if any(attachment.network == "host" for attachment in spec.networks) else ():
         if port.published != port.target:
-            raise _unsupported(f"port {port.published}:{port.target} can't be mapped in the host's own network")
+            raise _unsupported(f"cannot map port {port.published}:{port.target} in the host network")
     if container.credentials is not None and (system != "windows" or container.credentials.config):
-        raise _unsupported("credential specs are for Windows, from a file or the registry")
+        raise _unsupported("credential specs are supported only on Windows, from a file or the registry")
 
 
 def _unsupported(sentence: str) -> TaskFault:
@@ -98,7 +105,7 @@ def _unsupported(sentence: str) -> TaskFault:
 
 
 def labels(context: TaskContext, data_id: str) -> dict[str, str]:
-    """The spec's container labels and stackd's own, which win. Those of Swarm are there as well: other tools look for them."""
+    """Return the container's labels: those of the spec, overridden by stackd's. Swarm's labels are set too, for other tools."""
     task = context.assignment
     networks = ",".join(attachment.network for attachment in context.spec.networks)
     return {
@@ -122,8 +129,11 @@ def labels(context: TaskContext, data_id: str) -> dict[str, str]:
 
 
 def fronted(body: Body, shared: Sequence[Port], *, forwarded: bool) -> Body:
-    """The same container, but with the `shared` ports left to stackd. If they are `forwarded`, the engine has to let clients
-    through to them: it does so for what it publishes, which then is a free port that nobody else reaches."""
+    """Return a copy of `body` without Docker's bindings for the `shared` ports, which stackd publishes itself.
+
+    With `forwarded`, each such port is also bound to a random loopback port, because Docker's firewall only admits traffic to
+    ports that Docker publishes.
+    """
     bindings = {key: list(found) for key, found in body["HostConfig"]["PortBindings"].items()}
     for port in shared:
         bindings[_port_key(port)].remove(_binding(port))
@@ -139,8 +149,10 @@ def fronted(body: Body, shared: Sequence[Port], *, forwarded: bool) -> Body:
 
 
 def create_body(context: TaskContext, data_id: str, files: Iterable[FileMount], joined: Sequence[Joined] = ()) -> Body:
-    """The body of `POST /containers/create` for an expanded task. Only the first of the networks it has joined is in it;
-    engines before API 1.44 take no more."""
+    """Return the body of `POST /containers/create` for a task whose templates are expanded.
+
+    Only the first network is included, because Docker before API 1.44 accepts only one.
+    """
     spec = context.spec.container
     body: Body = {
         "Image": spec.image,
@@ -153,7 +165,7 @@ def create_body(context: TaskContext, data_id: str, files: Iterable[FileMount], 
     if joined and joined[0].endpoint:
         body["NetworkingConfig"] = {"EndpointsConfig": {joined[0].name: joined[0].endpoint}}
     if spec.entrypoint is not None:
-        # An empty list would mean the image's own entrypoint; [""] is the engine's word for none.
+        # An empty list would select the image's entrypoint; Docker expects [""] to clear it.
         body["Entrypoint"] = list(spec.entrypoint) or [""]
     if spec.command is not None:
         body["Cmd"] = list(spec.command)
@@ -172,12 +184,12 @@ def create_body(context: TaskContext, data_id: str, files: Iterable[FileMount], 
 
 
 def _given(settings: Body) -> Body:
-    """Without those that say nothing."""
+    """Return `settings` without its empty values."""
     return {key: value for key, value in settings.items() if value}
 
 
 def _host_config(context: TaskContext, files: Iterable[FileMount], joined: Sequence[Joined]) -> Body:
-    """`RestartPolicy` is no: restarts are decided by the cluster, never by the engine."""
+    """Return the container's `HostConfig`. The restart policy is always "no", because the cluster decides about restarts."""
     task, container = context.spec, context.spec.container
     mounts = [_mount(mount) for mount in container.mounts if not mount.create_host_path]
     mounts += [{"Type": "bind", "Source": file.source, "Target": file.target, "ReadOnly": True} for file in files]
@@ -204,7 +216,7 @@ def _host_config(context: TaskContext, files: Iterable[FileMount], joined: Seque
 
 
 def _rights(container: ContainerSpec) -> Body:
-    """What the container may do and use up beyond, or short of, the engine's defaults."""
+    """Return the `HostConfig` fields for privileges, devices and limits that differ from Docker's defaults."""
     rights = _given(
         {
             "ReadonlyRootfs": container.read_only,
@@ -240,13 +252,13 @@ def _log_config(log: LogDriver | None) -> Body:
 
 
 def _extra_host(line: str) -> str:
-    """A line of a hosts file, address first, as the engine takes it."""
+    """Convert a hosts file line (`ADDRESS NAME`) to Docker's `NAME:ADDRESS` format."""
     address, _, name = line.partition(" ")
     return f"{name}:{address}"
 
 
 def _resources(limits: Resources, reservations: Resources) -> Body:
-    """A reserved CPU is the scheduler's affair only, as in Swarm."""
+    """Return the `HostConfig` fields for resources. As in Swarm, CPU reservations only affect scheduling."""
     return _given(
         {
             "NanoCpus": limits.nano_cpus,
@@ -262,8 +274,7 @@ def _port_key(port: Port) -> str:
 
 
 def _port_bindings(ports: Iterable[Port]) -> dict[str, list[dict[str, str]]]:
-    """A published port of 0 is left to the engine to choose, as are the addresses where none is named: its own default, of IPv4
-    and IPv6."""
+    """Return Docker's `PortBindings`. Docker chooses the host port if it is 0, and its default addresses if none is given."""
     bindings: dict[str, list[dict[str, str]]] = {}
     for port in ports:
         bindings.setdefault(_port_key(port), []).append(_binding(port))
@@ -275,7 +286,7 @@ def _binding(port: Port) -> dict[str, str]:
 
 
 def _healthcheck(check: Healthcheck) -> Body:
-    """Zero means inherit, in the engine as here."""
+    """Return Docker's `Healthcheck`. A zero value inherits the image's setting, both in Docker and in stackd."""
     return {
         "Test": list(check.test),
         "Interval": check.interval_ns,
@@ -299,14 +310,17 @@ def _mount(mount: Mount) -> Body:
         case MountType.IMAGE:
             body |= _given({"ImageOptions": _given({"Subpath": mount.subpath})})
         case MountType.NPIPE | MountType.CLUSTER:
-            pass  # a source and a target are all they have
+            pass  # these have only a source and a target
         case unknown:
             assert_never(unknown)
     return body
 
 
 def _bind(mount: Mount) -> str:
-    """The older form of a bind mount, in which every engine makes a missing source (as a mount: API 1.42)."""
+    """Return a bind mount in the legacy `Binds` format, which creates a missing source in every Docker version.
+
+    `Mounts` can do that only since API 1.42.
+    """
     options = [*(["ro"] if mount.read_only else []), *filter(None, (mount.propagation, mount.consistency))]
     return ":".join(filter(None, (mount.source, mount.target, ",".join(options))))
 

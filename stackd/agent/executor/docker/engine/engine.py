@@ -1,7 +1,7 @@
-"""A Docker engine for the event loop: blocking calls in bounded lanes of threads, and one thread that follows its events.
+"""Asynchronous access to a Docker Engine: blocking calls run in bounded thread pools, and one thread reads the events.
 
-It knows the engine's API and nothing of tasks' lives: it speaks container ids and the records of `spec`. Calls fail with
-`EngineRefused` or a TaskFault, as `client` says.
+This module deals in container IDs and the types of `records`, and knows nothing about task lifecycles. Calls fail with
+`DockerApiError` or TaskFault, as described in `client`.
 """
 
 from __future__ import annotations
@@ -50,11 +50,11 @@ T = TypeVar("T")
 log = logging.getLogger(__name__)
 
 RECONNECT_SECONDS = (0.1, 1.0)
-"""The first and the longest pause between attempts to reach an engine that is away."""
+"""Initial and maximum delay between attempts to reconnect to the Docker Engine."""
 
 
 class Lane(enum.Enum):
-    """Calls of one kind share a bounded set of threads, so that no kind has to wait for another one."""
+    """A category of Docker calls. Each has its own bounded thread pool, so that slow calls don't block other categories."""
 
     PING = "ping"
     CONTROL = "control"
@@ -66,29 +66,29 @@ class Lane(enum.Enum):
 
 
 LANE_THREADS = {
-    # One question every few seconds, which must not wait behind those that an engine that hangs leaves open.
+    # One ping every few seconds. It must not queue behind calls that are stuck on a hung dockerd.
     Lane.PING: 1,
-    # Inspect, list, kill: milliseconds each.
+    # Inspect, list and kill take milliseconds each.
     Lane.CONTROL: 4,
-    # About 10 ms each; more at once is no faster.
+    # A create takes about 10 ms, and more concurrency doesn't help.
     Lane.CREATE: 4,
-    # The expensive one, 200 ms alone. To start 20 on two cores takes 4.2 s one by one, 2.6 s with 4 at once, 2.4 s with 8;
-    # with 20 it gets slower again.
+    # A start takes 200 ms. Starting 20 containers on two cores takes 4.2 s serially, 2.6 s with 4 threads and 2.4 s with 8; 20
+    # threads are slower again.
     Lane.START: 8,
-    # Cheap and never urgent: it must not take the engine's time from starts.
+    # Removal is cheap and never urgent, and must not slow down starts.
     Lane.REMOVE: 2,
-    # Minutes each; Docker's own limit of layers at once is 3 as well.
+    # A pull can take minutes. Docker itself also downloads at most 3 layers at once.
     Lane.PULL: 3,
-    # Each waits for the next lines of a log that is followed: as many as a node has open at once (`agent.logs`).
+    # Each followed log blocks one thread, so this equals the node's limit of log streams (`agent.logs`).
     Lane.LOGS: 128,
 }
 
 
 class Listener(Protocol):
-    """Who is told of the engine; called in the event loop, in order."""
+    """Receives Docker connection changes and container events. Its methods are called in order, in the event loop."""
 
     def connected(self, description: NodeDescription) -> None:
-        """The engine answers. Events follow; whatever happened before is to be looked up."""
+        """Handle a new connection to Docker. Earlier events were missed, so the listener must inspect its containers."""
         ...
 
     def disconnected(self) -> None: ...
@@ -97,32 +97,37 @@ class Listener(Protocol):
 
 
 class DockerEngine:
-    """One engine at `base_url` (`unix:///run/docker.sock`, `tcp://host:port`). Raises StackdError("agent.docker.host") on a
-    URL that can't be one. Calls return concurrent futures: a started call can't be taken back, only no longer awaited."""
+    """The Docker Engine at `base_url`, such as `unix:///run/docker.sock` or `tcp://host:port`.
+
+    Raises StackdError("agent.docker.host") for an invalid URL. Calls return concurrent futures, and can't be cancelled once
+    they have started.
+    """
 
     def __init__(self, base_url: str) -> None:
         check_address(base_url)
         self._base_url = base_url
-        # Not by label: a container that was taken over has none of ours.
+        # Don't filter by label, because adopted containers have no stackd labels.
         self._filters = {"type": ["container"], "event": list(WATCHED_ACTIONS)}
         self._client: Client | None = None
         self._root = ""
-        """Where it keeps images and containers, if it is on this host."""
+        """Docker's data root directory, or "" if Docker runs on another host."""
         self.home: Home | None = None
-        """Its network, if that is this host's own."""
+        """Docker's network settings, or None if Docker doesn't share this host's network namespace."""
         self._closing = threading.Event()
         self._pools = {lane: ThreadPoolExecutor(LANE_THREADS[lane], f"docker-{lane.value}") for lane in Lane}
         self._watcher: threading.Thread | None = None
 
     def watch(self, loop: asyncio.AbstractEventLoop, listener: Listener, place: Path) -> None:
-        """Keep a connection for events until `close`, and tell `listener` in `loop`. The first verdict comes at once. `place`
-        is a directory of ours: whether the engine sees it too says something of its `home`."""
+        """Stream events to `listener` in `loop` until `close`, reconnecting as needed. The first attempt is made at once.
+
+        `data_dir` is a stackd directory, used to test whether Docker can mount the start gate from it.
+        """
         arguments = (loop, listener, place)
         self._watcher = threading.Thread(target=self._follow, args=arguments, name="docker-events", daemon=True)
         self._watcher.start()
 
     async def close(self) -> None:
-        """End all streams and let the threads go; a call that the engine is still working on is not waited for."""
+        """Close all streams and shut down the thread pools, without waiting for calls in flight."""
         self._closing.set()
         if self._client is not None:
             self._client.end_streams()
@@ -141,20 +146,19 @@ class DockerEngine:
 
     @property
     def api(self) -> ApiVersion:
-        """The version of the API that the engine speaks; raises TaskFault while it is away."""
+        """Return the Docker API version. Raises TaskFault while Docker is unavailable."""
         if self._client is None:
             raise engine_away("no connection")
         major, _, minor = self._client.api_version.partition(".")
         return int(major), int(minor)
 
     def ping(self, *, thorough: bool = False) -> Future[None]:
-        """Ask the engine for a sign of life, for which it has PING_SECONDS. With `thorough` what it runs containers with has to
-        give one as well, which costs it ten times as much."""
+        """Check that dockerd responds within PING_SECONDS. With `thorough`, also check containerd, at ten times the cost."""
         return self.submit(Lane.PING, Client.ask_all_parts if thorough else Client.ask_soon)
 
     @property
     def room(self) -> int | None:
-        """How many bytes it has left for images and containers; None if that can't be seen from here."""
+        """Return the free bytes in Docker's data root, or None if that directory isn't visible from here."""
         try:
             disk = os.statvfs(self._root) if self._root else None
         except OSError:
@@ -164,17 +168,17 @@ class DockerEngine:
         return 0 if disk.f_files and not disk.f_ffree else disk.f_bfree * disk.f_frsize
 
     def create(self, name: str, body: Body, platform: str) -> Future[str]:
-        """Create a container; its id. `platform` "" is whatever the image is for."""
+        """Create a container and return its ID. An empty `platform` uses the image's platform."""
         return self.submit(
             Lane.CREATE, lambda client: str(client.create_container_from_config(body, name, platform or None)["Id"])
         )
 
     def connect(self, network: str, container_id: str, endpoint: Body) -> Future[None]:
-        """Have a container join one more network."""
+        """Connect a container to an additional network."""
         return self.submit(Lane.CREATE, lambda client: client.join_network(network, container_id, endpoint))
 
     def start(self, container_id: str) -> Future[None]:
-        """Start a container; fine if it runs."""
+        """Start a container. Does nothing if it is already running."""
         return self.submit(Lane.START, lambda client: client.start(container_id))
 
     def kill(self, container_id: str, signal: str) -> Future[None]:
@@ -191,22 +195,22 @@ class DockerEngine:
         return self.submit(Lane.REMOVE, lambda client: client.remove_container(container_id, v=True, force=True))
 
     def remove_volume(self, name: str) -> Future[None]:
-        """Delete a named volume; fine if there is none."""
+        """Delete a named volume, if it exists."""
         return self.submit(Lane.REMOVE, lambda client: client.drop_volume(name))
 
     def volume(self, name: str, *, make: bool) -> Future[Body | None]:
-        """A volume as the engine describes it; None if there is none, which `make` changes."""
+        """Return a volume's inspect data, or None if it doesn't exist. With `make`, create a missing volume."""
         return self.submit(Lane.CONTROL, lambda client: client.find_volume(name, make=make))
 
     def image(self, name: str) -> Future[Body]:
-        """The settings of an image that the engine has."""
+        """Return the `Config` section of a local image."""
         return self.submit(Lane.CREATE, lambda client: client.inspect_image(name)["Config"] or {})
 
     def inspect(self, container_id: str) -> Future[Container]:
         return self.submit(Lane.CONTROL, lambda client: container_of(client.inspect_container(container_id)))
 
     def find(self, labels: Mapping[str, str]) -> Future[dict[str, TaskId]]:
-        """The containers with all these labels, running or not: id -> task."""
+        """Return a mapping from container ID to task ID for all containers with these labels, including stopped ones."""
         filters = _label_filters(labels)
 
         def listing(client: Client) -> dict[str, TaskId]:
@@ -216,20 +220,20 @@ class DockerEngine:
         return self.submit(Lane.CONTROL, listing)
 
     def labels(self, labels: Mapping[str, str]) -> Future[list[Mapping[str, str]]]:
-        """All labels of each container that has these, running or not."""
+        """Return the labels of each container that matches `labels`, including stopped ones."""
         filters = _label_filters(labels)
         return self.submit(
             Lane.CONTROL, lambda client: [item["Labels"] for item in client.containers(all=True, filters=filters)]
         )
 
     def labels_of_running(self, label: str) -> Future[list[Mapping[str, str]]]:
-        """All labels of each running container that has this one, whatever it says."""
+        """Return the labels of each running container that has `label`, with any value."""
         return self.submit(
             Lane.CONTROL, lambda client: [item["Labels"] for item in client.containers(filters={"label": [label]})]
         )
 
     def labels_of_publishing(self, labels: Mapping[str, str]) -> Future[list[Mapping[str, str]]]:
-        """All labels of each running container that has these and publishes ports."""
+        """Return the labels of each running container that matches `labels` and publishes ports."""
         filters = _label_filters(labels)
 
         def listing(client: Client) -> list[Mapping[str, str]]:
@@ -239,7 +243,7 @@ class DockerEngine:
         return self.submit(Lane.CONTROL, listing)
 
     def networks(self, labels: Mapping[str, str]) -> Future[list[Mapping[str, str]]]:
-        """All labels of each network that has these."""
+        """Return the labels of each network that matches `labels`."""
         filters = _label_filters(labels)
         return self.submit(Lane.CONTROL, lambda client: [item["Labels"] for item in client.networks(filters=filters)])
 
@@ -250,20 +254,21 @@ class DockerEngine:
         return self.submit(Lane.CONTROL, lambda client: client.remove_network(name))
 
     def pull(self, image: str, platform: str, credentials: Mapping[str, str] | None = None) -> Future[None]:
-        """Pull an image, with this user's own credentials if none are given. A failure that the engine meets on the way is an
-        EngineRefused too."""
+        """Pull an image, by default with the daemon user's Docker credentials. Errors during the pull raise DockerApiError
+        too.
+        """
         return self.submit(Lane.PULL, lambda client: pull_image(client, image, platform, credentials))
 
     def image_id(self, name: str) -> Future[str]:
-        """The id of an image; "" if there is none of this name."""
+        """Return an image's ID, or "" if no image has this name."""
         return self.submit(Lane.CONTROL, lambda client: image_id_of(client, name))
 
     def load(self, archive: Path, name: str = "") -> Future[None]:
-        """Take the images of an archive. `name` is for one that has none there."""
+        """Load the images of an archive. If `name` is given, tag the loaded image with it."""
         return self.submit(Lane.PULL, lambda client: load_images(client, archive, name))
 
     def open_logs(self, container_id: str, *, follow: bool, tail: int, since: Instant) -> Future[LogStream]:
-        """Open the container's log, each line with its time; `tail` below 0 is all of it."""
+        """Open a container's log, with timestamps. A negative `tail` returns all lines."""
         params: Body = {
             "stdout": 1,
             "stderr": 1,
@@ -276,21 +281,21 @@ class DockerEngine:
         return self.submit(Lane.CONTROL, lambda client: client.open_logs(container_id, params))
 
     def run(self, work: Callable[[], T]) -> Future[T]:
-        """Run work that reads a log, in the lane for that."""
+        """Run a blocking log read in the thread pool for logs."""
         return self._pools[Lane.LOGS].submit(work)
 
     def submit(self, lane: Lane, operation: Callable[[Client], T]) -> Future[T]:
-        """Have a thread of the lane ask something of docker-py's client. Raises TaskFault while the engine is away."""
+        """Run a docker-py operation in the thread pool for `lane`. Raises TaskFault while Docker is unavailable."""
         client = self._client
         if client is None or self._closing.is_set():
             raise engine_away("no connection")
         return self._pools[lane].submit(translated, client, operation)
 
     def _follow(self, loop: asyncio.AbstractEventLoop, listener: Listener, place: Path) -> None:
-        """The thread behind `watch`. Subscribing precedes `connected`, so that nothing falls between the two."""
+        """Run the event thread. It subscribes before it calls `connected`, so that no event is lost in between."""
 
         def tell(callback: Callable[..., None], *arguments: object) -> None:
-            with contextlib.suppress(RuntimeError):  # the loop has closed: nobody listens any more
+            with contextlib.suppress(RuntimeError):  # the event loop is closed
                 loop.call_soon_threadsafe(callback, *arguments)
 
         backoff = Backoff(*RECONNECT_SECONDS)
@@ -308,8 +313,8 @@ class DockerEngine:
                     tell(listener.event, event_of(message))
             except AWAY:
                 pass
-            except Exception:  # without this thread no exit would ever be seen again
-                log.exception("engine not understood: host=%s", self._base_url)
+            except Exception:  # this thread must survive, or no container exit would be noticed again
+                log.exception("unexpected response from Docker: host=%s", self._base_url)
             self._client = None
             tell(listener.disconnected)
             self._closing.wait(backoff.next_delay())
@@ -320,5 +325,5 @@ def _label_filters(labels: Mapping[str, str]) -> dict[str, list[str]]:
 
 
 def _seconds(at: Instant) -> str:
-    """An instant as the engine takes it, exactly."""
+    """Format an instant as a Docker timestamp with nanosecond precision."""
     return f"{at // SECOND}.{at % SECOND:09d}"

@@ -1,4 +1,4 @@
-"""An engine's refusals as faults of a task, in the engine's own words."""
+"""Converts Docker API errors to task faults."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from stackd.base.errors import TaskFault
 
 @contextlib.contextmanager
 def faults(code: str) -> Iterator[None]:
-    """Make a final fault of the engine's refusal: in its own words, unless we can say who has a port."""
+    """Convert a Docker API error to a permanent TaskFault. Keep Docker's message, but name the owner of a conflicting port."""
     try:
         yield
     except EngineRefused as refused:
@@ -30,10 +30,12 @@ _HOSTS_PORT = re.compile(
     r"(?:listen (?P<listens>tcp|udp)[46]?|host port(?: for)?) (?:\[[^]]*\]|[\d.]*):(?P<port>\d+)"
     r"(?(listens): bind|\S*/(?P<binds>tcp|udp)): address already in use"
 )
-"""A program of the host has the port. The engine doesn't say which. Older engines "listen", newer ones "bind"."""
+"""Matches Docker's error for a port that a host process holds. Older versions say "listen", and newer ones "bind"."""
 
 
 def says_no_such_image(refused: EngineRefused) -> bool:
-    """Whether the engine lacks the image, or has it for another platform only. It says so in many ways, all of them 404, as for
-    networks and volumes that are missing."""
+    """Return True if the error means that the image is missing, or exists only for another platform.
+
+    Docker's wording varies, and it also returns 404 for missing networks and volumes.
+    """
     return refused.status == 404 and "image" in refused.words.lower()

@@ -1,8 +1,8 @@
-"""What is known of running containers from the engine's event stream, and a way to wait for it without a thread each.
+"""Tracks container state from Docker's event stream, so that tasks can wait for changes without a thread each.
 
-It lives in the event loop. Knowledge of a container only grows: it has started, is healthy, has ended, is gone. After
-every (re)connection all of it is `stale`: something may have happened unseen, so whoever waits looks at the container
-itself. That way an exit is known whoever was away when it happened.
+Everything here runs in the event loop. State only moves forward: started, healthy, exited, removed. After each (re)connection
+all state is marked `stale`, and waiters inspect their container. An exit is therefore noticed even if stackd or dockerd was
+down when it happened.
 """
 
 from __future__ import annotations
@@ -16,7 +16,7 @@ from stackd.base.time import Instant
 
 @dataclass(slots=True)
 class Watched:
-    """One container. `ended` without `exit_code` means: look it up."""
+    """The known state of one container. If `ended` is set without `exit_code`, the container must be inspected."""
 
     container_id: str
     stale: bool = True
@@ -30,7 +30,7 @@ class Watched:
     _next: asyncio.Event = field(default_factory=asyncio.Event)
 
     def next_change(self) -> asyncio.Event:
-        """Set at the next change. To be taken before looking at the rest, so that nothing is missed in between."""
+        """Return an event that is set at the next change. Call this before reading the state, so that no change is missed."""
         return self._next
 
     def notify(self) -> None:
@@ -38,33 +38,33 @@ class Watched:
         self._next = asyncio.Event()
 
     def seen(self, container: Container) -> None:
-        """Take over what an inspection has found."""
+        """Update the state from the container's inspect data."""
         self.stale = False
         self.started = self.started or container.started
         self.ended = self.ended or container.ended
         self.health = container.health or self.health
 
     def missing(self) -> None:
-        """An inspection has found nothing."""
+        """Record that the container no longer exists."""
         self.stale = False
         self.ended = self.gone = True
 
 
 class ContainerWatch:
-    """All containers somebody waits for. Events of others are dropped."""
+    """The state of all tracked containers. Events for other containers are ignored."""
 
     def __init__(self) -> None:
         self._watched: dict[str, Watched] = {}
 
     def track(self, container_id: str) -> Watched:
-        """Watch a container from now on; what happened before is stale."""
+        """Start tracking a container. Its state is stale until it has been inspected."""
         return self._watched.setdefault(container_id, Watched(container_id))
 
     def forget(self, container_id: str) -> None:
         self._watched.pop(container_id, None)
 
     def reconnected(self) -> None:
-        """The event stream begins anew."""
+        """Mark all containers as stale and wake their waiters, because events may have been missed."""
         for watched in self._watched.values():
             watched.stale = True
             watched.notify()

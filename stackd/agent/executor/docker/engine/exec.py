@@ -1,7 +1,6 @@
-"""Commands in containers: the engine runs them, and hands the connection over to us. Its frames are those of its logs.
+"""`docker exec` for tasks, over a hijacked connection to the Docker Engine. Output is framed like container logs.
 
-docker-py reads ahead on a connection that it gives away, and the first words of a quick command would be lost. So this speaks
-to the engine itself.
+This module doesn't use docker-py, which reads ahead on a hijacked connection and would lose the first output of a fast command.
 """
 
 from __future__ import annotations
@@ -31,7 +30,7 @@ _OK = range(200, 300)
 
 
 class EngineCommand:
-    """A command that runs; implements `Running`."""
+    """A running `docker exec` command. Implements `ExecSession`."""
 
     def __init__(self, engine: str, number: str, command: Command) -> None:
         self._engine = engine
@@ -43,7 +42,7 @@ class EngineCommand:
 
     @classmethod
     async def begin(cls, engine: str, container_id: str, command: Command) -> EngineCommand:
-        """Run it in a container of the engine at this address. Raises TaskFault, CommandFailed."""
+        """Start a command in a container of the Docker Engine at the address `engine`. Raises TaskFault or CommandFailed."""
         body = {
             **dict.fromkeys(("AttachStdin", "AttachStdout", "AttachStderr"), not command.detached),
             "Tty": command.terminal,
@@ -67,7 +66,7 @@ class EngineCommand:
                 if status not in (101, 200):
                     async with asyncio.timeout(_ANSWER_SECONDS):
                         said = _message(await self._reader.read(CHUNK))
-                    raise CommandFailed(said or f"the engine refused: {status}", _FAILED)
+                    raise CommandFailed(said or f"Docker rejected the exec request with HTTP status {status}", _FAILED)
                 on_failure.pop_all()
         except OSError as error:
             raise engine_away(error) from error
@@ -91,24 +90,27 @@ class EngineCommand:
                     left -= len(data)
                     yield _STREAMS.get(head[0], STDERR), data
         except (OSError, EOFError):
-            return  # its exit code tells whether it was the end
+            return  # the exit code shows whether the command really finished
 
     async def write(self, data: bytes) -> None:
         with contextlib.suppress(OSError):
             if data:
                 self._writer.write(data)
                 await self._writer.drain()
-            elif not self._command.terminal:  # a terminal has no end: what is typed says so
+            elif not self._command.terminal:  # a terminal can't be half-closed; the user types Ctrl-D instead
                 self._writer.write_eof()
 
     async def resize(self, rows: int, columns: int) -> None:
         if self._command.terminal:
-            with contextlib.suppress(TaskFault):  # it has just ended
+            with contextlib.suppress(TaskFault):  # the command has just exited
                 await _ask(self._engine, "POST", f"/exec/{self._number}/resize?h={rows}&w={columns}")
 
     async def ended(self) -> int:
-        """Asked for again until the engine knows it: a moment after the output has ended, or a long time. With a container it
-        forgets the commands in it, whose end that is."""
+        """Poll Docker until the command has exited, and return its exit code.
+
+        That may be long after its output has closed. If the container was removed, Docker has forgotten the command, which
+        counts as killed.
+        """
         pause, place = _FIRST_PAUSE_SECONDS, f"/exec/{self._number}/json"
         try:
             while (told := await _ask(self._engine, "GET", place))["Running"]:
@@ -122,7 +124,7 @@ class EngineCommand:
         return _KILLED if told["ExitCode"] is None else int(told["ExitCode"])
 
     async def close(self) -> None:
-        """The engine has no call that ends a command, so we do if it runs on this host."""
+        """Close the connection, and kill the command if it runs on this host. Docker has no API to stop an exec."""
         self._writer.close()
         if self._is_over:
             return
@@ -134,7 +136,7 @@ class EngineCommand:
 
 
 class DetachedCommand(EngineCommand):
-    """One that nobody listens to: the engine has it."""
+    """A detached `docker exec` command, which has no input or output."""
 
     async def _start(self) -> None:
         try:
@@ -147,27 +149,27 @@ class DetachedCommand(EngineCommand):
         yield
 
     async def write(self, data: bytes) -> None:
-        """It has no input."""
+        """Discard the data, because a detached command has no stdin."""
 
     async def close(self) -> None:
-        """It goes on."""
+        """Do nothing: a detached command keeps running."""
 
 
 async def _ask(engine: str, method: str, target: str, told: object = None) -> Any:
-    """What the engine answers, None for nothing. Raises TaskFault."""
+    """Send a Docker API request, and return the decoded JSON response, or None if it is empty. Raises TaskFault."""
     body = b"" if told is None else json.dumps(told).encode()
     try:
         status, content = await fetch(engine, method, target, body, timeout_seconds=_ANSWER_SECONDS)
         if status not in _OK:
-            raise TaskFault("agent.command.refused", _message(content) or "the engine refused")
+            raise TaskFault("agent.command.refused", _message(content) or "Docker rejected the request")
         return json.loads(content) if content.strip() else None
     except (OSError, ValueError) as error:
         raise engine_away(error) from error
 
 
 def _message(content: bytes) -> str:
-    """The engine's own words."""
-    begin, end = content.find(b"{"), content.rfind(b"}") + 1  # perhaps in a chunk
+    """Extract the error message from a Docker API response body."""
+    begin, end = content.find(b"{"), content.rfind(b"}") + 1  # the body may be chunked
     try:
         return str(json.loads(content[begin:end])["message"])
     except (ValueError, KeyError):

@@ -1,4 +1,4 @@
-"""Whether an engine's containers are on this host's own network, and what it does with published ports there."""
+"""Detects whether the Docker Engine shares this host's network namespace, and how it publishes ports."""
 
 from __future__ import annotations
 
@@ -20,19 +20,23 @@ _BINDING = "com.docker.network.bridge.host_binding_ipv4"
 
 @dataclass(frozen=True, slots=True)
 class Home:
-    """`default_ip` is the address on which the engine
-    publishes ports that name none, "" for all. `forwards`: rules of the kernel lead to containers. `runs_ours`: containers can
-    begin with a program of ours."""
+    """The network settings of a Docker Engine that shares this host's network namespace.
+
+    `default_ip` is its default address for published ports ("" for all). `forwards` is True if it forwards ports with kernel
+    NAT rules. `supports_start_gate` is True if its containers can run stackd's start gate.
+    """
 
     default_ip: str = ""
     forwards: bool = False
-    runs_ours: bool = False
+    supports_start_gate: bool = False
 
 
 def home_of(info: Mapping[str, Any], bridge: object) -> Home | None:
-    """Read the answers of `GET /info` and `GET /networks/bridge`; None if the engine has to publish all ports: containers can't
-    be reached by their addresses (it is on another machine, in a network namespace, or has no bridge), or it leads clients to
-    them under their own address, and we can't."""
+    """Parse the responses of `GET /info` and `GET /networks/bridge`. Return None if Docker has to publish all ports itself.
+
+    That is the case if container addresses are unreachable (Docker is remote, in another network namespace, or has no bridge),
+    or if Docker preserves client addresses with NAT rules and stackd can't.
+    """
     if not isinstance(bridge, dict) or any("rootless" in option for option in info.get("SecurityOptions") or ()):
         return None
     pools = (bridge.get("IPAM") or {}).get("Config") or ()
@@ -61,27 +65,28 @@ def _gateway_of(pool: Mapping[str, str]) -> str:
     return str(max(subnet.network_address + 1, allocatable.network_address))
 
 
-def runs_ours(info: Mapping[str, Any], place: Path) -> bool:
-    """Whether containers may run a program that lies in a directory of ours, if the engine sees that. SELinux wouldn't let
-    them."""
+def supports_start_gate(info: Mapping[str, Any], place: Path) -> bool:
+    """Return True if containers may execute a program from `data_dir`, provided that Docker can see it. SELinux forbids
+    this.
+    """
     confined = any("selinux" in option for option in info.get("SecurityOptions") or ())
-    is_docker = info.get("OSType") == "linux" and "BuildahVersion" not in info  # Podman keeps a container's files elsewhere
+    is_docker = info.get("OSType") == "linux" and "BuildahVersion" not in info  # Podman stores container files elsewhere
     return is_docker and not confined and not os.statvfs(place).f_flag & os.ST_NOEXEC
 
 
 def why_not_ours(home: Home | None) -> str:
-    """Why containers are on networks of the engine, for people; "" if they are on ours."""
+    """Return a user-facing reason why containers must use Docker's networks, or "" if they can use stackd's."""
     if os.geteuid() != 0:
-        return "others take root"
+        return "stackd's own networks require root"
     if home is None:
-        return "it isn't in this host's own network, or nftables are missing"
-    if not home.runs_ours:
-        return "containers can't begin with a program of stackd's (Podman, SELinux, or a data directory out of its sight)"
+        return "Docker is not in this host's network namespace, or nftables is missing"
+    if not home.supports_start_gate:
+        return "containers cannot run stackd's start gate (Podman, SELinux, or Docker cannot see the data directory)"
     return ""
 
 
 def _has_rules() -> bool:
-    """Whether the engine has rules of its own for published ports: through iptables, or in tables of nftables."""
+    """Return True if Docker manages iptables or nftables rules for published ports."""
     return _succeeds("iptables", "-w", "-t", "nat", "-S", "DOCKER") or _succeeds("nft", "list", "table", "ip", "docker-bridges")
 
 

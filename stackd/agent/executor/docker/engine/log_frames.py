@@ -1,6 +1,6 @@
-"""The form in which the engine sends a log: HTTP chunks, in them frames, in each a time and a line or a part of one.
+"""Parsers for Docker's log format: HTTP chunks contain frames, and each frame has a timestamp and all or part of a line.
 
-Pure: bytes in pieces of any size go in, whatever is complete comes out.
+The parsers are pure. They accept data in pieces of any size, and return the items that are complete.
 """
 
 from __future__ import annotations
@@ -10,21 +10,21 @@ from collections.abc import Iterable, Iterator
 from stackd.agent.executor.monitor.log_file import LINE_BYTES
 
 Frame = tuple[int, bytes]
-"""1 for stdout or 2 for stderr, and `TIME TEXT`; text that doesn't end a line has no newline at its end."""
+"""A log frame: the stream (1 is stdout, 2 is stderr) and `TIME TEXT`. A partial line has no trailing newline."""
 
 _HEADER_BYTES = 8
 _TIME_BYTES = len(b"2026-05-01T12:00:00.000000000Z ")
 
 
 class Chunks:
-    """Takes the chunks of a response apart (RFC 9112, 7.1). `ended` once the last one has come."""
+    """An incremental decoder for chunked transfer encoding (RFC 9112, 7.1). `ended` is set after the last chunk."""
 
     def __init__(self) -> None:
         self._rest = b""
         self.ended = False
 
     def content(self, data: bytes) -> bytes:
-        """What is complete with `data`. Raises ValueError on what is no chunk."""
+        """Feed in `data`, and return the content of all completed chunks. Raises ValueError for an invalid chunk."""
         data, begin = self._rest + data, 0
         found = []
         while (line_end := data.find(b"\r\n", begin)) >= 0:
@@ -42,7 +42,9 @@ class Chunks:
 
 
 def frames_of(pieces: Iterable[bytes]) -> Iterator[list[Frame]]:
-    """Frames of the attach format: one byte for the stream, three of nothing, four for the length, big-endian."""
+    """Parse Docker's multiplexed stream. A frame header has the stream number, three zero bytes and a big-endian 32-bit
+    length.
+    """
     rest = b""
     for piece in pieces:
         data, begin = rest + piece, 0
@@ -58,7 +60,7 @@ def frames_of(pieces: Iterable[bytes]) -> Iterator[list[Frame]]:
 
 
 def terminal_frames(pieces: Iterable[bytes]) -> Iterator[list[Frame]]:
-    """What a terminal showed has no frames, and ends lines with a carriage return as well."""
+    """Split the log of a container with a TTY into lines. Such a log has no frame headers, and its lines end with CRLF."""
     rest, longest = b"", _TIME_BYTES + LINE_BYTES
     for piece in pieces:
         data, begin = rest + piece, 0

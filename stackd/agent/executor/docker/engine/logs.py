@@ -1,6 +1,6 @@
-"""A container's log as lines with their times, in blocks of what the engine has sent by now.
+"""Reads a container's log as batches of timestamped lines.
 
-Reading waits in a thread of the log lane, for one block at a time. Closing the reader ends the stream, which releases the
+Each read blocks a thread of the log pool until a batch is available. Closing the reader closes the stream, which frees the
 thread.
 """
 
@@ -22,7 +22,7 @@ STREAMS = {1: "stdout", 2: "stderr"}
 async def read_blocks(
     engine: DockerEngine, stream: LogStream, frames: Callable[[Iterable[bytes]], Iterator[list[Frame]]]
 ) -> AsyncGenerator[list[LogLine], None]:
-    """The stream's lines until it ends or the reader stops reading."""
+    """Yield batches of log lines until the stream ends or the generator is closed."""
     blocks = lines_of(frames(stream.pieces()))
     try:
         while (block := await asyncio.wrap_future(engine.run(lambda: next(blocks, None)))) is not None:
@@ -32,15 +32,18 @@ async def read_blocks(
 
 
 def lines_of(blocks: Iterable[list[Frame]]) -> Iterator[list[LogLine]]:
-    """Frames as lines. The engine makes several frames of a long line, each with a time of its own, and so they stay; what
-    another log driver lets grow longer is cut here."""
+    """Convert frames to log lines.
+
+    Docker splits a long line into several frames with their own timestamps, and these stay separate. Longer lines from other
+    log drivers are split here.
+    """
     going_on: set[int] = set()
     for frames in blocks:
         lines = []
         for stream, frame in frames:
             stamp, _, text = frame.partition(b" ")
             if text == b"\n" and stream in going_on:
-                going_on.remove(stream)  # the line ends where it was cut
+                going_on.remove(stream)  # only the newline of a line that was split at its very end
                 continue
             if text.endswith(b"\n"):
                 text = text[:-1]

@@ -1,7 +1,4 @@
-"""What the engine says of containers and of itself, as records.
-
-Pure: no connection, no files, no clock. The engine's JSON ends here; past this module there are records only.
-"""
+"""Parses Docker API responses about containers, events and the host into typed records. Pure: no I/O and no clock."""
 
 from __future__ import annotations
 
@@ -22,16 +19,18 @@ from stackd.engine.state.values import NodeDescription
 from stackd.spec.stack import CONTAINER, Resources
 
 UNKNOWN_CODE = -1
-"""The exit code of a container that was removed before anybody could ask how it ended."""
+"""The exit code of a container that was removed before its real exit code could be read."""
 
 
 @dataclass(frozen=True, slots=True)
 class Container:
-    """A container as the engine describes it. `health` is "" without a health check, else starting, healthy or unhealthy.
+    """The parsed inspect data of a container.
 
-    `is_fronted`: stackd publishes its shared ports. `addresses` are those of IPv4, with the prefixes of their networks, and the
-    gateway of each; `networks` are the engine's names of all. The last two are where its /etc/hosts and /etc/resolv.conf lie on
-    the host, "" if they aren't the engine's. `has_entrance`: it begins with our program."""
+    `health` is starting, healthy or unhealthy, or "" without a health check. `has_shared_ports` is True if stackd publishes its
+    ports, and `has_start_gate` if its entrypoint is the start gate. `addresses` holds each IPv4 address (in CIDR form) with its
+    gateway, and `networks` the names of all its Docker networks. `hosts_file` and `resolver_file` are the host paths of its
+    /etc/hosts and /etc/resolv.conf, or "" if Docker doesn't manage them.
+    """
 
     id: str
     task_id: TaskId
@@ -59,7 +58,7 @@ class Container:
 
     @property
     def ended(self) -> bool:
-        return self.status in ("exited", "dead", "removing", "stopped")  # the last is Podman's, until it has cleaned up
+        return self.status in ("exited", "dead", "removing", "stopped")  # Podman reports "stopped" during cleanup
 
     @property
     def running(self) -> bool:
@@ -71,12 +70,12 @@ class Container:
 
     @property
     def exit(self) -> Exit:
-        """How it ended; only meaningful once it has."""
+        """Return the exit status. It is meaningful only after the container has exited."""
         return exit_of(self.exit_code, at=self.finished_at, oom=self.oom, cause=self.error)
 
 
 def container_of(inspected: Mapping[str, Any]) -> Container:
-    """Read the answer of `GET /containers/{id}/json`."""
+    """Parse the response of `GET /containers/{id}/json`."""
     state, config = inspected["State"], inspected["Config"]
     health = state.get("Health") or {}
     status = health.get("Status", "")
@@ -107,7 +106,7 @@ def container_of(inspected: Mapping[str, Any]) -> Container:
 
 
 def _own_file(inspected: Mapping[str, Any], key: str) -> str:
-    """If the service mounts a file of its own there, the engine names that one."""
+    """Return the path of a file that Docker manages for the container, or "" if the service mounts its own file there."""
     path = str(inspected.get(key) or "")
     return path if f"/containers/{inspected['Id']}/" in path else ""
 
@@ -121,7 +120,7 @@ def _addresses(networks: Mapping[str, Any]) -> tuple[tuple[str, str], ...]:
 
 
 def exit_of(code: int, *, at: Instant, oom: bool = False, cause: str = "") -> Exit:
-    """An exit with its sentence in Swarm's words; `cause` is what else is known."""
+    """Return an Exit with an error message in Swarm's format. `cause` is appended to the message."""
     if oom:
         cause = "killed by the kernel: out of memory"
     if code == 0 and not cause:
@@ -132,7 +131,7 @@ def exit_of(code: int, *, at: Instant, oom: bool = False, cause: str = "") -> Ex
 
 @dataclass(frozen=True, slots=True)
 class ContainerEvent:
-    """One change the engine tells of. `action` is start, die, oom, destroy or health; then `health` is the new status."""
+    """A Docker container event. `action` is start, die, oom, destroy or health; for health, `health` is the new status."""
 
     container_id: str
     action: str
@@ -142,14 +141,14 @@ class ContainerEvent:
 
 
 _PODMAN_ACTIONS = {"died": "die", "remove": "destroy"}
-"""Podman has other names for two, and filters by them, whatever it calls them afterwards."""
+"""Podman's names for two event actions. Its event filters need these names, whichever names the events then carry."""
 
 WATCHED_ACTIONS = ("start", "die", "oom", "destroy", "health_status", *_PODMAN_ACTIONS)
-"""Asking for these only keeps out three events for each probe of each health check."""
+"""The event actions to subscribe to. The filter avoids three exec events for every health check run."""
 
 
 def event_of(message: Mapping[str, Any]) -> ContainerEvent:
-    """Read one message of `GET /events`."""
+    """Parse one message of `GET /events`."""
     action, _, health = message["Action"].partition(": ")
     attributes = message["Actor"].get("Attributes") or {}
     return ContainerEvent(
@@ -157,12 +156,12 @@ def event_of(message: Mapping[str, Any]) -> ContainerEvent:
         action="health" if action == "health_status" else _PODMAN_ACTIONS.get(action, action),
         at=Instant(message["timeNano"]),
         exit_code=int(attributes.get("exitCode", 0)),
-        health=health or message.get("HealthStatus", ""),  # Podman says it apart
+        health=health or message.get("HealthStatus", ""),  # Podman uses a separate field
     )
 
 
 def description_of(info: Mapping[str, Any]) -> NodeDescription:
-    """Read the answer of `GET /info`."""
+    """Parse the response of `GET /info`."""
     return NodeDescription(
         hostname=info["Name"],
         os=info["OSType"],
@@ -176,7 +175,7 @@ def description_of(info: Mapping[str, Any]) -> NodeDescription:
 
 
 def _plugins(known: Mapping[str, Any]) -> tuple[str, ...]:
-    """The engine's drivers as the scheduler asks for them. An overlay network is a bridge here, which every engine has."""
+    """Return Docker's drivers as node features. Overlay is always included, because stackd needs only a bridge for it."""
     kinds = (("volume", "Volume"), ("network", "Network"), ("log", "Log"))
     words = {f"{kind}:{name}" for kind, key in kinds for name in known.get(key) or ()}
     return tuple(sorted(words | {"network:overlay"} if words else words))
@@ -190,7 +189,7 @@ _TIME = re.compile(r"(?P<whole>[^.Z+]+)(?:\.(?P<fraction>\d{1,9}))?(?P<zone>Z|[+
 
 
 def instant_of(text: str) -> Instant:
-    """An RFC 3339 time with up to nine digits of fraction; the engine's year 1 means never, which is 0."""
+    """Parse an RFC 3339 timestamp with up to nine fractional digits. Docker's year 1, meaning never, becomes 0."""
     found = _TIME.fullmatch(text)
     if found is None or text.startswith("0001-"):
         return Instant(0)
@@ -199,5 +198,5 @@ def instant_of(text: str) -> Instant:
 
 @lru_cache(64)
 def _second(text: str) -> int:
-    """Each of a log's thousands of lines has a time, and many the same second."""
+    """Parse a timestamp in whole seconds. The result is cached, because many log lines share the same second."""
     return int(datetime.fromisoformat(text).timestamp())

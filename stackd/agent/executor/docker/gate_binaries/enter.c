@@ -1,8 +1,8 @@
-/* The first program of a container on networks of ours: waits until they are there, and becomes the container's own program.
+/* The start gate: a container entrypoint that waits until the overlay networks are ready, then executes the real program.
 
-   It is mounted into containers of any kind, so it needs nothing but the kernel: no libc, no loader. `make enter` builds it.
-   entrance.py is the other side. Opening a FIFO waits for that side to open it as well; a byte then means go on, none means
-   end. If the program can't be run, the reason goes back as a byte (errno). */
+   It is mounted into arbitrary containers, so it uses only system calls: no libc and no loader. `make enter` builds it.
+   start_gate.py is the daemon's side. Opening the FIFO blocks until the daemon opens it too. One byte then means continue, and
+   EOF means exit. If the program can't be executed, its errno is sent back as one byte. */
 
 enum { NOT_FOUND = 2, DENIED = 13, NOT_A_FOLDER = 20, MANY = 4096 };
 enum { READ_ONLY = 0, WRITE_ONLY = 1, NO_WAITING = 04000, CLOSE_ON_EXEC = 02000000, HERE = -100 };
@@ -46,7 +46,7 @@ static const char *search_path(char **environment) {
     return "";
 }
 
-/* Become the program; returns why not, as errno. */
+/* Execute the program, searching PATH. Return errno on failure. */
 static long become(char **arguments, char **environment) {
     if (has_slash(arguments[0])) return -ask(EXECVE, (long)arguments[0], (long)arguments, (long)environment, 0);
     long reason = NOT_FOUND;

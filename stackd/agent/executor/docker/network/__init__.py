@@ -1,1 +1,1 @@
-"""TODO: say in one sentence what this package does."""
+"""Container networking: overlay attachments, Docker bridge networks, shared published ports and DNS."""

@@ -1,5 +1,7 @@
-"""Which of a task's networks are stackd's and which the engine's, and what is on file of the former. Pure, but for a look at
-the container's process."""
+"""Splits a task's networks between stackd and Docker, and builds the on-disk record for stackd's part.
+
+The functions are pure, except that they read the identity of the container's process.
+"""
 
 from __future__ import annotations
 
@@ -24,13 +26,13 @@ from stackd.spec.stack import NetworkAttachment, TaskSpec
 
 
 def own_attachments(context: TaskContext) -> tuple[NetworkAttachment, ...]:
-    """The task's networks that stackd makes itself; the engine has the others."""
+    """Return the task's attachments to networks that stackd implements. Docker handles the others."""
     specs = ((one, context.networks.get(one.network)) for one in context.spec.networks)
     return tuple(one for one, spec in specs if spec is not None and is_addressed(spec) and one.network not in PREDEFINED)
 
 
 def with_addresses(context: TaskContext, message: NodeNetworks) -> TaskContext | None:
-    """The task with the addresses that a manager says it has; None if it doesn't say all."""
+    """Return the task with the addresses that `message` gives it, or None if any address is missing."""
     networks = {network.name: network for network in message.networks}
     attachments = []
     for one in own_attachments(context):
@@ -46,13 +48,13 @@ def with_addresses(context: TaskContext, message: NodeNetworks) -> TaskContext |
 
 
 def reaches_out(context: TaskContext) -> bool:
-    """Whether the task may reach more than its neighbours: not if all its networks are internal, unless it publishes ports."""
+    """Return True if the task gets outbound access. It gets none if all its networks are internal and it publishes no ports."""
     networks = [context.networks.get(one.network) for one in context.spec.networks]
     return bool(context.spec.ports) or not networks or any(network is None or not network.internal for network in networks)
 
 
 def engine_side(context: TaskContext) -> TaskSpec:
-    """The task as the engine is to know it: without the networks that are ours, unless there are options for the engine."""
+    """Return the spec to give to Docker. It omits stackd's networks, except those that have Docker driver options."""
     own = own_attachments(context)
     rest = tuple(one for one in context.spec.networks if one not in own or _is_for_engine(context, one))
     if not rest and not reaches_out(context):
@@ -65,17 +67,17 @@ def _is_for_engine(context: TaskContext, attachment: NetworkAttachment) -> bool:
 
 
 def check_subnets(guest: Guest, container: Container) -> None:
-    """Raise TaskFault if a network of ours has addresses that mean another network of the container to it."""
+    """Raise TaskFault if a cluster network's subnet overlaps one of the container's Docker networks."""
     for held in guest.attachments:
         ours = IPv4Interface(held.v4).network if held.v4 else None
         for address, _ in container.addresses:
             if ours is not None and ours.overlaps(IPv4Interface(address).network):
-                text = f"{guest.name} is on a network of Docker with the addresses of this one, {ours}"
-                raise TaskFault("net.subnet.overlap", text, hint="give one of them another subnet")
+                text = f"subnet {ours} overlaps a Docker network of container {guest.name}"
+                raise TaskFault("net.subnet.overlap", text, hint="change the subnet of one of the two networks")
 
 
 def guest_record(guest: Guest, container: Container, servers: tuple[str, ...]) -> TaskRecord:
-    """A container that is no task. Its other networks are no matter of ours, and may change."""
+    """Return the on-disk record for an attached container. Its Docker networks are not recorded, because they may change."""
     return TaskRecord(
         name=guest.name,
         stack="",
@@ -89,7 +91,10 @@ def guest_record(guest: Guest, container: Container, servers: tuple[str, ...]) -
 
 
 def record_of(context: TaskContext, container: Container, servers: tuple[str, ...]) -> TaskRecord:
-    """`eth0` is closed to others only in the engine's default network, and unless the task wants to be found there."""
+    """Return the on-disk record for a task's container.
+
+    `eth0` is isolated from other containers only if it is on Docker's default bridge and the task didn't ask for that network.
+    """
     task, addresses = context.assignment, addresses_on(context)
     is_closed = container.networks == ("bridge",) and not any(one.network == "bridge" for one in context.spec.networks)
     interface, gateway = container.addresses[0] if container.addresses else ("", "")

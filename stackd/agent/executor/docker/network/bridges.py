@@ -1,9 +1,8 @@
-"""The cluster's networks on one engine: each is a bridge of this node, made with the first task that needs it and removed
-with the last.
+"""Implements cluster networks as local Docker bridge networks, created for the first task and removed after the last.
 
-They are what tasks on one node find each other by, through the engine's own DNS; between nodes they don't reach. A network's
-name on the engine begins with ours and the data directory's, so it is never one of the user's own. Who uses which network
-is known from a label of the containers, so a new daemon takes over where the old one stopped.
+Tasks on one node find each other through Docker's DNS, but these networks don't span nodes. Their names start with `stackd-`
+and the data directory's ID, so they never collide with the user's networks. Container labels record which task uses which
+network, so a restarted daemon can recover that state.
 """
 
 from __future__ import annotations
@@ -24,19 +23,21 @@ from stackd.engine.allocate.networks import PREDEFINED
 from stackd.spec.stack import NetworkAttachment, NetworkSpec, Pool
 
 NETWORK_LABEL = "stackd.network"
-"""The network's name in the cluster."""
+"""The label with the network's name in the cluster."""
 
 _DEFAULT = Joined("bridge")
 
 _BRIDGE_DRIVERS = ("", "overlay", "bridge")
-"""Drivers whose networks are bridges here. Others (macvlan, ipvlan, plugins) are handed to the engine by name."""
+"""Network drivers that are implemented as a local bridge. Others (macvlan, ipvlan, plugins) are passed to Docker as they
+are.
+"""
 
 _OPTIONS = "com.docker.network."
 _OVERLAY_OPTIONS = "com.docker.network.driver.overlay."
 
 
 class DockerNetworks:
-    """The networks of one data directory. `unlabelled` says who uses what without a label for it."""
+    """The Docker networks of one data directory. `unlabelled` returns the network users that have no label (adopted tasks)."""
 
     def __init__(
         self, engine: DockerEngine, data_id: str, unlabelled: Callable[[], Mapping[str, set[TaskId]]] = lambda: {}
@@ -50,11 +51,13 @@ class DockerNetworks:
         self._turn = asyncio.Lock()
 
     def expect(self, context: TaskContext) -> None:
-        """A task of this node: to those of its stack that are made from now on, its short names mean its service."""
+        """Register a local task, so that its short names resolve to its service in containers of its stack created from now
+        on.
+        """
         self._tasks[context.id] = context
 
     async def join(self, context: TaskContext) -> tuple[Joined, ...]:
-        """See to it that the task's networks exist, and keep them for it until `leave`. Raises TaskFault."""
+        """Create the task's networks if needed, and keep them until `leave`. Raises TaskFault."""
         attachments = context.spec.networks
         if attachments:
             async with self._turn:
@@ -66,7 +69,7 @@ class DockerNetworks:
         return joined(context, self.engine_name, tuple(self._tasks.values()))
 
     async def leave(self, task_id: TaskId) -> None:
-        """The task is gone: remove the networks that only it has used."""
+        """Release a removed task's networks, and delete those that have no other users."""
         self._tasks.pop(task_id, None)
         async with self._turn:
             users = await self._all_users()
@@ -77,21 +80,25 @@ class DockerNetworks:
                     del users[network]
 
     def forget(self) -> None:
-        """The engine was away: what it has is to be looked up anew."""
+        """Clear the cache of existing networks, for example after a reconnect to Docker."""
         self._known.clear()
 
     def engine_name(self, network: str) -> str:
-        """The name on the engine of a network of the cluster."""
+        """Return the Docker name of a cluster network."""
         return network if network in PREDEFINED else f"stackd-{self._data_id[:8]}-{network}"
 
     def _spec(self, context: TaskContext, network: str) -> NetworkSpec:
         try:
             return context.networks[network]
         except KeyError:
-            raise TaskFault("agent.docker.network_missing", f"nothing is known of the network {network}") from None
+            raise TaskFault(
+                "agent.docker.network_missing", f"the manager has not sent the definition of network {network}"
+            ) from None
 
     async def _all_users(self) -> dict[str, set[TaskId]]:
-        """Who uses what, read once from the containers that are there; networks that nobody uses are removed then."""
+        """Return the tasks that use each network. The first call reads them from container labels and removes unused
+        networks.
+        """
         if self._users is None:
             users = dict(self._unlabelled())
             for own in await self._listed({DATA_LABEL: self._data_id}):
@@ -110,7 +117,7 @@ class DockerNetworks:
             raise TaskFault("agent.docker.list", refused.words) from refused
 
     async def _present(self) -> list[str]:
-        """Our networks that exist, by their names in the cluster."""
+        """Return the cluster names of stackd's networks that exist in Docker."""
         try:
             found = await asyncio.wrap_future(self._engine.networks({DATA_LABEL: self._data_id}))
         except EngineRefused as refused:
@@ -128,7 +135,7 @@ class DockerNetworks:
         self._known.add(spec.name)
 
     async def _remove(self, network: str) -> None:
-        """Remove one of ours; one that somebody else's container is in stays, and is swept by a later daemon."""
+        """Remove a network. If a foreign container still uses it, it stays until the next daemon start."""
         self._known.discard(network)
         try:
             await asyncio.wrap_future(self._engine.remove_network(self.engine_name(network)))
@@ -138,10 +145,11 @@ class DockerNetworks:
 
 
 def joined(context: TaskContext, engine_name: Callable[[str], str], tasks: Sequence[TaskContext] = ()) -> tuple[Joined, ...]:
-    """The engine's networks that a task joins, the one that decides its mode first; none is the engine's default one.
+    """Return the Docker networks that a task joins, starting with the one that sets its network mode.
 
-    Published ports of a task that only has internal networks need a way in, as Swarm's ingress network is: the engine's
-    default network. `tasks` are those of this node."""
+    An empty result means Docker's default bridge. A task that publishes ports but has only internal networks also joins the
+    default bridge, which plays the role of Swarm's ingress network. `tasks` are all tasks on this node.
+    """
     attachments = context.spec.networks
     found = [_joined(context, attachment, engine_name, tasks) for attachment in attachments]
     found.sort(key=lambda one: one.name not in ("host", "none"))
@@ -163,7 +171,7 @@ def _joined(
 
 
 def _links(stack: str, network: str, tasks: Sequence[TaskContext]) -> tuple[str, ...]:
-    """For each short name that one service of the stack has on a network: that it means this one, and no other stack's."""
+    """Return Docker links that resolve each of the stack's short service names to its own service, not another stack's."""
     services: dict[str, set[str]] = {}
     for task in tasks:
         for attachment in task.spec.networks:
@@ -175,7 +183,7 @@ def _links(stack: str, network: str, tasks: Sequence[TaskContext]) -> tuple[str,
 
 
 def network_body(spec: NetworkSpec, data_id: str, engine_name: Callable[[str], str]) -> Body:
-    """The body of `POST /networks/create` for this node's part of a network."""
+    """Return the body of `POST /networks/create` for this node's part of a cluster network."""
     bridge = spec.driver in _BRIDGE_DRIVERS
     return {
         "Name": engine_name(spec.name),
@@ -190,15 +198,18 @@ def network_body(spec: NetworkSpec, data_id: str, engine_name: Callable[[str], s
 
 
 def bridge_options(spec: NetworkSpec) -> dict[str, str]:
-    """The options that mean something for a bridge: an overlay's own (encryption, VXLAN ids) are about what is between
-    nodes."""
+    """Return the driver options that apply to a bridge. Overlay options (encryption, VXLAN IDs) only matter between nodes."""
     return {
         key: value for key, value in spec.driver_options if key.startswith(_OPTIONS) and not key.startswith(_OVERLAY_OPTIONS)
     }
 
 
 def _pools(spec: NetworkSpec, data_id: str) -> Sequence[Pool]:
-    """The pools asked for; for IPv6, which older engines have no pools for, else a unique local one (RFC 4193)."""
+    """Return the network's address pools.
+
+    If IPv6 is enabled without a pool, add a unique local subnet (RFC 4193), because older Docker versions have no default IPv6
+    pools.
+    """
     if not spec.ipv6 or any(":" in pool.subnet for pool in spec.pools):
         return spec.pools
     number = hashlib.sha256(f"{data_id} {spec.name}".encode()).digest()

@@ -1,5 +1,7 @@
-"""The daemon's end of the keeper (`stackd.agent.executor.keeper`): it is started with the first container that asks us for
-names, outlives the daemon, and ends with the last one."""
+"""Client for the DNS keeper (`stackd.agent.executor.keeper`), the process that serves container DNS while the daemon is down.
+
+The keeper starts with the first container that uses stackd's DNS, outlives the daemon, and exits after the last container.
+"""
 
 from __future__ import annotations
 
@@ -23,15 +25,17 @@ _WAITING = 16
 
 
 class Keeping:
-    """The keeper with its socket in `directory`, which is made when it is needed. Safe to call from any thread."""
+    """Starts and controls the DNS keeper whose socket is in `directory`. The directory is created on demand. Thread-safe."""
 
     def __init__(self, directory: Path) -> None:
         self._directory = directory
         self._lock = threading.Lock()
 
     def keep(self, task: Path, pid: int) -> None:
-        """Until the process ends, the task's directory has the socket at which sockets are lent and borrowed. Raises
-        OSError."""
+        """Make the keeper serve the control socket in the directory `task` until process `pid` exits. Raises OSError.
+
+        The daemon uses that socket to hand over and fetch the task's DNS sockets.
+        """
         with self._lock, _listening(task) as listener:
             request = f"keep {pid} {task}".encode()
             try:
@@ -41,7 +45,7 @@ class Keeping:
                 self._ask(request, [listener])
 
     def drop(self, task: Path) -> None:
-        """The task has ended; fine if it isn't kept."""
+        """Tell the keeper to forget a task that has exited. Unknown tasks are ignored."""
         with self._lock, contextlib.suppress(OSError):
             self._ask(f"drop {task}".encode(), [])
 
@@ -51,10 +55,10 @@ class Keeping:
             client.connect(address)
             send_with(client, request, sockets)
             if client.recv(len(_ANSWER)) != _ANSWER:
-                raise ConnectionError("the keeper of names has ended")
+                raise ConnectionError("the DNS keeper has exited")
 
     def _start(self) -> None:
-        """It can be asked at once: the socket is there before it is."""
+        """Start the keeper process. Its socket is created first, so requests can be sent immediately."""
         self._directory.mkdir(mode=0o700, parents=True, exist_ok=True)
         with _listening(self._directory) as control, open(self._directory / "faults", "wb") as faults:
             process = subprocess.Popen(
@@ -66,12 +70,12 @@ class Keeping:
                 env={name: os.environ[name] for name in ("LD_LIBRARY_PATH",) if name in os.environ},
                 start_new_session=True,
             )
-        threading.Thread(target=process.wait, name="keeper of names", daemon=True).start()  # it is our child: reap it
+        threading.Thread(target=process.wait, name="DNS keeper", daemon=True).start()  # reap the child process
 
 
 @contextlib.contextmanager
 def _listening(directory: Path) -> Iterator[socket.socket]:
-    """A socket that listens as `control` in a directory, in place of an older one."""
+    """Yield a listening Unix socket named `control` in `directory`, replacing any existing one."""
     with control_address(directory) as address, socket.socket(socket.AF_UNIX, socket.SOCK_STREAM) as listener:
         (directory / CONTROL).unlink(missing_ok=True)
         listener.bind(address)

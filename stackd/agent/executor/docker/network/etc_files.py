@@ -1,5 +1,8 @@
-"""What a container's /etc/hosts and /etc/resolv.conf say. The engine writes them when it starts the container; before its
-program begins we have them lead to us, and leave everything else as the engine's owner and the service want it."""
+"""Rewrites a container's /etc/hosts and /etc/resolv.conf to use stackd's addresses and DNS server.
+
+Docker writes both files at container start, and stackd edits them before the container's program runs. All other settings from
+dockerd and the service are preserved.
+"""
 
 from __future__ import annotations
 
@@ -13,12 +16,14 @@ from stackd.net.dns.sockets import ADDRESS
 from stackd.net.dns.upstream import nameservers
 
 _LAST_RESORT = frozenset({"8.8.8.8", "8.8.4.4", "2001:4860:4860::8888", "2001:4860:4860::8844"})
-"""What Docker takes where the host's resolvers are out of a container's reach. They aren't out of ours."""
+"""The public DNS servers that Docker falls back to if containers can't reach the host's resolvers. stackd can reach those."""
 
 
 def point_to_us(context: TaskContext, container: Container) -> tuple[str, ...]:
-    """Change the files of a container that waits; the resolvers that it, or the engine's owner, wants in place of the host's.
-    Raises OSError."""
+    """Rewrite the files of a container that waits at the start gate. Raises OSError.
+
+    Return the upstream DNS servers that the service or dockerd configures, or () to use the host's.
+    """
     address = next((one.v4.partition("/")[0] for one in context.assignment.attachments if one.v4), "")
     if container.hosts_file and address:
         path = Path(container.hosts_file)
@@ -33,8 +38,10 @@ def point_to_us(context: TaskContext, container: Container) -> tuple[str, ...]:
 
 
 def lead_to_us(container: Container, kept: Path) -> tuple[str, ...]:
-    """Have a container that runs already ask us for names; the resolvers that it, or the engine's owner, wants in place of the
-    host's. What its file said before is `kept` for the way back. Raises OSError."""
+    """Point a running container's resolv.conf at stackd, and save the original at `backup`. Raises OSError.
+
+    Return the upstream DNS servers that the container or dockerd configures, or () to use the host's.
+    """
     if not container.resolver_file:
         return ()
     path = Path(container.resolver_file)
@@ -42,13 +49,13 @@ def lead_to_us(container: Container, kept: Path) -> tuple[str, ...]:
         kept.write_text(path.read_text())
     before = kept.read_text()
     if ADDRESS in nameservers(before):
-        return (ADDRESS,)  # the engine answers there, with names of its own networks
+        return (ADDRESS,)  # Docker's embedded DNS server listens there, and resolves its own networks
     path.write_text(own_resolver(ADDRESS, (), (), before))
     return wanted_servers(before, host_resolver(reachable=False), ())
 
 
 def lead_back(resolver_file: str, kept: Path) -> None:
-    """Undo that. Fine if the container is gone."""
+    """Restore a container's original resolv.conf. Errors are ignored, because the container may be gone."""
     if kept.exists():
         with suppress(OSError):
             if resolver_file:
@@ -57,12 +64,15 @@ def lead_back(resolver_file: str, kept: Path) -> None:
 
 
 def hosts(text: str, hostname: str, engines: str, address: str) -> str:
-    """A hosts file in which the container's own name stands for the address at which others find it, not for the `engines`."""
-    kept = [line for line in text.splitlines() if not engines or line.split()[:1] != [engines]]
-    return "\n".join([*kept, f"{address}\t{hostname}"]) + "\n"
+    """Return a hosts file that maps the container's hostname to its overlay `address` instead of its Docker address."""
+    lines = [line for line in text.splitlines() if not engines or line.split()[:1] != [engines]]
+    return "\n".join([*lines, f"{address}\t{hostname}"]) + "\n"
 
 
 def wanted_servers(text: str, host: str, service: tuple[str, ...]) -> tuple[str, ...]:
-    """Whom a resolv.conf of the engine names that is neither the `host`'s own resolver nor Docker's choice."""
+    """Return the custom upstream DNS servers: the service's, else those in Docker's resolv.conf `text`.
+
+    Return () if that file names only the host's resolvers or Docker's fallback servers.
+    """
     named = tuple(server for server in nameservers(text) if server != ADDRESS)
     return service or (() if set(named) <= {*nameservers(host), *_LAST_RESORT} else named)

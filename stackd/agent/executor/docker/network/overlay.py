@@ -1,9 +1,9 @@
-"""Containers on the cluster's networks, as process tasks are: an interface with the task's address on each, virtual addresses,
-and names from us, all there before the container's own program begins (entrance.py).
+"""Connects containers to the cluster's overlay networks, in the same way as process tasks.
 
-The engine gives a container its network namespace, and eth0 in its default network for the way out and published ports. What it
-has beyond that is ours, and on file as with process tasks; so `process.clusternetworks` keeps and mends it. Containers of
-earlier versions, which are on networks of the engine, get the same beside what they have.
+Interfaces, virtual IPs and DNS are ready before the container's program starts (see `start_gate`). Docker provides the network
+namespace and eth0, which carries outbound traffic and published ports. stackd adds the rest and records it on disk, so that
+`executor.network.overlay` can maintain and repair it. Containers from older stackd versions keep their Docker networks and get
+the overlay in addition.
 """
 
 from __future__ import annotations
@@ -44,14 +44,18 @@ log = logging.getLogger(__name__)
 
 _ENTRANCE = "entrance"
 _ENTERED, _SERVES = "entered", "started"
-"""Files in a task's directory: in which process its program has begun; that it takes connections."""
+"""Marker files in a task's directory. The first names the process that passed the start gate; the second exists while the task
+accepts connections.
+"""
 _GUEST, _RESOLVER = "guest", "resolver"
-"""In the directory of a container that is no task: that it is none; what its resolv.conf said before."""
+"""Files in an attached container's directory: a marker that it isn't a task, and a backup of its resolv.conf."""
 
 
 class TaskNetworks:
-    """The containers of one data directory. Where the host can't have networks of ours it has no `features`, and the engine's
-    are used."""
+    """Overlay networking for the containers of one data directory.
+
+    If the host doesn't support it, `features` is empty and containers use Docker's networks.
+    """
 
     def __init__(self, state_dir: Path) -> None:
         self._tasks = state_dir / "tasks"
@@ -59,16 +63,16 @@ class TaskNetworks:
         self.overlay = ClusterNetworks(state_dir, self._names.heed, tuple)
         self._keeping = Keeping(state_dir / "keeper")
         self._outside: dict[TaskId, tuple[TaskContext, Container]] = {}
-        """Containers on networks of the engine whose addresses on ours no manager has said: an earlier version leads."""
+        """Containers on Docker networks that have no overlay addresses yet, because the leader runs an older version."""
         self._coming: set[asyncio.Task[None]] = set()
 
     @property
     def features(self) -> tuple[str, ...]:
-        """What the node can say of its networks."""
+        """Return the networking features that this node advertises."""
         return self.overlay.features
 
     async def open(self) -> None:
-        """Go on with what an earlier daemon has left."""
+        """Restore overlay and DNS state for the containers that are still running from a previous daemon."""
         if os.geteuid() != 0 or entrance.program() is None:
             return
         living = await asyncio.to_thread(lambda: list(self._living()))
@@ -87,8 +91,7 @@ class TaskNetworks:
         self._names.close()
 
     def heed(self, message: NodeNetworks) -> None:
-        """A manager says how networks are to be, and with it the addresses of tasks that it knows better than an earlier
-        one."""
+        """Apply a network update from the manager, and connect the containers that were waiting for overlay addresses."""
         self.overlay.heed(message)
         for id, (context, container) in list(self._outside.items()):
             if told := with_addresses(context, message):
@@ -102,20 +105,20 @@ class TaskNetworks:
         await self.announce(context.id)
 
     def tasks(self) -> tuple[TaskId, ...]:
-        """Those that have something here."""
+        """Return the IDs of the tasks that have a state directory."""
         return tuple(id for id in self._all() if id not in self.guests())
 
     def guests(self) -> tuple[TaskId, ...]:
-        """The containers that are no tasks, and have something here."""
+        """Return the IDs of the attached containers that have a state directory."""
         return tuple(id for id in self._all() if (self._tasks / id / _GUEST).exists())
 
     def _all(self) -> tuple[TaskId, ...]:
         return tuple(TaskId(path.name) for path in self._tasks.iterdir()) if self._tasks.is_dir() else ()
 
-    # Containers that are no tasks
+    # Attached containers
 
     async def take_in(self, guest: Guest, container: Container) -> None:
-        """Put a container that runs on these networks, beside what it has. Nothing happens if it is there. Raises TaskFault."""
+        """Connect a running standalone container to its overlay networks. Idempotent. Raises TaskFault."""
         directory = self._directory(guest.id)
         try:
             check_subnets(guest, container)
@@ -124,21 +127,21 @@ class TaskNetworks:
             servers = await asyncio.to_thread(lead_to_us, container, directory.path / _RESOLVER)
             record = guest_record(guest, container, servers)
             if directory.record() != record:
-                (directory.path / HOSTS_FILE).unlink(missing_ok=True)  # it is made anew, and with it where names are
+                (directory.path / HOSTS_FILE).unlink(missing_ok=True)  # regenerate it, along with the list of DNS tables
                 await self._connect(guest.id, record)
                 await self.announce(guest.id)
         except ProcessLookupError:
-            return  # it has ended
+            return  # the container has exited
         except (OSError, NftFailed) as error:
             raise _fault(error) from error
 
     def has_on(self, id: TaskId, network: NetworkId) -> bool:
-        """Whether the container is on the network."""
+        """Return True if the container is connected to the network."""
         record = self._directory(id).record()
         return record is not None and any(one.network == network for one in record.attachments)
 
     async def let_go(self, id: TaskId, container: Container | None) -> None:
-        """Take a container off all networks of ours: it goes on, has ended, or is gone (None)."""
+        """Disconnect a standalone container from all overlay networks. `container` is None if it has been removed."""
         directory = self._directory(id)
         if not directory.exists():
             return
@@ -147,36 +150,36 @@ class TaskNetworks:
             await asyncio.to_thread(self.overlay.release, id)
         await self.leave(id)
 
-    # Before the container is made
+    # Before container creation
 
     def connects(self, context: TaskContext) -> bool:
-        """Whether a new container of the task is to be on networks of ours."""
+        """Return True if a new container for this task will be on stackd's overlay networks."""
         return bool(self.features) and bool(own_attachments(context)) and len(addresses_on(context)) > 0
 
     def lay_out(self, context: TaskContext) -> tuple[FileMount, ...]:
-        """What a new container has to have mounted. Raises TaskFault."""
+        """Create the task's start gate, and return the mounts that its container needs. Raises TaskFault."""
         directory = self._directory(context.id).path
         try:
             directory.mkdir(mode=0o700, parents=True, exist_ok=True)
             return (entrance.lay_out(directory / _ENTRANCE),)
         except OSError as error:
-            text = f"the task can't be prepared for its networks: {error.strerror}"
+            text = f"cannot create the task's start gate: {error.strerror}"
             raise TaskFault("agent.docker.entrance", text, retry=Retry.LATER) from error
 
     def has_entrance(self, task_id: TaskId) -> bool:
-        """Whether a new container of the task is to begin with our program."""
+        """Return True if the task's container is to be created with the start gate as its entrypoint."""
         return (self._directory(task_id).path / _ENTRANCE).is_dir()
 
-    # Its life
+    # Container lifecycle
 
     def has_begun(self, container: Container) -> bool:
-        """Whether a container has got further than to its entrance, if it has one: its own program has run."""
+        """Return True if the container's own program has run, that is, it has started and passed any start gate."""
         return container.started and (
             not container.has_entrance or (self._directory(container.task_id).path / _ENTERED).exists()
         )
 
     async def connect(self, context: TaskContext, container: Container) -> None:
-        """Put a container that waits at its entrance on its networks; nothing happens if it is there. Raises TaskFault."""
+        """Connect a container that waits at the start gate to its networks. Idempotent. Raises TaskFault."""
         if not own_attachments(context):
             return
         known = self._directory(context.id).record()
@@ -185,13 +188,15 @@ class TaskNetworks:
                 servers = await asyncio.to_thread(point_to_us, context, container)
                 await self._connect(context.id, record_of(context, container, servers))
         except ProcessLookupError:
-            return  # it has ended
+            return  # the container has exited
         except (OSError, NftFailed) as error:
             raise _fault(error) from error
 
     async def admit(self, context: TaskContext, container: Container) -> None:
-        """Put a container that runs on its networks, and let its program begin. Nothing happens if that has been done. Raises
-        TaskFault; a container that can't come in is sent away, unless it may later."""
+        """Connect a started container to its networks, then open its start gate. Idempotent.
+
+        Raises TaskFault. If the error is permanent, the waiting container is made to exit.
+        """
         if not container.has_entrance or not container.pid:
             return
         try:
@@ -210,9 +215,9 @@ class TaskNetworks:
             await self.connect(context, container)
             is_alive, begins = partial(_is, container.pid, init), partial(_write, directory / _ENTERED, init)
             refused = await asyncio.to_thread(entrance.let_in, directory / _ENTRANCE, is_alive, begins)
-            begins()  # it may have been in before
+            begins()  # it may have passed the gate earlier
         except ProcessLookupError:
-            return  # it has ended
+            return  # the container has exited
         except OSError as error:
             raise _fault(error) from error
         if refused:
@@ -220,12 +225,13 @@ class TaskNetworks:
             raise TaskFault("agent.docker.start", entrance.in_words(refused, command))
 
     def turn_away(self, task_id: TaskId) -> None:
-        """End a container that waits at its entrance; fine if none does."""
+        """Make a container that waits at the start gate exit. Does nothing if none is waiting."""
         entrance.turn_away(self._directory(task_id).path / _ENTRANCE)
 
     async def take_up(self, context: TaskContext, container: Container) -> None:
-        """A container that runs on networks of the engine: let those on ours find it, and it them. It goes on as it was if that
-        fails."""
+        """Add overlay networks to a running container that has only Docker networks. On failure the container is left
+        unchanged.
+        """
         directory = self._directory(context.id)
         if container.has_entrance or not container.pid or directory.record() is not None:
             return
@@ -237,12 +243,18 @@ class TaskNetworks:
             directory.path.mkdir(mode=0o700, parents=True, exist_ok=True)
             await self._connect(context.id, record_of(context, container, context.spec.container.dns_servers))
         except (OSError, NftFailed, TaskFault) as error:
-            log.warning("a container stays on the engine's networks alone: task=%s error=%s", context.id, error)
+            log.warning(
+                "failed to add overlay networks, the container keeps only its Docker networks: task=%s error=%s",
+                context.id,
+                error,
+            )
             await self.leave(context.id)
 
     async def until_ready(self, context: TaskContext, pid: int) -> None:
-        """Without a health check, a task that others can stand in for gets no clients before it listens where they do. Of those
-        on other nodes the published ports are known."""
+        """Wait until a task without a health check listens on the same ports as the other replicas of its service.
+
+        For replicas on other nodes, only the published ports are known.
+        """
         if wanted := await asyncio.to_thread(self._awaited_ports, context):
             await until_listening(pid, further=wanted)
 
@@ -254,14 +266,14 @@ class TaskNetworks:
         return awaited_ports(published, others, before, has_company=self.overlay.has_company(context.id))
 
     async def announce(self, task_id: TaskId) -> None:
-        """The task runs and is healthy: let others find it."""
+        """Add a running, healthy task to DNS and load balancing."""
         directory = self._directory(task_id)
         if directory.record() is not None:
             (directory.path / _SERVES).touch()
             await asyncio.to_thread(self._show, task_id, True)
 
     async def hide(self, task_id: TaskId, pid: int, patience_seconds: float) -> None:
-        """The task is about to stop: no new connections, and a moment for those that it has."""
+        """Remove a stopping task from DNS and load balancing, and wait a limited time for its connections to drain."""
         directory = self._directory(task_id)
         if (record := directory.record()) is not None:
             (directory.path / _SERVES).unlink(missing_ok=True)
@@ -278,7 +290,9 @@ class TaskNetworks:
         self.overlay.serve(task_id, serves=present)
 
     async def withdraw(self, task_id: TaskId) -> None:
-        """The container has ended: let go of its namespace."""
+        """Remove an exited container from DNS and load balancing, and close the sockets that keep its network namespace
+        alive.
+        """
         self._outside.pop(task_id, None)
         directory = self._directory(task_id)
         if directory.exists():
@@ -291,7 +305,7 @@ class TaskNetworks:
         self._keeping.drop(directory.path)
 
     async def leave(self, task_id: TaskId) -> None:
-        """The container is gone."""
+        """Delete all network state of a removed container."""
         directory = self._directory(task_id)
         if directory.exists():
             await asyncio.to_thread(self._leave, task_id, directory)
@@ -300,11 +314,11 @@ class TaskNetworks:
         self._names.leave(task_id)
         self.overlay.leave(task_id)
         self._keeping.drop(directory.path)
-        self.turn_away(task_id)  # an engine that is killed while it starts a container may lose sight of it
+        self.turn_away(task_id)  # dockerd may lose track of a container if it is killed while starting it
         directory.remove()
 
     async def _connect(self, task_id: TaskId, record: TaskRecord) -> None:
-        """Interfaces, virtual addresses and names. Raises TaskFault, OSError and NftFailed."""
+        """Set up a container's interfaces, virtual IPs and DNS. Raises TaskFault, OSError or NftFailed."""
         directory = self._directory(task_id)
         await asyncio.to_thread(self.overlay.join, task_id, record)
         await asyncio.to_thread(self._names.enter, task_id, record, directory.path)
@@ -318,13 +332,13 @@ class TaskNetworks:
         await self._names.serve(task_id, record, directory, f"/proc/{pid}/ns/net")
 
     async def _answer_again(self, task_id: TaskId, record: TaskRecord) -> None:
-        """At the sockets that the keeper has, else at new ones."""
+        """Resume serving DNS for a container, on the sockets that the DNS keeper holds, or else on new ones."""
         if await self._names.resume(task_id, record, self._directory(task_id)):
             return
         try:
             await self._answer(task_id, record)
         except (OSError, NftFailed) as error:
-            log.warning("names are not answered: task=%s error=%s", task_id, error)
+            log.warning("failed to serve DNS for a task: task=%s error=%s", task_id, error)
 
     def _directory(self, task_id: TaskId) -> TaskDirectory:
         return TaskDirectory(self._tasks / task_id)
@@ -348,7 +362,7 @@ def _write(path: Path, text: str) -> None:
 
 
 def _is(pid: int, known: str) -> bool:
-    """Whether the process is still the one that is known."""
+    """Return True if `pid` still belongs to the process with the identity `known`."""
     try:
         return identity(pid) == known
     except OSError:
@@ -357,4 +371,4 @@ def _is(pid: int, known: str) -> bool:
 
 def _fault(error: OSError | NftFailed) -> TaskFault:
     words = error.message if isinstance(error, NftFailed) else error.strerror
-    return TaskFault("agent.docker.entrance", f"the task can't be put on its networks: {words}", retry=Retry.LATER)
+    return TaskFault("agent.docker.entrance", f"cannot connect the task to its networks: {words}", retry=Retry.LATER)

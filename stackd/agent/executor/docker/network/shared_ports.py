@@ -1,14 +1,14 @@
-"""Published ports that several containers of a service share. The engine leads a port to one container, so stackd does it.
+"""Published ports that several containers of a service share. Docker maps a port to only one container, so stackd does this.
 
-A relay of ours has the port and leads to the containers' own addresses. Where the engine forwards by rules of the kernel, so do
-we for clients on other machines, whose address the container then sees. The engine's own rules let them pass if it publishes
-the container's port somewhere, which is a free port of 127.0.0.1.
+A relay process holds the port and forwards connections to the containers' addresses. If Docker uses kernel NAT rules, stackd
+adds DNAT rules for remote clients, so that containers see the client's address. Docker's firewall admits this traffic only if
+Docker publishes the container port, so it is published on a random port of 127.0.0.1.
 
-What is shared is on file, one for each task, so that a later daemon leads to the same containers. Ports in host mode, and
-those of containers that were made otherwise, are the engine's affair.
+Each task's shared ports are recorded on disk, so that a restarted daemon forwards to the same containers. Docker itself
+publishes host-mode ports, and the ports of containers that were created without port sharing.
 
-A service that moves here from a swarm gets its clients while Swarm still has the ports: then the relay listens aside, and rules
-lead there (`net.ports.swarm_redirect`). These come before Swarm's own.
+During a migration from Swarm, a service receives traffic while Swarm still holds its ports. The relay then listens on alternate
+ports, and redirect rules that precede Swarm's (`net.ports.swarm_redirect`) send clients there.
 """
 
 from __future__ import annotations
@@ -45,12 +45,13 @@ log = logging.getLogger(__name__)
 
 _FAREWELL_PAUSE_SECONDS = 0.02
 _BLIND_FAREWELL_SECONDS = 0.3
-"""How long a container may go on whose connections can't be seen."""
+"""Fixed draining time for a container whose connections can't be observed."""
 
 
 class Listening(enum.StrEnum):
-    """Where the relay of a service listens: at its own ports, aside because a swarm has these, or at both, so that a swarm can
-    have them again."""
+    """The ports on which a service's relay listens: its own, alternate ports while Swarm holds its own, or both, which lets
+    Swarm take the ports back.
+    """
 
     OWN = "own"
     ASIDE = "aside"
@@ -58,8 +59,11 @@ class Listening(enum.StrEnum):
 
 
 class Shared(Record):
-    """A task's ports. `address` is its container's, with the prefix of the network; "" before it was started. `aside` has
-    another port for each of them where rules lead there, and `has_own`: the relay has the ports themselves too."""
+    """The on-disk record of a task's shared ports.
+
+    `address` is the container's address in CIDR form, or "" before it has started. `aside` has an alternate port for each port
+    that is redirected. `has_own` is True if the relay also holds the published ports themselves.
+    """
 
     service: str
     ports: tuple[Port, ...]
@@ -73,7 +77,7 @@ _decode = decoder(Shared).decode
 
 
 class Front:
-    """The shared ports of one data directory's containers."""
+    """The shared published ports of one data directory's containers."""
 
     def __init__(self, state_dir: Path, data_id: str) -> None:
         self._records = state_dir / "ports"
@@ -81,16 +85,16 @@ class Front:
         self._forwards = Forwards(f"stackd-docker-{data_id[:8]}")
         self._detours = Detours(f"stackd-moves-{data_id[:8]}")
         self.listening_of: Callable[[str], Listening] = lambda _service: Listening.OWN
-        """Of a service: stacks may be on their way from a swarm."""
+        """Returns a service's listening mode, which differs from OWN only during a migration from Swarm."""
         self._shared: dict[TaskId, Shared] = {}
         self._leads_past = True
-        """Whether there may be rules for it, if only those of an earlier daemon."""
+        """True if redirect rules may exist, possibly from a previous daemon."""
         self._turn = threading.Lock()
         self.home: Home | None = None
-        """None: the engine publishes all ports."""
+        """Docker's network settings, or None if Docker has to publish all ports itself."""
 
     def reopen(self) -> None:
-        """Go on with what an earlier daemon has left."""
+        """Restore the port records and relays of a previous daemon."""
         for path in self._records.iterdir() if self._records.is_dir() else ():
             if path.suffix == ".new":  # left by an interrupted write
                 path.unlink(missing_ok=True)
@@ -98,7 +102,7 @@ class Front:
             try:
                 shared = _decode(path.read_bytes())
             except (OSError, msgspec.DecodeError) as error:
-                log.warning("not known which ports a container shares: task=%s error=%s", path.name, error)
+                log.warning("failed to read a task's shared ports: task=%s error=%s", path.name, error)
                 continue
             self._shared[TaskId(path.name)] = shared
             self._relays.restore(path.name, _host(shared.address), _listened(shared), is_open=shared.is_open)
@@ -112,17 +116,17 @@ class Front:
 
     @property
     def leads_past_others(self) -> bool:
-        """Whether clients can be led past whoever has a port."""
+        """Return True if this host can redirect traffic away from ports that another program holds."""
         return self.home is not None and self._detours.is_possible
 
     def of(self, spec: TaskSpec, service: str = "") -> tuple[Port, ...]:
-        """Which ports of a new container are to be shared."""
+        """Return the ports of a new container that stackd will publish and share."""
         if self.home is None or any(one.network in ("host", "none") for one in spec.networks):
             return ()
         return _sharable(spec, moves=self.listening_of(service) is not Listening.OWN)
 
     async def reserve(self, task_id: TaskId, service: str, spec: TaskSpec) -> None:
-        """Take the shared ports of a container that was made for it and is about to start. Raises TaskFault."""
+        """Reserve the shared ports of a container that is about to start. Raises TaskFault."""
         default, listening = self.home.default_ip if self.home is not None else "", self.listening_of(service)
         sharable = _sharable(spec, moves=listening is not Listening.OWN)
         shared = Shared(
@@ -141,21 +145,23 @@ class Front:
         self._note(task_id, shared)
 
     def _aside(self, shared: Shared) -> tuple[int, ...]:
-        """The ports that the service's other tasks have here, else such as are free."""
+        """Return the alternate ports that the service's other local tasks use, or else pick free ones."""
         others = (one.aside for one in self._shared.values() if one.aside and (one.service, one.ports) == _whose(shared))
         return next(others, None) or tuple(map(_free_port, shared.ports))
 
     async def move(self, service: str) -> None:
-        """Listen for its running tasks where that is to be by now. Raises TaskFault."""
+        """Apply a service's current listening mode to its running tasks. Raises TaskFault."""
         has_own = self.listening_of(service) is Listening.BOTH
-        await asyncio.to_thread(self._forward)  # without rules, which somebody may have removed, all depends on its own ports
+        await asyncio.to_thread(self._forward)  # reload the redirect rules first, in case another program removed them
         for task_id, shared in list(self._shared.items()):
             if shared.service == service and shared.aside and shared.has_own is not has_own:
                 await self._reserve(task_id, msgspec.structs.replace(shared, has_own=has_own))
 
     async def open(self, task_id: TaskId, container: Container) -> None:
-        """Let a container that runs, and is healthy, have new connections. Without a health check, and if it isn't alone, it
-        gets them once it listens."""
+        """Start forwarding new connections to a running, healthy container.
+
+        A container without a health check must first listen on its ports, unless it is the only backend.
+        """
         shared = self._shared.get(task_id)
         if shared is not None:
             if not container.health and (shared.aside or self._relays.has_company(task_id)):
@@ -164,19 +170,19 @@ class Front:
             await self._change(task_id, msgspec.structs.replace(shared, address=address, is_open=bool(address)))
 
     async def resume(self, task_id: TaskId, service: str, spec: TaskSpec, container: Container) -> None:
-        """Share the ports of a container that runs, if that isn't on file. Raises TaskFault."""
+        """Set up the shared ports of a running container that has no record on disk. Raises TaskFault."""
         if container.is_fronted and task_id not in self._shared:
             await self.reserve(task_id, service, spec)
             if container.health in ("", "healthy"):
                 await self.open(task_id, container)
 
     async def turn_away(self, task_id: TaskId) -> None:
-        """Lead no new connections to a container; those that it has go on."""
+        """Stop forwarding new connections to a container. Existing connections continue."""
         if shared := self._shared.get(task_id):
             await self._change(task_id, msgspec.structs.replace(shared, is_open=False))
 
     async def see_off(self, task_id: TaskId, pid: int, patience_seconds: float) -> None:
-        """Before a container is told to stop: no new connections, and some time for those that it has."""
+        """Drain a container before it is stopped: forward no new connections, and wait a limited time for existing ones."""
         await self.turn_away(task_id)
         shared = self._shared.get(task_id)
         if shared is None:
@@ -188,7 +194,7 @@ class Front:
         await until_left(pid, targets, patience_seconds)
 
     async def vacate(self, task_id: TaskId) -> None:
-        """The container has ended: it has its ports no longer."""
+        """Release the shared ports of a container that has exited."""
         shared = self._shared.pop(task_id, None)
         if shared is None:
             return
@@ -202,7 +208,10 @@ class Front:
             try:
                 forget_flows(lambda flow: flow.answered_by == _host(shared.address))
             except OSError as error:
-                log.info("UDP clients may go on to where nobody answers, until they pause: error=%s", error)
+                log.info(
+                    "failed to delete conntrack entries, active UDP clients may still be sent to the stopped task: error=%s",
+                    error,
+                )
 
     async def _change(self, task_id: TaskId, shared: Shared) -> None:
         before = self._shared[task_id]
@@ -216,7 +225,7 @@ class Front:
             raise
 
     def _lead(self, task_id: TaskId) -> None:
-        """Go by what is wanted now: whoever wanted something else may have been interrupted, and be late."""
+        """Apply the task's latest port state. It is read under the lock, because a cancelled caller's thread may run late."""
         with self._turn:
             shared = self._shared.get(task_id)
             if shared is not None and shared.is_open:
@@ -227,7 +236,7 @@ class Front:
                 self._relays.withdraw(task_id)
 
     def forward(self) -> None:
-        """Have the rules say what is true now."""
+        """Reload the forwarding rules from the current state, and log any failure."""
         try:
             self._forward()
         except TaskFault as fault:
@@ -252,7 +261,7 @@ class Front:
         )
 
     def _lead_past_others(self) -> None:
-        """Raises TaskFault if somebody needs it, and it can't be had."""
+        """Reload the Swarm redirect rules. Raises TaskFault if a redirect is needed and can't be installed."""
         aside = [one for one in tuple(self._shared.values()) if one.aside]
         detours = [
             Detour(Place(port.protocol, port.published, port.host_ip), number)
@@ -266,7 +275,7 @@ class Front:
             self._detours.load(detours)
         except NftFailed as error:
             if detours:
-                message = f"clients can't be led past a swarm's ports: {error.message}"
+                message = f"cannot redirect traffic from Swarm's ports: {error.message}"
                 raise TaskFault("agent.docker.port", message) from error
         self._leads_past = bool(aside)
 
@@ -276,11 +285,11 @@ class Front:
             self._records.mkdir(mode=0o700, exist_ok=True)
             write_atomic(self._records / task_id, encode(shared))
         except OSError as error:
-            log.warning("a later daemon won't know which ports a container shares: task=%s error=%s", task_id, error)
+            log.warning("failed to save a task's shared ports: task=%s error=%s", task_id, error)
 
 
 async def until_left(pid: int, targets: Set[int], patience_seconds: float) -> None:
-    """Return when nobody is connected to these ports of a process any more, or after a while."""
+    """Wait until a process has no TCP connections on the `targets` ports, or until the timeout."""
     deadline = asyncio.get_running_loop().time() + patience_seconds
     if targets:
         await asyncio.sleep(min(patience_seconds, UNDER_WAY_SECONDS))
@@ -289,7 +298,7 @@ async def until_left(pid: int, targets: Set[int], patience_seconds: float) -> No
 
 
 def _address_inside(container: Container) -> str:
-    """The address by which the container's way out goes, if it has several: that is where its engine lets clients in."""
+    """Return the container's address on the network of its default route, which is where Docker admits published ports."""
     if len(container.addresses) < 2:
         return next((address for address, _ in container.addresses), "")
     way_out = default_gateway(container.pid)
@@ -297,7 +306,7 @@ def _address_inside(container: Container) -> str:
 
 
 def _sharable(spec: TaskSpec, *, moves: bool = False) -> tuple[Port, ...]:
-    """Of a service that moves here, also those in host mode: a swarm has them."""
+    """Return the ports that can be shared. For a migrating service this includes host-mode ports, which Swarm still holds."""
     modes = (PublishMode.INGRESS, PublishMode.HOST) if moves else (PublishMode.INGRESS,)
     return tuple(port for port in spec.ports if port.mode in modes and port.published and port.protocol in ("tcp", "udp"))
 
@@ -325,7 +334,7 @@ def _published(shared: Shared) -> tuple[PublishedPort, ...]:
 
 
 def _listened(shared: Shared) -> tuple[PublishedPort, ...]:
-    """Where the relay listens for it."""
+    """Return all ports on which the relay listens for a task, including alternate ports."""
     own = _published(shared) if shared.has_own else ()
     aside = (
         PublishedPort(number, port.target, port.protocol, port.host_ip, sharers=shared.service)
@@ -337,6 +346,6 @@ def _listened(shared: Shared) -> tuple[PublishedPort, ...]:
 def _fault(unusable: PortUnusable) -> TaskFault:
     number, _, protocol = unusable.place.partition("/")
     if unusable.number != errno.EADDRINUSE:
-        text = f"port {unusable.place} can't be used: {os.strerror(unusable.number).lower()}"
+        text = f"cannot use port {unusable.place}: {os.strerror(unusable.number).lower()}"
         return TaskFault("agent.docker.port", text)
     return TaskFault("agent.docker.port_in_use", in_use(protocol, int(number)))
