@@ -1,1 +1,1 @@
-"""The node's side: one worker per task, executors at the edge."""
+"""The node agent: it runs the tasks that the manager assigns to this node, and reports their status."""

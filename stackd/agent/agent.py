@@ -1,8 +1,8 @@
-"""The agent: keeps this node's tasks as the manager last said, and stays in touch with a manager.
+"""The agent's connection to the leading manager: sessions, heartbeats and message dispatch.
 
-Two lives that depend on each other as little as possible. The workers run from the first moment to the last, with or
-without a manager: a lost connection touches no task. Sessions come and go: each opens with `Hello`, gets a complete set of
-assignments, then increments; when anything is wrong the session ends and the next one starts over.
+Tasks and sessions are independent. Task runners work with or without a manager, so a lost connection affects no task. Each
+session opens with `Hello`, receives a complete set of assignments, and then incremental updates. Any error ends the session,
+and the next one starts from scratch.
 """
 
 from __future__ import annotations
@@ -64,28 +64,31 @@ log = logging.getLogger(__name__)
 
 BACKOFF_FIRST_SECONDS = 0.1
 BACKOFF_MAX_SECONDS = 8.0
-"""Pauses between attempts to connect double within these bounds (semantics 17); each is shortened at random by up to half,
-so that the nodes of a cluster don't come back in step."""
+"""Bounds of the exponential backoff between connection attempts (semantics 17). Each delay is randomly shortened by up to half,
+so that nodes don't all reconnect at once.
+"""
 
 WELCOME_SECONDS = 10.0
-"""A manager that doesn't answer a `Hello` within this is taken for gone."""
+"""Timeout for the manager's response to `Hello`."""
 
 SILENT_HEARTBEATS = 3
-"""A manager that has answered nothing for so many heartbeats has gone, or has forgotten the session while the connection
-stands."""
+"""Number of heartbeat periods without any message after which the session is closed. The manager is either down, or has dropped
+the session without closing the connection.
+"""
 
 DESCRIBE_SECONDS = 20.0
-"""The host is looked at again this often (semantics 17)."""
+"""Interval between refreshes of the node description (semantics 17)."""
 
 HEARTBEAT_SPREAD = 0.1
-"""Heartbeats come earlier by up to this share of their period, on each node by another (semantics 16): nodes that lost their
-leader in the same moment don't stay in step."""
+"""Maximum fraction by which a node shortens its heartbeat period (semantics 16). The amount depends on the node ID, so nodes
+that lost their leader at the same time don't send heartbeats in lockstep.
+"""
 
 Connect = Callable[[], Awaitable[Stream[FromManager, FromAgent]]]
 
 
 class Agent:
-    """One node's agent. `connect` opens a stream to whichever manager leads and raises StackdError if there is none."""
+    """The agent of one node. `connect` opens a stream to the leading manager, and raises StackdError if there is no leader."""
 
     def __init__(
         self,
@@ -103,9 +106,13 @@ class Agent:
         mesh: PortMesh | None = None,
         cache: Path | None = None,
     ) -> None:
-        """`certificate` says which one the node uses, `heed` is told how the node stands in the cluster, `dismissed` what a
-        manager says that serves it no longer; a node that is a cluster of its own has none of them. `files` are those of stacks
-        from git. `cache` is a folder for what can be had again; without it the node makes no backups."""
+        """Create an agent.
+
+        `certificate` returns the node's current certificate. `on_config` receives the node's cluster configuration, and
+        `on_goodbye` the message with which a manager ends a session. A single-node cluster needs none of these three. `files`
+        provides the files that stacks from git mount. `cache` is restic's cache directory; without it the node can't make
+        backups.
+        """
         self._node_id = node_id
         self._executor = executor
         self._connect = connect
@@ -136,35 +143,39 @@ class Agent:
         self._keeper: VolumeKeeper | None = None
         self._news = asyncio.Event()
         self._contact: asyncio.Task[None] | None = None
-        self._trouble = "none has been asked yet"
-        """Why there is no session; "" in one."""
+        self._trouble = "not connected yet"
+        """The reason why the agent has no session, or "" while it has one."""
 
     @property
     def message(self) -> str:
-        """What the node has to do without, in one sentence: the manager, and what tasks need that only managers have (contents
-        of secrets are in no file, so a restart has lost them). "" if it lacks nothing."""
+        """Return a one-line status if the node has no manager, else "".
+
+        The status counts the tasks that are blocked on a manager. For example, secrets are never on disk, so a restart loses
+        them.
+        """
         if not self._trouble:
             return ""
         waiting = self._workforce.waiting() if self._workforce is not None else []
-        told = f"no manager serves this node: {self._trouble}"
-        return f"{told}; tasks that wait: {len(waiting)}, the first for {waiting[0]}" if waiting else told
+        told = f"not connected to a manager: {self._trouble}"
+        return f"{told}; blocked tasks: {len(waiting)} (the first needs {waiting[0]})" if waiting else told
 
     @property
     def mended(self) -> int:
-        """How often a part of the networks had to be put back on this host, as somebody else had changed it."""
+        """Return how many times network state on this host was repaired after another program changed it."""
         return self._executor.networks.mended + self._mesh.mended
 
     def names_seconds(self, share: float) -> float:
-        """Within which time this share of the last changes of host names was served here."""
+        """Return the given quantile of the time that recent ingress route changes took to go live, in seconds."""
         return self._entry.seconds(share)
 
     def tell(self) -> None:
-        """The node has another certificate: say so at once, not with the next heartbeat."""
+        """Send a heartbeat now instead of at the next period, for example to report a renewed certificate."""
         self._news.set()
 
     async def clear(self) -> None:
-        """Talk to no manager any more, and remove every task from this host, as a node does that has left its cluster. Returns
-        when nothing is left."""
+        """Disconnect from the managers and remove all tasks and networks from this host. Used when the node leaves its
+        cluster.
+        """
         if self._contact is not None:
             self._contact.cancel()
             await asyncio.wait([self._contact])
@@ -176,12 +187,14 @@ class Agent:
         await self._mesh.remove()
 
     async def wait_idle(self) -> None:
-        """Returns once no task is left on this host. Records may be gone before the last container is."""
+        """Wait until no task is left on this host. A task's record in the store may be deleted before its container is."""
         if self._workforce is not None:
             await self._workforce.wait_idle()
 
     async def run(self) -> None:
-        """Take up what was running, then serve managers until cancelled. The tasks go on without the agent."""
+        """Adopt the existing tasks, then stay connected to a manager until cancelled. Tasks keep running after the agent
+        stops.
+        """
         self._executor.networks.set_status_callback(self._reporter.put)
         await self._executor.start()
         migration = self._executor.migration
@@ -215,17 +228,19 @@ class Agent:
             why = self._trouble = await self._session(workforce, lease)
             if self._welcomed or self._redirected:
                 backoff.reset()
-            log.info("no manager: node=%s reason=%s", self._node_id, why)
+            log.info("no manager connection: node=%s reason=%s", self._node_id, why)
             await asyncio.sleep(backoff.next_delay())
 
     async def _session(self, workforce: Workforce, lease: LeaseKeeper) -> str:
-        """One session from connecting to its end; returns why it ended. Whatever goes wrong in it, the next one is tried."""
+        """Run one session and return the reason why it ended. Errors are returned, not raised, so that the caller
+        reconnects.
+        """
         try:
             return await self._hold(await self._connect(), workforce, lease)
         except StackdError as error:
             return error.message
         except Exception as exc:
-            log.exception("session broke: node=%s", self._node_id)
+            log.exception("session failed unexpectedly: node=%s", self._node_id)
             return f"internal error: {type(exc).__name__}"
 
     async def _hold(self, stream: Stream[FromManager, FromAgent], workforce: Workforce, lease: LeaseKeeper) -> str:
@@ -255,7 +270,7 @@ class Agent:
             async with asyncio.timeout(WELCOME_SECONDS):
                 answer = await stream.receive()
         except TimeoutError:
-            raise Unavailable("agent.manager.silent", "the manager does not answer") from None
+            raise Unavailable("agent.manager.silent", "timed out waiting for the manager") from None
         match answer:
             case Welcome():
                 lease.renew(number, answer.lease_ns)
@@ -279,14 +294,14 @@ class Agent:
                 | VolumeRequest()
                 | SwarmQuestion()
             ):
-                raise OutOfStep("the manager's first message was no welcome")
+                raise OutOfStep("the manager's first message was not Welcome")
             case unknown:
                 assert_never(unknown)
 
     async def _serve(
         self, stream: Stream[FromManager, FromAgent], welcome: Welcome, workforce: Workforce, lease: LeaseKeeper
     ) -> str:
-        """Everything between welcome and end; the first part that fails ends all of them."""
+        """Run the status reporter, the heartbeats and the message loop until one of them fails. Return the reason."""
         why = "the session has ended"
         try:
             async with asyncio.TaskGroup() as group:
@@ -348,24 +363,26 @@ class Agent:
                 case Goodbye():
                     raise self._dismissal(message)
                 case Welcome():
-                    raise OutOfStep("the manager welcomed the agent twice")
+                    raise OutOfStep("the manager sent Welcome twice")
                 case unknown:
                     assert_never(unknown)
 
     async def _tell_of_keys(self) -> None:
-        """Others wait to hear what the node makes of their keys, and which one is its own now."""
+        """Report this node's WireGuard key state once a peer update is applied, because other nodes are waiting for it."""
         await self._executor.networks.settle()
         self._describer.is_stale = True
         self._news.set()
 
     def _dismissal(self, goodbye: Goodbye) -> StreamClosed:
-        """The end of a session that the manager has ended. Where the leader is, it is known to lead: no pause is due."""
+        """Handle a manager's Goodbye, and return the error that ends the session. A redirect to the leader resets the
+        backoff.
+        """
         self._redirected = bool(goodbye.leader)
         self._dismissed(goodbye)
         return StreamClosed(goodbye.reason)
 
     async def _beat(self, stream: Stream[FromManager, FromAgent], lease: LeaseKeeper, period: Duration) -> None:
-        """Say that the node is alive, and how it has changed."""
+        """Send periodic heartbeats, with any changes to the node's description, certificate and health."""
         looked_at = _now()
         seconds = period / SECOND * (1 - HEARTBEAT_SPREAD * zlib.crc32(self._node_id.encode()) / 2**32)
         while True:
@@ -387,7 +404,7 @@ class Agent:
             await stream.send(beat)
 
     def _renewed_certificate(self) -> NodeCertificate | None:
-        """The node's certificate if it is another one than the manager was told of."""
+        """Return the node's certificate if it has changed since it was last sent to the manager, else None."""
         present = self._certificate()
         if present == self._shown:
             return None
@@ -400,17 +417,20 @@ async def _next(stream: Stream[FromManager, FromAgent], silence_seconds: float) 
         async with asyncio.timeout(silence_seconds):
             return await stream.receive()
     except TimeoutError:
-        raise Unavailable("agent.manager.silent", "the manager does not answer") from None
+        raise Unavailable("agent.manager.silent", "timed out waiting for the manager") from None
 
 
 def _now() -> float:
-    """The loop's own time: seconds that no change of the clock shortens."""
+    """Return the event loop's monotonic time, in seconds."""
     return asyncio.get_running_loop().time()
 
 
 def _pass_on_cancellation() -> None:
-    """A TaskGroup whose part fails in the moment in which it is cancelled itself reports the failure and forgets the
-    cancellation, as happens when the manager says goodbye and the daemon ends."""
+    """Raise CancelledError if the current task is being cancelled.
+
+    If a child fails just as its TaskGroup is cancelled, the group raises the failure and drops the cancellation. This happens
+    when the manager sends Goodbye while the daemon shuts down.
+    """
     task = asyncio.current_task()
     if task is not None and task.cancelling():
         raise asyncio.CancelledError

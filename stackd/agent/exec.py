@@ -1,7 +1,7 @@
-"""Commands that people run in tasks of this node, and what else they ask of them: over the agent's stream, without ever
-crowding out anything else on it.
+"""Exec sessions and other per-task requests (attach, copy, stats), multiplexed over the agent's stream.
 
-Each may send `COMMAND_WINDOW` bytes ahead of what its reader has taken. When the session ends, so do the commands.
+Each session may send `COMMAND_WINDOW` bytes ahead of its reader, so it can't starve other messages. Exec sessions end when the
+agent's session ends.
 """
 
 from __future__ import annotations
@@ -23,13 +23,13 @@ from stackd.base.ids import TaskId
 log = logging.getLogger(__name__)
 
 COMMANDS_LIMIT = 64
-"""Commands at once on a node."""
+"""Maximum number of concurrent exec sessions on a node."""
 
 PIECE_BYTES = 32 * 1024
 
 
 class _Open:
-    """One that runs, or is about to."""
+    """Input queue and output credit of one exec session that is running or starting."""
 
     def __init__(self) -> None:
         self.inputs: asyncio.Queue[CommandInput] = asyncio.Queue()
@@ -38,7 +38,7 @@ class _Open:
 
 
 class Commands:
-    """The commands of one session; they run in `group`."""
+    """Handles the exec requests of one agent session. Each request runs as an asyncio task in `group`."""
 
     def __init__(
         self,
@@ -57,7 +57,7 @@ class Commands:
         mine.task.add_done_callback(lambda _: self._open.pop(request.number, None))
 
     def handle(self, message: CommandInput) -> None:
-        """More for a command, which may be over."""
+        """Pass input, credit or a cancellation to an exec session. Messages for finished sessions are ignored."""
         mine = self._open.get(message.number)
         if mine is None or mine.task is None:
             return
@@ -77,7 +77,7 @@ class Commands:
         except StackdError as error:
             why = error.message
         except Exception as error:
-            log.exception("command broke: task=%s", request.task_id)
+            log.exception("exec failed unexpectedly: task=%s", request.task_id)
             why = f"internal error: {type(error).__name__}: {error}"
         await self._stream.send(CommandOutput(number=request.number, is_over=True, exit_code=code, error=why))
 
@@ -86,12 +86,12 @@ class Commands:
         if worker is None:
             raise StackdError("agent.command.unknown_task", f"task {request.task_id} is not on this node")
         if len(self._open) > COMMANDS_LIMIT:
-            raise StackdError("agent.command.too_many", f"more than {COMMANDS_LIMIT} commands run in tasks of this node")
+            raise StackdError("agent.command.too_many", f"too many exec sessions on this node (the limit is {COMMANDS_LIMIT})")
         if request.request:
             running = await worker.controller.answer(read_request(request.request))
         else:
             running = await worker.controller.run(_command(request))
-        feeding = asyncio.create_task(self._feed(request.number, running, mine), name="command's input")
+        feeding = asyncio.create_task(self._feed(request.number, running, mine), name="exec input")
         try:
             if request.detached:
                 await self._say(request.number, mine, HEAD, AnswerHead(status=200).encode())

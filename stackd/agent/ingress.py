@@ -1,6 +1,7 @@
-"""This node as an entry node: it takes requests for host names, whatever runs its tasks.
+"""Runs the ingress proxy on this node, for either executor.
 
-Whether it is one managers say. Until they do nothing happens here, and a proxy that an earlier daemon has started goes on.
+The manager decides whether this node is an ingress node. Until it has, nothing changes, and a proxy from a previous daemon
+keeps running.
 """
 
 from __future__ import annotations
@@ -23,7 +24,7 @@ from stackd.net.kernel import namespaces
 
 
 class EntryNode:
-    """That of one executor."""
+    """Manages this node's ingress proxy, which reaches tasks through the executor's networks."""
 
     def __init__(self, networks: NetworkBackend) -> None:
         self._networks = networks
@@ -31,45 +32,45 @@ class EntryNode:
 
     @property
     def remark(self) -> str:
-        """What keeps it from taking requests; "" if nothing does."""
+        """Return a warning if the proxy can't serve requests, else ""."""
         remark = self._proxy.remark if self._proxy is not None else ""
         return f"{TAKES_NO_NAMES}: {remark}" if remark else ""
 
     def seconds(self, share: float) -> float:
-        """Within which time this share of the last changes was served."""
+        """Return the given quantile of the time that recent route changes took to go live, in seconds."""
         return self._proxy.seconds(share) if self._proxy is not None else 0.0
 
     def described(self, description: NodeDescription) -> NodeDescription:
-        """The node as its executor describes it, and that it can be an entry node: it reaches tasks on their networks."""
+        """Add the ingress feature to the node description if the node supports overlay networks, which the proxy needs."""
         if KNOWS_NETWORKS not in description.features:
             return description
         return msgspec.structs.replace(description, features=(*description.features, TAKES_NAMES))
 
     def heed(self, message: NodeEntry) -> None:
-        """A manager says what to serve."""
+        """Apply the manager's routes and certificates, starting the proxy's reconciler if needed."""
         if self._proxy is None:
             self._proxy = Proxy(_Host(self._networks))
             self._proxy.open()
         self._proxy.heed(message)
 
     async def settle(self) -> None:
-        """Return once all that managers have said so far is served."""
+        """Wait until the proxy serves every update received so far."""
         if self._proxy is not None:
             await asyncio.wrap_future(self._proxy.settled())
 
     async def remove(self) -> None:
-        """The node has left its cluster: nothing is left of this."""
+        """Stop the proxy and remove its state. Used when the node leaves its cluster."""
         proxy = self._proxy or Proxy(_Host(self._networks))
         await asyncio.to_thread(proxy.remove)
 
     async def close(self) -> None:
-        """Let go; the proxy goes on."""
+        """Stop managing the proxy, and leave it running."""
         if self._proxy is not None:
             await asyncio.to_thread(self._proxy.close)
 
 
 class _Host:
-    """What the proxy needs of the host."""
+    """The host operations that the ingress proxy's reconciler depends on."""
 
     def __init__(self, networks: NetworkBackend) -> None:
         self._networks = networks

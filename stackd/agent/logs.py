@@ -1,7 +1,7 @@
-"""Answers the manager's requests for logs over the agent's stream, without ever crowding out anything else on it.
+"""Streams task logs to the manager over the agent's stream, with flow control.
 
-Each log stream may send `LOG_WINDOW` lines ahead of what the reader has taken; the dispatcher grants more as lines are
-read. A reader that stops costs one paused stream, not the node's heartbeats.
+Each log stream may send `LOG_WINDOW` lines ahead of its reader, and the dispatcher grants more as lines are read. A stalled
+reader pauses only its own stream, not the node's heartbeats.
 """
 
 from __future__ import annotations
@@ -21,11 +21,11 @@ from stackd.base.time import Instant
 log = logging.getLogger(__name__)
 
 STREAMS_LIMIT = 128
-"""Log streams open at once on a node: each holds a connection to the engine and a pump."""
+"""Maximum number of open log streams on a node. Each uses an asyncio task and a connection to Docker."""
 
 
 class LogStreams:
-    """The open log streams of one session; they run in `group`."""
+    """The open log streams of one agent session. Each runs as an asyncio task in `group`."""
 
     def __init__(
         self,
@@ -39,7 +39,7 @@ class LogStreams:
         self._open: dict[int, tuple[asyncio.Task[None], Credit]] = {}
 
     def handle(self, request: LogRequest) -> None:
-        """Open, extend or cancel a stream."""
+        """Open a log stream, grant it more credit, or cancel it."""
         known = self._open.get(request.request)
         if request.cancel:
             if known:
@@ -60,7 +60,7 @@ class LogStreams:
         except StackdError as exc:
             error = exc.message
         except Exception as exc:
-            log.exception("log stream broke: task=%s", request.task_id)
+            log.exception("log stream failed unexpectedly: task=%s", request.task_id)
             error = f"internal error: {type(exc).__name__}: {exc}"
         await self._stream.send(LogChunk(request=request.request, end=True, error=error))
 
@@ -90,5 +90,5 @@ class LogStreams:
 
 
 def _alone(request: LogRequest, line: LogLine) -> LogChunk:
-    """A line for a manager that knows no blocks."""
+    """Return a single-line log message, for older managers that don't support batches."""
     return LogChunk(request=request.request, at_ns=line.at, stream=line.stream, line=line.line)

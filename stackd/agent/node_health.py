@@ -1,8 +1,8 @@
-"""When a node says that it can't do its work, and when that it can again. Pure: findings and times are arguments.
+"""Debounces a node's health reports. Pure: probe results and times are arguments.
 
-What is found is told at once, so that no new tasks come. That it lasts is told only after a while, since others do the work
-then: a restart of the engine moves nothing. After a trouble that lasted, or that comes again and again, the node has to be well
-for some time before it says so, and each time longer: tasks don't go back and forth.
+A problem is reported at once, so that the node gets no new tasks. It is marked as lasting only after a delay, because the
+manager then moves the node's tasks, and a Docker restart shouldn't cause that. After a lasting or recurring problem, the node
+must stay healthy for a growing period before it reports recovery, so that tasks don't move back and forth.
 """
 
 from __future__ import annotations
@@ -12,31 +12,34 @@ import msgspec
 from stackd.engine.state.values import NodeTrouble
 
 LASTING_SECONDS = 15.0
-"""As long as a node may be silent before it is down. An engine with many containers takes some ten seconds to start anew; and
-with the time to notice, the usual restart delay and the start, tasks run elsewhere within 30 s."""
+"""Time after which a problem counts as lasting. It equals the heartbeat timeout. A Docker Engine with many containers restarts
+in about ten seconds, and tasks still run elsewhere within 30 s, including detection, restart delay and startup.
+"""
 
 REST_FIRST_SECONDS = 10.0
 REST_MAX_SECONDS = 300.0
-"""How long a node has to be well before it says so; it doubles each time that the trouble comes back."""
+"""Bounds of the time for which a node must stay healthy before it reports recovery. The time doubles with each relapse."""
 
 RELAPSE_SECONDS = 600.0
-"""What comes later than this after the last trouble is another matter."""
+"""A problem that occurs within this time after a recovery counts as a relapse."""
 
 
 class Fitness:
-    """`trouble` is what there is to tell; None if the node is well."""
+    """The debounced health of a node. `condition` is the problem to report, or None if the node is healthy."""
 
     def __init__(self) -> None:
         self.trouble: NodeTrouble | None = None
         self._looked_at: float | None = None
         self._sick_seconds = 0.0
-        """How long the present trouble has been there in all: an engine that comes and goes isn't there."""
+        """Total duration of the current problem. It accumulates across short recoveries, so a flapping dockerd counts as
+        down.
+        """
         self._well_since: float | None = None
         self._recovered_at = float("-inf")
         self._rest_seconds = 0.0
 
     def look(self, found: NodeTrouble | None, now: float) -> None:
-        """The host was looked at, and this was found. `now` is in seconds that no change of the clock touches."""
+        """Record the result of a health probe. `now` is monotonic time, in seconds."""
         passed = now - self._looked_at if self._looked_at is not None else 0.0
         self._looked_at = now
         if found is not None:
@@ -45,7 +48,7 @@ class Fitness:
             self._recover(self.trouble, now)
 
     def _suffer(self, found: NodeTrouble, now: float, passed: float) -> None:
-        """`passed` is the time since the last look: it was well then at best."""
+        """Record a failed probe. All of `elapsed`, the time since the previous probe, counts as unhealthy."""
         if self.trouble is None:
             self._sick_seconds = 0.0
             is_relapse = now - self._recovered_at < RELAPSE_SECONDS
@@ -60,7 +63,7 @@ class Fitness:
             self._well_since = now
             if trouble.lasting:
                 self._rest_seconds = max(self._rest_seconds, REST_FIRST_SECONDS)
-            told = f"{trouble.reason} until a moment ago; watched for {self._rest_seconds:g} s"
+            told = f"recovering from: {trouble.reason}; must stay healthy for {self._rest_seconds:g} s"
             self.trouble = msgspec.structs.replace(trouble, reason=told)
         if now - self._well_since >= self._rest_seconds:
             self.trouble = None

@@ -1,6 +1,6 @@
-"""This node's part in answering the published ports of the whole cluster, whatever runs its tasks.
+"""This node's part of the routing mesh, which serves every published port of the cluster on every node.
 
-Without root, without nftables or VXLAN the node has no part in it: its ports lead to its own tasks.
+Without root, nftables or VXLAN the node stays out of the mesh, and its ports reach only its own tasks.
 """
 
 from __future__ import annotations
@@ -28,11 +28,11 @@ CLASHES_TOLD = 3
 
 _LISTENING = {"tcp": "0A", "udp": "07"}
 _OURS = ("the task ", "the service ")
-"""How `listener` begins where stackd itself listens for tasks."""
+"""Prefixes of the `describe_port_holder` results for ports that stackd itself holds."""
 
 
 class PortMesh:
-    """The mesh of one data directory, `owner`; without one there is none."""
+    """The routing mesh for the data directory `owner`. Without an owner the mesh is disabled."""
 
     def __init__(self, owner: Path | None = None) -> None:
         self._owner = owner
@@ -44,51 +44,51 @@ class PortMesh:
 
     @property
     def remark(self) -> str:
-        """The ports that this host keeps for itself, "" for none."""
+        """Return a warning about mesh ports that other programs on this host hold, or ""."""
         clashes = [text for _, text in sorted(self._mesh.clashes.items())] if self._mesh is not None else []
         more = f" and {len(clashes) - CLASHES_TOLD} more" if len(clashes) > CLASHES_TOLD else ""
         return f"{', '.join(clashes[:CLASHES_TOLD])}{more}"
 
     async def open(self, stands_in_for: Callable[[str], bool]) -> None:
-        """`stands_in_for` says of a service whether its clients are to be led past whoever has its ports here."""
+        """Start the mesh. `is_redirected` returns True for services whose traffic is redirected away from Swarm's ports."""
         if self._owner is None:
             return
         mesh = Mesh(self._owner, holders, stands_in_for)
         if why := await asyncio.to_thread(mesh.open):
-            log.info("published ports lead to this node's tasks alone: reason=%s", why)
+            log.info("routing mesh is unavailable, published ports reach only this node's tasks: reason=%s", why)
             mesh.close()
             return
         self._mesh = mesh
 
     def described(self, description: NodeDescription) -> NodeDescription:
-        """The node as its executor describes it, and whether it has a part in this."""
+        """Add the routing mesh feature to the node description if this node takes part in the mesh."""
         if self._mesh is None or SHARES_PORTS not in description.features or ON_ONE_ADDRESS in description.features:
             return description
         return msgspec.structs.replace(description, features=(*description.features, LEADS_PORTS_ON))
 
     def heed(self, message: NodeEntrances) -> None:
-        """A manager says which ports there are."""
+        """Apply the manager's list of mesh ports."""
         if self._mesh is not None:
             self._mesh.heed(message)
 
     async def expect(self) -> None:
-        """Return when other nodes may send clients here, though there is no port yet."""
+        """Prepare to receive traffic from other nodes before any mesh port exists, and wait until that is in the kernel."""
         if self._mesh is not None:
             self._mesh.expect()
             await self.settle()
 
     async def settle(self) -> None:
-        """Return once all that managers have said so far is in the kernel."""
+        """Wait until every mesh update received so far is in the kernel."""
         if self._mesh is not None:
             await asyncio.wrap_future(self._mesh.settled())
 
     async def remove(self) -> None:
-        """The node has left its cluster: nothing is left of this."""
+        """Remove the mesh's rules and interfaces. Used when the node leaves its cluster."""
         if self._mesh is not None:
             await asyncio.to_thread(self._mesh.remove)
 
     async def close(self) -> None:
-        """Let go; everything stays as it is."""
+        """Stop managing the mesh, and leave the kernel state in place."""
         if self._mesh is not None:
             await asyncio.to_thread(self._mesh.close)
 
@@ -96,31 +96,31 @@ class PortMesh:
 async def say_settled(
     networks: NetworkBackend, mesh: PortMesh, entry: EntryNode, number: int, stream: Stream[FromManager, FromAgent]
 ) -> None:
-    """Tell managers once kernel and proxy are as they have said."""
+    """Acknowledge barrier `number` to the manager, once networks, mesh and ingress proxy have applied all earlier updates."""
     await asyncio.gather(networks.settle(), mesh.settle(), entry.settle())
     await stream.send(Settled(number=number))
 
 
 async def report_networks(networks: NetworkBackend, request: int, stream: Stream[FromManager, FromAgent]) -> None:
-    """Tell managers how the node's networks are."""
+    """Send the observed state of this node's networks to the manager."""
     await stream.send(NetworkReport(request=request, networks=await networks.sights()))
 
 
 def holders(ports: Collection[tuple[str, int]]) -> Mapping[tuple[str, int], str]:
-    """Who of the host itself listens at these ports, as far as anybody does."""
+    """Return the name of the program that listens on each of these host ports. Free ports and stackd's own are omitted."""
     taken = {port for protocol in _LISTENING for port in _listened(protocol)} & set(ports)
     names = {port: listener(*port) or "another program" for port in taken}
     return {port: name for port, name in names.items() if not name.startswith(_OURS)}
 
 
 def _listened(protocol: str) -> set[tuple[str, int]]:
-    """Ports at which somebody listens on this host (/proc/net/tcp, proc(5))."""
+    """Return the host ports that have a listening socket, from /proc/net (proc(5))."""
     found = set()
     for table in (protocol, f"{protocol}6"):
         try:
             lines = Path("/proc/net", table).read_text().splitlines()[1:]
         except OSError:
-            continue  # a host without IPv6
+            continue  # the host has no IPv6
         rows = (line.split() for line in lines)
         found |= {(protocol, int(row[1].rpartition(":")[2], 16)) for row in rows if row[3] == _LISTENING[protocol]}
     return found

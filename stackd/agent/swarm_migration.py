@@ -1,4 +1,4 @@
-"""Moving stacks from a swarm: this node's answer to a step (`api.control.swarm_migration`)."""
+"""Handles the manager's requests for Swarm migration steps (see `api.control.swarm_migration`)."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from stackd.base.errors import StackdError
 async def take_step(
     migration: MigrationBackend | None, mesh: PortMesh, question: SwarmQuestion, stream: Stream[FromManager, FromAgent]
 ) -> None:
-    """Take it, and tell managers how things are then."""
+    """Run a migration step, and send the resulting state or error to the manager."""
     if question.asked.step == "take":
         await mesh.expect()
     try:

@@ -1,9 +1,8 @@
-"""The way to this node's own Docker engine, for clients that are served by `dockersocket`: whole connections, and small answers
-that ours are merged with.
+"""Proxies Docker API requests to this node's Docker Engine, and fetches small responses that are merged with stackd's own.
 
-What a client sends goes on as it came. Two things in the head are changed: a request that doesn't upgrade gets `Connection:
-close`, since the client's next one on that connection may be for us; and a version of the API that is below the engine's
-oldest becomes that one. Not a newer one, in which fields may have gone that such a client reads.
+Requests are forwarded unchanged, with two exceptions. A request that doesn't upgrade gets `Connection: close`, because the
+client's next request may be for stackd. An API version below Docker's minimum is raised to that minimum, and no further,
+because newer versions may lack fields that the client reads.
 """
 
 from __future__ import annotations
@@ -23,13 +22,13 @@ from stackd.http.messages import Head, Takeover
 from stackd.http.stream import Stream
 
 KNOWN_SECONDS = 30.0
-"""How long what the engine has said of itself counts: it may have been replaced by another release."""
+"""Lifetime of the cached Docker version information. Docker may be upgraded while the daemon runs."""
 
 ANSWER_SECONDS = 30.0
-"""For an answer that is merged with ours."""
+"""Timeout for a Docker response that is merged with stackd's own."""
 
 OLDEST = (1, 24)
-"""The API of 2016, the oldest that clients still speak."""
+"""The oldest Docker API version that clients still use, from 2016."""
 
 _VERSION = re.compile(rb"^(\S+ (?:[a-z]+://[^/]*)?)/v(\d+)\.(\d+)/")
 _LENGTH = (b"content-length:", b"transfer-encoding:", b"expect:")
@@ -38,7 +37,7 @@ Version = dict[str, Any]
 
 
 class EngineWay:
-    """`address` is unix://PATH or tcp://HOST:PORT."""
+    """A proxy to the Docker Engine at `address`, which is unix://PATH or tcp://HOST:PORT."""
 
     def __init__(self, address: str) -> None:
         self.address = address
@@ -46,14 +45,14 @@ class EngineWay:
         self._known_until = 0.0
 
     async def version(self) -> Version:
-        """What the engine says of itself. Raises Unavailable."""
+        """Return Docker's `GET /version` response, from a cache if it is recent. Raises Unavailable."""
         if self._version is None or time.monotonic() > self._known_until:
-            self._version = await self.get("/version")  # without a version, which every engine answers
+            self._version = await self.get("/version")  # no version prefix, so that every Docker release accepts it
             self._known_until = time.monotonic() + KNOWN_SECONDS
         return self._version
 
     async def get(self, target: str, method: str = "GET") -> Any:
-        """A small answer to a request without a body. Raises Unavailable."""
+        """Send a request without a body, and return the decoded JSON response. Raises Unavailable."""
         with self._translate_errors():
             status, body = await fetch(self.address, method, target, timeout_seconds=ANSWER_SECONDS)
             if status != 200:
@@ -61,7 +60,7 @@ class EngineWay:
             return json.loads(body)
 
     async def lines(self, target: str) -> AsyncGenerator[bytes, None]:
-        """An answer that goes on, line by line. Raises Unavailable."""
+        """Yield the lines of a streaming response. Raises Unavailable."""
         with self._translate_errors():
             reader, writer = await send_request(self.address, "GET", target)
             with contextlib.closing(writer):
@@ -72,8 +71,10 @@ class EngineWay:
                     yield line
 
     async def passage(self, head: Head, body: bytes | None = None) -> Takeover:
-        """The rest of the connection is between the client and the engine. `body` is that of the request, if it has been read.
-        Raises Unavailable."""
+        """Return a takeover that connects the client directly to Docker for the rest of the connection.
+
+        `body` is the request's body, if it has already been read. Raises Unavailable.
+        """
         told = (await self.version()).get("MinAPIVersion") or "1.24"
         major, _, minor = told.partition(".")
         request = rewritten(head.raw, (int(major), int(minor)), body)
@@ -81,11 +82,11 @@ class EngineWay:
             engine = await open_socket(self.address)
 
         async def carry(client: Stream) -> None:
-            sending = asyncio.create_task(_send(client, engine, request), name="to the engine")
+            sending = asyncio.create_task(_send(client, engine, request), name="send to Docker")
             try:
                 await client.pour(engine)
             except OSError:
-                pass  # one of the two has gone, and the other one is told by the end of its connection
+                pass  # one side disconnected, and closing the connection tells the other
             finally:
                 sending.cancel()
                 await asyncio.wait([sending])
@@ -108,9 +109,9 @@ def _unavailable(reason: str) -> Unavailable:
 
 
 async def _send(client: Stream, engine: socket.socket, request: bytes) -> None:
-    """The request, what the client sends then, and that it has ended: a command in a container may wait for that."""
+    """Forward the request and all further client data to Docker, then half-close, because an exec may be waiting for EOF."""
     loop, data = asyncio.get_running_loop(), request
-    with contextlib.suppress(OSError):  # the engine has heard enough
+    with contextlib.suppress(OSError):  # Docker has stopped reading
         while data:
             await loop.sock_sendall(engine, data)
             data = await client.read()
@@ -118,7 +119,7 @@ async def _send(client: Stream, engine: socket.socket, request: bytes) -> None:
 
 
 def rewritten(raw: bytes, oldest: tuple[int, int], body: bytes | None = None) -> bytes:
-    """The head of a request as the engine gets it, with the `body` if that has been read."""
+    """Return the request head to send to Docker, followed by `body` if that has already been read."""
     line, *fields = raw.rstrip(b"\r\n").split(b"\r\n")
     if (found := _VERSION.match(line)) and (int(found[2]), int(found[3])) < oldest:
         line = b"%s/v%d.%d/%s" % (found[1], *oldest, line[found.end() :])

@@ -1,8 +1,8 @@
-"""The executor of simulated hosts: the same port as docker and process, passing through the same states.
+"""The executor of simulated hosts. It implements the same interface and task states as the Docker and process executors.
 
-Every operation takes a random while, is idempotent and may be cancelled anywhere, as the port demands. No more than that: the
-engine starts a container once more that has ended, and a controller knows of it only what it has done itself or `adopt` has
-found. So it shows if a worker doesn't look before it acts.
+Every operation takes a random time, is idempotent, and can be cancelled at any point. It guarantees nothing more: like Docker,
+it restarts an exited container, and a controller knows only what it did itself or what `adopt` found. This exposes a task
+runner that acts without checking the host first.
 """
 
 from __future__ import annotations
@@ -26,11 +26,11 @@ from stackd.images.logins import Logins
 from stackd.net.desired_state import NetworkSight, NodeNetworks
 from stackd.simulation.host import Container, FakeHost, FencedSlot, behaviour_of
 
-_GONE = Exit(code=137, error="the container is gone")
+_GONE = Exit(code=137, error="the container no longer exists")
 
 
 class FakeController:
-    """One task on a FakeHost."""
+    """The controller of one task on a FakeHost."""
 
     def __init__(self, host: FakeHost, context: TaskContext, clock: Clock) -> None:
         self._host = host
@@ -38,7 +38,7 @@ class FakeController:
         self._clock = clock
         self._behaviour = behaviour_of(context.spec.container.image)
         self._is_started = False
-        """By this object, or found so."""
+        """True if this controller started the container, or adopted it in a started state."""
 
     async def adopt(self) -> Found | None:
         self._check_engine()
@@ -60,7 +60,7 @@ class FakeController:
         return _handle(self._host.create(assignment.id, self._fenced(), slot, volumes))
 
     async def stand_by(self) -> None:
-        """Simulated hosts do nothing ahead."""
+        """Do nothing: simulated hosts don't prestart containers."""
 
     async def start(self) -> Handle:
         container = self._container()
@@ -75,7 +75,7 @@ class FakeController:
         return _handle(container)
 
     async def _until_healthy(self, container: Container) -> None:
-        """Raises TaskEnded if its process ends before it is healthy."""
+        """Wait until the container is healthy. Raises TaskEnded if it exits first."""
         loop = asyncio.get_running_loop()
         if loop.time() >= container.healthy_at:
             return
@@ -119,7 +119,7 @@ class FakeController:
             await container.ended.wait()
 
     async def run(self, command: Command) -> Running:
-        raise TaskFault("fake.command", "simulated tasks run no commands")
+        raise TaskFault("fake.command", "simulated tasks do not support exec")
 
     async def pause(self) -> None:
         self._container().paused = True
@@ -130,7 +130,7 @@ class FakeController:
             container.paused = False
 
     async def answer(self, request: TaskRequest) -> Running:
-        raise TaskFault("fake.command", "simulated tasks answer nothing")
+        raise TaskFault("fake.command", "simulated tasks do not support container requests")
 
     async def pid(self) -> int:
         container = self._host.containers.get(self._context.id)
@@ -144,7 +144,7 @@ class FakeController:
         return container
 
     def _fenced(self) -> FencedSlot | None:
-        """A global task has no number: its slot is its node, where it can't but run."""
+        """Return the slot of a fenced task, else None. Global tasks have no slot number, and can only run on their own node."""
         assignment = self._context.assignment
         is_fenced = self._context.spec.fence and assignment.slot
         return FencedSlot(assignment.service_id, assignment.slot) if is_fenced else None
@@ -157,7 +157,7 @@ class FakeController:
 
     def _check_engine(self) -> None:
         if not self._host.engine_up:
-            raise TaskFault("fake.engine.away", "the engine does not answer", retry=Retry.LATER)
+            raise TaskFault("fake.engine.away", "the Docker Engine is unavailable", retry=Retry.LATER)
 
     async def _take(self, wanted: float | None, low: float, high: float) -> None:
         self._check_engine()
@@ -166,7 +166,7 @@ class FakeController:
 
 
 class FakeExecutor:
-    """An agent's executor on a FakeHost; the host outlives it."""
+    """An executor on a FakeHost. The host and its containers outlive the executor."""
 
     name = "fake"
 
@@ -183,7 +183,7 @@ class FakeExecutor:
 
     async def describe(self) -> NodeDescription:
         if not self._host.engine_up:
-            raise Unavailable("fake.engine.away", "the engine does not answer")
+            raise Unavailable("fake.engine.away", "the Docker Engine is unavailable")
         return self._host.description
 
     async def trouble(self) -> NodeTrouble | None:
@@ -197,7 +197,7 @@ class FakeExecutor:
 
     async def known_tasks(self) -> tuple[TaskId, ...]:
         if not self._host.engine_up:
-            raise Unavailable("fake.engine.away", "the engine does not answer")
+            raise Unavailable("fake.engine.away", "the Docker Engine is unavailable")
         return tuple(self._host.containers)
 
     async def close(self) -> None:
@@ -233,7 +233,7 @@ class FakeVolumes:
 
     async def remove_volume(self, name: str) -> None:
         if not self._host.engine_up:
-            raise Unavailable("fake.engine.away", "the engine does not answer")
+            raise Unavailable("fake.engine.away", "the Docker Engine is unavailable")
 
     async def volume_folder(self, name: str, *, make: bool = False) -> Path | None:
         return None

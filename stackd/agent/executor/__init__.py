@@ -1,1 +1,1 @@
-"""Executors: what really runs a task."""
+"""Executors run tasks on the host, as Docker containers or as plain processes. `base` defines their interface."""

@@ -1,9 +1,9 @@
-"""The executor port. One `Controller` holds one task; the worker calls one operation at a time and may cancel it.
+"""The executor interface. A `Controller` manages one task; the task runner calls one operation at a time and may cancel it.
 
-Operations are idempotent: after a restart of the agent the same step is called again and finds what is already there.
-They raise `TaskFault`; with Retry.LATER the worker repeats the step after a pause, else the task is rejected (before the
-start) or has failed. A host without room on its disk may also show as a plain OSError, which the worker takes for such a
-passing fault. Texts of faults are the engine's own words.
+Operations are idempotent: after an agent restart the same step is called again and finds what already exists. They raise
+`TaskFault`. With Retry.LATER the runner retries the step after a delay; otherwise the task is rejected (before its start) or
+fails. A full disk may also surface as a plain OSError, which the runner treats as transient. Error messages from the Docker
+Engine are passed on unchanged.
 """
 
 from __future__ import annotations
@@ -32,8 +32,11 @@ from stackd.spec.stack import CONTAINER, ContainerSpec, NetworkSpec, TaskSpec
 
 @dataclass(frozen=True, slots=True)
 class TaskContext:
-    """All an executor needs to know of a task. `files` holds the contents of its configs and secrets by digest; contents
-    of secrets live in memory only. `networks` holds what is known of the cluster's networks, by name."""
+    """Everything that an executor needs to run a task.
+
+    `files` maps digests to the contents of configs and secrets; secrets are kept in memory only. `networks` maps names to the
+    specs of the cluster's networks.
+    """
 
     assignment: Assignment
     spec: TaskSpec
@@ -46,20 +49,20 @@ class TaskContext:
 
 
 def with_container(context: TaskContext, container: ContainerSpec) -> TaskContext:
-    """The same task with other settings of its container."""
+    """Return a copy of `context` with a different container spec."""
     return replace(context, spec=msgspec.structs.replace(context.spec, container=container))
 
 
 def check_executor(context: TaskContext, name: str) -> None:
-    """Raise TaskFault if the task asks for an executor other than `name`."""
+    """Raise TaskFault if the task requires an executor other than `name`."""
     wanted = context.spec.executor
     if wanted not in ("", CONTAINER, name):
-        raise TaskFault("agent.executor.other", f"the service asks for the {wanted} executor, and this node has {name}")
+        raise TaskFault("agent.executor.other", f"the service requires the {wanted} executor, but this node uses {name}")
 
 
 @dataclass(frozen=True, slots=True)
 class Handle:
-    """How the running task is known on the host."""
+    """The container ID and process ID that identify a task on the host."""
 
     container_id: str = ""
     pid: int = 0
@@ -67,8 +70,9 @@ class Handle:
 
 @dataclass(frozen=True, slots=True)
 class Exit:
-    """How a task ended. `error` is "" for exit code 0, else a sentence such as `task: non-zero exit (1)`; `oom` when the
-    kernel killed it for memory."""
+    """The result of a finished task. `error` is "" on success, else a message such as `task: non-zero exit (1)`. `oom` is True
+    if the kernel's OOM killer ended the task.
+    """
 
     code: int
     error: str = ""
@@ -77,16 +81,16 @@ class Exit:
 
 
 class TaskEnded(TaskFault):
-    """The task ended while it was being started: before it was healthy. `exit` says how."""
+    """The task exited during startup, before it became healthy. `exit` holds the result."""
 
     def __init__(self, ended: Exit) -> None:
-        super().__init__("agent.task.ended", ended.error or "the task ended before it was healthy")
+        super().__init__("agent.task.ended", ended.error or "the task exited before it became healthy")
         self.exit = ended
 
 
 @dataclass(frozen=True, slots=True)
 class Found:
-    """What `adopt` found of a task: prepared but not started (no handle.pid, no exit), running, or ended."""
+    """The state in which `Controller.adopt` found a task: prepared but not started (no pid and no exit), running, or exited."""
 
     handle: Handle
     running: bool
@@ -94,61 +98,71 @@ class Found:
 
 
 class Controller(Protocol):
-    """One task on one executor."""
+    """The lifecycle operations of one task on one executor."""
 
     async def adopt(self) -> Found | None:
-        """What already exists of this task, e.g. after a restart of the agent; None if nothing."""
+        """Return the task's existing state on the host, for example after an agent restart, or None if there is none."""
         ...
 
     async def prepare(self) -> Handle:
-        """Pull, create, lay out files and network: all that can be done ahead of the start."""
+        """Do everything that can be done before the start: pull the image, create the container, set up files and networks."""
         ...
 
     async def stand_by(self) -> None:
-        """It is prepared, and its turn hasn't come: do more ahead, if that helps. None of its own programs may run, and nothing
-        that goes wrong is a fault yet."""
+        """Optionally speed up the later start of a prepared task that is waiting for its turn.
+
+        None of the task's own programs may run yet, and errors must not fail the task.
+        """
         ...
 
     async def start(self) -> Handle:
-        """Start it and return when it runs (and, with a healthcheck, is healthy)."""
+        """Start the task, and return when it is running and has passed its health check, if it has one."""
         ...
 
     async def wait(self) -> Exit:
-        """Return when it has ended. An unhealthy container is killed and ends with an error that says so."""
+        """Wait until the task exits. An unhealthy container is killed, and its exit error says so."""
         ...
 
     async def stop(self) -> Exit | None:
-        """Stop signal, grace period, kill; None if it never ran. Also ends a task that was only prepared."""
+        """Send the stop signal, wait for the grace period, then kill the task. Return None if the task was prepared but never
+        ran.
+        """
         ...
 
     async def remove(self) -> None:
-        """Remove every trace from the host, also when parts are already gone."""
+        """Remove all of the task's resources from the host, ignoring those that are already gone."""
         ...
 
     def logs(self, *, follow: bool, tail: int, since: Instant) -> AsyncIterator[Sequence[LogLine]]:
-        """Lines so far (the last `tail`, all if negative), and with `follow` those to come until it ends; in blocks of what is
-        there at once. A line of more than 16 KiB (`monitor.logfile.LINE_BYTES`) comes as several."""
+        """Yield the last `tail` log lines (all if negative) in batches. With `follow`, continue until the task exits.
+
+        Lines longer than 16 KiB (`monitor.log_file.LINE_BYTES`) are split.
+        """
         ...
 
     async def run(self, command: Command) -> Running:
-        """Run a command beside it, in its world. Raises TaskFault, and CommandFailed if that can't be started."""
+        """Run a command in the task's namespaces, like `docker exec`. Raises TaskFault, or CommandFailed if it can't be
+        started.
+        """
         ...
 
     async def pause(self) -> None:
-        """Have nothing run in it until `resume`; a health check that gets no answer meanwhile doesn't count. Raises
-        TaskFault."""
+        """Freeze the task's processes until `resume`. Health checks that time out meanwhile don't count. Raises TaskFault."""
         ...
 
     async def resume(self) -> None:
-        """Let it go on; fine if it isn't paused, or has ended. Raises TaskFault."""
+        """Unfreeze the task. Does nothing if it isn't paused or has exited. Raises TaskFault."""
         ...
 
     async def answer(self, request: TaskRequest) -> Running:
-        """What is asked of it. Raises TaskFault; what can't be answered for another reason has a status that says so."""
+        """Serve a Docker-style container request such as attach, archive or stats.
+
+        Raises TaskFault; other failures are reported as an HTTP status in the response.
+        """
         ...
 
     async def pid(self) -> int:
-        """The host's process id of the task's first process; 0 if it doesn't run."""
+        """Return the host PID of the task's first process, or 0 if the task isn't running."""
         ...
 
 

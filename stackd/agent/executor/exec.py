@@ -1,4 +1,4 @@
-"""A command that somebody has run in a task, or an answer of it, whichever executor the task has."""
+"""Executor-independent types for running a command in a task, and for streaming a response from a task."""
 
 from __future__ import annotations
 
@@ -13,9 +13,12 @@ STDOUT, STDERR = "stdout", "stderr"
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Command:
-    """What to run. `user` and `working_dir` "" are the task's own; `env` is added to its environment. With a `terminal`
-    there is one stream for all output; `rows` and `columns` 0 leave its size. A `detached` one has no output, and goes on after
-    `close`."""
+    """A command to run in a task.
+
+    An empty `user` or `working_dir` defaults to the task's, and `env` is added to the task's environment. With `terminal`,
+    stdout and stderr are merged, and a `rows` or `columns` of 0 keeps the default size. A `detached` command has no output and
+    keeps running after `close`.
+    """
 
     argv: tuple[str, ...]
     env: tuple[str, ...] = ()
@@ -28,7 +31,7 @@ class Command:
 
 
 class CommandFailed(StackdError):
-    """The command could not be started: with the exit code that shells have for that."""
+    """The command could not be started. `exit_code` is the code that a shell would return."""
 
     def __init__(self, text: str, exit_code: int) -> None:
         super().__init__("agent.command.failed", text)
@@ -36,24 +39,24 @@ class CommandFailed(StackdError):
 
 
 class Running(Protocol):
-    """One that runs; or an answer, whose output begins with its head (`api.agent.task_request`)."""
+    """A running command, or a streamed response whose output starts with a head (see `api.agent.task_request`)."""
 
     def output(self) -> AsyncGenerator[tuple[str, bytes], None]:
-        """What it writes, with the stream that it writes to, until nobody can write any more."""
+        """Yield (stream name, data) pairs until all output streams are closed."""
         ...
 
     async def write(self, data: bytes) -> None:
-        """Give it input, b"" for its end. Returns when it has been taken, or nobody will take it."""
+        """Write to the command's stdin; b"" closes it. Return when the data has been consumed, or can no longer be."""
         ...
 
     async def resize(self, rows: int, columns: int) -> None:
-        """Its terminal has another size."""
+        """Resize the command's terminal."""
         ...
 
     async def ended(self) -> int:
-        """Its exit code, once it has ended."""
+        """Wait for the command to exit, and return its exit code."""
         ...
 
     async def close(self) -> None:
-        """Nobody wants it any more: one that still runs is ended."""
+        """Close the exec session, and end its process if it still runs."""
         ...

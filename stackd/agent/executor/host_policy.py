@@ -1,6 +1,7 @@
-"""The node's own look at what a task asks of it: only here templates are filled in and symbolic links lead somewhere.
+"""Enforces the host access policy on the node, where templates are expanded and symlinks can be resolved.
 
-Admission has refused what it could see (`engine.admit.policy`); the assignment carries the list that it went by.
+Admission has already rejected the violations that it could see (`engine.admit.policy`). The assignment carries the same
+allowlist.
 """
 
 from __future__ import annotations
@@ -15,10 +16,13 @@ from stackd.engine.state.policy import HOST, Wish, lies_in, refused, wishes_of
 
 
 async def check_host(context: TaskContext, hidden: Path) -> None:
-    """Raise TaskFault if an expanded task asks for more than it may have. `hidden` is the daemon's data directory: whoever has
-    that has the cluster, so no path in a list covers it, nor what it lies in."""
+    """Raise TaskFault if an expanded task requests host access that its deployer is not allowed.
+
+    `hidden` is the daemon's data directory. Access to it means control of the cluster, so no allowlist path grants access to it
+    or to its parents.
+    """
     if HOST not in context.assignment.allowed:
-        await asyncio.to_thread(_check, context, hidden)  # a network's file system may take its time, or for ever
+        await asyncio.to_thread(_check, context, hidden)  # a network file system may block indefinitely
 
 
 def _check(context: TaskContext, hidden: Path) -> None:
@@ -29,16 +33,20 @@ def _check(context: TaskContext, hidden: Path) -> None:
         if ".." in wish.path.split("/") or refused([wish._replace(path=real)], folders):
             raise _forbidden(wish, real)
         if lies_in(real, data) or lies_in(data, real):
-            raise _forbidden(wish, real, f", and stackd keeps its own data in {data}")
+            raise _forbidden(wish, real, f", which overlaps stackd's data directory {data}")
 
 
 def _outermost(allowed: tuple[str, ...]) -> list[str]:
-    """The entries that lie in no other: within an allowed folder a task may have put a link in their place."""
+    """Return the allowed paths that aren't inside another allowed path. A task could have replaced a nested one with a
+    symlink.
+    """
     paths = [entry for entry in allowed if entry.startswith("/")]
     return [path for path in paths if not any(path != other and lies_in(path, other) for other in paths)]
 
 
 def _forbidden(wish: Wish, real: str, why: str = "") -> TaskFault:
-    leads = f", which leads to {real}" if real != wish.path else ""
-    message = f"the service {wish.what}{leads}{why}: whoever deployed it may not use that"
-    return TaskFault("agent.policy", message, hint="an admin can deploy it; `stackd cluster info` says what others may use")
+    leads = f", which resolves to {real}" if real != wish.path else ""
+    message = f"the service {wish.what}{leads}{why}: its deployer is not allowed to use that"
+    return TaskFault(
+        "agent.policy", message, hint="ask an admin to deploy it, or run `stackd cluster info` to see what deployers may use"
+    )

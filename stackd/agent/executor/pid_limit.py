@@ -1,4 +1,4 @@
-"""Whether this host lets anybody make one more process."""
+"""Detects that the host has reached its process limit."""
 
 from __future__ import annotations
 
@@ -7,22 +7,24 @@ import threading
 from stackd.engine.state.values import NodeTrouble
 
 
-def trouble_of_host() -> NodeTrouble | None:
-    """The trouble with a host on which no more processes can be made, None if they can. To the kernel a thread is one, under
-    the same limits, and costs some 50 microseconds."""
+def check_process_limit() -> NodeTrouble | None:
+    """Return an error condition if no more processes can be created, else None.
+
+    The probe starts a thread, which counts against the same kernel limits and takes about 50 microseconds.
+    """
     thread = threading.Thread(target=_nothing, name="trial", daemon=True)
     try:
         thread.start()
     except RuntimeError as error:
         if not is_out_of_processes(error):
             raise
-        return NodeTrouble(reason="no more processes can be made on it")
+        return NodeTrouble(reason="no more processes can be created on this node")
     thread.join()
     return None
 
 
 def is_out_of_processes(error: BaseException) -> bool:
-    """Whether a thread could not be started: Python has no error of its own for that."""
+    """Return True if `error` means that a thread could not be started. Python has no specific exception type for this."""
     return isinstance(error, RuntimeError) and "start new thread" in str(error)
 
 

@@ -1,7 +1,7 @@
-"""Which images are pulled when (Compose's `pull_policy`), so that one pull serves every task that waits for it.
+"""Implements Compose's `pull_policy`, and shares one pull among all tasks that wait for the same image.
 
-Without a policy an image is pulled only where it is missing. A policy with a period counts from the last pull that this
-daemon made: it may pull more often than asked for, never less.
+By default an image is pulled only if it is missing. A periodic policy counts from this daemon process's last pull, so it may
+pull more often than requested, but never less.
 """
 
 from __future__ import annotations
@@ -25,7 +25,7 @@ _EVERY = re.compile(r"every_((?:\d+[wdhms])+)")
 
 
 def named_exactly(spec: TaskSpec) -> TaskSpec:
-    """With the image by what its tag stood for when the service was defined, where that is known."""
+    """Return the spec with its image pinned to the digest that the tag had at deploy time, if that digest is known."""
     container = spec.container
     if not container.digest:
         return spec
@@ -34,17 +34,17 @@ def named_exactly(spec: TaskSpec) -> TaskSpec:
 
 
 def by_tag(spec: ContainerSpec) -> ContainerSpec | None:
-    """The same by the tag that people wrote; None if they wrote something else."""
+    """Return the spec with the original tag instead of the pinned digest, or None if stackd didn't pin the image."""
     written = spec.image.removesuffix(f"@{spec.digest}")
     return msgspec.structs.replace(spec, image=written, digest="") if spec.digest and written != spec.image else None
 
 
 Key = tuple[str, str]
-"""Image and platform."""
+"""An (image, platform) pair."""
 
 
 class Pulls:
-    """The pulls of one node. `start` begins one."""
+    """Deduplicates and schedules a node's image pulls. `start` begins one pull."""
 
     def __init__(self, start: Callable[[str, str], Future[None]]) -> None:
         self._start = start
@@ -52,13 +52,15 @@ class Pulls:
         self._pulled_at: dict[Key, float] = {}
 
     def is_due(self, spec: ContainerSpec) -> bool:
-        """Whether its policy asks for a pull though the image may be there. Raises ValueError for a policy nobody knows."""
+        """Return True if the pull policy requires a pull even if the image exists. Raises ValueError for an unsupported
+        policy.
+        """
         last = self._pulled_at.get((spec.image, spec.platform), -math.inf)
         period = _period_seconds(spec.pull_policy)
         return period < math.inf and time.monotonic() - last >= period
 
     async def pull(self, spec: ContainerSpec) -> None:
-        """Pull together with every other task that needs it. Cancelling leaves the pull to finish."""
+        """Pull the image, or join a pull that is in progress. Cancelling the caller doesn't cancel the pull."""
         key = spec.image, spec.platform
         pull = self._pulls.get(key)
         if pull is None or pull.done():
@@ -68,9 +70,9 @@ class Pulls:
 
 
 def _period_seconds(policy: str) -> float:
-    """After how long an image is pulled anew; infinite for never while it is there."""
+    """Return the seconds after which the policy pulls an existing image again, or infinity for never."""
     if every := _EVERY.fullmatch(policy):
         return sum(int(number) * _SECONDS[unit] for number, unit in _PART.findall(every[1]))
     if policy not in _PERIODS:
-        raise ValueError(f"nothing is built here, nor is any image pulled by the policy {policy}")
+        raise ValueError(f"unsupported pull_policy {policy}: stackd pulls images but does not build them")
     return _PERIODS[policy]

@@ -1,4 +1,4 @@
-"""Images that people have pushed to the cluster: a node fetches their archives from managers, and no registry is asked."""
+"""Images that were pushed to the cluster. Nodes fetch their archives from a manager instead of a registry."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from stackd.images.reference import stored_name
 
 
 class PushedImages:
-    """Those that managers have last named to this node. It can fetch them once it is connected."""
+    """The pushed images that the manager has announced to this node. Call `connect` before fetching any."""
 
     def __init__(self) -> None:
         self._known: dict[str, PushedImage] = {}
@@ -23,16 +23,18 @@ class PushedImages:
         self._is_manager: Callable[[], bool] = lambda: False
 
     def connect(self, carrier: Carrier, is_manager: Callable[[], bool]) -> None:
-        """Fetch through `carrier`. On a manager its store is also where others fetch from, and sees to itself."""
+        """Set the `carrier` that fetches archives. On a manager, archives are kept because other nodes fetch them from
+        there.
+        """
         self._carrier, self._is_manager = carrier, is_manager
 
     def heed(self, given: tuple[PushedImage, ...]) -> tuple[PushedImage, ...]:
-        """These are all there are now; those that are new."""
+        """Replace the list of pushed images, and return those that are new or changed."""
         before, self._known = self._known, {one.name: one for one in given}
         return tuple(one for one in given if before.get(one.name) != one)
 
     def find(self, name: str) -> PushedImage | None:
-        """The one of this name, if it was pushed."""
+        """Return the pushed image with this name, or None."""
         try:
             return self._known.get(stored_name(name)) if self._known and self._carrier is not None else None
         except StackdError:
@@ -40,7 +42,9 @@ class PushedImages:
 
     @asynccontextmanager
     async def archive(self, image: PushedImage) -> AsyncIterator[Path]:
-        """Where the archive lies for the time of the block, for one image at a time. Raises StackdError."""
+        """Fetch an image's archive, and yield a path that is valid inside the block. One image at a time. Raises
+        StackdError.
+        """
         assert self._carrier is not None
         async with self._turn:
             yield await self._carrier.bring(image.content)

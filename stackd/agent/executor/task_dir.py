@@ -1,12 +1,12 @@
-"""A task's directory: what a daemon, also a later one, finds of the task on disk. The monitor writes most of it.
+"""A task's state directory, which survives daemon restarts. The task's monitor writes most of it.
 
-record     what the daemon laid on the host for the task; written last in `prepare`, so it says: completely prepared
-hosts      its hosts file (see names.py)
-names      where to look names up in a time without a daemon (see monitor/names.py)
-closed     exists while it takes no new connections at its published ports: it isn't healthy yet, or about to stop
-monitor, started, exit, log*, control    see stackd.agent.executor.monitor.supervisor
-upper, work, root, stage, tmp, home      the task's file tree
-faults     what the monitor itself complained of (empty unless something is wrong with it)
+record     the host resources set up for the task; written last in `prepare`, so it marks the task as prepared
+hosts      the task's hosts file (see `network.hosts_files`)
+names      the DNS tables to use while the daemon is down (see `monitor.dns_sockets`)
+closed     exists while the task's published ports accept no new connections (not yet healthy, or stopping)
+monitor, started, exit, log*, control    see `monitor.supervisor`
+upper, work, root, stage, tmp, home      the task's file system
+faults     the monitor's own error output, normally empty
 """
 
 from __future__ import annotations
@@ -29,15 +29,14 @@ from stackd.util.files import write_atomic
 log = logging.getLogger(__name__)
 
 KILLED_CODE = 137
-"""128 + SIGKILL."""
+"""The exit code for SIGKILL (128 + 9)."""
 
 HOSTS_FILE = "hosts"
-"""In the task's directory."""
+"""Name of the hosts file in a task's directory."""
 
 
 class PortRecord(Record):
-    """One published port of a task in its own network namespace that rules of the kernel forward. `alone`: the other tasks of
-    its service don't share it."""
+    """A published port that is forwarded into a task's network namespace. `alone` is True if other replicas don't share it."""
 
     published: int
     target: int
@@ -47,7 +46,7 @@ class PortRecord(Record):
 
 
 class NetworkRecord(Record):
-    """A network of a task, under which names it is found there, and at which address; "" is that in the node's own network."""
+    """A task's DNS names and address on one network. An empty address means its address on the node's bridge."""
 
     network: str
     names: tuple[str, ...]
@@ -55,16 +54,21 @@ class NetworkRecord(Record):
 
 
 class ResolverRecord(Record):
-    """A task that asks us for names. Those of others it gets from the `servers` that it names itself, else from the host's
-    resolvers if it `reaches_out`."""
+    """DNS settings of a task that uses stackd's DNS server.
+
+    External names are resolved by `servers`, or, if there are none and `reaches_out` is set, by the host's resolvers.
+    """
 
     reaches_out: bool = True
     servers: tuple[str, ...] = ()
 
 
 class EngineRecord(Record):
-    """What an engine has given a container: how many interfaces, from eth0 on; 0 if it may get more at any time. If eth0 is in
-    the engine's default network, its `subnet` and `gateway` there; "" in others, which are no matter of ours."""
+    """The network setup that Docker gave a container.
+
+    `interfaces` counts its interfaces from eth0 on, or is 0 if more may be added at any time. `subnet` and `gateway` are set
+    only if eth0 is on Docker's default bridge.
+    """
 
     interfaces: int = 1
     subnet: str = ""
@@ -72,12 +76,15 @@ class EngineRecord(Record):
 
 
 class TaskRecord(Record):
-    """What belongs to a prepared task. `address` is "" where it has no network of its own; `hosts` is the part of its hosts
-    file that stays. `attachments` are its addresses on networks of the cluster, `init` names the process in its namespaces
-    (`identity`); those of earlier versions have neither.
-    Without a `resolver` it finds its neighbours in its hosts file alone.
-    `relayed` are ports that take a relay; None for a task of an earlier version, whose monitor is one. `engine` is None unless
-    the task is a container of an engine."""
+    """The host resources of a prepared task.
+
+    `address` is "" if the task has no network namespace, and `hosts` is the static part of its hosts file. `attachments` are
+    its overlay addresses, and `init` is the `identity` of its init process; older versions recorded neither. Without
+    `resolver`, the task finds other tasks only through its hosts file.
+
+    `relayed` are the ports that go through a relay, or None for a task from an older version, whose monitor is the relay.
+    `engine` is set only for Docker containers.
+    """
 
     name: str
     stack: str
@@ -100,7 +107,7 @@ _decode_record = decoder(TaskRecord).decode
 
 
 class TaskDirectory:
-    """The directory of one task; it need not exist."""
+    """The state directory of one task. The directory may not exist."""
 
     def __init__(self, path: Path) -> None:
         self.path = path
@@ -112,7 +119,7 @@ class TaskDirectory:
         self.path.mkdir(mode=0o700, parents=True)
 
     def record(self) -> TaskRecord | None:
-        """None if the task was never completely prepared."""
+        """Return the task's record, or None if the task was never fully prepared."""
         try:
             record: TaskRecord = _decode_record((self.path / "record").read_bytes())
         except (OSError, msgspec.DecodeError):
@@ -123,7 +130,7 @@ class TaskDirectory:
         write_atomic(self.path / "record", encode(record))
 
     def monitor_pid(self) -> int:
-        """The process that holds the task; 0 if it has ended. A recycled process id doesn't fool this."""
+        """Return the PID of the task's monitor, or 0 if it has exited. This is safe against PID reuse."""
         try:
             known = (self.path / "monitor").read_text()
             pid = int(known.split()[0])
@@ -132,22 +139,22 @@ class TaskDirectory:
             return 0
 
     def started(self) -> bool:
-        """Whether the gate was ever opened."""
+        """Return True if the task's program was ever started."""
         return (self.path / "started").exists()
 
     def is_closed(self) -> bool:
-        """Whether the task takes no new connections."""
+        """Return True if the task accepts no new connections."""
         return (self.path / "closed").exists()
 
     def note_closed(self, closed: bool) -> None:
-        """For a later daemon; on a full disk it will take the task for open."""
+        """Record whether the task accepts new connections. If the disk is full, a restarted daemon will assume that it does."""
         try:
             (self.path / "closed").touch() if closed else (self.path / "closed").unlink(missing_ok=True)
         except OSError as error:
-            log.info("not on file whether a task takes connections: task=%s error=%s", self.path.name, error)
+            log.info("failed to record whether a task accepts connections: task=%s error=%s", self.path.name, error)
 
     def exit(self) -> Exit | None:
-        """How the task ended; None if it hasn't, or never ran."""
+        """Return the task's exit status, or None if it is still running or never ran."""
         try:
             text = (self.path / "exit").read_text()
         except OSError:
@@ -158,16 +165,16 @@ class TaskDirectory:
                 int(fields["code"]), at=Instant(int(fields["at"])), oom=fields["oom"] == "1", cause=fields.get("error", "")
             )
         except (KeyError, ValueError):
-            return exit_of(KILLED_CODE, at=Instant(0), cause="its exit record is damaged")
+            return exit_of(KILLED_CODE, at=Instant(0), cause="the task's exit record is corrupt")
 
     def write_lost(self, at: Instant) -> Exit:
-        """Record the end of a task whose monitor is gone without a word."""
-        cause = "its monitor was killed or the host went down"
+        """Record and return an exit status for a task whose monitor died without writing one."""
+        cause = "the task's monitor was killed or the host went down"
         write_atomic(self.path / "exit", f"code={KILLED_CODE}\noom=0\nat={at}\nerror={cause}\n".encode())
         return exit_of(KILLED_CODE, at=at, cause=cause)
 
     def complaint(self) -> str:
-        """The last line the monitor wrote about itself; "" if none."""
+        """Return the last line of the monitor's own error output, or ""."""
         try:
             lines = (self.path / "faults").read_text(errors="replace").split("\n")
         except OSError:
@@ -179,7 +186,7 @@ class TaskDirectory:
 
 
 def exit_of(code: int, *, at: Instant, oom: bool = False, cause: str = "") -> Exit:
-    """An exit with its sentence, in Swarm's words; `cause` is what else is known."""
+    """Return an Exit with an error message in Swarm's format. `cause` is appended to the message."""
     if oom:
         cause = "killed by the kernel: out of memory"
     if code == 0 and not cause:
@@ -189,7 +196,7 @@ def exit_of(code: int, *, at: Instant, oom: bool = False, cause: str = "") -> Ex
 
 
 def _remove_tree(path: Path) -> None:
-    """Remove `path` also where a task without root left directories that nobody may write to."""
+    """Remove a directory tree, including read-only directories that a rootless task left behind."""
 
     def insist(function: Callable[[str], object], name: str, _: object) -> None:
         if not os.path.lexists(name):

@@ -1,8 +1,8 @@
-"""Filling in what only the node knows: templates in a task's settings and files, and the generic resources it was given.
+"""Expands a task's templates and generic resources with values that only its node knows.
 
-Templates are Go's, as in Swarm (semantics 25): in the values of the environment, the host name, mounts with their volumes'
-labels and driver options, and the contents of configs and secrets that say `template_driver: golang`. Image, command and
-labels are taken as they are. Pure: a task's assignment and its node's description are all that goes in.
+As in Swarm, these are Go templates (semantics 25). They are expanded in environment values, the hostname, mounts (including
+volume labels and driver options), and configs and secrets with `template_driver: golang`. The image, command and labels are not
+expanded. Pure: the only inputs are the task's assignment and the node's description.
 """
 
 from __future__ import annotations
@@ -23,20 +23,24 @@ from stackd.spec.template import FUNCTIONS, Function, TemplateError, parse, rend
 from stackd.spec.template.functions import Value
 
 ENGINE = "golang"
-"""The only template engine there is."""
+"""The only supported `template_driver`."""
 
 
 @dataclass(frozen=True, slots=True)
 class Content:
-    """What a config or secret holds for one task. `secret`: it must never be on a disk, as it is a secret or tells one."""
+    """The content of a config or secret for one task. If `secret` is set, it contains secret data and must never reach a
+    disk.
+    """
 
     data: bytes
     secret: bool
 
 
 def expanded(context: TaskContext, node: NodeDescription, *, port: int = 0) -> TaskContext:
-    """The same task with its settings as they are on this node; raises TaskFault if one can't be filled in. `port` is where it
-    is to listen, if that isn't the target of the port that it publishes."""
+    """Return the task with its templates expanded for this node. Raises TaskFault if a template is invalid.
+
+    `port` overrides `.Task.Port`, which defaults to the target of the first published port.
+    """
     container = context.spec.container
     values = _values(context, node, port)
     files = _Files(context)
@@ -51,8 +55,10 @@ def expanded(context: TaskContext, node: NodeDescription, *, port: int = 0) -> T
 
 
 def content_of(context: TaskContext, ref: FileRef, node: NodeDescription) -> Content | None:
-    """What `ref` holds for this (expanded) task; None if a content that it needs has yet to come. Raises TaskFault if its
-    template can't be filled in."""
+    """Return the content of a config or secret for an expanded task, or None if the manager hasn't sent all it needs yet.
+
+    Raises TaskFault if its template is invalid.
+    """
     container = context.spec.container
     data = context.files.get(ref.digest)
     secret = ref in container.secrets
@@ -61,29 +67,31 @@ def content_of(context: TaskContext, ref: FileRef, node: NodeDescription) -> Con
     if not ref.template:
         return Content(data, secret)
     if ref.template != ENGINE:
-        raise TaskFault("agent.template", f"{ref.source}: there is no template engine {ref.template}")
+        raise TaskFault("agent.template", f"{ref.source}: unknown template driver {ref.template}")
     files = _Files(context)
     try:
         text = render(parse(_text(data), files.functions.keys()), _values(context, node), files.functions)
     except _Awaited:
         return None
     except TemplateError as error:
-        reason = "its template can't be filled in" if secret else str(error)  # which might quote the secret
+        reason = "cannot expand the template" if secret else str(error)  # the error might quote the secret
         raise TaskFault("agent.template", f"{ref.source}: {reason}") from error
     return Content(text.encode("utf-8", "surrogateescape"), secret or files.told_secret)
 
 
 class _Awaited(Exception):
-    """A template uses a content that has yet to come."""
+    """A template refers to a config or secret whose content hasn't arrived yet."""
 
 
 class _UnknownError(TemplateError):
-    """A template names what the task doesn't have; this quotes no content."""
+    """A template refers to something that the task doesn't have. The message never quotes secret content."""
 
 
 class _Files:
-    """The functions that a config's or secret's template has in addition: what the task itself is given. Files go by
-    their target as a stack file writes it: a path, or a name in the folder where files of their kind appear by themselves."""
+    """The template functions that read a task's own environment, configs and secrets.
+
+    Files are named by their target in the stack file: either a path, or a name in the default directory for configs or secrets.
+    """
 
     def __init__(self, context: TaskContext) -> None:
         self._context = context
@@ -98,15 +106,17 @@ class _Files:
 
     @property
     def of_variables(self) -> Mapping[str, Function]:
-        """The functions for the values of the environment, which have no environment yet."""
+        """Return the template functions for environment values. These exclude `env`, because the environment isn't built
+        yet.
+        """
         return {**FUNCTIONS, "config": self._config, "secret": self._secret_value, "variable": self._variable_in}
 
     def _secret_value(self, target: Value) -> str:
-        """A secret without the line end that editors put behind it: no password goes on in another line."""
+        """Return a secret without the trailing newline that editors add."""
         return self._secret(target).removesuffix("\n").removesuffix("\r")
 
     def _variable_in(self, target: Value, name: Value) -> str:
-        """The value of one variable in a secret that is a decrypted env file: as it stands there, but for line ends."""
+        """Return one variable from a secret that is a decrypted env file. The value is literal, except for escaped newlines."""
         for line in lines_of(self._secret(target)):
             known, equals, value = line.partition("=")
             if equals and known == name:
@@ -119,7 +129,7 @@ class _Files:
         return value
 
     def _has_secret(self, value: str) -> bool:
-        """Whether a variable may have its value from a secret, or a part of it."""
+        """Return True if an environment value may come from a secret, in whole or in part."""
         refs = self._context.spec.container.secrets
         texts = [_text(data).strip() for ref in refs if (data := self._context.files.get(ref.digest))]
         return bool(value) and any(value in text or (text and text in value) for text in texts)
@@ -132,7 +142,7 @@ class _Files:
         return self._text(self._context.spec.container.secrets, "secret", SECRETS_FOLDER, target)
 
     def _text(self, refs: tuple[FileRef, ...], kind: str, folder: str, target: Value) -> str:
-        """The content as it was submitted: templates inside it aren't filled in."""
+        """Return the raw content of a config or secret. Templates inside it are not expanded."""
         path = posixpath.join(folder, target) if isinstance(target, str) else ""
         ref = next((ref for ref in refs if ref.target in (target, path)), None)
         if ref is None:
@@ -144,12 +154,12 @@ class _Files:
 
 
 def _text(data: bytes) -> str:
-    """Bytes as a text that gives exactly them again, also those that are no UTF-8."""
+    """Decode bytes as UTF-8 with surrogate escapes, so that invalid bytes survive a round trip."""
     return data.decode("utf-8", "surrogateescape")
 
 
 def _values(context: TaskContext, node: NodeDescription, port: int = 0) -> Mapping[str, Value]:
-    """What templates can name. The slot of a task that belongs to a node is the node."""
+    """Return the values that templates can use. For a global task, `.Task.Slot` is the node ID."""
     task = context.assignment
     ports = {"Port": str(port or context.spec.ports[0].target)} if context.spec.ports else {}
     return {
@@ -173,17 +183,19 @@ def _filled(text: str, values: Mapping[str, Value], where: str) -> str:
 
 
 def _after_name(item: str, values: Mapping[str, Value], files: _Files) -> str:
-    """A variable with its value filled in; its name is taken as it is."""
+    """Expand the value of a `NAME=value` environment entry, and leave the name as it is."""
     name, sign, value = item.partition("=")
     if "{{" not in value:
         return item
     try:
         return f"{name}{sign}{render(parse(value, files.of_variables.keys()), values, files.of_variables)}"
     except _Awaited:
-        raise TaskFault("agent.template", f"{name}: its secret has yet to come", retry=Retry.LATER) from None
+        raise TaskFault(
+            "agent.template", f"{name}: waiting for the secret that this variable uses", retry=Retry.LATER
+        ) from None
     except TemplateError as error:
         may_quote = files.told_secret and not isinstance(error, _UnknownError)
-        reason = "its template can't be filled in" if may_quote else str(error)
+        reason = "cannot expand the template" if may_quote else str(error)
         raise TaskFault("agent.template", f"{name}: {reason}") from error
 
 
@@ -208,7 +220,7 @@ def _name_and_value(item: str) -> tuple[str, str]:
 
 
 def _resources(given: tuple[GenericResource, ...]) -> tuple[str, ...]:
-    """Variables that tell a task which generic resources are its own (semantics 18)."""
+    """Return the environment variables that list a task's generic resources (semantics 18)."""
     return tuple(
         f"DOCKER_RESOURCE_{resource.kind.upper()}={','.join(resource.names) if resource.names else resource.amount}"
         for resource in given

@@ -1,1 +1,1 @@
-"""TODO: say in one sentence what this package does."""
+"""The tasks of a node: their state machines, on-disk state, status reports, mounted files and the lease."""

@@ -1,9 +1,9 @@
-"""How long this node may still count on the cluster counting on it: the lease behind `x-stackd.fence`.
+"""The node's lease, which implements `x-stackd.fence`: fenced tasks may run only while the lease is valid.
 
-A manager answers each heartbeat, and what it answers is good for a while from the moment in which the heartbeat was sent:
-the manager can't have heard of the node earlier than that, so the node is always the first to know that its lease has run
-out. Before the first answer there is none, but for what an earlier life of the agent has noted since the machine was started:
-a restart makes no lease longer. Pure: times are arguments, counted by `SteadyClock.elapsed`.
+Each acknowledged heartbeat extends the lease, counted from when the heartbeat was sent. The manager can't have received it
+earlier, so the lease always expires on the node before it expires on the manager. Until the first acknowledgement there is no
+lease, except one that a previous agent process saved during the same boot; a restart never extends it. Pure: times are
+arguments, measured by `SteadyClock.elapsed`.
 """
 
 from __future__ import annotations
@@ -13,19 +13,18 @@ from dataclasses import dataclass
 from stackd.base.time import Duration
 
 UNANSWERED_MAX = 100
-"""Heartbeats without an answer that are remembered; a session ends long before there are so many."""
+"""Maximum number of unacknowledged heartbeats to remember. A session times out long before it reaches this."""
 
 FOR_EVER = Duration(2**63 - 1)
-"""What is left of a lease that doesn't end."""
+"""The remaining time of a lease that never expires."""
 
 _OVER = (Duration(-1), Duration(1))
-"""Since when and how long: over when the machine was started."""
+"""Start and duration of a lease that had already expired at boot."""
 
 
 @dataclass(frozen=True, slots=True)
 class LeaseNote:
-    """What the next life of the agent has to know: since when the lease runs in which run of the machine, and how long (0: for
-    ever)."""
+    """A lease as saved for the next agent process: the boot ID, the start time, and the duration (0 for unlimited)."""
 
     boot: str
     since: Duration
@@ -33,16 +32,16 @@ class LeaseNote:
 
 
 class Lease:
-    """The lease of one node. `note` is what there is to note of it."""
+    """The lease of one node. `record` is its current state, for saving to disk."""
 
     def __init__(self, boot: str, noted: LeaseNote | None = None) -> None:
-        """`boot` is the machine's present run, `noted` what was noted last, in whichever run."""
+        """Create a lease for the boot ID `boot`. The `saved` record is used only if it is from the same boot."""
         self.note = noted if noted is not None and noted.boot == boot != "" else LeaseNote(boot, *_OVER)
         self._asked: dict[int, Duration] = {}
         self._number = 0
 
     def ask(self, now: Duration) -> int:
-        """A heartbeat is about to be sent: the number it has to carry."""
+        """Record that a heartbeat is about to be sent, and return its sequence number."""
         self._number += 1
         self._asked[self._number] = now
         if len(self._asked) > UNANSWERED_MAX:
@@ -50,8 +49,10 @@ class Lease:
         return self._number
 
     def grant(self, number: int, lasts: Duration | None = None) -> None:
-        """A manager has answered heartbeat `number`, and may have said how long leases last (0: for ever), as it does with the
-        first answer of each session."""
+        """Extend the lease after a manager has acknowledged heartbeat `number`.
+
+        The first response of each session also sets the lease's `duration` (0 for unlimited).
+        """
         asked = self._asked.get(number)
         if asked is None:
             return
@@ -60,7 +61,7 @@ class Lease:
         self._asked = {other: at for other, at in self._asked.items() if other > number}
 
     def left(self, now: Duration) -> Duration:
-        """Until it runs out; 0 once it has."""
+        """Return the time until the lease expires, or 0 if it has expired."""
         if not self.note.lasts:
             return FOR_EVER
         return Duration(max(0, self.note.since + self.note.lasts - now))

@@ -1,7 +1,6 @@
-"""Files that stacks from git bring along, as folders of this node: fetched before the first task that mounts them is prepared,
-kept for as long as there is one.
+"""Fetches the files that stacks from git bind-mount, and keeps them on this node as long as a task uses them.
 
-    DIRECTORY/SHA256/root    the file or folder, as tasks mount it read-only
+DIRECTORY/SHA256/root    the file or directory, which tasks mount read-only
 """
 
 from __future__ import annotations
@@ -25,27 +24,29 @@ from stackd.spec.stack import TaskSpec
 log = logging.getLogger(__name__)
 
 UNUSED_SECONDS = 3600.0
-"""After this a node removes what came for a task that has gone meanwhile."""
+"""Age after which a node deletes a download that no task needs any more."""
 
 
 class SideFiles(Protocol):
-    """What an agent needs of them."""
+    """The interface through which the agent obtains the files that stacks from git mount."""
 
     def placed(self, spec: TaskSpec) -> TaskSpec:
-        """The spec with the places of this node in its mounts."""
+        """Return the spec with the sources of its stack file mounts replaced by paths on this node."""
         ...
 
     async def lay_out(self, spec: TaskSpec) -> None:
-        """Return once everything is there that the spec mounts. Raises StackdError, mostly with Retry.LATER."""
+        """Fetch all stack files that the spec mounts. Raises StackdError, usually with Retry.LATER."""
         ...
 
     async def keep(self, needed: Callable[[], Iterable[TaskSpec]]) -> None:
-        """Remove what none of these specs mounts."""
+        """Delete the fetched files that none of the `needed` specs mounts."""
         ...
 
 
 class FetchedFiles:
-    """Those of a node. `is_manager`: its store is also where others fetch from, and sees to itself."""
+    """Stack files that are fetched from a manager. On a manager, archives are kept because other nodes fetch them from
+    there.
+    """
 
     def __init__(self, directory: Path, carrier: Carrier, is_manager: Callable[[], bool]) -> None:
         self._directory = directory
@@ -70,25 +71,25 @@ class FetchedFiles:
                 try:
                     archive = await self._carrier.bring(mount.content)
                 except StackdError as error:
-                    message = f"{mount.source} can't be fetched: {error.message}"
+                    message = f"cannot fetch {mount.source}: {error.message}"
                     raise StackdError(error.code, message, hint=error.hint, retry=error.retry) from error
                 async with self._turn:
                     await asyncio.to_thread(self._unpack, mount.content, archive)
 
     async def keep(self, needed: Callable[[], Iterable[TaskSpec]]) -> None:
         if not self._directory.is_dir() and self._carrier.store.is_empty:
-            return  # on most nodes
+            return  # the common case
         async with self._turn:
             names = {digest for spec in needed() for digest in contents_of(spec)}
-            with suppress(OSError, RuntimeError):  # a host without processes or a disk: the next task that ends comes here, too
+            with suppress(OSError, RuntimeError):  # out of threads or disk: this is retried when the next task ends
                 await asyncio.to_thread(self._remove_but, names)
 
     def _unpack(self, digest: str, archive: Path) -> None:
-        """The archive isn't needed any more, unless others fetch it here."""
+        """Unpack an archive and delete it, unless this node is a manager that serves it to other nodes."""
         place = self._directory / digest
         if not place.is_dir():
             unpack(archive, place)
-            log.info("files laid out: content=%s", digest[:12])
+            log.info("unpacked stack files: content=%s", digest[:12])
         if not self._is_manager():
             self._carrier.store.remove(digest)
 
@@ -101,14 +102,14 @@ class FetchedFiles:
 
 
 class NoFiles:
-    """Where nothing can be fetched. No manager places such a task there."""
+    """A `MountedFiles` for nodes that can't fetch stack files. The scheduler doesn't place tasks that need them there."""
 
     def placed(self, spec: TaskSpec) -> TaskSpec:
         return spec
 
     async def lay_out(self, spec: TaskSpec) -> None:
         if any(contents_of(spec)):
-            raise StackdError("agent.files", "this node can't fetch the files that the service mounts")
+            raise StackdError("agent.files", "this node cannot fetch the files that the service mounts")
 
     async def keep(self, needed: Callable[[], Iterable[TaskSpec]]) -> None:
         pass

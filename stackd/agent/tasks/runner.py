@@ -1,10 +1,11 @@
-"""Walks one task through its states: one operation at a time, chosen by `taskstate.next_step`.
+"""The state machine of one task. It runs one operation at a time, as chosen by `taskstate.next_step`.
 
-The worker decides nothing of its own: not whether a failed task runs again, and not where. It turns wishes (`assign`,
-`discard`) into calls of the executor and their results into statuses. A wish that needs another operation cancels the one
-under way; operations are idempotent, so what was begun is found again. Invariants: states only rise, a status is on file
-before it is reported, and an operation that may have had an effect is preceded by the state that says so (STARTING is
-written before `start` is called), so a restarted agent knows what to look for.
+The runner makes no scheduling decisions, such as whether or where a failed task restarts. It turns desired states (`assign`,
+`discard`) into executor calls, and their results into statuses. If a new desired state needs a different operation, the current
+one is cancelled; operations are idempotent, so partial work is picked up again.
+
+Invariants: states only increase; a status is on disk before it is reported; and a state is saved before the operation that it
+announces (STARTING before `start`), so that a restarted agent knows what to look for.
 """
 
 from __future__ import annotations
@@ -36,17 +37,17 @@ from stackd.util.retry import Backoff
 log = logging.getLogger(__name__)
 
 RETRY_FIRST_SECONDS = 1.0
-"""Pause before an operation is repeated after a passing fault (semantics 3.4)."""
+"""Initial delay before an operation is retried after a transient error (semantics 3.4)."""
 
 RETRY_MAX_SECONDS = 5.0
-"""The pause doubles up to this: an engine that stays away isn't asked all the time, one that is back isn't kept waiting."""
+"""Maximum retry delay. It limits the load on an unavailable Docker Engine without delaying recovery for long."""
 
 LAST_LINES = 3
-"""Lines of its log that are kept with a task that has failed: they mostly say why."""
+"""Number of log lines to include in the status of a failed task. They usually show the cause."""
 
 LAST_LINE_LENGTH = 200
 LAST_LINES_SECONDS = 1.0
-"""How long the news of a failure may wait for them."""
+"""Maximum delay of a failure report for reading the task's last log lines."""
 
 _LEASE = "a lease"
 
@@ -54,9 +55,11 @@ Operation = Callable[[], Awaitable[None]]
 
 
 class Worker:
-    """One task of this node. `run()` returns once every trace of the task is gone from the host.
+    """Drives one task through its states. `run()` returns once the task has been completely removed from the host.
 
-    `context` holds what the agent has been told for the task, live; `report` is told each status."""
+    `context` is a live view of the configs, secrets and networks received for the task. `report` is called with each new
+    status.
+    """
 
     def __init__(
         self,
@@ -69,13 +72,13 @@ class Worker:
     ) -> None:
         self.controller = controller
         self.adopted = asyncio.Event()
-        """Set once the host was asked what exists of the task, or could not be asked for the moment."""
+        """Set after the first attempt to look up the task on the host, whether or not it succeeded."""
         self.has_to_wait: Callable[[], bool] = lambda: False
-        """Whether another task of this slot is still stopping here."""
+        """Returns True while another task of the same slot is still stopping on this node."""
         self.is_withheld: Callable[[], bool] = lambda: False
-        """Whether a volume that the task needs is not to be used now."""
+        """Returns True while a volume that the task needs is locked for a backup, restore or move."""
         self.fetch_files: Operation = _nothing
-        """Brings to this node what the task mounts of its stack's files."""
+        """Fetches the stack files that the task mounts."""
         self._task = task
         self._context = context
         self._store = store
@@ -105,11 +108,13 @@ class Worker:
 
     @property
     def listeners(self) -> frozenset[Listener]:
-        """The ports of this node that the task publishes."""
+        """Return the host ports that the task publishes."""
         return frozenset((port.protocol, port.published) for port in self._task.spec.ports if port.published)
 
     def assign(self, assignment: Assignment) -> None:
-        """A new wish from the manager. A desired state lower than the known one comes from the past and is ignored."""
+        """Apply an updated assignment. An assignment with a lower desired state than the current one is stale, and is
+        ignored.
+        """
         if assignment.desired < self.assignment.desired:
             return
         known = msgspec.structs.replace(self.assignment, status=assignment.status)
@@ -117,36 +122,39 @@ class Worker:
             self._wish(assignment)
 
     def discard(self) -> None:
-        """The manager has no such task any more: stop it, remove it, forget it."""
+        """Stop, remove and forget the task, because the manager no longer has it."""
         if not self._discarded:
             self._discarded = True
             self._wish(msgspec.structs.replace(self.assignment, desired=TaskState.REMOVE))
 
     @property
     def is_to_be_fenced(self) -> bool:
-        """Whether the task must not run, or go on to run, without a lease."""
+        """Return True if the task is unfinished and may run only while the node has a lease."""
         return self._task.spec.fence and not is_terminal(self.status.state)
 
     def fence(self) -> None:
-        """The node has no lease: if the task asks for that, it ends, or doesn't begin."""
+        """Stop the task, or block its start, if it requires a lease. Called when the lease expires."""
         if self.is_to_be_fenced:
             self._fenced = True
             self._fenced_off = self._fenced_off or self.status.state >= TaskState.STARTING
             self.reconsider()
 
     def unfence(self) -> None:
-        """The node has a lease again. A task that was about to end for want of one does so: another may have begun."""
+        """Allow the task to start again after the lease was renewed.
+
+        A task that was already being fenced still stops, because its replacement may have started.
+        """
         self._fenced = False
         self.reconsider()
 
     def reconsider(self) -> None:
-        """Something that the present operation depends on may have changed: if another one is due, switch to it."""
+        """Cancel the current operation if a different one is now due."""
         if self._running is not None and self._scope is not None and self._running != self._operation():
             self._running = None
             self._scope.reschedule(asyncio.get_running_loop().time())
 
     async def run(self) -> None:
-        """Work until the task is discarded and gone. Cancelling leaves the task itself as it is."""
+        """Run until the task has been discarded and removed. Cancelling this leaves the task itself running."""
         if self._host_known:
             self.adopted.set()
         while not self._released:
@@ -157,12 +165,12 @@ class Worker:
         try:
             self._store.save(self._task)
         except OSError as exc:
-            # Only a wish is lost by a crash now, and the manager repeats its wishes on every connection.
-            log.warning("assignment not on file: task=%s error=%s", assignment.id, exc)
+            # A crash would now lose only the assignment, which the manager resends on every connection.
+            log.warning("failed to save an assignment: task=%s error=%s", assignment.id, exc)
         self.reconsider()
 
     def _operation(self) -> Operation:
-        """What is due now."""
+        """Return the operation that is due in the current state."""
         if not self._host_known:
             return self._adopt
         if self._fenced_off and not is_terminal(self.status.state) and self.assignment.desired <= TaskState.COMPLETE:
@@ -197,25 +205,27 @@ class Worker:
         return self._await_supply if self._missing() else operation
 
     def _operation_after_the_end(self) -> Operation:
-        """A task that is over keeps container and logs until its record goes."""
+        """Return the operation for a finished task. Its container and logs are kept until the manager deletes the task."""
         if self.assignment.desired == TaskState.REMOVE and not self._removed:
             return self._remove
         return self._forget if self._discarded else self._rest
 
     async def _perform(self, operation: Operation) -> None:
-        """Run `operation`, repeating it after passing faults, until it is done or another one is due."""
+        """Run `operation`, retrying transient errors, until it finishes or a different operation is due."""
         self._running = operation
         try:
             async with asyncio.timeout(None) as self._scope:
                 await self._repeat(operation)
         except TimeoutError:
-            pass  # interrupted by `reconsider`: `_repeat` lets no TimeoutError of its own out
+            pass  # interrupted by `reconsider`; `_retry` itself never raises TimeoutError
         finally:
             self._running = None
 
     @property
     def _never_given_up(self) -> tuple[Operation, ...]:
-        """Operations that only success ends: a task that can't be stopped or looked at isn't over."""
+        """Return the operations that are retried even after permanent errors. A task that can't be stopped may still be
+        running.
+        """
         return self._adopt, self._stop, self._fence_off, self._remove
 
     async def _repeat(self, operation: Operation) -> None:
@@ -228,7 +238,7 @@ class Worker:
             except Exception as exc:
                 fault = _fault_of(exc)
                 if fault.retry is Retry.NEVER:
-                    log.exception("operation broke: task=%s operation=%s", self.assignment.name, operation)
+                    log.exception("task operation failed unexpectedly: task=%s operation=%s", self.assignment.name, operation)
             if fault.retry is Retry.NEVER and operation not in self._never_given_up:
                 operation = functools.partial(self._fail, fault)
                 continue
@@ -236,7 +246,7 @@ class Worker:
             await asyncio.sleep(backoff.next_delay())
 
     async def _adopt(self) -> None:
-        """Find out what is true on the host before anything is done there."""
+        """Look up the task's actual state on the host, before any other operation."""
         try:
             found = await self.controller.adopt()
         finally:
@@ -248,7 +258,7 @@ class Worker:
         if found is not None and found.exit is not None:
             await self._finish(found.exit, found.handle)
         elif _is_lost(state, found):
-            self._move(TaskState.FAILED, "adopted", error="the task is gone from the host")
+            self._move(TaskState.FAILED, "adopted", error="the task no longer exists on the host")
         elif found is None:
             self._prepare_again = state == TaskState.READY
 
@@ -257,13 +267,13 @@ class Worker:
 
     @property
     def waits_for(self) -> str:
-        """What the task can't go on without and only a manager has, in words; "" while it goes on."""
+        """Return a description of what the task needs from a manager to continue, or "" if it isn't blocked."""
         if self._running == self._await_lease:
             return _LEASE
         return self._missing() if self._running == self._await_supply else ""
 
     def _missing(self) -> str:
-        """What the manager has yet to send, in words; "" if nothing."""
+        """Return a description of the configs, secrets and networks that the manager hasn't sent yet, or ""."""
         container = self._task.spec.container
         files = sum(ref.digest not in self._context.files for ref in (*container.configs, *container.secrets))
         known = self._context.networks.keys() | PREDEFINED
@@ -280,11 +290,11 @@ class Worker:
         await self._rest()
 
     async def _await_end_before(self) -> None:
-        self._say("waiting until the task before it has stopped here")
+        self._say("waiting for the previous task in this slot to stop")
         await self._rest()
 
     async def _await_volume(self) -> None:
-        self._say("waiting until its volume is backed up or restored")
+        self._say("waiting for a volume backup or restore to finish")
         await self._rest()
 
     async def _prepare(self) -> None:
@@ -295,7 +305,7 @@ class Worker:
         self._move(TaskState.READY, "prepared", handle=handle)
 
     async def _restore_ready(self) -> None:
-        """What was prepared before the agent's restart is no longer there; the state stays READY meanwhile."""
+        """Prepare a READY task again, because its resources disappeared while the agent was down. Its state stays READY."""
         await self.fetch_files()
         handle = await self.controller.prepare()
         self._prepare_again = False
@@ -310,7 +320,7 @@ class Worker:
             self._move(TaskState.STARTING, "starting")
         try:
             handle = await self.controller.start()
-        except TaskEnded as ended:  # before it ran, or before it was healthy: it has an exit code all the same
+        except TaskEnded as ended:  # it exited during startup, but still has an exit code
             await self._finish(ended.exit)
             return
         self._move(TaskState.RUNNING, "started", handle=handle)
@@ -319,13 +329,13 @@ class Worker:
         await self._finish(await self.controller.wait())
 
     async def _stop(self) -> None:
-        """A task that is stopped on request is SHUTDOWN, whatever its exit code (semantics 18)."""
+        """Stop the task. Its state becomes SHUTDOWN regardless of its exit code (semantics 18)."""
         untouched = self.status.state <= TaskState.ACCEPTED
         ended = None if untouched else await self.controller.stop()
         self._move(TaskState.SHUTDOWN, "shutdown", exit_code=None if ended is None else ended.code)
 
     async def _fence_off(self) -> None:
-        """Another node may run this task soon, so it may not run here. That is a failure, as it wasn't asked for."""
+        """Stop the task because another node may soon run its replacement. The stop wasn't requested, so the task is FAILED."""
         ended = await self.controller.stop()
         error = "fenced: this node was cut off from the cluster for longer than its lease"
         self._move(TaskState.FAILED, "fenced", error=error, exit_code=None if ended is None else ended.code)
@@ -339,7 +349,7 @@ class Worker:
         self._released = True
 
     async def _rest(self) -> None:
-        """Nothing to do until the next wish."""
+        """Wait until this operation is cancelled by a change of the desired state."""
         await asyncio.get_running_loop().create_future()
 
     async def _finish(self, ended: Exit, handle: Handle | None = None) -> None:
@@ -349,34 +359,38 @@ class Worker:
         self._move(state, "finished", error=ended.error, exit_code=ended.code, handle=handle, last_lines=lines)
 
     async def _last_lines(self) -> tuple[str, ...]:
-        """The end of the task's log, as far as it can be had at once."""
+        """Return the task's last log lines, as far as they can be read within LAST_LINES_SECONDS."""
         lines: deque[str] = deque(maxlen=LAST_LINES)
         try:
             async with asyncio.timeout(LAST_LINES_SECONDS):
                 async for block in self.controller.logs(follow=False, tail=LAST_LINES, since=Instant(0)):
                     lines += (both_ends(line.line.decode(errors="replace").strip(), LAST_LINE_LENGTH) for line in block)
-        except Exception as exc:  # whatever it is: that the task has failed is told all the same
-            log.info("no last lines: task=%s error=%s", self.assignment.name, exc)
+        except Exception as exc:  # the task's failure must be reported regardless
+            log.info("failed to read a task's last log lines: task=%s error=%s", self.assignment.name, exc)
         return tuple(filter(None, lines))
 
     async def _fail(self, fault: TaskFault) -> None:
-        """A fault that repeating doesn't cure."""
+        """Mark the task as rejected or failed after a permanent error."""
         before = self.status
         error = f"{fault.message} ({fault.hint})" if fault.hint else fault.message
         self._move(fault_state(before.state), before.message, error=error, exit_code=before.exit_code)
-        log.info("will not repeat: task=%s code=%s error=%s", self.assignment.name, fault.code, fault.message)
+        log.info(
+            "task operation failed, not retrying: task=%s code=%s error=%s", self.assignment.name, fault.code, fault.message
+        )
 
     def _note(self, fault: TaskFault) -> None:
-        """A passing fault: the state stays and says what is wrong."""
+        """Report a transient error without changing the task's state."""
         if self.status.error != fault.message:
-            log.info("will repeat: task=%s code=%s error=%s", self.assignment.name, fault.code, fault.message)
+            log.info(
+                "task operation failed, retrying: task=%s code=%s error=%s", self.assignment.name, fault.code, fault.message
+            )
             self._task = msgspec.structs.replace(
                 self._task, status=msgspec.structs.replace(self.status, at=self._clock.now(), error=fault.message)
             )
             self._report(self.status)
 
     def _say(self, message: str, *, handle: Handle | None = None) -> None:
-        """The same state with another message."""
+        """Update the status message without changing the task's state."""
         if message != self.status.message or self.status.error:
             self._keep(self.status.state, message, "", self.status.exit_code, handle)
 
@@ -390,9 +404,11 @@ class Worker:
         handle: Handle | None = None,
         last_lines: tuple[str, ...] = (),
     ) -> None:
-        """Enter a higher state."""
+        """Advance the task to a later state."""
         if not may_move(self.status.state, state):
-            raise AssertionError(f"task {self.assignment.id} can't go from {self.status.state.word} to {state.word}")
+            raise AssertionError(
+                f"invalid transition of task {self.assignment.id} from {self.status.state.word} to {state.word}"
+            )
         self._keep(state, message, error, exit_code, handle, last_lines)
 
     def _drop_file(self) -> None:
@@ -410,8 +426,11 @@ class Worker:
         handle: Handle | None,
         last_lines: tuple[str, ...] = (),
     ) -> None:
-        """First on file, then to the manager. A full disk doesn't hold up the end of a task. If the task has run, its file
-        stays: the next life of the agent then asks the host. If not, its file goes, or that life would start it."""
+        """Save a new status to disk, then report it to the manager.
+
+        A terminal status is reported even if the disk is full. If the task has run, its old file stays, and a restarted agent
+        looks the task up on the host. Otherwise the file is deleted, so that a restarted agent doesn't start the task.
+        """
         before = self.status
         status = TaskStatus(
             id=before.id,
@@ -439,23 +458,26 @@ class Worker:
 
 
 async def _nothing() -> None:
-    """Most tasks mount no files of their stack."""
+    """Do nothing. This is the default for tasks that mount no stack files."""
 
 
 def _fault_of(error: Exception) -> TaskFault:
-    """What an executor lets out: a host without room or processes, which passes, or an error of its own. Fetching files says
-    itself what is wrong."""
+    """Convert an exception from an executor to a TaskFault.
+
+    A full disk and the process limit are transient. A StackdError keeps its own retry policy, and anything else is an internal
+    error.
+    """
     if isinstance(error, StackdError):
         return TaskFault(error.code, error.message, hint=error.hint, retry=error.retry)
     if is_full(error):
-        return TaskFault("agent.host.no_room", f"no room on the host's disk: {error}", retry=Retry.LATER)
+        return TaskFault("agent.host.no_room", f"no space left on the host's disk: {error}", retry=Retry.LATER)
     if isinstance(error, BlockingIOError) or is_out_of_processes(error):
-        return TaskFault("agent.host.no_processes", f"no more processes on the host: {error}", retry=Retry.LATER)
+        return TaskFault("agent.host.no_processes", f"no more processes can be created on the host: {error}", retry=Retry.LATER)
     return TaskFault("agent.executor.broken", f"internal error: {type(error).__name__}: {error}")
 
 
 def _is_lost(state: TaskState, found: Found | None) -> bool:
-    """Whether a task that was started is there no more, or only its shell."""
+    """Return True if a task that was started no longer exists on the host, or exists but has never run."""
     if state == TaskState.RUNNING:
         return found is None or not found.running
     return state == TaskState.STARTING and found is None

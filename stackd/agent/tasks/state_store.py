@@ -1,12 +1,11 @@
-"""What an agent remembers across its own death: one small file per task, one for its lease, one for the tasks it has paused and
-one for the volumes that were to leave the node.
+"""The agent's on-disk state: one small file per task, plus files for the lease, paused tasks and outgoing volumes.
 
-Not a database: nobody queries it. The invariant is that a status is on file before anyone is told of it, so a restarted
-agent never says less than it said before and never starts a task twice. Secrets are not in here; a spec only names them.
+A status is saved before it is reported, so a restarted agent never reports an earlier state or starts a task twice. Secrets are
+never stored; specs only refer to them.
 
-A file is replaced by an atomic rename and not synced: it has to outlive the agent, not the host. When the host goes down
-its tasks go down with it, and whatever is found afterwards is reported by `Controller.adopt`. The lease's file is written over
-in place: that is done every few seconds where tasks are to be fenced, and takes no room on a disk that is full.
+Files are replaced atomically but not synced, because they must survive an agent crash, not a host crash. A host crash also ends
+the tasks, and `Controller.adopt` reports what is left. The lease file is overwritten in place, because it changes every few
+seconds while fenced tasks run, and this works on a full disk.
 """
 
 from __future__ import annotations
@@ -37,14 +36,18 @@ _LEAVING = "leaving"
 _TRIAL = "trial"
 
 PLENTY_BYTES = 1024**2
-"""With more free nobody has to try whether anything can be written."""
+"""Free space above which the write test of the health check is skipped."""
 
 TRIAL_BYTES = 4096
-"""A block of most file systems, and more than most tasks take: a disk that has this has room for the next status."""
+"""Size of the test write. It is one block on most file systems and larger than most task files, so the next status will fit
+too.
+"""
 
 
 class StoredTask(Record):
-    """A task as its agent knows it. `status` is the agent's own word; the one inside `assignment` is the manager's."""
+    """A task as the agent stores it. `status` is the agent's own, and `assignment.status` is the manager's last known
+    status.
+    """
 
     assignment: Assignment
     spec: TaskSpec
@@ -52,51 +55,51 @@ class StoredTask(Record):
 
 
 class TaskStateStore(Protocol):
-    """Where an agent keeps its tasks, and what they depend on."""
+    """Persistent storage for the agent's tasks, lease, paused tasks and outgoing volumes."""
 
     def load(self) -> tuple[StoredTask, ...]:
-        """Everything that was saved and not deleted."""
+        """Return all saved tasks."""
         ...
 
     def save(self, task: StoredTask) -> None:
-        """Replace what is kept of one task; raises OSError when it can't be written."""
+        """Save a task, replacing its previous state. Raises OSError."""
         ...
 
     def delete(self, task_id: TaskId) -> None:
-        """Forget a task; unknown ones are no error."""
+        """Delete a task's state, if there is any."""
         ...
 
     def check(self) -> None:
-        """Raises OSError if nothing can be written at present."""
+        """Raise OSError if the store is not writable at the moment."""
         ...
 
     def load_lease(self) -> LeaseNote | None:
-        """What was noted last; None if there is nothing, or it can't be read."""
+        """Return the saved lease, or None if it is missing or unreadable."""
         ...
 
     def save_lease(self, note: LeaseNote) -> None:
-        """Replace what is noted; raises OSError when it can't be written."""
+        """Save the lease. Raises OSError."""
         ...
 
     def load_paused(self) -> tuple[TaskId, ...]:
-        """The tasks that were noted last as paused."""
+        """Return the IDs of the tasks that are recorded as paused."""
         ...
 
     def save_paused(self, tasks: tuple[TaskId, ...]) -> None:
-        """Replace what is noted; raises OSError when it can't be written. To note none always works."""
+        """Replace the list of paused tasks. Raises OSError, but saving an empty list works even on a full disk."""
         ...
 
     def load_leaving(self) -> tuple[str, ...]:
-        """The volumes that were noted last as leaving the node."""
+        """Return the names of the volumes that are recorded as moving to another node."""
         ...
 
     def save_leaving(self, volumes: tuple[str, ...]) -> None:
-        """As `save_paused`."""
+        """Replace the list of outgoing volumes. Raises OSError, but saving an empty list works even on a full disk."""
         ...
 
 
 class TaskFiles:
-    """The form on disk. One agent owns `directory`; the daemon's lock on its data directory sees to that."""
+    """A `TaskStateStore` in files. The daemon's lock on its data directory ensures that only one agent uses `directory`."""
 
     def __init__(self, directory: Path) -> None:
         self._directory = directory
@@ -104,14 +107,16 @@ class TaskFiles:
         directory.mkdir(mode=0o700, parents=True, exist_ok=True)
 
     def load(self) -> tuple[StoredTask, ...]:
-        """Everything on file. A file that can't be read is set aside: its task comes back with the next assignments,
-        with the manager's status, and is adopted from there."""
+        """Return all saved tasks, and rename unreadable files to `*.damaged`.
+
+        Such a task returns with the next assignments, and is adopted based on the manager's status.
+        """
         tasks: list[StoredTask] = []
         for path in sorted(self._directory.glob(f"*{_SUFFIX}")):
             try:
                 tasks.append(self._decode(path.read_bytes()))
             except (OSError, msgspec.DecodeError) as exc:
-                log.warning("task file set aside: path=%s error=%s", path, exc)
+                log.warning("skipping an unreadable task file: path=%s error=%s", path, exc)
                 path.replace(path.with_suffix(_DAMAGED))
         return tuple(tasks)
 
@@ -122,7 +127,9 @@ class TaskFiles:
         self._path(task_id).unlink(missing_ok=True)
 
     def check(self) -> None:
-        """What has room isn't written to: this is asked every few seconds, also of disks that would rather rest."""
+        """Test a write only if the disk is nearly full or read-only. This runs every few seconds, and must let idle disks
+        sleep.
+        """
         disk = os.statvfs(self._directory)
         is_full = disk.f_bavail * disk.f_frsize < PLENTY_BYTES or (disk.f_files and not disk.f_favail)
         if not is_full and not disk.f_flag & os.ST_RDONLY:
@@ -140,11 +147,11 @@ class TaskFiles:
         except FileNotFoundError:
             return None
         except (OSError, ValueError) as exc:
-            log.warning("the lease's file is not readable: error=%s", exc)
+            log.warning("failed to read the lease file: error=%s", exc)
             return None
 
     def save_lease(self, note: LeaseNote) -> None:
-        line = f"{note.boot} {note.since:020d} {note.lasts:020d}\n"  # always as long, so that one takes the place of another
+        line = f"{note.boot} {note.since:020d} {note.lasts:020d}\n"  # fixed length, so it overwrites in place
         file = os.open(self._directory / _LEASE, os.O_WRONLY | os.O_CREAT | os.O_CLOEXEC, 0o600)
         try:
             os.pwrite(file, line.encode("ascii"), 0)

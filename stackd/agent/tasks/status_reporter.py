@@ -1,7 +1,7 @@
-"""Carries task statuses to the manager: the newest of each task, in batches that form by themselves.
+"""Sends task statuses to the manager in batches, with only the newest status of each task.
 
-While one message is on its way the next gathers; there is no timer and no debounce. Nothing is kept for a later session:
-when a session opens, `compare` finds out what the manager doesn't know yet.
+The next batch accumulates while the current one is being sent, so there is no timer. Nothing is queued across sessions: at the
+start of a session, `resync` determines what the manager is missing.
 """
 
 from __future__ import annotations
@@ -18,21 +18,21 @@ from stackd.base.time import Instant
 from stackd.engine.state.status import TaskStatus
 
 STATUSES_PER_MESSAGE = 500
-"""Keeps a message of a node with very many tasks small; the rest follows in the next one."""
+"""Maximum number of statuses in one message. The rest go into the next message."""
 
 
 class Reporter:
-    """What the manager has not been told yet."""
+    """The queue of task statuses that haven't been sent to the manager yet."""
 
     def __init__(self) -> None:
         self._waiting = Newest[TaskId, TaskStatus]()
 
     def put(self, status: TaskStatus) -> None:
-        """Report `status` soon; an older one of the same task that still waits is dropped."""
+        """Queue `status`, replacing any queued status of the same task."""
         self._waiting.put(status.id, status)
 
     def compare(self, known: Iterable[TaskStatus], ours: Mapping[TaskId, TaskStatus]) -> None:
-        """A session has opened: report exactly what differs from what the manager said it knows."""
+        """Queue exactly the statuses that differ from those the manager knows. Called at the start of a session."""
         self._waiting.clear()
         for theirs in known:
             mine = ours.get(theirs.id)
@@ -40,12 +40,12 @@ class Reporter:
                 self.put(mine)
 
     async def run(self, stream: Stream[FromManager, FromAgent]) -> None:
-        """Send what gathers until the stream ends."""
+        """Send queued statuses until the stream closes."""
         while True:
             if batch := await self._waiting.take(STATUSES_PER_MESSAGE):
                 await stream.send(TaskReports(statuses=batch))
 
 
 def _substance(status: TaskStatus) -> TaskStatus:
-    """A status without what the manager adds or stamps itself."""
+    """Return the status without the fields that the manager sets itself."""
     return msgspec.structs.replace(status, at=Instant(0), running_at=Instant(0), reason="")

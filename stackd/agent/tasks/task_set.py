@@ -1,7 +1,7 @@
-"""All workers of a node, and the assignments applied to them.
+"""The task runners of a node, kept in line with the manager's assignments.
 
-The invariant: after a complete set the workers are exactly the tasks in it (others are on their way out), and an increment
-applies only to the message before it. Contents of configs and secrets live here, in memory alone.
+After a complete set of assignments, every task that isn't in the set is being removed. An incremental update applies only to
+the message directly before it. The contents of configs and secrets are held here, in memory only.
 """
 
 from __future__ import annotations
@@ -35,18 +35,18 @@ from stackd.util.retry import Backoff
 log = logging.getLogger(__name__)
 
 ADOPTION_SECONDS = 10.0
-"""How long the agent waits for restored tasks to be looked for before it talks to a manager; the rest is found later."""
+"""Time that the agent waits for restored tasks to be adopted before it connects to a manager. Adoption continues afterwards."""
 
 
 class OutOfStep(StackdError):
-    """The manager's message doesn't follow the one before: the session starts over with a complete set."""
+    """A manager's message is out of sequence. The session restarts with a complete set of assignments."""
 
     def __init__(self, why: str) -> None:
         super().__init__("agent.assignments.out_of_step", why)
 
 
 class Workforce:
-    """The workers of node `node_id`. They run in `group` and end with it; the tasks themselves don't."""
+    """The task runners of one node. They run in `group`; when it is cancelled, the tasks themselves keep running."""
 
     def __init__(
         self,
@@ -74,9 +74,9 @@ class Workforce:
         self._withheld: Counter[str] = Counter()
         self._leaving: list[str] = []
         self._untold: list[str] = []
-        """Volumes that were to leave: a manager has yet to say whether they have."""
+        """Volumes whose move was interrupted. They stay locked until a manager sends a complete set of assignments."""
         self._moved = asyncio.Event()
-        """Some task has another state."""
+        """Set whenever a task's status changes."""
         self._sequence = 0
         self._fenced = False
         self._swept = False
@@ -84,7 +84,7 @@ class Workforce:
         self._idle.set()
 
     async def wait_idle(self) -> None:
-        """Returns once no task is left on the host: each was discarded and removed."""
+        """Wait until every task has been discarded and removed from the host."""
         await self._idle.wait()
 
     def worker(self, task_id: TaskId) -> Worker | None:
@@ -94,11 +94,11 @@ class Workforce:
         return {task_id: worker.status for task_id, worker in self._workers.items()}
 
     def waiting(self) -> list[str]:
-        """What each task waits for that can't go on without a manager."""
+        """Return, for each task that is blocked on a manager, a description of what it needs."""
         return [what for worker in self._workers.values() if (what := worker.waits_for)]
 
     def users_of(self, volume: str) -> list[Worker]:
-        """The tasks that are made to use a volume, and have yet to end."""
+        """Return the runners of the unfinished tasks that use a volume, from PREPARING to RUNNING."""
         return [
             worker
             for worker in self._workers.values()
@@ -107,7 +107,7 @@ class Workforce:
 
     @asynccontextmanager
     async def withheld(self, volume: str) -> AsyncIterator[None]:
-        """No task begins to use the volume inside the block."""
+        """Prevent tasks from starting to use the volume inside the block."""
         self._withheld[volume] += 1
         self._supply()
         try:
@@ -118,8 +118,11 @@ class Workforce:
 
     @asynccontextmanager
     async def leaving(self, volume: str) -> AsyncIterator[None]:
-        """As `withheld`, for a volume that goes to another node. Where the session ends in the block, or the agent, nobody here
-        knows whether it has gone: then this lasts until a manager has said again what runs here. Raises OSError."""
+        """Lock a volume inside the block while it moves to another node. Raises OSError.
+
+        If the session or the agent ends inside the block, the outcome of the move is unknown. The volume then stays locked
+        until a manager sends a complete set of assignments.
+        """
         self._note_leaving(volume)
         async with self.withheld(volume):
             try:
@@ -140,30 +143,30 @@ class Workforce:
         self._leaving.extend(volumes)
 
     async def until_unused(self, volume: str) -> None:
-        """Return once no task uses the volume."""
+        """Wait until no task uses the volume."""
         while self.users_of(volume):
             self._moved.clear()
             await self._moved.wait()
 
     @property
     def has_tasks_to_fence(self) -> bool:
-        """Whether any task here has to end when the node's lease does."""
+        """Return True if any task must stop when the node's lease expires."""
         return any(worker.is_to_be_fenced for worker in self._workers.values())
 
     def fence(self) -> None:
-        """The cluster may count on this node no longer: of the tasks that are to be fenced none goes on, and none begins."""
+        """Stop all tasks that require a lease, and block new ones. Called when the lease expires."""
         self._fenced = True
         for worker in self._workers.values():
             worker.fence()
 
     def unfence(self) -> None:
-        """The cluster counts on this node again: what was not begun may be."""
+        """Allow tasks that require a lease to start again. Called when the lease is renewed."""
         self._fenced = False
         for worker in self._workers.values():
             worker.unfence()
 
     async def restore(self) -> None:
-        """Take up the tasks of an earlier life; returns once each was looked for on the host."""
+        """Load the tasks that a previous agent process saved, and wait until each has been looked up on the host."""
         for volume in self._store.load_leaving():
             self._withhold_until_told(volume)
         for stored in self._store.load():
@@ -173,22 +176,24 @@ class Workforce:
                 for worker in tuple(self._workers.values()):
                     await worker.adopted.wait()
         except TimeoutError:
-            log.warning("some tasks are not adopted yet: seconds=%s", ADOPTION_SECONDS)
+            log.warning("timed out waiting for existing tasks to be adopted: seconds=%s", ADOPTION_SECONDS)
 
     def apply(self, message: Assignments) -> None:
-        """Make the message true. Raises OutOfStep if one before it is missing: then only a complete set helps."""
+        """Apply an assignments message. Raises OutOfSequence if an earlier one is missing, which only a complete set can
+        repair.
+        """
         if message.complete:
             self._specs.clear()
             self._contents.clear()
             self._networks.clear()
         elif message.sequence != self._sequence + 1:
-            raise OutOfStep(f"assignments {message.sequence} after {self._sequence}")
+            raise OutOfStep(f"received assignments message {message.sequence} after {self._sequence}")
         self._sequence = message.sequence
         if message.complete or message.logins is not None:
             self._executor.images.logins.heed(message.logins or ())
         if message.complete or message.images is not None:
             news = self._executor.images.pushed.heed(message.images or ())
-            for image in () if message.complete else news:  # else it has been there for a while: tasks will ask for it
+            for image in () if message.complete else news:  # prefetch new pushes only; tasks fetch older images on demand
                 self._group.create_task(self._take(image), name=f"image {image.name}")
         self._specs.update((content.digest, content.spec) for content in message.specs)
         self._contents.update((content.digest, content.data) for content in message.files)
@@ -217,7 +222,7 @@ class Workforce:
         try:
             await self._executor.images.take(image)
         except (StackdError, OSError) as error:
-            log.info("a pushed image isn't here yet: image=%s error=%s", image.name, error)
+            log.info("failed to prefetch a pushed image: image=%s error=%s", image.name, error)
 
     def _assign(self, assignment: Assignment) -> None:
         if worker := self._workers.get(assignment.id):
@@ -225,14 +230,14 @@ class Workforce:
             return
         spec = self._specs.get(assignment.spec_digest)
         if spec is None:
-            raise OutOfStep(f"no spec {assignment.spec_digest} for task {assignment.id}")
+            raise OutOfStep(f"the manager has not sent spec {assignment.spec_digest} for task {assignment.id}")
         offered = (*assignment.ports, *assignment.status.ports)
         spec, ports = choose_ports(spec, offered, *self._listeners(assignment), self._is_free)
         status = msgspec.structs.replace(assignment.status, ports=ports)
         self._employ(StoredTask(assignment=assignment, spec=spec, status=status))
 
     def _listeners(self, newcomer: Assignment) -> tuple[set[Listener], set[Listener]]:
-        """What the task before it in its slot publishes here (or it itself, as the manager knows), and what others do."""
+        """Return the host ports that a new task may reuse (its own and its predecessor's), and those that other tasks hold."""
         own: set[Listener] = {(port.protocol, port.published) for port in newcomer.status.ports}
         others: set[Listener] = set()
         for worker in self._workers.values():
@@ -243,14 +248,14 @@ class Workforce:
         return own, others
 
     def _departed(self, message: Assignments) -> list[TaskId]:
-        """Tasks with a worker that the manager has no more."""
+        """Return the local tasks that the message removes, explicitly or by omission from a complete set."""
         if not message.complete:
             return [task_id for task_id in message.removed if task_id in self._workers]
         staying = {assignment.id for assignment in message.tasks}
         return [task_id for task_id in self._workers if task_id not in staying]
 
     def _supply(self) -> None:
-        """Something that tasks wait for is here: they go on."""
+        """Make every runner check whether it can continue."""
         for worker in self._workers.values():
             worker.reconsider()
 
@@ -269,8 +274,10 @@ class Workforce:
         return worker
 
     def _is_awaited(self, newcomer: Assignment) -> bool:
-        """Whether a task of the same slot is still stopping here. The managers see to it that nothing starts before, but for a
-        task that they have given up: that of a node which was taken out of the cluster and has joined again."""
+        """Return True if another task of the same slot is still stopping on this node.
+
+        The manager normally orders this itself, except for tasks that it has given up on, as when a removed node joins again.
+        """
         slot = newcomer.stack, newcomer.service, newcomer.slot
         stopping = (
             worker.assignment
@@ -286,7 +293,7 @@ class Workforce:
         self._moved.set()
         self._report(status)
         if is_terminal(status.state):
-            self._supply()  # one of its slot may have waited for its end
+            self._supply()  # the next task in its slot may be waiting for this
 
     async def _run(self, worker: Worker) -> None:
         await worker.run()
@@ -296,23 +303,23 @@ class Workforce:
             self._idle.set()
 
     async def _sweep(self) -> None:
-        """Remove what earlier lives of this agent left on the host and nobody assigns any more."""
+        """Remove tasks that previous agent processes left on the host and that are no longer assigned."""
         backoff = Backoff(RETRY_FIRST_SECONDS, RETRY_MAX_SECONDS)
         while True:
             try:
                 found = await self._executor.known_tasks()
                 break
             except StackdError as error:
-                log.info("leftovers not listed yet: error=%s", error)
+                log.info("failed to list leftover tasks, retrying: error=%s", error)
             await asyncio.sleep(backoff.next_delay())
         for task_id in found:
             if task_id not in self._workers:
-                log.info("removing a task nobody assigns: task=%s", task_id)
+                log.info("removing an unassigned task: task=%s", task_id)
                 self._employ(_leftover(task_id, self._node_id)).discard()
 
 
 def _leftover(task_id: TaskId, node_id: NodeId) -> StoredTask:
-    """All that is known of a task found on the host alone: its id. That is enough to remove it."""
+    """Return a placeholder for a leftover task of which only the ID is known. That is enough to remove it."""
     status = TaskStatus(id=task_id, state=TaskState.SHUTDOWN, at=Instant(0))
     assignment = Assignment(
         id=task_id,

@@ -1,1 +1,1 @@
-"""TODO: say in one sentence what this package does."""
+"""Volume operations on a node: backup, restore, moves to another node, and removal."""

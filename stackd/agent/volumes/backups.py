@@ -1,8 +1,8 @@
 """Backs up and restores the volumes of a node.
 
-A backup reads a volume twice: once while it is in use, which may take hours, and then what has changed since, while nobody
-writes. If the first reading finds what the last backup has, there is no second one. A restore lays everything out beside the
-volume and then exchanges the two at once, so at no moment there is half a volume, and the content before it is kept.
+A backup has two passes. The first reads the volume while it is in use, which may take hours. The second reads the changes while
+its tasks are paused or stopped, and is skipped if the first found no change since the last backup. A restore writes to a new
+directory and swaps it in atomically, so the volume is never half restored and its old content is kept.
 """
 
 from __future__ import annotations
@@ -34,23 +34,23 @@ from stackd.engine.state.taskstate import TaskState
 log = logging.getLogger(__name__)
 
 HOLD_SECONDS = 60.0
-"""What takes longer is given up: the service goes on, and the backup has failed."""
+"""Time limit for the second backup pass. After it, the tasks resume and the backup fails."""
 
 BEFORE_SECONDS = 3600.0
-"""How long the command may take that runs before a backup."""
+"""Time limit for the pre-backup command."""
 
 SAID_CHARACTERS = 500
-"""How much of its output is told if it fails."""
+"""Maximum length of the pre-backup command's output in an error message."""
 
 
 class Tell(Protocol):
-    """Says what is being done. `stops`: what uses the volume has to stop now."""
+    """A callback that reports the current step. `stops` asks the manager to stop the tasks that use the volume."""
 
     def __call__(self, step: str, *, stops: bool = False) -> None: ...
 
 
 class VolumeKeeper:
-    """Works on one volume at a time for each, over all sessions with managers."""
+    """Runs backups and restores. Each volume has at most one operation at a time, even across manager sessions."""
 
     def __init__(self, volumes: VolumeBackend, workforce: Workforce, holding: Holding, hostname: Callable[[], str]) -> None:
         self._volumes = volumes
@@ -60,12 +60,12 @@ class VolumeKeeper:
         self._busy: set[str] = set()
 
     async def back_up(self, restic: Restic, order: BackUp, tell: Tell) -> BackupMade:
-        """Raises StackdError, also for what the command before it says."""
+        """Back up a volume. Raises StackdError, also if the pre-backup command fails."""
         with self._alone(order.volume):
             folder, node = await self._folder(order.volume), f"{NODE}{self._hostname()}"
-            reading = _telling(tell, "reads the volume")
+            reading = _telling(tell, "reading the volume")
             if order.before:
-                tell("runs the command before it")
+                tell("running the pre-backup command")
                 await self._run_before(order)
                 made = await restic.back_up(folder, order.label, (node, WHOLE), order.parent, gently=True, heed=reading)
                 return _result(made, 0, 0.0)
@@ -78,26 +78,30 @@ class VolumeKeeper:
                     async with asyncio.timeout(HOLD_SECONDS):
                         second = await restic.back_up(folder, order.label, (node, WHOLE), first.snapshot)
                 except TimeoutError:
-                    why = f"the last part took longer than {HOLD_SECONDS:.0f} s, and nobody is held longer"
+                    why = (
+                        f"the final backup pass took longer than {HOLD_SECONDS:.0f} s, the limit for pausing or stopping tasks"
+                    )
                     raise StackdError("backup.held_too_long", why, retry=Retry.LATER) from None
             held = time.monotonic() - begun
             try:
                 await restic.forget(first.snapshot)
-            except StackdError as error:  # it counts for nobody, and goes when old snapshots do
-                log.info("first snapshot not removed: volume=%s error=%s", order.volume, error.message)
+            except StackdError as error:  # the incomplete snapshot is ignored, and pruned later
+                log.info("failed to remove the first-pass snapshot: volume=%s error=%s", order.volume, error.message)
             return _result(second, first.added_bytes, held)
 
     @asynccontextmanager
     async def leaving(self, restic: Restic, order: BackUp, tell: Tell) -> AsyncIterator[BackupMade]:
-        """Back up a volume that goes to another node: inside the block nobody uses it here any more, nor after one that was
-        broken off (see `Workforce.leaving`)."""
+        """Back up a volume that moves to another node.
+
+        No local task uses the volume inside the block, or after the block is interrupted (see `TaskSet.lock_for_move`).
+        """
         with self._alone(order.volume):
             folder, node = await self._folder(order.volume), f"{NODE}{self._hostname()}"
-            reading = _telling(tell, "reads the volume")
+            reading = _telling(tell, "reading the volume")
             first = await restic.back_up(folder, order.label, (node,), order.parent, gently=True, heed=reading)
             begun = time.monotonic()
             async with self._workforce.leaving(order.volume):
-                tell("waits until what uses it has stopped", stops=True)
+                tell("waiting for the volume's tasks to stop", stops=True)
                 await self._workforce.until_unused(order.volume)
                 second = await restic.back_up(folder, order.label, (node, WHOLE), first.snapshot)
                 yield _result(second, first.added_bytes, time.monotonic() - begun)
@@ -110,26 +114,30 @@ class VolumeKeeper:
 
     @asynccontextmanager
     async def _held(self, order: BackUp, tell: Tell) -> AsyncIterator[None]:
-        """Nobody writes to the volume inside the block."""
+        """Pause or stop the tasks that use the volume, so that nothing writes to it inside the block."""
         async with self._workforce.withheld(order.volume):
             if order.stops:
-                tell("waits until what uses it has stopped", stops=True)
+                tell("waiting for the volume's tasks to stop", stops=True)
                 await self._workforce.until_unused(order.volume)
                 yield
                 return
             users = self._workforce.users_of(order.volume)
             if any(worker.status.state is TaskState.STARTING for worker in users):
-                why = "a task that uses the volume is just being started"
+                why = "a task that uses the volume is still starting"
                 raise StackdError("backup.volume.busy", why, retry=Retry.LATER)
-            tell("reads what has changed meanwhile; what uses the volume is paused")
+            tell("reading recent changes while the volume's tasks are paused")
             async with self._holding.paused([worker for worker in users if _runs(worker)]):
                 yield
 
     async def _run_before(self, order: BackUp) -> None:
         worker = next(filter(_runs, self._workforce.users_of(order.volume)), None)
         if worker is None:
-            hint = "start the service, or leave the command out"
-            raise StackdError("backup.before.nowhere", "no task that uses the volume runs here", hint=hint)
+            hint = "start the service, or remove the pre-backup command"
+            raise StackdError(
+                "backup.before.nowhere",
+                "cannot run the pre-backup command: no task that uses the volume is running on this node",
+                hint=hint,
+            )
         said = b""
         running = await worker.controller.run(Command(argv=("sh", "-c", order.before)))
         try:
@@ -138,24 +146,24 @@ class VolumeKeeper:
                     said = (said + data)[-SAID_CHARACTERS:]
                 code = await running.ended()
         except TimeoutError:
-            why = f"the command before the backup took longer than {BEFORE_SECONDS:.0f} s"
+            why = f"the pre-backup command timed out after {BEFORE_SECONDS:.0f} s"
             raise StackdError("backup.before.failed", why) from None
         finally:
             await running.close()
         if code:
             text = both_ends(" ".join(said.decode(errors="replace").split()), SAID_CHARACTERS)
-            raise StackdError("backup.before.failed", f"the command before the backup ended with code {code}: {text}")
+            raise StackdError("backup.before.failed", f"the pre-backup command exited with code {code}: {text}")
 
     async def restore(self, restic: Restic, order: Restore, tell: Tell) -> bool:
-        """Returns whether there was something in the volume before, which is in `into` now."""
+        """Restore a snapshot. Return True if it replaced existing content, which is then kept in the volume `order.into`."""
         with self._alone(order.over or order.into):
             if await self._volumes.volume_folder(order.into) is not None:
-                raise StackdError("backup.volume.exists", f"this node has a volume {order.into} already")
+                raise StackdError("backup.volume.exists", f"volume {order.into} already exists on this node")
             is_done = False
             try:
                 folder = await self._volumes.volume_folder(order.into, make=True)
                 assert folder is not None
-                tell("restores")
+                tell("restoring the snapshot")
                 await _lay_out(restic, order.snapshot, folder)
                 if order.over:
                     was_empty = await self._exchange(order.over, folder, tell)
@@ -170,10 +178,12 @@ class VolumeKeeper:
             return not was_empty
 
     async def _exchange(self, volume: str, fresh: Path, tell: Tell) -> bool:
-        """Put this content in place of the volume's, and that here; whether there was none."""
+        """Swap the directory `fresh` with the volume's content, once its tasks have stopped. Return True if the volume was
+        empty.
+        """
         async with self._workforce.withheld(volume):
             if self._workforce.users_of(volume):
-                tell("waits until what uses it has stopped", stops=True)
+                tell("waiting for the volume's tasks to stop", stops=True)
                 await self._workforce.until_unused(volume)
             present = await self._volumes.volume_folder(volume, make=True)
             assert present is not None
@@ -184,7 +194,9 @@ class VolumeKeeper:
     @contextmanager
     def _alone(self, volume: str) -> Iterator[None]:
         if volume in self._busy:
-            raise StackdError("backup.volume.busy", f"{volume} is just being backed up or restored", retry=Retry.LATER)
+            raise StackdError(
+                "backup.volume.busy", f"a backup or restore of {volume} is already in progress", retry=Retry.LATER
+            )
         self._busy.add(volume)
         try:
             yield
@@ -210,20 +222,20 @@ def _result(made: Made, added_before: int, held_seconds: float) -> BackupMade:
 
 
 async def _lay_out(restic: Restic, snapshot: str, folder: Path) -> None:
-    """Put what a snapshot has in place of an empty folder, with the folder's own owner and rights."""
+    """Replace an empty directory with a snapshot's content, including the top directory's owner and mode."""
     place = folder.with_name(".restoring")
     await asyncio.to_thread(shutil.rmtree, place, ignore_errors=True)
     await restic.restore(snapshot, place)
     found = list(place.iterdir())
     if len(found) != 1 or not found[0].is_dir():
-        raise StackdError("backup.snapshot.foreign", "the snapshot is not one of a volume")
+        raise StackdError("backup.snapshot.foreign", "the snapshot is not a volume backup")
     folder.rmdir()
     found[0].rename(folder)
     place.rmdir()
 
 
 def _exchange(first: Path, second: Path) -> None:
-    """At one stroke where the file system can do that, else in three steps."""
+    """Swap two directories atomically if the file system supports it, else with three renames."""
     try:
         exchange(str(first), str(second))
     except OSError:

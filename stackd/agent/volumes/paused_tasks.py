@@ -1,6 +1,6 @@
-"""Tasks that are paused while the last part of a backup is read.
+"""Pauses tasks during the final pass of a volume backup.
 
-Before one is paused that stands on disk. So whatever becomes of the agent meanwhile, the next one lets go of it first.
+A task is recorded on disk before it is paused, so that a restarted agent resumes it after a crash.
 """
 
 from __future__ import annotations
@@ -21,21 +21,21 @@ RETRY_SECONDS = 0.5
 
 
 class Holding:
-    """The paused tasks of a node; `find` knows their workers. `run` has to run."""
+    """The paused tasks of a node. `find` returns a task's runner. `run` must be running, to retry failed resumes."""
 
     def __init__(self, store: TaskStateStore, find: Callable[[TaskId], Worker | None]) -> None:
         self._store = store
         self._find = find
         self._paused = frozenset(store.load_paused())
         self._left = set(self._paused)
-        """Those that are paused for nobody any more."""
+        """Tasks that are still paused although no backup needs that any more."""
         self._due = asyncio.Event()
         if self._left:
-            log.warning("tasks were left paused by a backup: tasks=%s", ",".join(sorted(self._left)))
+            log.warning("resuming tasks that an interrupted backup left paused: tasks=%s", ",".join(sorted(self._left)))
             self._due.set()
 
     async def run(self) -> None:
-        """Let go of what an earlier life of the agent has paused, and of what could not be let go of at once."""
+        """Resume the tasks that a previous agent process left paused, and retry failed resumes, until cancelled."""
         while True:
             await self._due.wait()
             self._due.clear()
@@ -47,7 +47,7 @@ class Holding:
 
     @asynccontextmanager
     async def paused(self, workers: Sequence[Worker]) -> AsyncIterator[None]:
-        """Nothing runs in these tasks inside the block. Raises TaskFault, and OSError if that can't be noted."""
+        """Pause these tasks inside the block. Raises TaskFault, or OSError if the pause can't be recorded on disk."""
         ids = [worker.assignment.id for worker in workers]
         self._note(self._paused.union(ids))
         try:
@@ -61,13 +61,13 @@ class Holding:
             self._due.set()
 
     async def _let_go(self, task_id: TaskId) -> None:
-        """Let the task go on; if that isn't possible now, it is tried again."""
+        """Resume a task. After a transient error it stays queued for a retry."""
         worker = self._find(task_id)
         try:
             if worker is not None:
                 await worker.controller.resume()
         except TaskFault as fault:
-            log.warning("can't let go of a paused task: task=%s error=%s", task_id, fault.message)
+            log.warning("failed to resume a paused task: task=%s error=%s", task_id, fault.message)
             if fault.retry is not Retry.NEVER:
                 return
         self._left.discard(task_id)

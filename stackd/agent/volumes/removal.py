@@ -1,4 +1,4 @@
-"""Deletes the volumes that a manager names: copies that no service needs, as people have said."""
+"""Deletes unused volume copies at the manager's request, after the user has removed them."""
 
 from __future__ import annotations
 
@@ -13,14 +13,14 @@ log = logging.getLogger(__name__)
 
 
 async def remove_volumes(volumes: VolumeBackend, request: RemoveVolumes, stream: Stream[FromManager, FromAgent]) -> None:
-    """Delete them and say so. What can't be deleted now is asked for again in the next session."""
+    """Delete the volumes, and report those that were deleted. The manager requests the others again in the next session."""
     removed: list[str] = []
     for name in request.names:
         try:
             await volumes.remove_volume(name)
             removed.append(name)
         except (StackdError, OSError) as error:
-            log.warning("volume not removed: volume=%s error=%s", name, error)
+            log.warning("failed to remove a volume: volume=%s error=%s", name, error)
     if removed:
         log.info("volumes removed: volumes=%s", ",".join(removed))
         await stream.send(VolumesRemoved(names=tuple(removed)))

@@ -1,5 +1,7 @@
-"""What managers have this node do with the contents of its volumes, over the agent's stream. When the session ends, so does the
-work: whoever asked for it has gone, and what was held for it goes on."""
+"""Handles the manager's backup, restore and repository requests on the agent's stream.
+
+When the session ends, its operations are cancelled and any paused tasks resume.
+"""
 
 from __future__ import annotations
 
@@ -23,7 +25,7 @@ log = logging.getLogger(__name__)
 
 
 class VolumeWorks:
-    """The work of one session; it is done in `group`. `cache` is a folder for restic."""
+    """Runs the volume requests of one agent session as asyncio tasks in `group`. `cache` is restic's cache directory."""
 
     def __init__(
         self, keeper: VolumeKeeper, cache: Path, stream: Stream[FromManager, FromAgent], group: asyncio.TaskGroup
@@ -34,10 +36,10 @@ class VolumeWorks:
         self._group = group
         self._open: dict[int, asyncio.Task[None]] = {}
         self._gone: dict[int, asyncio.Event] = {}
-        """Of volumes that have left: set once a manager has seen to what uses them."""
+        """One event per volume move, set once the manager has reassigned the volume's tasks."""
 
     def handle(self, request: VolumeRequest) -> None:
-        """Begin the work, or end it."""
+        """Start an operation. A request without `work` confirms a move or cancels the operation."""
         number = request.number
         if request.work is None:
             if gone := self._gone.get(number):
@@ -45,7 +47,7 @@ class VolumeWorks:
             elif task := self._open.get(number):
                 task.cancel()
             return
-        task = self._open[number] = self._group.create_task(self._serve(request), name="work on a volume")
+        task = self._open[number] = self._group.create_task(self._serve(request), name="volume request")
         task.add_done_callback(lambda _: self._open.pop(number, None))
 
     async def _serve(self, request: VolumeRequest) -> None:
@@ -57,17 +59,17 @@ class VolumeWorks:
             )
         except Exception as error:
             if not isinstance(error, OSError):
-                log.exception("work on a volume broke: work=%s", request.work)
+                log.exception("volume request failed unexpectedly: work=%s", request.work)
             text = f"{type(error).__name__}: {error}"
             report = VolumeReport(number=request.number, is_over=True, code="backup.failed", error=text)
         await self._stream.send(report)
 
     async def _work(self, request: VolumeRequest) -> VolumeReport:
-        """What there is to say at the end."""
+        """Run the requested operation, and return its final report."""
 
         def tell(step: str, *, stops: bool = False) -> None:
             news = VolumeReport(number=number, step=step, stops=stops)
-            self._group.create_task(self._stream.send(news), name="news of a volume")
+            self._group.create_task(self._stream.send(news), name="volume progress report")
 
         number, work = request.number, request.work
         assert request.repository is not None
@@ -104,7 +106,7 @@ async def _tidy(restic: Restic, work: Tidy) -> None:
     try:
         zone = ZoneInfo(work.time_zone)
     except (ValueError, OSError, KeyError):
-        zone = ZoneInfo("UTC")  # this host knows no other
+        zone = ZoneInfo("UTC")  # this host doesn't know the time zone
     ids = to_forget(await restic.snapshots(work.label), work.keep, Instant(time.time_ns()), zone)
     if ids:
         await restic.forget(*ids)

@@ -1,1 +1,1 @@
-"""TODO: say in one sentence what this package does."""
+"""Task networking that both executors share: overlay interfaces, DNS, hosts files and port handling."""

@@ -1,4 +1,4 @@
-"""Under which names the tasks of a service are found on a network, whatever runs them."""
+"""The DNS names of a service on a network, for both executors."""
 
 from __future__ import annotations
 
@@ -7,7 +7,8 @@ from stackd.spec.stack import NetworkAttachment
 
 
 def service_names(task: Assignment, attachment: NetworkAttachment) -> tuple[str, ...]:
-    """The names that all tasks of the service share: its full name, its aliases, and the same with `tasks.` before it, as
-    in Swarm. A task's own name is not among them."""
+    """Return the DNS names that all tasks of a service share: its full name and aliases, each also with Swarm's `tasks.`
+    prefix.
+    """
     names = tuple(dict.fromkeys((*attachment.aliases, task.service)))
     return (*names, *(f"tasks.{name}" for name in names))

@@ -1,8 +1,8 @@
-"""How process tasks find each other: they ask us by DNS where the host has nftables, and else look into hosts files.
+"""Service discovery for tasks: stackd's DNS server if the host has nftables, otherwise hosts files.
 
-On networks of the cluster names are what managers say. Where those give tasks no addresses, each task of the node is an entry
-of its own, so a name that several have leads to all of them. While there is no daemon the tasks' monitors answer, from what is
-on file of each network.
+On overlay networks the manager provides the names. If the manager assigns no addresses, each local task gets its own entry, so
+a shared name resolves to all tasks that have it. While the daemon is down, the task monitors answer queries from the DNS tables
+on disk.
 """
 
 from __future__ import annotations
@@ -30,13 +30,13 @@ log = logging.getLogger(__name__)
 
 
 class Resolving:
-    """The names of one node's process tasks. What isn't a coroutine is safe to call from any thread."""
+    """Name resolution for the tasks of one node. The synchronous methods are thread-safe."""
 
-    def __init__(self, notes: Path) -> None:
-        """`notes` is the directory for what is on file."""
+    def __init__(self, tables_dir: Path) -> None:
+        """Create the resolver. `tables_dir` is the directory for the on-disk DNS tables."""
         self._files = Neighbours()
         self._cluster, self._node = NodeTables(), NodeTables()
-        self._cluster_notes, self._node_notes = Notes(notes / "cluster"), Notes(notes / "node")
+        self._cluster_notes, self._node_notes = Notes(tables_dir / "cluster"), Notes(tables_dir / "node")
         self._server = NameServer()
         self._records: dict[TaskId, TaskRecord] = {}
         self._lent: dict[TaskId, socket.socket] = {}
@@ -44,7 +44,7 @@ class Resolving:
         self._loop: asyncio.AbstractEventLoop | None = None
 
     def enter(self, task_id: TaskId, record: TaskRecord, directory: Path) -> None:
-        """A task is being prepared, or was found."""
+        """Register a task that is being prepared or was adopted."""
         names = {network.network: (*network.names, record.name) for network in record.networks}
         hosts = directory / HOSTS_FILE
         if record.resolver is not None and not hosts.exists():
@@ -60,30 +60,30 @@ class Resolving:
         self._show(task_id, present=False)
 
     def heed(self, known: Known) -> None:
-        """The cluster's networks as tasks find them now."""
+        """Replace the DNS tables of the overlay networks."""
         with self._lock:
             self._cluster.apply(NodeNetworks(generation=0, complete=True, networks=tuple(known.values())))
             for id, table in self._cluster.items():
                 self._cluster_notes.take(id, table)
 
     def announce(self, task_id: TaskId) -> None:
-        """The task runs: let the others find it."""
+        """Add a running task to DNS and to the hosts files."""
         self._show(task_id, present=True)
         self._files.announce(task_id)
 
     def hide(self, task_id: TaskId) -> None:
-        """The task is about to stop: let nobody find it any more. Until its end it finds others."""
+        """Remove a stopping task from DNS and from the hosts files. It can still resolve other names until it exits."""
         self._show(task_id, present=False)
         self._files.withdraw(task_id)
 
     def withdraw(self, task_id: TaskId) -> None:
-        """The task has ended."""
+        """Remove an exited task from DNS, and stop answering its queries."""
         if self._loop is not None:
             self._loop.call_soon_threadsafe(self._forget, task_id)
         self.hide(task_id)
 
     def leave(self, task_id: TaskId) -> None:
-        """The task is gone."""
+        """Delete all DNS state of a removed task."""
         self.withdraw(task_id)
         with self._lock:
             record = self._records.pop(task_id, None)
@@ -94,8 +94,10 @@ class Resolving:
         self._files.leave(task_id)
 
     async def serve(self, task_id: TaskId, record: TaskRecord, directory: TaskDirectory, namespace: str) -> None:
-        """Answer a prepared task in its network namespace, and let its monitor do so when we are gone. Raises OSError and
-        NftFailed."""
+        """Serve DNS in a prepared task's network namespace, and give its monitor the sockets for when the daemon is down.
+
+        Raises OSError or NftFailed.
+        """
         self._loop = asyncio.get_running_loop()
         sockets = await self._server.serve(task_id, namespace, self.view(record), _elsewhere(record))
         held = [sockets.datagrams, sockets.stream]
@@ -108,12 +110,12 @@ class Resolving:
                 way_out.close()
 
     async def resume(self, task_id: TaskId, record: TaskRecord, directory: TaskDirectory) -> bool:
-        """Answer a task that an earlier daemon answered; False if its sockets are gone."""
+        """Resume serving DNS on the sockets of a previous daemon. Return False if those sockets are gone."""
         self._loop = asyncio.get_running_loop()
         try:
             self._lent[task_id], (datagrams, stream, *others) = await asyncio.to_thread(borrow, directory)
         except OSError as error:
-            log.warning("names are not answered: task=%s error=%s", task_id, error)
+            log.warning("failed to serve DNS for a task: task=%s error=%s", task_id, error)
             return False
         for other in others:
             other.close()
@@ -121,7 +123,7 @@ class Resolving:
         return True
 
     def close(self) -> None:
-        """Leave answering to the monitors."""
+        """Stop serving DNS, so that the task monitors take over."""
         self._server.close()
         for connection in self._lent.values():
             connection.close()
@@ -133,7 +135,7 @@ class Resolving:
             connection.close()
 
     def view(self, record: TaskRecord) -> TaskView:
-        """What a task finds."""
+        """Return the DNS names that a task can resolve."""
         tables = self._cluster if record.attachments else self._node
         return TaskView(record.stack, tuple(map(tables.table, _networks(record))))
 
@@ -148,12 +150,12 @@ class Resolving:
 
 
 def _networks(record: TaskRecord) -> list[NetworkId]:
-    """The networks on which a task finds names: those on which managers have given it addresses, if they do so."""
+    """Return the networks whose DNS names the task sees: its overlay attachments, else its local networks."""
     return [one.network for one in record.attachments] or [NetworkId(network.network) for network in record.networks]
 
 
 def _entry(task_id: TaskId, record: TaskRecord, network: NetworkRecord, *, present: bool) -> NetworkService:
-    """A task as if it were all there is of its service. Its place in the service is in its name."""
+    """Return a DNS entry that treats one task as a whole service. The slot is taken from the task's name."""
     place = record.name.removeprefix(f"{record.service}.").removesuffix(f".{task_id}")
     member = Member(
         task_id=task_id, node_id=NodeId(place), slot=0, v4=record.address, balanced=present, hostname=record.hostname
@@ -168,7 +170,7 @@ def _elsewhere(record: TaskRecord) -> Elsewhere:
 
 
 def _way_out(sockets: Sockets, elsewhere: Elsewhere) -> socket.socket | None:
-    """From where a monitor asks resolvers."""
+    """Return the socket from which a monitor queries upstream DNS servers, or None if the task has no outbound access."""
     if elsewhere.servers:
         family = socket.AF_INET6 if ":" in elsewhere.servers[0] else socket.AF_INET
         made = socket_beside(sockets.datagrams, family, socket.SOCK_DGRAM)

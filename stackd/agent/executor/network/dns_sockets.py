@@ -1,4 +1,4 @@
-"""The daemon's end of a monitor that holds a task's sockets for names; what is said is in monitor/names.py."""
+"""Passes a task's DNS sockets between the daemon and the task's monitor. The protocol is in `monitor.dns_sockets`."""
 
 from __future__ import annotations
 
@@ -14,14 +14,18 @@ _ANSWER_BYTES = 1024
 
 
 def lend(directory: TaskDirectory, sockets: Sequence[socket.socket], resolvers: Sequence[str]) -> socket.socket:
-    """Let the monitor hold copies of `sockets`. It doesn't use them before the connection that this returns is closed. Blocks
-    for a moment; raises OSError."""
+    """Give the monitor copies of `sockets`, and return the control connection. Blocks briefly. Raises OSError.
+
+    The monitor starts answering queries only after that connection is closed.
+    """
     connection, _ = _ask(directory, " ".join(("lend", *resolvers)), sockets)
     return connection
 
 
 def borrow(directory: TaskDirectory) -> tuple[socket.socket, list[socket.socket]]:
-    """The connection and the sockets that an earlier daemon has lent. Raises OSError if there are none."""
+    """Return a control connection and the sockets that a previous daemon gave to the monitor. Raises OSError if there are
+    none.
+    """
     return _ask(directory, "borrow", ())
 
 
@@ -34,7 +38,7 @@ def _ask(directory: TaskDirectory, request: str, sockets: Sequence[socket.socket
         send_with(connection, request.encode() + b"\n", sockets)
         answer, held = receive_with(connection, _ANSWER_BYTES)
         if answer != b"held\n":
-            raise ConnectionError(f"the monitor holds no sockets for names: {answer!r}")
+            raise ConnectionError(f"the monitor holds no DNS sockets: {answer!r}")
     except BaseException:
         connection.close()
         raise

@@ -1,7 +1,7 @@
-"""Numbers for ports that a service publishes without one: each task gets its own on its node.
+"""Assigns host ports to ports that a service publishes without a number. Each task on a node gets its own.
 
-The service has a lasting number, which its first task on a node gets. It passes from a task to its successor in the slot. Any
-other task there gets another one, from the end of the range, where the lasting ones of other services come last.
+The service has a stable port number, which its first task on a node gets and passes on to its successor in the slot. Further
+tasks get ports from the end of the dynamic range, which is the last part to be used for other services' stable ports.
 """
 
 from __future__ import annotations
@@ -25,8 +25,11 @@ _KINDS = {"tcp": socket.SOCK_STREAM, "udp": socket.SOCK_DGRAM}
 def choose_ports(
     spec: TaskSpec, lasting: Iterable[Port], own: Container[Listener], others: Container[Listener], is_free: IsFree
 ) -> tuple[TaskSpec, tuple[Port, ...]]:
-    """`spec` with a number for each port, and the ports that were given one. `lasting` are the service's; `own` is what the
-    task takes over in its slot, `others` what other tasks hold. Where no number is left the port stays without."""
+    """Return `spec` with a host port for each unnumbered port, and the list of ports that were assigned.
+
+    `stable` are the service's stable ports, `own` the ports inherited in the task's slot, and `others` the ports of other
+    tasks. If the range is exhausted, the port stays unnumbered.
+    """
     if all(port.published for port in spec.ports) or any(one.network == "host" for one in spec.networks):
         return spec, ()
     offered = {(port.protocol, port.target): port.published for port in lasting}
@@ -58,7 +61,7 @@ def _number(
 
 
 def listens_nobody(listener: Listener) -> bool:
-    """Whether a port of this host is free, as far as sockets tell."""
+    """Return True if a socket can be bound to this host port."""
     protocol, number = listener
     if protocol not in _KINDS:
         return True

@@ -1,14 +1,13 @@
-"""How process tasks find each other without DNS: a hosts file each, which is kept up to date while they run.
+"""Service discovery without DNS: each process task has a hosts file that is updated while it runs.
 
-That is for tasks of earlier versions, and for hosts without nftables. Others ask us (see resolving.py): their hosts file has
-themselves alone, and doesn't change.
+This is used on hosts without nftables, and for tasks from older stackd versions. Other tasks use stackd's DNS server (see
+`dns`), and have a static hosts file with only their own name.
 
-Every task has a hosts file in its directory on the host, mounted at its /etc/hosts, with the addresses of the tasks of this
-node it shares a network with. A task is in the others' files from the moment it runs (and is healthy) until it ends.
-Tasks of other nodes are in no file.
+The file is in the task's directory and is mounted at /etc/hosts. It lists the local tasks that share a network with the task,
+from when they are running and healthy until they exit. Tasks on other nodes are never listed.
 
-Stacks that share a network may have services of the same name. For a task such a name means its own stack's service, as long as
-that has tasks here, also while none of them runs: the other one's would be worse than none.
+Stacks on a shared network may have services with the same name. Such a name resolves only to the task's own stack as long as
+that service has local tasks, even if none is running: no answer is better than another stack's address.
 """
 
 from __future__ import annotations
@@ -28,17 +27,17 @@ _LOOPBACK = "127.0.0.1\tlocalhost\n::1\tlocalhost ip6-localhost ip6-loopback\n"
 _SYSTEMD_RESOLV = Path("/run/systemd/resolve/resolv.conf")
 
 MANY_LINES = 1000
-"""The most addresses in one hosts file: a resolver reads all of it for each question."""
+"""Maximum number of entries in a hosts file. Resolvers read the whole file for every lookup."""
 
 
 def own_hosts(hostname: str, address: str, further: Iterable[str]) -> str:
-    """The part of a hosts file that stays: the task itself, and the lines its spec names."""
+    """Return the static part of a hosts file: loopback, the task's own name, and the extra hosts from its spec."""
     own = f"{address}\t{hostname}\n" if address else ""
     return _LOOPBACK + own + "".join(f"{line.replace(' ', chr(9), 1)}\n" for line in further)
 
 
 def resolver(servers: tuple[str, ...], search: tuple[str, ...], options: tuple[str, ...], host: str) -> str:
-    """A resolv.conf: the host's lines, but for those kinds of which the spec names its own."""
+    """Return a resolv.conf based on the host's, in which any given servers, search domains and options replace the host's."""
     given = {"nameserver": servers, "search": search, "options": options}
     kept = [line for line in host.splitlines() if not given.get(_kind(line))]
     own = [f"nameserver {server}" for server in servers]
@@ -47,8 +46,10 @@ def resolver(servers: tuple[str, ...], search: tuple[str, ...], options: tuple[s
 
 
 def own_resolver(address: str, search: tuple[str, ...], options: tuple[str, ...], host: str) -> str:
-    """The same for a task that asks us at `address`. Names without a dot are taken as they are at first, as in Docker: a
-    service is found at once, and no domain's wildcard comes before it."""
+    """Return a resolv.conf that points at stackd's DNS server at `address`.
+
+    As in Docker, `ndots:0` is the default, so service names resolve at once and before any wildcard in a search domain.
+    """
     given = options or tuple(word for line in host.splitlines() if _kind(line) == "options" for word in line.split()[1:])
     if not any(option.startswith("ndots:") for option in given):
         given = (*given, "ndots:0")
@@ -61,8 +62,9 @@ def _kind(line: str) -> str:
 
 
 def host_resolver(*, reachable: bool, path: Path = Path("/etc/resolv.conf"), behind: Path = _SYSTEMD_RESOLV) -> str:
-    """The host's resolv.conf. Unless the host's loopback is `reachable`, a resolver there is of no use, but the ones behind
-    it are."""
+    """Return the host's resolv.conf. Unless loopback is `reachable`, replace a local stub resolver with its upstream
+    servers.
+    """
     text = path.read_text() if path.exists() else ""
     lines = text.splitlines()
     if not reachable and any(_is_loopback(line) for line in lines):
@@ -77,9 +79,11 @@ def _is_loopback(line: str) -> bool:
 
 @dataclass(slots=True)
 class Member:
-    """A task among its neighbours: its names on each network, and its hosts file with the part that stays; without a file it
-    finds the others in another way. `address` is the one in the node's own network, `addresses` are those on networks where it
-    has one, by the network's name."""
+    """A task in the hosts files, with its names on each network.
+
+    `file` is its hosts file (None if it uses DNS), and `own` is that file's static part. `address` is its address on the node's
+    bridge, and `addresses` maps network names to its overlay addresses.
+    """
 
     stack: str
     address: str
@@ -88,20 +92,22 @@ class Member:
     own: str
     present: bool = False
     stale: bool = False
-    """Its file is to be written (and couldn't be, so far)."""
+    """True if the task's hosts file still has to be rewritten."""
     addresses: Mapping[str, str] = field(default_factory=dict)
 
 
 class Neighbours:
-    """The tasks of one node that have an address. Safe to call from any thread. Each change may be repeated, and is to be if it
-    raised OSError because there was no room: then some files are behind."""
+    """Maintains the hosts files of the local tasks that have an address. Thread-safe.
+
+    Every method is idempotent. After an OSError for a full disk some files are out of date, and the call must be repeated.
+    """
 
     def __init__(self) -> None:
         self._members: dict[TaskId, Member] = {}
         self._lock = threading.Lock()
 
     def enter(self, task_id: TaskId, member: Member) -> None:
-        """A task is being prepared (or was found): write its file and keep it up to date."""
+        """Register a task that is being prepared or was adopted, and write its hosts file."""
         with self._lock:
             before = self._claims(member.stack)
             self._members[task_id] = member
@@ -110,15 +116,15 @@ class Neighbours:
             self._write_stale()
 
     def announce(self, task_id: TaskId) -> None:
-        """The task runs: let the others find it."""
+        """Add a running task to the other tasks' hosts files."""
         self._show(task_id, present=True)
 
     def withdraw(self, task_id: TaskId) -> None:
-        """The task ends: let nobody find it any more."""
+        """Remove a stopping task from the other tasks' hosts files."""
         self._show(task_id, present=False)
 
     def leave(self, task_id: TaskId) -> None:
-        """The task is gone."""
+        """Forget a removed task."""
         self.withdraw(task_id)
         with self._lock:
             member = self._members.get(task_id)
@@ -129,12 +135,12 @@ class Neighbours:
             self._write_stale()
 
     def _claims(self, stack: str) -> set[tuple[str, str]]:
-        """Networks and names that mean the stack's own services to its tasks."""
+        """Return the (network, name) pairs that belong to the stack's own services."""
         own = (member.names for member in self._members.values() if member.stack == stack)
         return {(network, name) for networks in own for network, names in networks.items() for name in names}
 
     def _mark_misled(self, stack: str, before: set[tuple[str, str]]) -> None:
-        """The stack claimed other names `before`: where another one has those too, its tasks' files are wrong now."""
+        """Mark the stack's hosts files as stale if it gained or lost a name, since `before`, that another stack also has."""
         changed = self._claims(stack) ^ before
         others = [member.names for member in self._members.values() if member.stack != stack]
         if any(name in names.get(network, ()) for network, name in changed for names in others):
@@ -158,7 +164,7 @@ class Neighbours:
                 self._write(member)
 
     def _write(self, member: Member) -> None:
-        """In place, since the file is mounted; one write, so that no reader sees half a line for long."""
+        """Rewrite a hosts file in place, because it is bind-mounted. A single write keeps partial lines short-lived."""
         if member.file is None:
             member.stale = False
             return
@@ -171,7 +177,7 @@ class Neighbours:
         except OSError as error:
             if is_full(error):
                 raise
-            member.stale = False  # the task's directory is just being removed
+            member.stale = False  # the task's directory is being removed
             return
         try:
             if os.write(descriptor, data) < len(data):
@@ -183,7 +189,7 @@ class Neighbours:
 
 
 def _lines(other: Member, member: Member, claimed: Collection[str]) -> list[str]:
-    """How `member` finds `other`, but for names that are `claimed` by its own stack."""
+    """Return the lines for `other` in the hosts file of `member`, omitting names that are `claimed` by the member's stack."""
     found: dict[str, str] = {}
     for network in (one for one in other.names if one in member.names):
         own = other.addresses.get(network, other.address) if network in member.addresses else other.address

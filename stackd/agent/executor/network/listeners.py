@@ -1,4 +1,4 @@
-"""Who has a port of this host, for the fault that says it is taken, and whether a task has clients (/proc/net/tcp, proc(5))."""
+"""Inspects sockets through /proc (proc(5)): which process holds a host port, and whether a task listens or has clients."""
 
 from __future__ import annotations
 
@@ -20,34 +20,38 @@ _MONITOR = "/stackd/agent/executor/monitor/__main__.py"
 _RELAY = "/stackd/net/relay/__main__.py"
 
 _LISTENING = {"tcp": "0A", "udp": "07"}
-"""The state of a socket that receives from anyone, as these tables write it."""
+"""The state code of a listening socket in /proc/net/tcp and /proc/net/udp."""
 
 LISTEN_SECONDS = 5.0
-"""How long a task without a health check may take to listen before it gets a share of the clients all the same."""
+"""Time to wait for a task without a health check to listen, after which it receives traffic anyway."""
 
 FIRST_RANDOM_PORT = 32_768
-"""From here on Linux gives programs ports that leave the choice to it: clients can't know them."""
+"""Start of Linux's ephemeral port range. Clients can't know these ports, so stackd never waits for them."""
 
 UNDER_WAY_SECONDS = 0.05
-"""How long the first packet of a connection may take on a machine that has much to do. Until then a task may get clients that
-were led to it just before it was to have no more."""
+"""Maximum time that a connection's first packet is in flight on a loaded machine. A draining task can still get new connections
+for this long.
+"""
 
 _PAUSE_SECONDS = 0.02
 
 _CONNECTED = ("01", "03", "04", "08", "09", "0B")
-"""Connections that the program has, is about to have, those whose client has said all, and those that it has closed though the
-client hasn't got all of the answer: what is left of that goes with the task's network."""
+"""TCP states that count as an open connection: ESTABLISHED, SYN_RECV, FIN_WAIT1, CLOSE_WAIT, LAST_ACK and CLOSING. The closing
+states count because unsent data is lost when the task's network is removed.
+"""
 
 
 def in_use(protocol: str, port: int) -> str:
-    """The sentence for a port that a task can't have."""
+    """Return the error message for a host port that is in use, with the process that holds it."""
     holder = listener(protocol, port)
     return f"port {port}/{protocol} is already in use on this host{f' (by {holder})' if holder else ''}"
 
 
 def listener(protocol: str, port: int) -> str:
-    """`nginx, process 4711`, or the task whose monitor holds it; "" if that can't be told (it belongs to another user, or has
-    just gone)."""
+    """Return a description of the process or task that holds a host port, such as `nginx, process 4711`.
+
+    Return "" if the process belongs to another user or has just exited.
+    """
     inodes = {inode for table in (protocol, f"{protocol}6") for inode in _inodes(table, protocol, port)}
     sockets = {f"socket:[{inode}]" for inode in inodes}
     for process in Path("/proc").glob("[0-9]*"):
@@ -57,20 +61,19 @@ def listener(protocol: str, port: int) -> str:
 
 
 def has_clients(pid: int, ports: Set[int]) -> bool:
-    """Whether there are connections to these TCP ports in the network namespace of a process."""
+    """Return True if there are connections to these TCP ports in the network namespace of a process."""
     return bool(ports) and any(
         row[3] in _CONNECTED and int(row[1].rpartition(":")[2], 16) in ports for row in _connections(pid)
     )
 
 
 def _connections(pid: int) -> Iterator[list[str]]:
-    """The rows of the kernel's tables of TCP for the network namespace of a process."""
+    """Return the rows of /proc/net/tcp and tcp6 for the network namespace of a process."""
     return (line.split() for table in ("tcp", "tcp6") for line in _content(Path(f"/proc/{pid}/net", table)).splitlines()[1:])
 
 
 async def until_listening(pid: int, ports: Iterable[Port] = (), further: Set[int] = frozenset()) -> None:
-    """Return when a process, or one beside it in its network, listens on the targets of these ports and on the `further` ones,
-    or after a while."""
+    """Wait until the network namespace of `pid` has listeners on the targets of `ports` and on `extra_ports`, or a timeout."""
     targets = {port.target for port in ports if port.protocol == "tcp"} | further
     deadline = time.monotonic() + LISTEN_SECONDS
     while not targets <= open_ports(pid) and os.path.exists(f"/proc/{pid}") and time.monotonic() < deadline:
@@ -78,25 +81,27 @@ async def until_listening(pid: int, ports: Iterable[Port] = (), further: Set[int
 
 
 def awaited_ports(published: Set[int], others: Sequence[Set[int]], before: Set[int], *, has_company: bool) -> set[int]:
-    """The TCP ports on which a task without a health check has to listen before it gets a share of the clients. Alone it gets
-    them all at once. Where it is asked by name is known from the `others` of its service on this node, each with its ports, or
-    from the one `before` it."""
+    """Return the TCP ports on which a task without a health check must listen before it receives traffic.
+
+    The only replica of a service receives traffic at once. Unpublished ports are inferred from the service's other local tasks
+    (`others`), or else from the task's predecessor (`before`).
+    """
     known = set.intersection(*map(set, others)) if others else set(before if has_company else ())
     return (set(published) if has_company else set()) | {port for port in known if port < FIRST_RANDOM_PORT}
 
 
 def open_ports(pid: int) -> set[int]:
-    """The TCP ports on which others reach a process, or one beside it in its network."""
+    """Return the TCP ports that listen on non-loopback addresses in the network namespace of a process."""
     try:
         return listening.open_ports(f"/proc/{pid}/ns/net")
     except OSError:
-        pass  # it has ended, or that takes root
+        pass  # the process has exited, or this requires root
     listeners = (row[1].split(":") for row in _connections(pid) if row[3] == _LISTENING["tcp"])
     return {int(port, 16) for address, port in listeners if not address.endswith(LOOPBACKS)}
 
 
 def default_gateway(pid: int) -> str:
-    """Where the IPv4 packets of a process leave its network; "" if they don't, or it can't be told."""
+    """Return the IPv4 default gateway in the network namespace of a process, or "" if there is none or it can't be read."""
     for row in (line.split() for line in _content(Path(f"/proc/{pid}/net/route")).splitlines()[1:]):
         if int(row[1], 16) == int(row[7], 16) == 0:
             return socket.inet_ntoa(struct.pack("=I", int(row[2], 16)))
@@ -104,7 +109,7 @@ def default_gateway(pid: int) -> str:
 
 
 def _name(process: Path) -> str:
-    """What people know a process by."""
+    """Return a user-facing name for a process: its task or service if stackd started it, else its command name."""
     script, place = _last_words(process)
     if script.endswith(_RELAY):
         return _sharers(Path(place))
@@ -116,7 +121,7 @@ def _name(process: Path) -> str:
 
 
 def _sharers(relay: Path) -> str:
-    """Whose ports a relay carries: those of a service, or of one task alone."""
+    """Return a description of the service or single task whose ports a relay serves."""
     for path in (relay.parent.parent / "tasks").glob(f"{relay.name.removeprefix('sd')}*"):
         if record := TaskDirectory(path).record():
             return _task(TaskDirectory(path), record)
@@ -128,19 +133,19 @@ def _task(directory: TaskDirectory, record: TaskRecord) -> str:
 
 
 def _monitored(process: Path) -> TaskDirectory | None:
-    """The directory of the task whose monitor this is."""
+    """Return the task's directory if the process is a task monitor, else None."""
     script, directory = _last_words(process)
     return TaskDirectory(Path(directory)) if script.endswith(_MONITOR) else None
 
 
 def _last_words(process: Path) -> tuple[str, str]:
-    """Our own processes are started with a script and a directory."""
+    """Return the last two arguments of a process. For stackd's helper processes these are a script and a directory."""
     script, directory = ["", "", *_content(process / "cmdline").rstrip("\0").split("\0")][-2:]
     return script, directory
 
 
 def _keeps(process: Path, protocol: str, port: int) -> bool:
-    """Whether it is a monitor that keeps the port for its task: it doesn't listen there, so the kernel's tables don't say."""
+    """Return True if the process is a monitor that reserves this port. It binds without listening, so /proc/net omits it."""
     directory = _monitored(process)
     record = directory.record() if directory is not None and directory.started() else None
     return record is not None and any((one.protocol, one.published) == (protocol, port) for one in record.ports)

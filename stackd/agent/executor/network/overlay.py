@@ -1,6 +1,6 @@
-"""Process tasks on the cluster's networks: what their records say becomes interfaces, and is found again by a later daemon.
+"""Connects tasks to overlay networks. Task records become interfaces, which a restarted daemon finds again.
 
-Only where the host has nftables; elsewhere, and before `open`, nothing happens here: all tasks share the node's own network.
+This requires nftables. Without it, and before `open`, every method does nothing and all tasks share the node's bridge.
 """
 
 from __future__ import annotations
@@ -37,10 +37,10 @@ log = logging.getLogger(__name__)
 
 
 class ClusterNetworks:
-    """Those of one executor. Safe to call from any thread."""
+    """The overlay networks of one executor. Implements `NetworkBackend`. Thread-safe."""
 
     def __init__(self, state_dir: Path, changed: Callable[[Known], None], mend_others: Callable[[], Iterable[str]]) -> None:
-        """See `Wiring`."""
+        """Create the networks without opening them. The arguments are passed to the overlay reconciler."""
         self._state_dir = state_dir
         self._changed = changed
         self._mend_others = mend_others
@@ -50,7 +50,7 @@ class ClusterNetworks:
 
     @property
     def features(self) -> tuple[str, ...]:
-        """What the node can say of its networks."""
+        """Return the networking features that this node advertises."""
         if self._wiring is None:
             return ()
         return (
@@ -61,47 +61,49 @@ class ClusterNetworks:
 
     @property
     def mended(self) -> int:
-        """How often something had to be put back that somebody else had changed."""
+        """Return how many times network state was repaired after another program changed it."""
         return self._wiring.mended if self._wiring is not None else 0
 
     def open(self, living: Iterable[tuple[TaskId, TaskRecord, bool]]) -> None:
-        """Take up the living tasks, with whether they serve."""
+        """Start the overlay reconciler with the tasks that are still running, each with a flag that says if it receives
+        traffic.
+        """
         wiring = Wiring(self._state_dir, self._changed, self._mend_others)
         try:
             members = [(_member(id, record, serves=serves), _namespace(record)) for id, record, serves in living]
             wiring.open([*members, *self._proxy.members()])
         except (OSError, NftFailed) as error:
-            log.warning("all tasks share the node's own network, as this host can't have others: error=%s", error)
+            log.warning("overlay networks are unavailable, all tasks will share the node's bridge: error=%s", error)
             wiring.close()
             return
         self._wiring = wiring
 
     def close(self) -> None:
-        """Let go; everything stays as it is."""
+        """Stop the overlay reconciler, and leave the kernel state in place."""
         if self._wiring is not None:
             self._wiring.close()
             self._wiring = None
 
     def heed(self, message: NodeNetworks) -> None:
-        """A manager says how networks are to be."""
+        """Apply a network update from the manager."""
         if self._wiring is not None:
             self._wiring.heed(message)
 
     async def settle(self) -> None:
-        """Return once all that managers have said so far is in the kernel."""
+        """Wait until every network update received so far is in the kernel."""
         if self._wiring is not None:
             await asyncio.wrap_future(self._wiring.settled())
 
     def has_company(self, task_id: TaskId) -> bool:
-        """Whether another task of its service takes connections, on whatever node."""
+        """Return True if another task of the same service accepts connections, on any node."""
         return self._wiring is not None and self._wiring.has_company(task_id)
 
     async def sights(self) -> tuple[NetworkSight, ...]:
-        """How each network is that has tasks here."""
+        """Return the observed state of each network that has tasks on this node."""
         return await asyncio.to_thread(self._wiring.sights) if self._wiring is not None else ()
 
     def join(self, task_id: TaskId, record: TaskRecord) -> None:
-        """Put a prepared task on its networks. Raises TaskFault."""
+        """Connect a prepared task to its networks. Raises TaskFault."""
         if self._wiring is None or not (record.address or record.engine):
             return
         member = _member(task_id, record)
@@ -109,44 +111,45 @@ class ClusterNetworks:
         self._wiring.attach(member, _namespace(record))
 
     def connect_proxy(self, attachments: Sequence[Attachment]) -> Path | None:
-        """Have the network namespace of the node's proxy on these networks, and no others; its file. None where there are none.
-        Raises OSError."""
+        """Attach the ingress proxy's network namespace to exactly these networks, and return the namespace's path.
+
+        Return None if overlay networks are unavailable. Raises OSError.
+        """
         return self._proxy.connect(self._wiring, attachments) if self._wiring is not None else None
 
     def set_status_callback(self, report: Callable[[TaskStatus], None]) -> None:
         """Do nothing: only the Docker executor has attached containers, and it tracks them itself."""
 
     def serve(self, task_id: TaskId, *, serves: bool) -> None:
-        """Lead new connections to a task, or no more."""
+        """Start or stop routing new connections to a task."""
         if self._wiring is not None:
             self._wiring.serve(task_id, serves=serves)
 
     def stand_ins(self, task_id: TaskId) -> set[TaskId]:
-        """The other tasks of the node to which new connections to its service go."""
+        """Return the other local tasks that receive new connections for this task's service."""
         return self._wiring.stand_ins(task_id) if self._wiring is not None else set()
 
     def release(self, task_id: TaskId) -> None:
-        """A container leaves its networks and goes on."""
+        """Disconnect a container from its overlay networks while it keeps running."""
         if self._wiring is not None:
             self._wiring.release(task_id)
 
     def note_listening(self, service: str, ports: Set[int]) -> None:
-        """A task of a service is about to stop that listened on these TCP ports. The next one may have no other one here to go
-        by."""
+        """Remember the TCP ports of a stopping task, because its successor may have no other local replica to compare with."""
         self._former_ports.note(service, ports)
 
     def listened(self, service: str) -> frozenset[int]:
-        """Where the last task of a service here listened; nothing if that isn't known."""
+        """Return the TCP ports on which the service's last local task listened, or an empty set if they are unknown."""
         return self._former_ports.of(service)
 
     def leave(self, task_id: TaskId) -> None:
-        """The task is gone."""
+        """Delete the interfaces of a removed task."""
         if self._wiring is not None:
             self._wiring.detach(task_id)
 
 
 def addresses_on(context: TaskContext) -> dict[str, str]:
-    """A task's IPv4 address on each network of the cluster, by the network's name. Managers give them in the spec's order."""
+    """Return a task's IPv4 address on each overlay network, by network name. The manager lists them in the spec's order."""
     specs = (context.networks.get(attachment.network) for attachment in context.spec.networks)
     names = [spec.name for spec in specs if spec is not None and is_addressed(spec)]
     given = [attachment.v4.partition("/")[0] for attachment in context.assignment.attachments]
@@ -154,8 +157,10 @@ def addresses_on(context: TaskContext) -> dict[str, str]:
 
 
 def look_at_networks(state_dir: Path) -> tuple[int, list[str]]:
-    """How many interfaces the living tasks of an executor are to have on networks, and what is wrong with them, in words. Only
-    looks, with or without a daemon; needs root."""
+    """Return the number of overlay interfaces that an executor's running tasks should have, and a list of problems with them.
+
+    This is read-only, works with or without a daemon, and requires root.
+    """
     plugs: list[Plug] = []
     endpoints: dict[str, Endpoint] = {}
     tasks: dict[str, str] = {}
@@ -177,7 +182,7 @@ def look_at_networks(state_dir: Path) -> tuple[int, list[str]]:
         missing = plan(plugs, kernel.look(endpoints), spans.wanted(used))
         return len(plugs), [*(in_words(operation, tasks) for operation in missing), *spans.faults(used)]
     except OSError as error:
-        return len(plugs), [f"networks can't be looked at: {error.strerror}"]
+        return len(plugs), [f"cannot inspect the networks: {error.strerror}"]
     finally:
         kernel.close()
         for endpoint in endpoints.values():
@@ -185,22 +190,22 @@ def look_at_networks(state_dir: Path) -> tuple[int, list[str]]:
 
 
 def _own_subnet(record: TaskRecord) -> IPv4Network:
-    """The node's own network."""
+    """Return the subnet of the node's bridge, which the task's eth0 is on."""
     if record.engine is not None:
         return IPv4Network(record.engine.subnet)
     return IPv4Network((record.address, prefix_length(DEFAULT_POOLS[0])), strict=False)
 
 
 def _check_subnets(record: TaskRecord) -> None:
-    """Raise TaskFault if a network has addresses that mean the node's own network to a task."""
+    """Raise TaskFault if one of the task's overlay subnets overlaps the node's bridge subnet."""
     if record.engine is not None and not record.engine.subnet:
         return
     own = _own_subnet(record)
     for attachment in record.attachments:
         subnet = IPv4Interface(attachment.v4).network if attachment.v4 else None
         if subnet is not None and subnet.overlaps(own):
-            text = f"the network {subnet} overlaps with the node's own, {own}"
-            raise TaskFault("net.subnet.overlap", text, hint="give it another subnet, under another name")
+            text = f"network subnet {subnet} overlaps the node's bridge subnet {own}"
+            raise TaskFault("net.subnet.overlap", text, hint="create the network under a new name, with a different subnet")
 
 
 def _member(task_id: TaskId, record: TaskRecord, *, serves: bool = False) -> Member:
@@ -216,7 +221,7 @@ def _plugs(name: str, record: TaskRecord) -> tuple[Plug, ...]:
 
 
 def _gate(record: TaskRecord) -> Gate | None:
-    """None where an engine has put the task's eth0 into a network that others are to find it on."""
+    """Return the inbound filter for the task's eth0, or None if eth0 is on a Docker network where peers must reach it."""
     if record.engine is not None and not record.engine.subnet:
         return None
     return Gate(
@@ -229,12 +234,12 @@ def _gate(record: TaskRecord) -> Gate | None:
 
 
 def endpoint_name(task_id: TaskId) -> str:
-    """The host's end of a task's pair of interfaces; the kernel allows 15 characters."""
+    """Return the name of the host side of a task's veth pair. The kernel allows 15 characters."""
     return f"sd{task_id[:13]}"
 
 
 def _is_alive(record: TaskRecord) -> bool:
-    """Whether the process in the task's namespaces lives. That of an earlier version isn't known, and nobody has to know."""
+    """Return True if the task's init process is alive. Records from older versions name no process, and count as alive."""
     try:
         return not record.init or identity(int(record.init.split()[0])) == record.init
     except OSError:

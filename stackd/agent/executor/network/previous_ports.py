@@ -1,6 +1,7 @@
-"""Where the last task of each service on this node listened: the next one gets clients once it listens there, too.
+"""Remembers the ports on which each service's last local task listened. Its successor gets traffic once it listens there too.
 
-On file, since the daemon may end between the two. It is only a hint: without it the next task gets its clients at once.
+The ports are stored on disk, because the daemon may restart in between. They are only a hint: without them, the next task gets
+traffic at once.
 """
 
 from __future__ import annotations
@@ -16,22 +17,22 @@ from stackd.util.files import write_atomic
 log = logging.getLogger(__name__)
 
 MOST = 1_000
-"""Services that are remembered; those that were noted last."""
+"""Maximum number of services to remember. The least recently updated ones are dropped."""
 
 
 class FormerPorts:
-    """Those of one executor, in a file of its data directory."""
+    """The last known listening ports of each service, in a file in the executor's state directory."""
 
     def __init__(self, state_dir: Path) -> None:
         self._path = state_dir / "former-ports"
         self._known: dict[str, list[int]] | None = None
 
     def of(self, service: str) -> frozenset[int]:
-        """Nothing if that isn't known."""
+        """Return the service's last known ports, or an empty set."""
         return frozenset(self._read().get(service, ()))
 
     def note(self, service: str, ports: Set[int]) -> None:
-        """A task of the service is about to stop that listens on these TCP ports."""
+        """Record the TCP ports of a task of `service` that is about to stop."""
         known = self._read()
         if known.get(service, []) == sorted(ports):
             return
@@ -43,7 +44,7 @@ class FormerPorts:
         try:
             write_atomic(self._path, msgspec.json.encode(known))
         except OSError as error:
-            log.warning("ports not on file: service=%s error=%s", service, error)
+            log.warning("failed to save a service's listening ports: service=%s error=%s", service, error)
 
     def _read(self) -> dict[str, list[int]]:
         if self._known is None:

@@ -1,7 +1,6 @@
-"""The network namespace of the node's proxy: on the networks of the tasks that it leads requests to, as a task would be.
+"""The network namespace of the ingress proxy, which is attached to its backends' networks like a task.
 
-It is in a directory that lasts as long as the host is up, with all that the proxy needs; so the proxy outlives the daemon.
-Which networks it is on is on file there.
+The namespace, its list of networks and the proxy's files are in a directory under /run, so the proxy outlives the daemon.
 """
 
 from __future__ import annotations
@@ -24,35 +23,35 @@ from stackd.net.overlay.reconciler import Member, Wiring
 PLACE = Path("/run/stackd/proxies")
 
 OWNER = "owner"
-"""The file that names the data directory."""
+"""Name of the file that holds the path of the owning data directory."""
 
 _ID = TaskId("the proxy")
 _NAMESPACE = "namespace"
 
 _NAME = "sdproxy"
-"""Its ends of interfaces on the host's side."""
+"""Name prefix for the host side of the proxy's veth pairs."""
 
 _decode = decoder(tuple[Attachment, ...]).decode
 
 
 def orphans() -> Iterator[Path]:
-    """The directories of proxies whose data directory is gone: nobody is left who would end them."""
+    """Yield the directories of proxies whose data directory no longer exists. No daemon would otherwise stop them."""
     for folder in PLACE.iterdir() if PLACE.is_dir() else ():
         try:
             if not Path((folder / OWNER).read_text()).is_dir():
                 yield folder
         except OSError:
-            continue  # somebody is just making it, or removing it
+            continue  # the directory is being created or removed
 
 
 def forget(folder: Path) -> None:
-    """Remove the directory of a proxy that has ended."""
+    """Remove the namespace and directory of a proxy that has exited."""
     namespaces.remove(folder / _NAMESPACE)
     shutil.rmtree(folder, ignore_errors=True)
 
 
 class ProxyNetwork:
-    """That of one data directory, `owner`."""
+    """The ingress proxy's network namespace for the data directory `owner`."""
 
     def __init__(self, owner: Path) -> None:
         self._owner = owner.resolve()
@@ -62,12 +61,15 @@ class ProxyNetwork:
         self._present: tuple[Attachment, ...] | None = None
 
     def members(self) -> Iterator[tuple[Member, str]]:
-        """The proxy as an earlier daemon has left it, if it did."""
+        """Yield the proxy's overlay membership and namespace path, if a previous daemon created them."""
         if namespaces.is_namespace(self._namespace) and (known := self._known()):
             yield self._member(known), str(self._namespace)
 
     def connect(self, wiring: Wiring, attachments: Sequence[Attachment]) -> Path | None:
-        """Have it on these networks alone; None if it isn't to be on any, and never was. Raises OSError."""
+        """Attach the namespace to exactly these networks, and return its path. Raises OSError.
+
+        Return None if there are no networks and the namespace was never created.
+        """
         wanted = tuple(attachments)
         if not wanted and not self._folder.exists():
             return None
@@ -88,7 +90,9 @@ class ProxyNetwork:
         return known
 
     def _member(self, attachments: Sequence[Attachment]) -> Member:
-        """Its interfaces have the names of their networks: others come and go."""
+        """Return the proxy's overlay membership. Interfaces are named after their network, so names stay stable as the set
+        changes.
+        """
         plugs = tuple(
             Plug(plug.endpoint, plug.network, f"net{hashlib.sha256(plug.network.encode()).hexdigest()[:10]}", plug.addresses)
             for plug in plugs_of(_NAME, attachments)

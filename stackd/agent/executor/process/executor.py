@@ -1,7 +1,7 @@
-"""The process executor: tasks are child processes, each held by a monitor that outlives the daemon. Needs no engine.
+"""The process executor, which needs no container runtime. Each task is a process under a monitor that outlives the daemon.
 
-As root every task has namespaces and a file tree of its own. As a normal user (or as a root who may not make namespaces)
-tasks are plain processes of that user, and what would need more is refused with a reason (see spec.py).
+With root, every task gets its own namespaces and root file system. Without the right to create namespaces, tasks are plain
+processes of the daemon's user, and settings that need isolation are rejected with a reason (see `plan`).
 """
 
 from __future__ import annotations
@@ -13,7 +13,7 @@ import os
 from pathlib import Path
 
 from stackd.agent.executor.base import Controller, TaskContext
-from stackd.agent.executor.pid_limit import trouble_of_host
+from stackd.agent.executor.pid_limit import check_process_limit
 from stackd.agent.executor.process.cgroups import CGROUP_ROOT, Groups, detect
 from stackd.agent.executor.process.controller import ProcessController
 from stackd.agent.executor.process.host import ProcessHost
@@ -27,8 +27,11 @@ log = logging.getLogger(__name__)
 
 
 class ProcessExecutor:
-    """Runs tasks as processes of this host. Everything lies under `state_dir`, which is made if missing; `hidden` is the
-    directory no task may see (the daemon's data directory; by default `state_dir`)."""
+    """Runs tasks as processes on this host.
+
+    All state is under `state_dir`, which is created if missing. `hidden` is the daemon's data directory (by default
+    `state_dir`), which no task may see.
+    """
 
     def __init__(self, state_dir: Path, *, hidden: Path | None = None, cgroup_root: Path = CGROUP_ROOT) -> None:
         state_dir.mkdir(mode=0o700, parents=True, exist_ok=True)
@@ -53,13 +56,15 @@ class ProcessExecutor:
 
     async def start(self) -> None:
         if not self._isolated:
-            log.info("no right to make namespaces: tasks are plain processes without limits, volumes, configs, mapped ports")
+            log.info(
+                "cannot create namespaces: tasks run as plain processes, without limits, volumes, configs or port mappings"
+            )
             trouble = await asyncio.to_thread(trouble_with_images, self._host.place)
-            log.info("images without root: %s", trouble or "in user namespaces")
+            log.info("rootless images: %s", trouble or "supported through user namespaces")
         elif self._groups is None:
-            log.info("no writable control groups: tasks that ask for limits are refused")
+            log.info("no writable cgroups: tasks with resource limits will be rejected")
         if ended := await asyncio.to_thread(end_ghosts, self._host.tasks):
-            log.warning("tasks ended whose directory was removed while they ran: number=%s", ended)
+            log.warning("killed orphaned tasks whose directory had been removed: number=%s", ended)
         await asyncio.to_thread(self._host.images.store.sweep)
         await asyncio.to_thread(self._host.reopen)
         await self._host.resume_names()
@@ -68,7 +73,7 @@ class ProcessExecutor:
         return self._host.describe()
 
     async def trouble(self) -> NodeTrouble | None:
-        return trouble_of_host()
+        return check_process_limit()
 
     async def strangers(self) -> str:
         return ""
@@ -97,11 +102,13 @@ class ProcessVolumes:
 
 
 def way_of_ports() -> tuple[str, str]:
-    """Which way published ports take to process tasks on this host, if the caller runs the daemon: `rules` (of the kernel),
-    `relay` or `direct`; and a sentence that says why, or what it costs."""
+    """Return how published ports would reach process tasks if the current user ran the daemon, and an explanation.
+
+    The mode is `rules` (nftables), `relay` or `direct`.
+    """
     if not may_isolate():
-        return "direct", "without root a task has no network of its own: it listens on the host's ports itself"
+        return "direct", "without root, tasks have no network namespace and listen directly on the host's ports"
     found = find_publishing()
     if found.nft is None:
         return "relay", f"{found.reason}; {found.cost}"
-    return "rules", "nftables forwards them"
+    return "rules", "forwarded by nftables"
