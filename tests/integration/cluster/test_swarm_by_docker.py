@@ -1,4 +1,4 @@
-"""Docker's own command forms a cluster of three, works through a manager that doesn't lead, and while the leader dies."""
+"""The Docker CLI forms a three-node cluster, works through a follower, and keeps working while the leader dies."""
 
 from __future__ import annotations
 
@@ -40,7 +40,7 @@ def serves_hello(node: ClusterNode, client: ClusterNode) -> bool:
         return False
 
 
-def test_the_tutorial_of_swarm_forms_a_cluster_that_outlives_its_leader(cluster: Cluster) -> None:
+def test_swarm_tutorial_forms_a_cluster_on_fresh_docker_engines_that_survives_losing_its_leader(cluster: Cluster) -> None:
     one, two, three = map(DockerCommand, cluster.nodes)
     assert "This node is not a swarm manager" in one.refused("node ls")
     said = one("swarm init --advertise-addr eth0")
@@ -69,9 +69,9 @@ def test_the_tutorial_of_swarm_forms_a_cluster_that_outlives_its_leader(cluster:
 
     one("service create --detach --no-resolve-image --name before IMAGE sleep 1000".replace("IMAGE", IMAGE))
     cluster[0].kill()
-    two(f"service create --detach --no-resolve-image --name after {IMAGE} sleep 1000")  # nobody leads for a moment
+    two(f"service create --detach --no-resolve-image --name after {IMAGE} sleep 1000")  # there is no leader for a moment
     assert {"before", "after"} <= set(three("service ls --format '{{.Name}}'").split())
-    cluster.eventually(lambda: "Unreachable" in two("node ls"), "the managers miss it")
+    cluster.eventually(lambda: "Unreachable" in two("node ls"), "the killed manager is unreachable")
 
     cluster[0].start()
     cluster.until_ready(3)
@@ -98,4 +98,4 @@ def test_the_tutorial_of_swarm_forms_a_cluster_that_outlives_its_leader(cluster:
     assert two("swarm ca") != root
     three("swarm leave --force")
     assert "inactive" in three("info --format '{{.Swarm.LocalNodeState}}'")
-    cluster.eventually(lambda: "node3" not in two("node ls"), "the others have let go of it")
+    cluster.eventually(lambda: "node3" not in two("node ls"), "node3 is removed from the node list")

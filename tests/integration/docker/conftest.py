@@ -1,4 +1,4 @@
-"""One private engine for all tests here; each test has an executor, and so containers, of its own."""
+"""Fixtures for the Docker executor. All tests share one private dockerd, and each has its own executor and containers."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ from tests.support.hosts.dockerd import PrivateDockerd, private_dockerd
 from tests.support.images.rootfs import busybox_archive
 
 SECONDS = 30.0
-"""Longest any single step of a test may take; they take tenths of a second on a quiet machine."""
+"""Timeout for one step of a test. Steps take tenths of a second on an idle machine."""
 
 
 @pytest.fixture(scope="session")
@@ -31,7 +31,7 @@ def dockerd() -> Iterator[PrivateDockerd]:
 
 
 class Bench:
-    """Executors on one engine and one state directory, as a daemon and its successors have them."""
+    """Creates executors on one dockerd and one state directory, like successive runs of a daemon."""
 
     def __init__(self, dockerd: PrivateDockerd, state_dir: Path) -> None:
         self.dockerd = dockerd
@@ -48,7 +48,7 @@ class Bench:
 
     @contextlib.asynccontextmanager
     async def task(self, context: TaskContext) -> AsyncIterator[Controller]:
-        """A controller of an executor of its own."""
+        """Yield a controller for the task, on a new executor."""
         async with self.executor() as executor:
             yield executor.controller(context)
 
@@ -77,12 +77,12 @@ def bench(dockerd: PrivateDockerd, tmp_path: Path) -> Iterator[Bench]:
         if bench.containers():
             dockerd.docker("rm", "--force", "--volumes", *bench.containers())
         shutil.rmtree(bench.memory, ignore_errors=True)
-        Relays(tmp_path / "docker/relays").reopen()  # nobody needs them any more
+        Relays(tmp_path / "docker/relays").reopen()  # stops the unused relays
         asyncio.run(_without_networks(tmp_path / "docker"))
 
 
 async def _without_networks(state_dir: Path) -> None:
-    """As a later daemon does, which finds no containers."""
+    """Remove leftover network state, as a restarted daemon does when it finds no containers."""
     networks = TaskNetworks(state_dir.resolve())
     await networks.open()
     for task_id in networks.tasks():
@@ -92,7 +92,7 @@ async def _without_networks(state_dir: Path) -> None:
 
 @pytest.fixture
 def run() -> Callable[..., None]:
-    """Run an async scenario, with a bound."""
+    """Return a function that runs an async scenario with a timeout."""
 
     def runner(scenario: Callable[[], object]) -> None:
         async def bounded() -> None:

@@ -1,4 +1,4 @@
-"""Containers on networks of the cluster: everything is there in their first moment, and outlives daemons."""
+"""Containers on overlay networks: interfaces and DNS are ready when the program starts, and survive daemon restarts."""
 
 from __future__ import annotations
 
@@ -39,7 +39,7 @@ FIRST_WORDS = "wget -qO- http://web/; nslookup web; nslookup tasks.web; ip -o ad
 
 
 def on(context: TaskContext, addresses: Mapping[str, str], *, internal: bool = False) -> TaskContext:
-    """The task with these addresses, by network."""
+    """Return the task with these overlay addresses, given by network name."""
     return replace(
         context,
         assignment=msgspec.structs.replace(
@@ -77,7 +77,7 @@ async def running(executor: DockerExecutor, context: TaskContext) -> Controller:
 
 
 async def serving(executor: DockerExecutor, context: TaskContext) -> Controller:
-    """A task of `a_server` that answers."""
+    """Start an `a_server` task, and wait until it listens."""
     task = await running(executor, context)
     while 80 not in open_ports(await task.pid()):
         await asyncio.sleep(0.01)
@@ -85,7 +85,7 @@ async def serving(executor: DockerExecutor, context: TaskContext) -> Controller:
 
 
 async def said(task: Controller) -> str:
-    """All that it has written, once it has ended."""
+    """Wait for the task to exit, and return its whole log."""
     await task.wait()
     return "\n".join(
         [line.line.decode() async for block in task.logs(follow=False, tail=-1, since=Instant(0)) for line in block]
@@ -93,11 +93,11 @@ async def said(task: Controller) -> str:
 
 
 async def asked(bench: Bench, container: str, command: str) -> str:
-    """What a command says in a running container."""
+    """Run a shell command in a running container, and return its output."""
     return await asyncio.to_thread(bench.dockerd.docker, "exec", container, "sh", "-c", command)
 
 
-def test_a_container_finds_and_reaches_others_in_its_first_moment(bench: Bench, run: Run) -> None:
+def test_container_can_resolve_and_reach_other_tasks_as_soon_as_its_program_starts(bench: Bench, run: Run) -> None:
     async def scenario() -> None:
         async with bench.executor() as executor:
             assert KNOWS_NETWORKS in (await executor.describe()).features
@@ -124,7 +124,7 @@ def test_a_container_finds_and_reaches_others_in_its_first_moment(bench: Bench, 
     run(scenario)
 
 
-def test_names_and_addresses_outlive_daemons_and_are_mended(bench: Bench, run: Run) -> None:
+def test_container_dns_survives_a_daemon_restart_and_a_deleted_interface_is_repaired(bench: Bench, run: Run) -> None:
     async def scenario() -> None:
         server = a_server("one", "10.9.0.2")
         async with bench.executor() as executor:
@@ -150,8 +150,8 @@ def test_names_and_addresses_outlive_daemons_and_are_mended(bench: Bench, run: R
     run(scenario)
 
 
-def test_containers_on_the_engines_networks_go_on_and_find_new_ones(bench: Bench, run: Run) -> None:
-    """As those that an earlier version has started."""
+def test_container_on_docker_networks_keeps_running_and_is_added_to_the_overlay(bench: Bench, run: Run) -> None:
+    """This covers containers that an older stackd version started."""
 
     async def scenario() -> None:
         old, new = a_server("old", "10.9.0.2"), a_server("new", "10.9.0.3")
@@ -178,8 +178,8 @@ def test_containers_on_the_engines_networks_go_on_and_find_new_ones(bench: Bench
 
 
 @pytest.mark.timeout(300)
-def test_daemons_and_engines_that_are_killed_at_any_moment_leave_nothing_behind(tmp_path: Path) -> None:
-    """In the long form it is `make churn EXECUTOR=docker`."""
+def test_killing_stackd_or_dockerd_at_random_moments_leaves_no_network_state_behind(tmp_path: Path) -> None:
+    """`make churn EXECUTOR=docker` runs a longer version of this test."""
     command = ("unshare", "--net", sys.executable, network_churn.__file__, "docker", tmp_path / "state", "5")
     done = subprocess.run(command, capture_output=True, text=True, check=False)
     assert done.returncode == 0, done.stdout + done.stderr

@@ -1,4 +1,4 @@
-"""Daemons that come and go, and an engine that does: nothing is started twice and no exit is missed."""
+"""Restarts of stackd and dockerd: no task is started twice, and no exit is missed."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ async def until_it_answers(executor: DockerExecutor, answers: bool = True) -> No
             await asyncio.sleep(0.02)
 
 
-def test_a_new_daemon_adopts_a_running_task_and_learns_its_exit(bench: Bench, run: Run) -> None:
+def test_restarted_daemon_adopts_a_running_container_and_sees_its_exit(bench: Bench, run: Run) -> None:
     context = a_context()
 
     async def scenario() -> None:
@@ -50,7 +50,7 @@ def test_a_new_daemon_adopts_a_running_task_and_learns_its_exit(bench: Bench, ru
     run(scenario)
 
 
-def test_a_new_daemon_adopts_a_task_that_was_only_prepared(bench: Bench, run: Run) -> None:
+def test_restarted_daemon_adopts_and_starts_a_prepared_container(bench: Bench, run: Run) -> None:
     context = a_context()
 
     async def scenario() -> None:
@@ -65,7 +65,7 @@ def test_a_new_daemon_adopts_a_task_that_was_only_prepared(bench: Bench, run: Ru
     run(scenario)
 
 
-def test_an_exit_while_no_daemon_watched_is_known_with_its_code(bench: Bench, run: Run) -> None:
+def test_container_exit_while_the_daemon_was_down_is_reported_with_its_code(bench: Bench, run: Run) -> None:
     context = a_context(shell("trap 'exit 4' TERM; sleep 1000000 & wait"))
 
     async def scenario() -> None:
@@ -84,7 +84,7 @@ def test_an_exit_while_no_daemon_watched_is_known_with_its_code(bench: Bench, ru
     run(scenario)
 
 
-def test_a_task_that_has_ended_is_not_started_a_second_time(bench: Bench, run: Run) -> None:
+def test_exited_container_is_not_started_a_second_time(bench: Bench, run: Run) -> None:
     context = a_context(shell("echo once"))
 
     async def scenario() -> None:
@@ -101,7 +101,7 @@ def test_a_task_that_has_ended_is_not_started_a_second_time(bench: Bench, run: R
     run(scenario)
 
 
-def test_two_daemons_on_one_engine_leave_each_others_containers_alone(
+def test_two_daemons_on_one_docker_engine_ignore_each_others_containers(
     dockerd: PrivateDockerd, tmp_path: Path, run: Run
 ) -> None:
     context = a_context()
@@ -123,20 +123,20 @@ def test_two_daemons_on_one_engine_leave_each_others_containers_alone(
     run(scenario)
 
 
-def test_an_address_that_cannot_be_an_engines_is_refused(tmp_path: Path) -> None:
+def test_docker_executor_rejects_an_invalid_docker_host_address(tmp_path: Path) -> None:
     with pytest.raises(StackdError) as raised:
         DockerExecutor("gopher://nowhere", tmp_path / "docker")
     assert raised.value.code == "agent.docker.host"
 
 
-def test_without_an_engine_operations_ask_to_be_repeated(tmp_path: Path, run: Run) -> None:
+def test_docker_executor_raises_a_retryable_fault_when_dockerd_is_down(tmp_path: Path, run: Run) -> None:
     async def scenario() -> None:
         executor = DockerExecutor(f"unix://{tmp_path}/none.sock", tmp_path / "docker")
         await executor.start()
         try:
             assert (await executor.trouble()).unattended
             assert (await executor.describe()).executors == ("docker", "container")
-            with pytest.raises(TaskFault, match="engine is away") as raised:
+            with pytest.raises(TaskFault, match="Docker Engine is unavailable") as raised:
                 await executor.controller(a_context()).prepare()
             assert raised.value.retry is Retry.LATER
         finally:
@@ -147,13 +147,13 @@ def test_without_an_engine_operations_ask_to_be_repeated(tmp_path: Path, run: Ru
 
 @pytest.fixture
 def mortal() -> Iterator[PrivateDockerd]:
-    """An engine of the test's own, to be killed."""
+    """Start a dockerd that the test may kill."""
     with private_dockerd() as engine:
         engine.import_image(IMAGE, busybox_archive())
         yield engine
 
 
-def test_a_daemon_starts_beside_an_engine_that_hangs(mortal: PrivateDockerd, tmp_path: Path, run: Run) -> None:
+def test_docker_executor_starts_even_if_dockerd_hangs(mortal: PrivateDockerd, tmp_path: Path, run: Run) -> None:
     async def scenario() -> None:
         executor = DockerExecutor(mortal.url, tmp_path / "docker")
         mortal.signal(signal.SIGSTOP)
@@ -170,9 +170,7 @@ def test_a_daemon_starts_beside_an_engine_that_hangs(mortal: PrivateDockerd, tmp
 
 
 @pytest.mark.parametrize("how", ["kill", "stop"])
-def test_a_wait_outlives_the_engine_and_everything_goes_on_when_it_is_back(
-    mortal: PrivateDockerd, tmp_path: Path, run: Run, how: str
-) -> None:
+def test_docker_controller_wait_survives_a_dockerd_restart(mortal: PrivateDockerd, tmp_path: Path, run: Run, how: str) -> None:
     async def scenario() -> None:
         executor = DockerExecutor(mortal.url, tmp_path / "docker")
         await executor.start()
@@ -186,7 +184,7 @@ def test_a_wait_outlives_the_engine_and_everything_goes_on_when_it_is_back(
             with pytest.raises(TaskFault) as raised:
                 await prepared.start()
             assert raised.value.retry is Retry.LATER
-            if how == "kill":  # a stopped engine ends its containers first, and says so
+            if how == "kill":  # on SIGTERM, dockerd stops its containers first and reports their exits
                 assert not waiting.done()
             await asyncio.to_thread(mortal.start)
             ended = await waiting

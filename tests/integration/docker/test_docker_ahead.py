@@ -1,4 +1,4 @@
-"""Containers that are started before their turn: nothing of theirs runs until it comes, and none is left if it never does."""
+"""Prestarted containers: their program doesn't run before their turn, and unused ones are removed."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ BEGIN = shell("trap 'exit 3' TERM; echo begun; sleep 1000000 & wait")
 
 
 def held(context: TaskContext) -> TaskContext:
-    """The task, made while its predecessor still runs."""
+    """Return the task with the desired state READY, as when its predecessor is still running."""
     return replace(context, assignment=msgspec.structs.replace(context.assignment, desired=TaskState.READY))
 
 
@@ -40,7 +40,7 @@ async def begun(task: Controller) -> None:
         await asyncio.sleep(0.02)
 
 
-def test_a_container_is_started_ahead_and_its_program_begins_at_its_turn(bench: Bench, run: Run) -> None:
+def test_prestarted_container_runs_its_program_only_when_the_task_is_started(bench: Bench, run: Run) -> None:
     context = held(a_context(BEGIN))
 
     def state() -> dict[str, object]:
@@ -51,7 +51,7 @@ def test_a_container_is_started_ahead_and_its_program_begins_at_its_turn(bench: 
             await task.prepare()
             await task.stand_by()
             assert state()["Running"]
-        async with bench.task(context) as task:  # a later daemon
+        async with bench.task(context) as task:  # a restarted daemon
             found = await task.adopt()
             assert found is not None
             assert (found.running, found.exit, await said(task)) == (False, None, [])
@@ -67,7 +67,7 @@ def test_a_container_is_started_ahead_and_its_program_begins_at_its_turn(bench: 
     run(scenario)
 
 
-def test_a_container_whose_turn_never_comes_or_that_is_killed_before_does_no_harm(bench: Bench, run: Run) -> None:
+def test_prestarted_container_can_be_stopped_killed_or_started_early_without_leftovers(bench: Bench, run: Run) -> None:
     async def scenario() -> None:
         async with bench.executor() as executor:
             unneeded, killed, hurried, probed = (

@@ -1,4 +1,4 @@
-"""A task's whole life on a real engine: prepare, start, wait, stop, remove."""
+"""The lifecycle of a task on a real Docker Engine: prepare, start, wait, stop, remove."""
 
 from __future__ import annotations
 
@@ -37,7 +37,7 @@ async def read_log(controller: object) -> list[tuple[str, bytes]]:
     return [(line.stream, line.line) async for block in controller.logs(follow=False, tail=-1, since=0) for line in block]  # type: ignore[attr-defined]
 
 
-def test_a_task_is_created_ahead_started_stopped_and_removed_without_a_trace(bench: Bench, run: Run) -> None:
+def test_docker_task_is_prepared_started_stopped_and_removed_completely(bench: Bench, run: Run) -> None:
     async def scenario() -> None:
         async with bench.task(a_context()) as task:
             assert await task.adopt() is None
@@ -61,7 +61,7 @@ def test_a_task_is_created_ahead_started_stopped_and_removed_without_a_trace(ben
     run(scenario)
 
 
-def test_the_container_carries_the_tasks_name_and_labels(bench: Bench, run: Run) -> None:
+def test_container_has_the_name_and_labels_of_its_task(bench: Bench, run: Run) -> None:
     context = a_context(labels=(("team", "shop"),))
 
     async def scenario() -> None:
@@ -76,7 +76,7 @@ def test_the_container_carries_the_tasks_name_and_labels(bench: Bench, run: Run)
     run(scenario)
 
 
-def test_preparing_and_starting_twice_is_the_same_as_once(bench: Bench, run: Run) -> None:
+def test_docker_controller_prepare_and_start_are_idempotent(bench: Bench, run: Run) -> None:
     context = a_context()
 
     async def scenario() -> None:
@@ -90,7 +90,7 @@ def test_preparing_and_starting_twice_is_the_same_as_once(bench: Bench, run: Run
 
 
 @pytest.mark.parametrize(("line", "code", "error"), [("exit 0", 0, ""), ("exit 7", 7, "task: non-zero exit (7)")])
-def test_an_exit_is_reported_with_its_code(bench: Bench, run: Run, line: str, code: int, error: str) -> None:
+def test_container_exit_is_reported_with_its_exit_code(bench: Bench, run: Run, line: str, code: int, error: str) -> None:
     async def scenario() -> None:
         before = time.time_ns()
         async with bench.task(a_context(shell(line))) as task:
@@ -106,7 +106,7 @@ def test_an_exit_is_reported_with_its_code(bench: Bench, run: Run, line: str, co
     run(scenario)
 
 
-def test_a_container_killed_by_hand_is_noticed_at_once(bench: Bench, run: Run) -> None:
+def test_docker_controller_notices_an_external_docker_kill(bench: Bench, run: Run) -> None:
     async def scenario() -> None:
         async with bench.task(a_context()) as task:
             handle = await task.prepare()
@@ -118,7 +118,7 @@ def test_a_container_killed_by_hand_is_noticed_at_once(bench: Bench, run: Run) -
     run(scenario)
 
 
-def test_a_container_removed_by_hand_has_ended(bench: Bench, run: Run) -> None:
+def test_externally_removed_container_counts_as_failed(bench: Bench, run: Run) -> None:
     async def scenario() -> None:
         async with bench.task(a_context()) as task:
             handle = await task.prepare()
@@ -133,7 +133,7 @@ def test_a_container_removed_by_hand_has_ended(bench: Bench, run: Run) -> None:
     run(scenario)
 
 
-def test_a_command_that_does_not_exist_fails_in_the_engines_words(bench: Bench, run: Run) -> None:
+def test_missing_command_fails_the_start_with_dockers_error_message(bench: Bench, run: Run) -> None:
     async def scenario() -> None:
         async with bench.task(a_context(("no-such-command",))) as task:
             await task.prepare()
@@ -146,7 +146,7 @@ def test_a_command_that_does_not_exist_fails_in_the_engines_words(bench: Bench, 
 
 
 @pytest.mark.parametrize("image", ["nowhere.invalid/shop:1", "Not A Name", "sha256:" + "0" * 64])
-def test_an_image_that_cannot_be_had_is_a_final_fault(bench: Bench, run: Run, image: str) -> None:
+def test_unavailable_image_is_a_permanent_fault(bench: Bench, run: Run, image: str) -> None:
     async def scenario() -> None:
         async with bench.task(a_context(image=image)) as task:
             with pytest.raises(TaskFault) as raised:
@@ -158,7 +158,7 @@ def test_an_image_that_cannot_be_had_is_a_final_fault(bench: Bench, run: Run, im
     run(scenario)
 
 
-def test_an_image_named_by_its_id_needs_no_registry(bench: Bench, run: Run) -> None:
+def test_image_given_by_id_is_used_without_a_registry(bench: Bench, run: Run) -> None:
     image = bench.dockerd.docker("images", "--quiet", "--no-trunc", "busybox:1").split()[0]
 
     async def scenario() -> None:
@@ -168,7 +168,7 @@ def test_an_image_named_by_its_id_needs_no_registry(bench: Bench, run: Run) -> N
     run(scenario)
 
 
-def test_a_mount_of_a_missing_path_is_refused_before_the_start(bench: Bench, run: Run) -> None:
+def test_bind_mount_of_a_missing_path_fails_during_prepare(bench: Bench, run: Run) -> None:
     mount = Mount(type=MountType.BIND, source="/no/such/path", target="/data")
 
     async def scenario() -> None:
@@ -180,7 +180,7 @@ def test_a_mount_of_a_missing_path_is_refused_before_the_start(bench: Bench, run
     run(scenario)
 
 
-def test_a_published_port_answers_and_a_second_task_on_it_fails(bench: Bench, run: Run) -> None:
+def test_host_mode_port_is_reachable_and_a_second_task_on_it_fails(bench: Bench, run: Run) -> None:
     ports = {"ports": (Port(target=8080, published=a_port(), mode=PublishMode.HOST),)}
     serve = shell("while true; do echo hello | nc -l -p 8080; done")
 
@@ -202,7 +202,7 @@ def test_a_published_port_answers_and_a_second_task_on_it_fails(bench: Bench, ru
     run(scenario)
 
 
-def test_a_port_is_free_again_when_the_exit_is_reported(bench: Bench, run: Run) -> None:
+def test_published_port_is_free_as_soon_as_the_task_has_stopped(bench: Bench, run: Run) -> None:
     ports = {"ports": (Port(target=8080, published=a_port()),)}
 
     async def scenario() -> None:
@@ -216,7 +216,7 @@ def test_a_port_is_free_again_when_the_exit_is_reported(bench: Bench, run: Run) 
     run(scenario)
 
 
-def test_a_task_that_outgrows_its_memory_is_reported_as_such(bench: Bench, run: Run) -> None:
+def test_container_over_its_memory_limit_is_reported_as_oom_killed(bench: Bench, run: Run) -> None:
     grow = shell("x=x; while true; do x=$x$x; done")
 
     async def scenario() -> None:
@@ -234,7 +234,7 @@ def check(line: str, **settings: int) -> Healthcheck:
     return Healthcheck(test=("CMD-SHELL", line), interval_ns=Duration(SECOND // 10), **settings)  # type: ignore[arg-type]
 
 
-def test_a_task_with_a_healthcheck_has_started_when_it_is_healthy(bench: Bench, run: Run) -> None:
+def test_docker_controller_start_waits_until_the_health_check_passes(bench: Bench, run: Run) -> None:
     command = shell("usleep 300000; touch /tmp/up; sleep 1000")
 
     async def scenario() -> None:
@@ -246,7 +246,7 @@ def test_a_task_with_a_healthcheck_has_started_when_it_is_healthy(bench: Bench, 
     run(scenario)
 
 
-def test_a_task_that_never_gets_healthy_ends_with_the_probes_last_words(bench: Bench, run: Run) -> None:
+def test_container_that_never_becomes_healthy_fails_with_the_health_check_output(bench: Bench, run: Run) -> None:
     never = check("echo connection refused; exit 1", retries=2)
 
     async def scenario() -> None:
@@ -259,7 +259,7 @@ def test_a_task_that_never_gets_healthy_ends_with_the_probes_last_words(bench: B
     run(scenario)
 
 
-def test_a_task_that_ends_before_it_is_healthy_has_not_started(bench: Bench, run: Run) -> None:
+def test_container_that_exits_before_it_is_healthy_fails_its_start(bench: Bench, run: Run) -> None:
     async def scenario() -> None:
         async with bench.task(a_context(shell("exit 5"), healthcheck=check("true", start_period_ns=SECOND))) as task:
             await task.prepare()
@@ -270,7 +270,7 @@ def test_a_task_that_ends_before_it_is_healthy_has_not_started(bench: Bench, run
     run(scenario)
 
 
-def test_a_running_task_that_turns_unhealthy_is_stopped_and_says_why(bench: Bench, run: Run) -> None:
+def test_container_that_becomes_unhealthy_is_stopped_with_the_health_check_output(bench: Bench, run: Run) -> None:
     turning = check("test -e /tmp/up || { echo lost it; exit 1; }", retries=1)
 
     async def scenario() -> None:
@@ -285,7 +285,7 @@ def test_a_running_task_that_turns_unhealthy_is_stopped_and_says_why(bench: Benc
     run(scenario)
 
 
-def test_stopping_sends_the_tasks_own_signal(bench: Bench, run: Run) -> None:
+def test_docker_controller_stop_sends_the_configured_stop_signal(bench: Bench, run: Run) -> None:
     command = shell("trap 'exit 9' USR1; touch /tmp/up; sleep 1000000 & wait")
     context = a_context(command, stop_signal="SIGUSR1", healthcheck=check("test -e /tmp/up", retries=50))
 
@@ -300,7 +300,7 @@ def test_stopping_sends_the_tasks_own_signal(bench: Bench, run: Run) -> None:
     run(scenario)
 
 
-def test_a_task_that_ignores_its_signal_is_killed_after_the_grace_period(bench: Bench, run: Run) -> None:
+def test_container_that_ignores_its_stop_signal_is_killed_after_the_grace_period(bench: Bench, run: Run) -> None:
     context = a_context(shell("trap '' TERM; sleep 1000"), stop_grace_ns=Duration(SECOND // 2))
 
     async def scenario() -> None:
@@ -316,7 +316,7 @@ def test_a_task_that_ignores_its_signal_is_killed_after_the_grace_period(bench: 
     run(scenario)
 
 
-def test_a_stop_may_be_cancelled_and_asked_for_again(bench: Bench, run: Run) -> None:
+def test_docker_controller_stop_can_be_cancelled_and_repeated(bench: Bench, run: Run) -> None:
     context = a_context(shell("trap '' TERM; sleep 1000"), stop_grace_ns=Duration(SECOND))
 
     async def scenario() -> None:
@@ -332,7 +332,7 @@ def test_a_stop_may_be_cancelled_and_asked_for_again(bench: Bench, run: Run) -> 
     run(scenario)
 
 
-def test_a_start_that_is_cancelled_is_finished_before_the_task_is_stopped(bench: Bench, run: Run) -> None:
+def test_docker_controller_stop_waits_for_a_cancelled_start_to_finish(bench: Bench, run: Run) -> None:
     async def scenario() -> None:
         for pause in (0.0, 0.01, 0.05):
             async with bench.task(a_context(stop_grace_ns=Duration(SECOND))) as task:
@@ -348,7 +348,7 @@ def test_a_start_that_is_cancelled_is_finished_before_the_task_is_stopped(bench:
     run(scenario)
 
 
-def test_a_task_that_was_only_prepared_stops_without_an_exit(bench: Bench, run: Run) -> None:
+def test_stopping_a_container_that_never_started_returns_no_exit_status(bench: Bench, run: Run) -> None:
     async def scenario() -> None:
         async with bench.task(a_context()) as task:
             await task.prepare()
@@ -357,7 +357,7 @@ def test_a_task_that_was_only_prepared_stops_without_an_exit(bench: Bench, run: 
     run(scenario)
 
 
-def test_configs_and_secrets_are_there_at_the_start_and_secrets_never_touch_the_disk(bench: Bench, run: Run) -> None:
+def test_container_gets_its_configs_and_secrets_and_secrets_are_never_written_to_disk(bench: Bench, run: Run) -> None:
     def ref(target: str, digest: str, mode: int) -> FileRef:
         return FileRef(source="s", target=target, uid="65534", gid="65534", mode=mode, digest=BlobDigest(digest))
 
@@ -383,7 +383,7 @@ def test_configs_and_secrets_are_there_at_the_start_and_secrets_never_touch_the_
     run(scenario)
 
 
-def test_a_named_volume_outlives_its_task_and_an_anonymous_one_does_not(bench: Bench, run: Run) -> None:
+def test_removing_a_task_keeps_named_volumes_and_deletes_anonymous_ones(bench: Bench, run: Run) -> None:
     name = f"shop_{bench.state_dir.parent.name}"
     mounts = (Mount(type=MountType.VOLUME, source=name, target="/data"), Mount(type=MountType.VOLUME, target="/scratch"))
 
@@ -407,7 +407,7 @@ def test_a_named_volume_outlives_its_task_and_an_anonymous_one_does_not(bench: B
         bench.dockerd.docker("volume", "rm", "--force", name)
 
 
-def test_logs_tell_the_two_outputs_apart_and_can_be_cut(bench: Bench, run: Run) -> None:
+def test_container_logs_separate_stdout_from_stderr_and_split_long_lines(bench: Bench, run: Run) -> None:
     async def scenario() -> None:
         async with bench.task(a_context(shell("echo one; echo two >&2; head -c 40000 /dev/zero | tr '\\0' x; echo"))) as task:
             await task.prepare()
@@ -421,7 +421,7 @@ def test_logs_tell_the_two_outputs_apart_and_can_be_cut(bench: Bench, run: Run) 
     run(scenario)
 
 
-def test_a_followed_log_goes_on_until_the_task_ends(bench: Bench, run: Run) -> None:
+def test_following_container_logs_continues_until_the_task_exits(bench: Bench, run: Run) -> None:
     async def scenario() -> None:
         command = shell("trap 'echo last; exit 0' TERM; echo first; sleep 1000000 & wait")
         async with bench.task(a_context(command)) as task:
@@ -436,7 +436,7 @@ def test_a_followed_log_goes_on_until_the_task_ends(bench: Bench, run: Run) -> N
     run(scenario)
 
 
-def test_a_reader_that_leaves_a_followed_log_sets_its_thread_free(bench: Bench, run: Run) -> None:
+def test_closing_a_followed_container_log_frees_its_thread(bench: Bench, run: Run) -> None:
     async def scenario() -> None:
         async with bench.task(a_context(shell("while true; do echo line; done"))) as task:
             await task.prepare()
@@ -449,7 +449,7 @@ def test_a_reader_that_leaves_a_followed_log_sets_its_thread_free(bench: Bench, 
     run(scenario)
 
 
-def test_starting_many_tasks_at_once_starts_them_all(bench: Bench, run: Run) -> None:
+def test_docker_executor_runs_many_tasks_concurrently(bench: Bench, run: Run) -> None:
     async def life(executor: object, context: object) -> int:
         task = executor.controller(context)  # type: ignore[attr-defined]
         await task.prepare()
@@ -469,7 +469,7 @@ def test_starting_many_tasks_at_once_starts_them_all(bench: Bench, run: Run) -> 
 
 
 def eventually(answer: Callable[[], bytes]) -> bytes:
-    """The first answer that is not a refused connection or nothing, within five seconds."""
+    """Return the first non-empty response, retrying connection errors for up to five seconds."""
     deadline = time.monotonic() + 5
     while True:
         try:
@@ -481,7 +481,7 @@ def eventually(answer: Callable[[], bytes]) -> bytes:
         time.sleep(0.05)
 
 
-def test_a_container_is_paused_and_its_volume_lies_where_we_can_see_it(bench: Bench, run: Run) -> None:
+def test_paused_container_stops_writing_to_its_volume_until_it_is_resumed(bench: Bench, run: Run) -> None:
     mount = Mount(type=MountType.VOLUME, source="paused_data", target="/data")
     context = a_context(
         shell("while :; do date >> /data/file; sleep 0.01; done"), mounts=(mount,), stop_grace_ns=Duration(SECOND)
@@ -507,7 +507,7 @@ def test_a_container_is_paused_and_its_volume_lies_where_we_can_see_it(bench: Be
             while file.stat().st_size == size:
                 await asyncio.sleep(0.01)
             await task.pause()
-            assert await task.stop() is not None, "a paused one can be stopped as well"
+            assert await task.stop() is not None, "a paused container can be stopped"
             await task.remove()
             await executor.volumes.remove_volume("paused_data")
 

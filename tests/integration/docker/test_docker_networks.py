@@ -1,4 +1,4 @@
-"""The cluster's networks on one engine: who finds whom, and what is left of them."""
+"""Cluster networks as local Docker bridges: name resolution, creation and cleanup."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ BACK = NetworkSpec(name="shop_back", internal=True)
 
 
 def on(*networks: NetworkSpec, alias: str = "web", **more: Any) -> TaskContext:
-    """A task that joins `networks` under `alias`. Other names are asked for where nobody answers, which is quick."""
+    """Return a task that joins `networks` as `alias`. Its upstream DNS server is a closed port, so other lookups fail fast."""
     attachments = tuple(NetworkAttachment(network=network.name, aliases=(alias,)) for network in networks)
     context = a_context(
         SERVING, task={"networks": attachments, **more}, dns_servers=("127.0.0.1",), dns_options=("timeout:1", "attempts:1")
@@ -63,7 +63,7 @@ def reaches(bench: Bench, container: str, name: str) -> bool:
     return True
 
 
-def test_tasks_of_a_network_find_each_other_by_every_name_and_others_do_not(bench: Bench, run: Run) -> None:
+def test_service_names_resolve_only_for_containers_on_the_same_docker_network(bench: Bench, run: Run) -> None:
     async def scenario() -> None:
         async with bench.executor() as executor:
             _, web = await running(executor, on(FRONT, alias="web"))
@@ -79,12 +79,12 @@ def test_tasks_of_a_network_find_each_other_by_every_name_and_others_do_not(benc
     run(scenario)
 
 
-def test_a_name_that_two_stacks_have_means_ones_own(bench: Bench, run: Run) -> None:
+def test_short_name_shared_by_two_stacks_resolves_to_the_containers_own_stack(bench: Bench, run: Run) -> None:
     async def scenario() -> None:
         async with bench.executor() as executor:
             theirs, ours = of_stack("one", on(FRONT, alias="db")), of_stack("two", on(FRONT, alias="db"))
             app, other = of_stack("two", on(FRONT, alias="app"), "app"), of_stack("three", on(FRONT, alias="app"), "app")
-            executor.controller(ours)  # it is known, and made later than the one that looks for it
+            executor.controller(ours)  # registered now, but created after the task that looks it up
             _, looking = await running(executor, app)
             _, stranger = await running(executor, other)
             await running(executor, theirs)
@@ -99,7 +99,7 @@ def test_a_name_that_two_stacks_have_means_ones_own(bench: Bench, run: Run) -> N
     run(scenario)
 
 
-def test_a_network_is_made_with_its_first_task_and_goes_with_its_last(bench: Bench, run: Run) -> None:
+def test_docker_network_is_created_for_its_first_task_and_removed_after_its_last(bench: Bench, run: Run) -> None:
     async def scenario() -> None:
         async with bench.executor() as executor:
             first, _ = await running(executor, on(FRONT))
@@ -113,7 +113,7 @@ def test_a_network_is_made_with_its_first_task_and_goes_with_its_last(bench: Ben
     run(scenario)
 
 
-def test_a_new_daemon_knows_who_uses_which_network(bench: Bench, run: Run) -> None:
+def test_restarted_daemon_recovers_which_tasks_use_each_docker_network(bench: Bench, run: Run) -> None:
     kept, lost = on(FRONT), on(BACK)
 
     async def scenario() -> None:
@@ -132,7 +132,7 @@ def test_a_new_daemon_knows_who_uses_which_network(bench: Bench, run: Run) -> No
     run(scenario)
 
 
-def test_preparing_again_after_an_interruption_joins_what_is_missing(bench: Bench, run: Run) -> None:
+def test_repeated_prepare_connects_the_container_to_its_missing_networks(bench: Bench, run: Run) -> None:
     context = on(FRONT, BACK)
 
     async def scenario() -> None:
@@ -145,7 +145,7 @@ def test_preparing_again_after_an_interruption_joins_what_is_missing(bench: Benc
     run(scenario)
 
 
-def test_the_engines_own_networks_mean_what_docker_means(bench: Bench, run: Run) -> None:
+def test_host_none_and_bridge_networks_map_to_dockers_network_modes(bench: Bench, run: Run) -> None:
     async def scenario() -> None:
         async with bench.executor() as executor:
             for name in ("host", "none", "bridge"):
@@ -156,7 +156,7 @@ def test_the_engines_own_networks_mean_what_docker_means(bench: Bench, run: Run)
     run(scenario)
 
 
-def test_a_published_port_is_a_way_into_internal_networks(bench: Bench, run: Run) -> None:
+def test_container_with_only_internal_networks_joins_the_bridge_to_publish_a_port(bench: Bench, run: Run) -> None:
     async def scenario() -> None:
         async with bench.executor() as executor:
             _, container = await running(executor, on(BACK, ports=(Port(target=80),)))
@@ -167,7 +167,7 @@ def test_a_published_port_is_a_way_into_internal_networks(bench: Bench, run: Run
     run(scenario)
 
 
-def test_a_network_of_the_user_is_never_taken_for_one_of_ours(bench: Bench, run: Run) -> None:
+def test_users_docker_network_with_the_same_name_is_left_alone(bench: Bench, run: Run) -> None:
     bench.dockerd.docker("network", "create", "shop_front")
 
     async def scenario() -> None:
@@ -183,7 +183,7 @@ def test_a_network_of_the_user_is_never_taken_for_one_of_ours(bench: Bench, run:
         bench.dockerd.docker("network", "rm", "shop_front")
 
 
-def test_an_ipv6_network_gets_a_subnet_of_its_own_where_the_engine_has_none(bench: Bench, run: Run) -> None:
+def test_ipv6_docker_network_without_a_pool_gets_a_unique_local_subnet(bench: Bench, run: Run) -> None:
     async def scenario() -> None:
         async with bench.executor() as executor:
             _, container = await running(executor, on(NetworkSpec(name="six", ipv6=True)))
@@ -193,7 +193,7 @@ def test_an_ipv6_network_gets_a_subnet_of_its_own_where_the_engine_has_none(benc
     run(scenario)
 
 
-def test_a_network_that_somebody_has_removed_is_made_again_for_the_next_task(bench: Bench, run: Run) -> None:
+def test_externally_removed_docker_network_is_recreated_for_the_next_task(bench: Bench, run: Run) -> None:
     async def scenario() -> None:
         async with bench.executor() as executor:
             first = executor.controller(on(FRONT))

@@ -1,4 +1,4 @@
-"""Files, processes and figures of a container, asked for by its task."""
+"""Container requests (archive, top, stats) sent through a task's controller."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ if TYPE_CHECKING:
 pytestmark = [pytest.mark.needs("root", "docker")]
 
 
-def test_a_container_is_open_to_whoever_asks_its_task(bench: Bench, run: Callable[..., None]) -> None:
+def test_docker_controller_serves_archive_top_and_stats_requests(bench: Bench, run: Callable[..., None]) -> None:
     async def scenario() -> None:
         async with bench.task(a_context()) as task:
             await task.prepare()

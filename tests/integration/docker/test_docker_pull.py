@@ -1,4 +1,4 @@
-"""Pulling images from a registry of the test's own on localhost."""
+"""Image pulls from a test registry on localhost."""
 
 from __future__ import annotations
 
@@ -31,7 +31,7 @@ def digest(data: bytes) -> str:
 
 
 class Registry:
-    """Serves the busybox image as `shop:1` by the registry's HTTP API V2, and counts how often it is asked for it."""
+    """A Docker Registry API v2 server for the busybox image as `shop:1`. It counts manifest requests."""
 
     def __init__(self) -> None:
         root = busybox_archive()
@@ -106,7 +106,7 @@ class Registry:
                 return body
 
             def log_message(self, *arguments: Any) -> None:
-                """Quiet."""
+                """Suppress request logging."""
 
         return Handler
 
@@ -120,9 +120,7 @@ def registry() -> Iterator[Registry]:
         registry.close()
 
 
-def test_tasks_with_a_missing_image_pull_it_once_together_and_later_ones_not_at_all(
-    bench: Bench, registry: Registry, run: Run
-) -> None:
+def test_concurrent_tasks_share_one_pull_of_a_missing_image(bench: Bench, registry: Registry, run: Run) -> None:
     image = f"{registry.address}/shop:1"
 
     async def scenario() -> None:
@@ -137,7 +135,7 @@ def test_tasks_with_a_missing_image_pull_it_once_together_and_later_ones_not_at_
     run(scenario)
 
 
-def test_a_task_runs_what_its_tag_stood_for_or_else_what_is_here_under_it(bench: Bench, registry: Registry, run: Run) -> None:
+def test_task_pulls_its_pinned_digest_or_falls_back_to_the_local_tag(bench: Bench, registry: Registry, run: Run) -> None:
     tag, gone = f"{registry.address}/shop:1", f"sha256:{'0' * 64}"
 
     async def scenario() -> None:
@@ -153,7 +151,7 @@ def test_a_task_runs_what_its_tag_stood_for_or_else_what_is_here_under_it(bench:
     run(scenario)
 
 
-def test_a_tag_the_registry_does_not_know_is_a_final_fault_in_its_words(bench: Bench, registry: Registry, run: Run) -> None:
+def test_unknown_image_tag_is_a_permanent_fault_with_the_registrys_message(bench: Bench, registry: Registry, run: Run) -> None:
     async def scenario() -> None:
         async with bench.task(a_context(image=f"{registry.address}/shop:2")) as task:
             with pytest.raises(TaskFault, match="manifest unknown") as raised:
@@ -163,7 +161,7 @@ def test_a_tag_the_registry_does_not_know_is_a_final_fault_in_its_words(bench: B
     run(scenario)
 
 
-def test_a_cancelled_prepare_leaves_the_pull_to_finish(bench: Bench, registry: Registry, run: Run) -> None:
+def test_cancelling_prepare_does_not_cancel_the_image_pull(bench: Bench, registry: Registry, run: Run) -> None:
     image = f"{registry.address}/shop:1"
 
     async def scenario() -> None:

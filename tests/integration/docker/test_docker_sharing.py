@@ -31,7 +31,7 @@ Run = Callable[..., None]
 
 
 def a_greeter(name: str, port: int, mode: PublishMode = PublishMode.INGRESS, **container: object) -> TaskContext:
-    """A web server that says its name."""
+    """Return a web server task that responds with `name`."""
     serve = shell(f"mkdir /www; echo {name} > /www/index.html; exec httpd -f -p 8080 -h /www")
     ports = (Port(target=8080, published=port, mode=mode),)
     return a_context(serve, task={"ports": ports}, stop_signal="SIGKILL", **container)
@@ -50,19 +50,19 @@ def greeting(port: int, host: str = "127.0.0.1") -> str:
 
 
 async def greeters(port: int, expected: set[str]) -> None:
-    """Every answer is of those expected, and all of them answer in the end."""
+    """Send requests until every `expected` server has responded, and assert that no other server does."""
     seen: set[str] = set()
     async with asyncio.timeout(10):
         while seen != expected:
             try:
                 seen.add(await asyncio.to_thread(greeting, port))
             except OSError:
-                assert not seen, "once there are answers they don't stop"
+                assert not seen, "no request may fail after the first response"
                 await asyncio.sleep(0.05)
             assert seen <= expected
 
 
-def test_all_containers_of_a_service_answer_at_its_port_until_they_stop(bench: Bench, run: Run) -> None:
+def test_shared_port_balances_across_all_running_containers_of_a_service(bench: Bench, run: Run) -> None:
     port = free_port()
 
     async def scenario() -> None:
@@ -84,7 +84,7 @@ def test_all_containers_of_a_service_answer_at_its_port_until_they_stop(bench: B
     run(scenario)
 
 
-def test_a_container_gets_clients_once_it_is_healthy_and_none_after_that_is_over(bench: Bench, run: Run) -> None:
+def test_shared_port_sends_traffic_to_a_container_only_once_it_is_healthy(bench: Bench, run: Run) -> None:
     port = free_port()
     check = Healthcheck(test=("CMD", "test", "-e", "/healthy"), interval_ns=Duration(SECOND // 5), retries=100)
 
@@ -104,7 +104,7 @@ def test_a_container_gets_clients_once_it_is_healthy_and_none_after_that_is_over
     run(scenario)
 
 
-def test_a_later_daemon_leads_to_the_same_containers(bench: Bench, run: Run) -> None:
+def test_shared_port_keeps_its_backends_across_a_daemon_restart(bench: Bench, run: Run) -> None:
     port = free_port()
 
     async def scenario() -> None:
@@ -124,13 +124,13 @@ def test_a_later_daemon_leads_to_the_same_containers(bench: Bench, run: Run) -> 
     run(scenario)
 
 
-def test_while_a_container_of_an_earlier_version_runs_the_node_shares_no_ports(bench: Bench, run: Run) -> None:
+def test_node_does_not_share_ports_while_a_container_from_an_older_version_runs(bench: Bench, run: Run) -> None:
     port = free_port()
 
     async def scenario() -> None:
         context = a_greeter("a", port)
         async with bench.executor() as executor:
-            executor._host.front.home = None  # as if this version didn't know how
+            executor._host.front.home = None  # behave like a version without port sharing
             await up(executor, context)
             await greeters(port, {"a"})
         async with bench.executor() as executor:
@@ -146,7 +146,7 @@ def test_while_a_container_of_an_earlier_version_runs_the_node_shares_no_ports(b
     run(scenario)
 
 
-def test_a_port_in_host_mode_is_the_engines_and_belongs_to_one_container(bench: Bench, run: Run) -> None:
+def test_host_mode_port_is_published_by_docker_for_a_single_container(bench: Bench, run: Run) -> None:
     port = free_port()
 
     async def scenario() -> None:
@@ -166,8 +166,8 @@ def test_a_port_in_host_mode_is_the_engines_and_belongs_to_one_container(bench: 
 
 
 @pytest.mark.skipif(not shutil.which("iptables", path="/usr/sbin:/sbin:/usr/bin"), reason="no iptables")
-def test_clients_on_other_machines_come_under_their_own_address(tmp_path: Path) -> None:
-    inner = Path(__file__).with_name("clients_from_afar.py")
+def test_shared_port_preserves_the_source_address_of_remote_clients(tmp_path: Path) -> None:
+    inner = Path(__file__).with_name("remote_clients.py")
     command = ["unshare", "--net", sys.executable, str(inner), str(tmp_path)]
     done = subprocess.run(command, capture_output=True, text=True, check=False, timeout=150)
     assert done.returncode == 0, done.stdout + done.stderr

@@ -1,4 +1,4 @@
-"""Builders for tests of the agent: assignments, a host to run them on, a manager's end to speak from."""
+"""Builders for agent tests: assignments, a fake host, and a scripted manager."""
 
 from __future__ import annotations
 
@@ -97,15 +97,14 @@ def a_host(seed: int = 1) -> FakeHost:
 
 
 async def until(predicate: Callable[[], bool], seconds: float = 120.0) -> None:
-    """Wait, in virtual time, until `predicate` holds."""
+    """Wait in virtual time until `predicate` returns True."""
     async with asyncio.timeout(seconds):
         while not predicate():
             await asyncio.sleep(0.01)
 
 
 class ManagerEnd:
-    """The manager's side of sessions, played by a test. It notes every status it was told, and answers heartbeats while it
-    `renews`."""
+    """A manager that a test scripts. It records every reported status, and acknowledges heartbeats while `renews` is set."""
 
     def __init__(self) -> None:
         self.reachable = True
@@ -124,7 +123,7 @@ class ManagerEnd:
         return agent
 
     async def accept(self, *tasks: Assignment, specs: Sequence[TaskSpec] = (), files: Sequence[bytes] = ()) -> None:
-        """Take the next session and open it with a complete set."""
+        """Accept the next session, and send Welcome and a complete set of assignments."""
         self._stream = await self._arrived.get()
         hello = await self._stream.receive()
         assert isinstance(hello, Hello)
@@ -136,7 +135,7 @@ class ManagerEnd:
         await self._stream.send(message)
 
     async def listen(self) -> None:
-        """Take in what the agent says until the session ends."""
+        """Record the agent's messages until the session ends."""
         while True:
             message = await self._stream.receive()
             if isinstance(message, TaskReports):
@@ -150,7 +149,7 @@ class ManagerEnd:
         await self._stream.close()
 
     def states(self, task_id: str = "t1") -> list[TaskState]:
-        """The states reported of a task, each once."""
+        """Return the sequence of states reported for a task, without consecutive duplicates."""
         states: list[TaskState] = []
         for status in self.reports:
             if status.id == task_id and (not states or states[-1] != status.state):
@@ -163,7 +162,7 @@ class ManagerEnd:
 
 @asynccontextmanager
 async def an_agent(host: FakeHost, manager: ManagerEnd, clock: VirtualClock | None = None) -> Any:
-    """An agent that runs within the block and is killed at its end, as by a signal; the host stays."""
+    """Run an agent inside the block, and cancel it at the end as if it were killed. The host keeps its state."""
     clock = clock or VirtualClock()
     agent = Agent(NODE, FakeExecutor(host, clock), manager.connect, host.states, clock, random.Random(7))
     async with asyncio.TaskGroup() as group:

@@ -21,13 +21,13 @@ from stackd.spec.stack import ContainerSpec, TaskSpec
 
 IMAGE = "busybox:1"
 SERVING = ("sh", "-c", "trap 'exit 0' TERM; sleep 1000000 & wait")
-"""A command that runs until it is asked to end, and then ends at once with 0."""
+"""A command that runs until SIGTERM, and then exits with 0 immediately."""
 
 _numbers = itertools.count(1)
 
 
 async def until_it_heeds(task: Controller, number: signal.Signals = signal.SIGTERM) -> None:
-    """Return when the task's program has a handler for the signal. Before that the first program of a container ignores it."""
+    """Wait until the task's program has installed a handler for the signal. Until then, PID 1 of a container ignores it."""
     async with asyncio.timeout(30):
         status = Path(f"/proc/{await task.pid()}/status")
         while not int(status.read_text().partition("SigCgt:")[2].split()[0], 16) & 1 << number - 1:
@@ -45,9 +45,9 @@ def a_context(
     task: Mapping[str, Any] | None = None,
     **container: Any,
 ) -> TaskContext:
-    """A task of service `shop_web`; `container` and `task` are further settings of its spec."""
+    """Return a task of the service `shop_web`. `container` and `task` override fields of its spec."""
     number = next(_numbers)
-    task_id = TaskId(f"{number:013d}{0:012d}")  # interfaces are named after its first 13 characters
+    task_id = TaskId(f"{number:013d}{0:012d}")  # interface names use its first 13 characters
     spec = ContainerSpec(**{"image": IMAGE, "command": command} | container)
     return TaskContext(
         assignment=Assignment(
@@ -68,6 +68,6 @@ def a_context(
 
 
 def with_id(context: TaskContext, task_id: str) -> TaskContext:
-    """The same task under a given id and slot 3, for tests that compare whole bodies."""
+    """Return the task with a fixed ID and slot 3, for tests that compare whole request bodies."""
     assignment = msgspec.structs.replace(context.assignment, id=TaskId(task_id), slot=3)
     return TaskContext(assignment=assignment, spec=context.spec, files=context.files)

@@ -1,4 +1,4 @@
-"""As much of a Docker engine as it takes to prepare a task, on a unix socket, to say what no engine here does."""
+"""A fake Docker Engine on a Unix socket. It supports just enough to prepare a task, and can return arbitrary errors."""
 
 from __future__ import annotations
 
@@ -27,14 +27,18 @@ INFO = {
 
 @dataclass
 class FakeEngine:
-    """`images` are there; others are pulled, unless the registry `refuses`. `missing` is what is said of one that isn't."""
+    """State of the fake Docker Engine.
+
+    `images` exist locally, and other images are pulled unless `refuses` holds an error. `missing` is the message for a missing
+    image.
+    """
 
     url: str
     images: set[str] = field(default_factory=set)
     missing: str = "No such image"
     refuses: dict[str, Any] | None = None
     logins: list[dict[str, str]] = field(default_factory=list)
-    """What was sent to log in with, one for each pull."""
+    """The credentials that were sent with each pull."""
     loads: int = 0
 
     def answer(self, method: str, path: str, login: str) -> tuple[int, Any]:
@@ -63,12 +67,12 @@ class FakeEngine:
 
 @contextmanager
 def fake_engine(path: Path) -> Iterator[FakeEngine]:
-    """An engine that listens on `path` inside the block."""
+    """Serve a fake Docker Engine on the socket `path` inside the block."""
     engine, closing = FakeEngine(f"unix://{path}"), threading.Event()
 
     class Handler(BaseHTTPRequestHandler):
         def do_GET(self) -> None:
-            if "/events" in self.path:  # a stream on which nothing happens
+            if "/events" in self.path:  # an event stream that stays silent
                 self.send_response(200)
                 self.send_header("Transfer-Encoding", "chunked")
                 self.end_headers()
@@ -93,7 +97,7 @@ def fake_engine(path: Path) -> Iterator[FakeEngine]:
             return "a unix socket"
 
         def log_message(self, format: str, *args: Any) -> None:
-            """Quiet."""
+            """Suppress request logging."""
 
     with socketserver.ThreadingUnixStreamServer(os.fspath(path), Handler) as server:
         thread = threading.Thread(target=server.serve_forever, kwargs={"poll_interval": 0.01})

@@ -1,4 +1,4 @@
-"""A node that runs the commands of people as plain processes of this one, for tests of the way there."""
+"""A fake node that runs exec commands as local child processes, for tests of the path from client to agent."""
 
 from __future__ import annotations
 
@@ -21,8 +21,10 @@ from stackd.manager.dispatcher.exec_streams import Commands
 
 
 class PlainTasks:
-    """The agent of the node, and the manager's session with it. A command has the variable TASK. The files of tasks are in
-    `root`, and they write `LINES`."""
+    """The agent's exec handler, wired directly to the manager's side of the session.
+
+    Commands get the environment variable TASK. The task's files are in `root`, and its log consists of `LINES`.
+    """
 
     LINES = (("stdout", b"one"), ("stderr", b"two"))
 
@@ -46,7 +48,7 @@ class PlainTasks:
         self.session.take_in(message)
 
     def lose(self) -> None:
-        """The session breaks off: the manager hears no more of its commands, and the node ends them."""
+        """Simulate a lost session: the manager fails its exec sessions, and the node cancels them."""
         self.session.break_off()
         for task in asyncio.all_tasks():
             if task.get_name().startswith("command in "):
@@ -95,7 +97,7 @@ class PlainTasks:
 
 
 def visits() -> list[str]:
-    """The commands that run, as processes that are ours."""
+    """Return the PIDs of the exec helper processes that this process has started."""
     return [pid for pid in Path(f"/proc/self/task/{os.getpid()}/children").read_text().split() if _is_visit(pid)]
 
 

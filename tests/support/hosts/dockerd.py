@@ -30,15 +30,17 @@ from typing import Any
 
 PATH = os.environ.get("PATH", "") + ":/usr/sbin:/sbin"
 NAMED = ("unshare", "--uts", "sh", "-c", 'hostname "$0" && exec "$@"')
-"""Runs a command on a host of the name that comes next: namespaces of the network have none."""
+"""A command prefix that runs a program with the host name given as the next argument. Network namespaces don't have their
+own.
+"""
 
 START_SECONDS = 60.0
-"""It takes under a second on a quiet machine."""
+"""Timeout for dockerd to start. It takes less than a second on an idle machine."""
 STOP_SECONDS = 20.0
 
 
 class PrivateDockerd:
-    """One engine under `directory`. `start`, `kill` (SIGKILL) and `stop` may follow each other; `close` removes all."""
+    """A dockerd with its state in `directory`. It can be stopped, killed and restarted; `close` removes everything."""
 
     def __init__(
         self,
@@ -66,7 +68,7 @@ class PrivateDockerd:
             self._make_network()
 
     def start(self) -> None:
-        """Start the engine and return when its API answers."""
+        """Start dockerd, and wait until its API responds."""
         arguments = ["--data-root", "data", "--exec-root", "exec", "--pidfile", "pid", "-H", f"unix://{self.socket}"]
         arguments += [] if self._uses_docker0 else [f"--bridge={self._name}"]
         arguments += [] if self._firewall else ["--iptables=false", "--ip-masq=false", "--ip-forward=false"]
@@ -91,7 +93,7 @@ class PrivateDockerd:
 
     @property
     def group(self) -> str:
-        """The control group in which its containers are."""
+        """Return the name of the parent cgroup of this dockerd's containers."""
         return self._name
 
     @property
@@ -104,25 +106,25 @@ class PrivateDockerd:
         return self._process is not None and self._process.poll() is None
 
     def revive(self) -> None:
-        """Start the engine if it has ended."""
+        """Start dockerd again if it has exited."""
         if not self.is_running:
             self.start()
 
     def stop(self) -> None:
-        """Stop the engine as an operator does; it stops its containers."""
+        """Stop dockerd with SIGTERM, which also stops its containers."""
         self._end(signal.SIGTERM)
 
     def kill(self) -> None:
-        """Kill the engine without warning; its containers go on for the time being."""
+        """Kill dockerd with SIGKILL, which leaves its containers running."""
         self._end(signal.SIGKILL)
 
     def signal(self, number: signal.Signals) -> None:
-        """Have it stand still and go on, for example."""
+        """Send a signal such as SIGSTOP or SIGCONT to dockerd."""
         assert self._process is not None
         self._process.send_signal(number)
 
     def close(self) -> None:
-        """Remove the engine and everything it has made."""
+        """Stop dockerd, and remove its containers, networks, cgroups and files."""
         try:
             if self._process is None or self._process.poll() is not None:
                 self.start()
@@ -136,12 +138,12 @@ class PrivateDockerd:
             shutil.rmtree(self.directory)
 
     def import_image(self, name: str, archive: bytes, *changes: str) -> str:
-        """Import a root file system as image `name`; `changes` are Dockerfile instructions. Returns the image's id."""
+        """Import a root file system as the image `name`, and return its ID. `changes` are Dockerfile instructions."""
         options = [word for change in changes for word in ("--change", change)]
         return self.docker("import", *options, "-", name, data=archive).strip()
 
     def docker(self, *arguments: str, data: bytes | None = None) -> str:
-        """Run the engine's own command line against this engine; returns its output."""
+        """Run the Docker CLI against this dockerd, and return its output."""
         command = ["docker", "-H", self.url, *arguments]
         done = subprocess.run(command, input=data, capture_output=True, check=False, timeout=60)
         if done.returncode:
@@ -152,15 +154,15 @@ class PrivateDockerd:
         return json.loads(self.docker("inspect", container))[0]
 
     def processes(self) -> set[int]:
-        """Those of its containers, also of the ones that it has lost sight of."""
+        """Return the PIDs in all of this dockerd's containers, including containers that it has lost track of."""
         found: set[int] = set()
         for group in self._cgroups():
-            with contextlib.suppress(OSError):  # it has just been removed
+            with contextlib.suppress(OSError):  # the cgroup has just been removed
                 found.update(map(int, (group / "cgroup.procs").read_text().split()))
         return found
 
     def _end_shims(self) -> None:
-        """End the containers' keepers that an engine which was killed has lost sight of."""
+        """Kill the containerd shims that a killed dockerd left behind."""
         place = os.fsencode(self.directory)
         for path in Path("/proc").glob("[0-9]*/cmdline"):
             with contextlib.suppress(OSError):
@@ -170,7 +172,7 @@ class PrivateDockerd:
 
     def _answers(self) -> bool:
         if self._process is None or self._process.poll() is not None:
-            raise RuntimeError(f"dockerd has ended: {(self.directory / 'dockerd.log').read_text()[-2000:]}")
+            raise RuntimeError(f"dockerd has exited: {(self.directory / 'dockerd.log').read_text()[-2000:]}")
         with contextlib.suppress(RuntimeError, subprocess.TimeoutExpired):
             self.docker("version")
             return True
@@ -189,8 +191,10 @@ class PrivateDockerd:
         self._await_containerd()
 
     def _await_containerd(self) -> None:
-        """The engine's containerd dies with it, but a moment later. A new engine must meet neither the old one nor its pid
-        file: while nobody has reaped the dead process, the engine takes it for a running one."""
+        """Wait for containerd to exit after dockerd, and remove its PID file.
+
+        A new dockerd would mistake the old process for a running containerd, even while it is only a zombie.
+        """
         pid_file = self.directory / "exec/containerd/containerd.pid"
 
         def over() -> bool:
@@ -199,21 +203,21 @@ class PrivateDockerd:
             except (OSError, ValueError):
                 return True
 
-        wait_until(over, STOP_SECONDS, "containerd did not end")
+        wait_until(over, STOP_SECONDS, "containerd did not exit")
         pid_file.unlink(missing_ok=True)
 
     def _remove_containers(self) -> None:
         containers = self.docker("ps", "--all", "--quiet").split()
         if containers:
             self.docker("rm", "--force", "--volumes", *containers)
-        self.docker("network", "prune", "--force")  # their bridges would outlive the engine
+        self.docker("network", "prune", "--force")  # their bridges would outlive dockerd
 
     def _make_network(self) -> None:
         if self._isolated:
             _run("ip", "netns", "add", self._name)
             self._ip("link", "set", "lo", "up")
         subnet = ipaddress.IPv4Network("172.31.0.0/24") if self._namespace else _free_subnet()
-        # With an address of its own, as an engine does it: else it changes with the containers, and they lose the way to it.
+        # Set a fixed MAC address, as dockerd does. Otherwise it changes as containers join, and their ARP entries go stale.
         self._ip("link", "add", self._name, "address", f"02:42:{secrets.token_bytes(4).hex(':')}", "type", "bridge")
         self._ip("address", "add", f"{subnet[1]}/24", "dev", self._name)
         self._ip("link", "set", self._name, "up")
@@ -228,23 +232,25 @@ class PrivateDockerd:
         _run("ip", *(("-n", self._namespace) if self._namespace else ()), *arguments)
 
     def _cgroups(self) -> list[Path]:
-        """Its own in each hierarchy, each after those of its containers."""
+        """Return this dockerd's cgroups in every hierarchy, children before parents."""
         own = [*Path("/sys/fs/cgroup").glob(f"*/{self._name}"), Path("/sys/fs/cgroup") / self._name]
         return [path for group in own for path in (*group.glob("*"), group) if path.is_dir()]
 
     def _remove_cgroups(self) -> None:
-        """An engine that was killed leaves those of containers behind, some with processes in them."""
+        """Remove the container cgroups that a killed dockerd left behind, and kill the processes in them."""
         for pid in self.processes():
             with contextlib.suppress(ProcessLookupError):
                 os.kill(pid, signal.SIGKILL)
         with contextlib.suppress(TimeoutError):
-            wait_until(lambda: not self.processes(), STOP_SECONDS, "processes of containers did not end")
+            wait_until(lambda: not self.processes(), STOP_SECONDS, "container processes did not exit")
         for group in self._cgroups():
             with contextlib.suppress(OSError):
                 group.rmdir()
 
     def _remove_mounts(self) -> None:
-        """A killed engine leaves its mounts behind, and the next one mounts on top of them."""
+        """Unmount everything under the state directory. A killed dockerd leaves mounts behind, and the next one stacks more on
+        top.
+        """
         points = [line.split()[4] for line in Path("/proc/self/mountinfo").read_text().splitlines()]
         for point in reversed(points):
             if Path(point).is_relative_to(self.directory):
@@ -255,7 +261,7 @@ class PrivateDockerd:
 def private_dockerd(
     *, isolated: bool = False, namespace: str = "", hostname: str = "", firewall: bool = False, default_ip: str = ""
 ) -> Iterator[PrivateDockerd]:
-    """A running engine in a temporary directory, gone at the end."""
+    """Run a dockerd in a temporary directory inside the block, and remove it afterwards."""
     directory = Path(tempfile.mkdtemp(prefix="stackd-dockerd-"))
     engine = PrivateDockerd(
         directory, isolated=isolated, namespace=namespace, hostname=hostname, firewall=firewall, default_ip=default_ip
@@ -268,7 +274,7 @@ def private_dockerd(
 
 
 def wait_until(predicate: Any, seconds: float, failure: str) -> None:
-    """Return as soon as `predicate()` holds; fail after `seconds`."""
+    """Wait until `predicate()` is true. Raise TimeoutError with the message `failure` after `seconds`."""
     deadline = time.monotonic() + seconds
     while not predicate():
         if time.monotonic() > deadline:
@@ -277,7 +283,7 @@ def wait_until(predicate: Any, seconds: float, failure: str) -> None:
 
 
 def _free_subnet() -> ipaddress.IPv4Network:
-    """A /24 that no address or route of this machine touches."""
+    """Return a /24 subnet that overlaps no address or route on this machine."""
     used = [
         ipaddress.IPv4Network(word, strict=False)
         for line in _run("ip", "-4", "route", "show", "table", "all").splitlines()

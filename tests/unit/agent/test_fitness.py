@@ -1,4 +1,4 @@
-"""What a node says of its troubles, and when."""
+"""Debouncing of a node's health reports."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ AWAY = NodeTrouble(reason="no answer from its engine", unattended=True)
 
 
 class Host:
-    """A node that is looked at every second."""
+    """A node whose health is probed once per second."""
 
     def __init__(self) -> None:
         self.fitness = Fitness()
@@ -21,7 +21,7 @@ class Host:
             self.fitness.look(found, self.now)
 
     def until_well(self) -> float:
-        """For how long it has to be well before it says so."""
+        """Probe successfully until the node reports recovery, and return the seconds that took."""
         began = self.now
         while self.fitness.trouble is not None:
             self.passes(1)
@@ -32,7 +32,7 @@ class Host:
         return self.fitness.trouble is not None and self.fitness.trouble.lasting
 
 
-def test_a_restart_of_the_engine_is_told_at_once_and_over_at_once() -> None:
+def test_short_docker_outage_is_reported_and_cleared_immediately() -> None:
     host = Host()
     host.passes(10)
     host.passes(1, AWAY)
@@ -42,18 +42,18 @@ def test_a_restart_of_the_engine_is_told_at_once_and_over_at_once() -> None:
     assert host.until_well() == 0
 
 
-def test_what_lasts_is_told_and_then_it_has_to_be_well_for_a_while() -> None:
+def test_lasting_outage_is_cleared_only_after_a_healthy_period() -> None:
     host = Host()
     host.passes(10)
     host.passes(LASTING_SECONDS, AWAY)
     assert host.is_lasting
     host.passes(1)
     assert host.is_lasting
-    assert host.fitness.trouble.reason.startswith("no answer from its engine until a moment ago")
+    assert host.fitness.trouble.reason.startswith("recovering from: no answer from its engine")
     assert host.until_well() >= REST_FIRST_SECONDS - 1
 
 
-def test_time_between_two_looks_counts_although_a_dead_engine_takes_long_to_ask() -> None:
+def test_time_between_slow_health_probes_counts_towards_a_lasting_outage() -> None:
     fitness = Fitness()
     fitness.look(None, 100.0)
     fitness.look(AWAY, 106.0)
@@ -63,7 +63,7 @@ def test_time_between_two_looks_counts_although_a_dead_engine_takes_long_to_ask(
     assert fitness.trouble.lasting
 
 
-def test_an_engine_that_comes_and_goes_is_waited_for_longer_each_time() -> None:
+def test_recovery_period_doubles_with_each_relapse() -> None:
     host = Host()
     rests = []
     for _ in range(8):
@@ -74,7 +74,7 @@ def test_an_engine_that_comes_and_goes_is_waited_for_longer_each_time() -> None:
     assert rests[-1] == REST_MAX_SECONDS
 
 
-def test_an_engine_that_never_stays_is_given_up() -> None:
+def test_flapping_docker_engine_counts_as_a_lasting_outage() -> None:
     host = Host()
     host.passes(5)
     for _ in range(10):
@@ -83,7 +83,7 @@ def test_an_engine_that_never_stays_is_given_up() -> None:
     assert host.is_lasting
 
 
-def test_troubles_long_ago_are_forgotten() -> None:
+def test_outage_long_after_the_previous_one_is_not_a_relapse() -> None:
     host = Host()
     host.passes(3, AWAY)
     host.passes(1 + RELAPSE_SECONDS)

@@ -1,4 +1,4 @@
-"""A whole agent on a fake host, with a manager's end played by the test, in virtual time."""
+"""A complete agent on a fake host, with a scripted manager, in virtual time."""
 
 from __future__ import annotations
 
@@ -39,7 +39,7 @@ async def listening(group: asyncio.TaskGroup, manager: ManagerEnd) -> asyncio.Ta
     return group.create_task(listen())
 
 
-def test_an_assigned_task_runs_and_its_states_are_reported() -> None:
+def test_agent_runs_an_assigned_task_and_reports_its_states() -> None:
     async def main(host: FakeHost, manager: ManagerEnd) -> None:
         async with an_agent(host, manager), asyncio.TaskGroup() as group:
             await manager.accept(an_assignment(), specs=[a_spec()])
@@ -53,9 +53,9 @@ def test_an_assigned_task_runs_and_its_states_are_reported() -> None:
     scenario(main)
 
 
-def test_whatever_goes_wrong_with_a_connection_another_one_is_tried_and_no_task_notices() -> None:
+def test_agent_reconnects_after_unexpected_connection_errors_without_affecting_tasks() -> None:
     class Treacherous(ManagerEnd):
-        """The first connection breaks in a way that nobody has thought of, the second one when it is closed."""
+        """A manager whose first connection raises an unexpected exception, and whose second raises one on close."""
 
         def __init__(self) -> None:
             super().__init__()
@@ -86,7 +86,7 @@ def test_whatever_goes_wrong_with_a_connection_another_one_is_tried_and_no_task_
     run(whole())
 
 
-def test_a_restarted_agent_reports_what_happened_meanwhile_and_starts_nothing_twice() -> None:
+def test_restarted_agent_reports_missed_exits_and_starts_no_task_twice() -> None:
     async def main(host: FakeHost, manager: ManagerEnd) -> None:
         crashing = a_spec("img:exits-7-after-30s")
         tasks = [an_assignment("t1"), an_assignment("t2", spec=crashing)]
@@ -112,7 +112,7 @@ def test_a_restarted_agent_reports_what_happened_meanwhile_and_starts_nothing_tw
     scenario(main)
 
 
-def test_tasks_are_adopted_without_any_manager() -> None:
+def test_agent_adopts_its_tasks_without_a_manager() -> None:
     async def main(host: FakeHost, manager: ManagerEnd) -> None:
         spec = a_spec("img:exits-3-after-30s")
         async with an_agent(host, manager), asyncio.TaskGroup() as group:
@@ -129,7 +129,7 @@ def test_tasks_are_adopted_without_any_manager() -> None:
 
 
 @pytest.mark.parametrize("turns", range(8))
-def test_an_agent_that_is_ended_in_the_moment_its_manager_goes_ends(turns: int) -> None:
+def test_agent_stops_when_cancelled_just_as_its_manager_disconnects(turns: int) -> None:
     async def main(host: FakeHost, manager: ManagerEnd) -> None:
         async with asyncio.timeout(120), an_agent(host, manager):
             await manager.accept(an_assignment(), specs=[a_spec()])
@@ -141,7 +141,7 @@ def test_an_agent_that_is_ended_in_the_moment_its_manager_goes_ends(turns: int) 
     scenario(main)
 
 
-def test_a_lost_connection_touches_no_task_and_the_agent_comes_back() -> None:
+def test_agent_keeps_tasks_running_and_resends_statuses_after_a_lost_connection() -> None:
     async def main(host: FakeHost, manager: ManagerEnd) -> None:
         async with an_agent(host, manager), asyncio.TaskGroup() as group:
             await manager.accept(an_assignment(), specs=[a_spec()])
@@ -156,14 +156,14 @@ def test_a_lost_connection_touches_no_task_and_the_agent_comes_back() -> None:
             await manager.accept(desiring(an_assignment(), TaskState.RUNNING), specs=[a_spec()])
             ear = await listening(group, manager)
             await until(lambda: bool(manager.reports))
-            assert manager.last() == status, "what the manager missed is said again, exactly"
+            assert manager.last() == status, "the missed status is resent unchanged"
             ear.cancel()
         assert host.starts[T1] == 1
 
     scenario(main)
 
 
-def test_nothing_is_reported_that_the_manager_knows() -> None:
+def test_agent_does_not_resend_statuses_that_the_manager_already_has() -> None:
     async def main(host: FakeHost, manager: ManagerEnd) -> None:
         async with an_agent(host, manager), asyncio.TaskGroup() as group:
             await manager.accept(an_assignment(), specs=[a_spec()])
@@ -186,7 +186,7 @@ def _fields(record: object) -> dict[str, object]:
     return {name: getattr(record, name) for name in record.__struct_fields__}  # type: ignore[attr-defined]
 
 
-def test_a_task_missing_from_a_complete_set_is_stopped_and_removed() -> None:
+def test_agent_removes_a_task_that_is_missing_from_a_complete_assignment_set() -> None:
     async def main(host: FakeHost, manager: ManagerEnd) -> None:
         async with an_agent(host, manager), asyncio.TaskGroup() as group:
             await manager.accept(an_assignment("t1"), an_assignment("t2"), specs=[a_spec()])
@@ -202,12 +202,12 @@ def test_a_task_missing_from_a_complete_set_is_stopped_and_removed() -> None:
     scenario(main)
 
 
-def test_what_nobody_assigned_is_swept_from_the_host() -> None:
+def test_agent_removes_unassigned_leftover_containers() -> None:
     async def main(host: FakeHost, manager: ManagerEnd) -> None:
         host.create(TaskId("left-over"))
         async with an_agent(host, manager), asyncio.TaskGroup() as group:
             await asyncio.sleep(5)
-            assert "left-over" in host.containers, "nothing is removed before a manager has spoken"
+            assert "left-over" in host.containers, "nothing is removed before the first assignments"
             await manager.accept(an_assignment(), specs=[a_spec()])
             ear = await listening(group, manager)
             await until(lambda: "left-over" not in host.containers and T1 in host.containers)
@@ -216,7 +216,7 @@ def test_what_nobody_assigned_is_swept_from_the_host() -> None:
     scenario(main)
 
 
-def test_a_gap_in_the_sequence_ends_the_session() -> None:
+def test_gap_in_assignment_sequence_numbers_restarts_the_session() -> None:
     async def main(host: FakeHost, manager: ManagerEnd) -> None:
         async with an_agent(host, manager), asyncio.TaskGroup() as group:
             await manager.accept()
@@ -229,7 +229,7 @@ def test_a_gap_in_the_sequence_ends_the_session() -> None:
     scenario(main)
 
 
-def test_secrets_arrive_after_a_restart_and_are_dropped_when_unused() -> None:
+def test_task_starts_when_its_secret_arrives_and_the_secret_is_never_saved() -> None:
     async def main(host: FakeHost, manager: ManagerEnd) -> None:
         spec = a_spec(secrets=[b"key"])
         async with an_agent(host, manager), asyncio.TaskGroup() as group:
@@ -244,7 +244,7 @@ def test_secrets_arrive_after_a_restart_and_are_dropped_when_unused() -> None:
     scenario(main)
 
 
-def test_heartbeats_keep_coming_and_the_host_is_described_again_when_it_changes() -> None:
+def test_agent_sends_heartbeats_and_includes_the_description_when_it_changes() -> None:
     async def main(host: FakeHost, manager: ManagerEnd) -> None:
         async with an_agent(host, manager), asyncio.TaskGroup() as group:
             await manager.accept()
@@ -262,7 +262,7 @@ def test_heartbeats_keep_coming_and_the_host_is_described_again_when_it_changes(
     scenario(main)
 
 
-def test_an_engine_that_is_away_at_the_start_is_described_once_it_is_there() -> None:
+def test_agent_describes_the_node_once_docker_becomes_available() -> None:
     async def main(host: FakeHost, manager: ManagerEnd) -> None:
         host.engine_up = False
         async with an_agent(host, manager), asyncio.TaskGroup() as group:
@@ -276,7 +276,7 @@ def test_an_engine_that_is_away_at_the_start_is_described_once_it_is_there() -> 
     scenario(main)
 
 
-def test_a_goodbye_leads_to_another_session() -> None:
+def test_agent_reconnects_after_the_manager_sends_goodbye() -> None:
     async def main(host: FakeHost, manager: ManagerEnd) -> None:
         async with an_agent(host, manager):
             await manager.accept()
@@ -287,7 +287,7 @@ def test_a_goodbye_leads_to_another_session() -> None:
     scenario(main)
 
 
-def test_attempts_to_connect_slow_down_but_never_stop() -> None:
+def test_agent_retries_connecting_forever_with_bounded_backoff() -> None:
     async def main(host: FakeHost, manager: ManagerEnd) -> None:
         manager.reachable = False
         attempts: list[float] = []
@@ -307,7 +307,7 @@ def test_attempts_to_connect_slow_down_but_never_stop() -> None:
     scenario(main)
 
 
-def test_logs_are_sent_within_their_window_and_until_cancelled() -> None:
+def test_log_stream_respects_its_flow_control_window_and_can_be_cancelled() -> None:
     async def main(host: FakeHost, manager: ManagerEnd) -> None:
         async with an_agent(host, manager), asyncio.TaskGroup() as group:
             await manager.accept(an_assignment(), specs=[a_spec()])
@@ -330,7 +330,7 @@ def test_logs_are_sent_within_their_window_and_until_cancelled() -> None:
     scenario(main)
 
 
-def test_a_manager_that_knows_blocks_gets_what_is_there_in_one() -> None:
+def test_log_stream_sends_batches_to_a_manager_that_supports_them() -> None:
     async def main(host: FakeHost, manager: ManagerEnd) -> None:
         async with an_agent(host, manager), asyncio.TaskGroup() as group:
             await manager.accept(an_assignment(), specs=[a_spec()])
@@ -349,7 +349,7 @@ def test_a_manager_that_knows_blocks_gets_what_is_there_in_one() -> None:
     scenario(main)
 
 
-def test_logs_of_an_unknown_task_end_with_the_reason() -> None:
+def test_log_stream_of_an_unknown_task_ends_with_an_error() -> None:
     async def main(host: FakeHost, manager: ManagerEnd) -> None:
         async with an_agent(host, manager), asyncio.TaskGroup() as group:
             await manager.accept()
@@ -363,7 +363,7 @@ def test_logs_of_an_unknown_task_end_with_the_reason() -> None:
     scenario(main)
 
 
-def test_a_node_that_is_cut_off_past_its_lease_ends_the_tasks_that_are_to_be_fenced() -> None:
+def test_partitioned_node_stops_its_fenced_tasks_when_its_lease_expires() -> None:
     async def main(host: FakeHost, manager: ManagerEnd) -> None:
         fenced = msgspec.structs.replace(a_spec(), fence=True)
         tasks = [an_assignment("t1", spec=fenced), an_assignment("t2")]
@@ -387,7 +387,7 @@ def test_a_node_that_is_cut_off_past_its_lease_ends_the_tasks_that_are_to_be_fen
     scenario(main)
 
 
-def test_a_manager_that_is_there_but_does_not_answer_renews_no_lease() -> None:
+def test_lease_expires_if_a_connected_manager_does_not_acknowledge_heartbeats() -> None:
     async def main(host: FakeHost, manager: ManagerEnd) -> None:
         fenced = msgspec.structs.replace(a_spec(), fence=True)
         async with an_agent(host, manager), asyncio.TaskGroup() as group:
@@ -405,7 +405,7 @@ FENCED = msgspec.structs.replace(a_spec(), fence=True)
 
 
 async def run_fenced(host: FakeHost, manager: ManagerEnd) -> None:
-    """Let an agent run a task that is to be fenced, then kill the agent; no manager can be reached from then on."""
+    """Run a fenced task, then kill the agent and make the manager unreachable."""
     async with an_agent(host, manager), asyncio.TaskGroup() as group:
         await manager.accept(an_assignment(spec=FENCED), specs=[FENCED])
         ear = await listening(group, manager)
@@ -419,7 +419,7 @@ def states(host: FakeHost) -> list[TaskState]:
     return [task.status.state for task in host.states.load()]
 
 
-def test_a_restart_of_the_agent_while_its_node_is_cut_off_makes_the_lease_no_longer() -> None:
+def test_agent_restart_during_a_partition_does_not_extend_the_lease() -> None:
     async def main(host: FakeHost, manager: ManagerEnd) -> None:
         await run_fenced(host, manager)
         await asyncio.sleep(16)
@@ -430,7 +430,7 @@ def test_a_restart_of_the_agent_while_its_node_is_cut_off_makes_the_lease_no_lon
     scenario(main)
 
 
-def test_a_restart_of_the_agent_within_the_lease_ends_nothing_before_it_runs_out() -> None:
+def test_agent_restart_keeps_fenced_tasks_running_until_the_lease_expires() -> None:
     async def main(host: FakeHost, manager: ManagerEnd) -> None:
         await run_fenced(host, manager)
         await asyncio.sleep(3)
@@ -442,7 +442,7 @@ def test_a_restart_of_the_agent_within_the_lease_ends_nothing_before_it_runs_out
     scenario(main)
 
 
-def test_an_agent_tells_within_seconds_what_keeps_its_node_from_work() -> None:
+def test_agent_reports_a_docker_outage_or_full_disk_within_seconds() -> None:
     async def main(host: FakeHost, manager: ManagerEnd) -> None:
         def told() -> tuple[str, bool]:
             beats = [message for message in manager.others if isinstance(message, Heartbeat)]
@@ -465,7 +465,7 @@ def test_an_agent_tells_within_seconds_what_keeps_its_node_from_work() -> None:
     scenario(main)
 
 
-def test_a_lease_that_could_not_be_noted_is_over_for_the_next_life() -> None:
+def test_lease_that_could_not_be_saved_is_expired_after_an_agent_restart() -> None:
     async def main(host: FakeHost, manager: ManagerEnd) -> None:
         async with an_agent(host, manager), asyncio.TaskGroup() as group:
             await manager.accept(an_assignment(spec=FENCED), specs=[FENCED])
@@ -482,7 +482,7 @@ def test_a_lease_that_could_not_be_noted_is_over_for_the_next_life() -> None:
     scenario(main)
 
 
-def test_after_a_reboot_a_task_that_is_to_be_fenced_does_not_start_before_a_manager_answers() -> None:
+def test_fenced_task_does_not_start_after_a_reboot_until_a_manager_grants_a_lease() -> None:
     async def main(host: FakeHost, manager: ManagerEnd) -> None:
         await run_fenced(host, manager)
         prepared = an_assignment("t2", spec=FENCED, state=TaskState.READY)
@@ -491,7 +491,7 @@ def test_after_a_reboot_a_task_that_is_to_be_fenced_does_not_start_before_a_mana
         clock = VirtualClock()
         clock.boots += 1
         async with an_agent(host, manager, clock) as agent, asyncio.TaskGroup() as group:
-            await until(lambda: "tasks that wait: 1, the first for a lease" in agent.message)
+            await until(lambda: "blocked tasks: 1 (the first needs a lease)" in agent.message)
             await asyncio.sleep(60)
             assert host.starts == {T1: 1}
             manager.reachable = True
@@ -503,7 +503,7 @@ def test_after_a_reboot_a_task_that_is_to_be_fenced_does_not_start_before_a_mana
     scenario(main)
 
 
-def test_a_machine_that_has_slept_past_its_lease_ends_the_task_when_it_wakes_up() -> None:
+def test_fenced_task_is_stopped_when_the_host_resumes_from_suspend_after_its_lease() -> None:
     class SleepyClock(VirtualClock):
         slept_seconds = 0.0
 
@@ -523,7 +523,7 @@ def test_a_machine_that_has_slept_past_its_lease_ends_the_task_when_it_wakes_up(
     scenario(main)
 
 
-def test_a_manager_that_has_forgotten_the_session_is_left_though_the_connection_stands() -> None:
+def test_agent_reconnects_if_the_manager_goes_silent_on_an_open_connection() -> None:
     async def main(host: FakeHost, manager: ManagerEnd) -> None:
         async with an_agent(host, manager), asyncio.TaskGroup() as group:
             await manager.accept(an_assignment(), specs=[a_spec()])
@@ -538,7 +538,7 @@ def test_a_manager_that_has_forgotten_the_session_is_left_though_the_connection_
     scenario(main)
 
 
-def test_after_a_reboot_without_a_manager_tasks_whose_secrets_are_gone_wait_and_the_node_says_so() -> None:
+def test_agent_reports_tasks_blocked_on_secrets_after_a_reboot_without_a_manager() -> None:
     async def main(host: FakeHost, manager: ManagerEnd) -> None:
         spec = a_spec(secrets=[b"key"])
         prepared = an_assignment(spec=spec, state=TaskState.READY)
@@ -546,8 +546,8 @@ def test_after_a_reboot_without_a_manager_tasks_whose_secrets_are_gone_wait_and_
         host.states.save(StoredTask(assignment=prepared, spec=spec, status=status))
         manager.reachable = False
         async with an_agent(host, manager) as agent:
-            await until(lambda: "tasks that wait: 1, the first for 1 configs or secrets" in agent.message)
-            assert agent.message.startswith("no manager serves this node: ")
+            await until(lambda: "blocked tasks: 1 (the first needs 1 configs or secrets)" in agent.message)
+            assert agent.message.startswith("not connected to a manager: ")
             assert host.starts.total() == 0
             manager.reachable = True
             async with asyncio.TaskGroup() as group:
@@ -560,8 +560,8 @@ def test_after_a_reboot_without_a_manager_tasks_whose_secrets_are_gone_wait_and_
     scenario(main)
 
 
-def test_a_task_starts_only_when_one_of_its_slot_that_the_managers_have_given_up_has_stopped() -> None:
-    """The node was taken out of the cluster and joins again: what ran there is still stopping."""
+def test_new_task_waits_for_an_abandoned_task_in_the_same_slot_to_stop() -> None:
+    """This happens when a node is removed from the cluster and joins again while its old tasks are still stopping."""
     slow = a_spec("img:stops-in-8s")
 
     async def main(host: FakeHost, manager: ManagerEnd) -> None:
@@ -571,7 +571,7 @@ def test_a_task_starts_only_when_one_of_its_slot_that_the_managers_have_given_up
             await until(lambda: bool(manager.reports) and manager.last().state == TaskState.RUNNING)
             await manager.send(assignments(2, an_assignment("t2", spec=slow), removed=["t1"]))
             await until(lambda: manager.states("t2")[-1:] == [TaskState.READY])
-            await until(lambda: "has stopped here" in manager.last("t2").message)
+            await until(lambda: "previous task in this slot" in manager.last("t2").message)
             assert host.containers[T1].running
             await until(lambda: manager.last("t2").state == TaskState.RUNNING)
             assert T1 not in host.containers

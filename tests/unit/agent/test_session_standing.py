@@ -1,4 +1,4 @@
-"""What an agent says of its certificate, and what it is told of its place in the cluster."""
+"""The agent reports its certificate, and passes on the node configuration that it receives."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ FIRST = NodeCertificate(role=Role.WORKER, issuer="k1", until=Instant(1))
 SECOND_ONE = NodeCertificate(role=Role.MANAGER, issuer="k1", until=Instant(2))
 
 
-def test_an_agent_shows_its_certificate_and_hands_on_how_the_node_stands() -> None:
+def test_agent_reports_certificate_changes_and_passes_on_the_node_config() -> None:
     async def main() -> None:
         host, clock = a_host(), VirtualClock()
         ends: list[Stream[FromAgent, FromManager]] = []

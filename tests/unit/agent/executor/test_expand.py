@@ -1,4 +1,4 @@
-"""What a task's settings and files become on its node."""
+"""Template expansion in a task's settings, configs and secrets."""
 
 from __future__ import annotations
 
@@ -33,7 +33,7 @@ def a_template(name: str) -> FileRef:
     return FileRef(source=name, target=name, digest=BlobDigest(name), template="golang")
 
 
-def test_every_value_of_the_context_can_be_named() -> None:
+def test_templates_can_use_service_and_node_fields() -> None:
     context = a_task(files={}, env=("A={{.Service.ID}} {{.Service.Name}} {{.Service.Labels.tier}}", "B={{.Node.ID}}"))
     env = expanded(context, NODE).spec.container.env
     assert env == (f"A={context.assignment.service_id} shop_web front", f"B={context.assignment.node_id}")
@@ -41,7 +41,7 @@ def test_every_value_of_the_context_can_be_named() -> None:
     assert node == "A=host-1 linux/x86_64"
 
 
-def test_task_slot_in_a_volumes_source_gives_each_slot_its_own() -> None:
+def test_task_slot_template_gives_each_slot_its_own_volume() -> None:
     mount = Mount(type=MountType.VOLUME, source="data-{{.Task.Slot}}", target="/data/{{.Task.Slot}}")
     sources = {
         expanded(a_task(files={}, slot=slot, mounts=(mount,)), NODE).spec.container.mounts[0].source for slot in (1, 2, 3)
@@ -49,7 +49,7 @@ def test_task_slot_in_a_volumes_source_gives_each_slot_its_own() -> None:
     assert sources == {"data-1", "data-2", "data-3"}
 
 
-def test_a_task_is_told_where_to_listen() -> None:
+def test_task_port_template_expands_to_the_port_to_listen_on() -> None:
     context = a_task(files={}, env=("PORT={{.Task.Port}}",))
     spec = msgspec.structs.replace(context.spec, ports=(Port(target=80, published=8080), Port(target=443, published=8443)))
     context = TaskContext(context.assignment, spec, {})
@@ -59,12 +59,12 @@ def test_a_task_is_told_where_to_listen() -> None:
         filled(env=("PORT={{.Task.Port}}",))
 
 
-def test_the_slot_of_a_global_task_is_its_node() -> None:
+def test_task_slot_template_of_a_global_task_is_the_node_id() -> None:
     context = a_task(files={}, slot=0, hostname="{{.Task.Slot}}")
     assert expanded(context, NODE).spec.container.hostname == context.assignment.node_id
 
 
-def test_labels_and_options_of_volumes_are_filled_in_too() -> None:
+def test_templates_are_expanded_in_volume_labels_and_driver_options() -> None:
     mount = Mount(
         type=MountType.VOLUME,
         source="v",
@@ -76,26 +76,26 @@ def test_labels_and_options_of_volumes_are_filled_in_too() -> None:
     assert (made.labels, made.driver_options) == ((("of", "shop_web"),), (("device", ":/3"),))
 
 
-def test_command_image_labels_and_names_of_variables_are_taken_as_they_are() -> None:
+def test_templates_are_not_expanded_in_commands_labels_or_variable_names() -> None:
     made = filled(command=("{{.X}}",), labels=(("a", "{{.X}}"),), env=("{{.X}}=1", "BARE"))
     assert (made.command, made.labels, made.env) == (("{{.X}}",), (("a", "{{.X}}"),), ("{{.X}}=1", "BARE"))
 
 
 @pytest.mark.parametrize("container", [{"env": ("A={{.Nothing}}",)}, {"hostname": "{{"}])
-def test_what_can_not_be_filled_in_is_a_fault_that_says_where(container: dict[str, Any]) -> None:
+def test_invalid_template_raises_a_fault_that_names_the_setting(container: dict[str, Any]) -> None:
     with pytest.raises(TaskFault, match=r"(A|hostname): template: ") as fault:
         filled(**container)
     assert fault.value.code == "agent.template"
 
 
-def test_generic_resources_are_told_in_the_environment() -> None:
+def test_generic_resources_are_exposed_as_environment_variables() -> None:
     context = a_context(env=("A=1",))
     given = (GenericResource(kind="gpu", names=("g1", "g2")), GenericResource(kind="ssd", amount=3))
     context = TaskContext(msgspec.structs.replace(context.assignment, generic=given), context.spec, {})
     assert expanded(context, NODE).spec.container.env == ("A=1", "DOCKER_RESOURCE_GPU=g1,g2", "DOCKER_RESOURCE_SSD=3")
 
 
-def test_a_content_without_a_template_is_given_byte_by_byte() -> None:
+def test_config_without_a_template_driver_is_passed_through_unchanged() -> None:
     ref = FileRef(source="c", target="c", digest=BlobDigest("c"))
     context = a_task(files={"c": b"{{.X}}\xff"}, configs=(ref,))
     content = content_of(context, ref, NODE)
@@ -103,7 +103,7 @@ def test_a_content_without_a_template_is_given_byte_by_byte() -> None:
     assert (content.data, content.secret) == (b"{{.X}}\xff", False)
 
 
-def test_a_templated_config_can_name_what_the_task_has_and_nothing_else() -> None:
+def test_config_template_can_read_only_the_tasks_own_variables_and_files() -> None:
     conf, other, key = a_template("conf"), FileRef(source="o", target="other", digest=BlobDigest("o")), a_template("key")
     text = b'{{.Service.Name}} {{env "A"}} {{env "NO"}} {{config "other"}} \xff'
     context = a_task(files={"conf": text, "o": b"O", "key": b"K"}, configs=(conf, other), secrets=(key,), env=("A=1",))
@@ -115,7 +115,7 @@ def test_a_templated_config_can_name_what_the_task_has_and_nothing_else() -> Non
         content_of(foreign, conf, NODE)
 
 
-def test_a_config_that_tells_a_secret_is_one() -> None:
+def test_config_template_that_reads_a_secret_is_treated_as_a_secret() -> None:
     conf, key = a_template("conf"), FileRef(source="key", target="key", digest=BlobDigest("key"))
     context = a_task(files={"conf": b'pw={{secret "key"}}', "key": b"K"}, configs=(conf,), secrets=(key,))
     content = content_of(context, conf, NODE)
@@ -124,7 +124,7 @@ def test_a_config_that_tells_a_secret_is_one() -> None:
 
 
 @pytest.mark.parametrize("name", ["dbpw", "/run/secrets/dbpw"])
-def test_a_template_names_files_as_the_stack_file_does_or_by_their_path(name: str) -> None:
+def test_template_can_refer_to_a_secret_by_name_or_by_path(name: str) -> None:
     conf = a_template("conf")
     key = FileRef(source="shop_dbpw", target="/run/secrets/dbpw", digest=BlobDigest("key"))
     site = FileRef(source="shop_site", target="/site.ini", digest=BlobDigest("site"))
@@ -135,22 +135,22 @@ def test_a_template_names_files_as_the_stack_file_does_or_by_their_path(name: st
     assert content.data == b"K S"
 
 
-def test_a_template_waits_for_the_contents_it_names() -> None:
+def test_config_template_has_no_content_until_its_secrets_have_arrived() -> None:
     conf, key = a_template("conf"), FileRef(source="key", target="key", digest=BlobDigest("key"))
     assert content_of(a_task(files={"conf": b'{{secret "key"}}'}, configs=(conf,), secrets=(key,)), conf, NODE) is None
     assert content_of(a_task(files={}, configs=(conf,)), conf, NODE) is None
 
 
-def test_the_fault_of_a_secrets_template_quotes_nothing_of_it() -> None:
+def test_template_error_in_a_secret_does_not_quote_the_secret() -> None:
     key = a_template("key")
     with pytest.raises(TaskFault) as fault:
         content_of(a_task(files={"key": b"{{hunter2}}"}, secrets=(key,)), key, NODE)
     assert "hunter2" not in fault.value.message
 
 
-def test_an_unknown_template_engine_is_a_fault() -> None:
+def test_unknown_template_driver_raises_a_fault() -> None:
     ref = FileRef(source="c", target="c", digest=BlobDigest("c"), template="jinja")
-    with pytest.raises(TaskFault, match="no template engine jinja"):
+    with pytest.raises(TaskFault, match="unknown template driver jinja"):
         content_of(a_task(files={"c": b""}, configs=(ref,)), ref, NODE)
 
 
@@ -162,7 +162,7 @@ def with_env_file(*env: str, files: bytes = ENV_FILE, **container: Any) -> TaskC
     return a_task(files={"env": files} if files else {}, secrets=(ref,), env=env, **container)
 
 
-def test_variables_take_their_values_from_secrets() -> None:
+def test_environment_templates_can_read_values_from_secrets() -> None:
     env = ('A={{ variable "env" "PASSWORD" }}', 'B={{ variable "env" "KEY" }}', 'C=<{{ secret "env" }}>')
     assert expanded(with_env_file(*env), NODE).spec.container.env == (
         "A=hunter2 = x",
@@ -176,22 +176,22 @@ def test_variables_take_their_values_from_secrets() -> None:
     [
         ('{{ variable "env" "NO" }}', "the secret has no such variable"),
         ('{{ secret "no" }}', "the task has no secret with this target"),
-        ('{{ index (variable "env" "PASSWORD") "x" }}', "its template can't be filled in"),
+        ('{{ index (variable "env" "PASSWORD") "x" }}', "cannot expand the template"),
     ],
 )
-def test_a_variable_that_cannot_be_taken_from_a_secret_is_a_fault_that_quotes_nothing(value: str, why: str) -> None:
+def test_environment_template_error_does_not_quote_the_secret(value: str, why: str) -> None:
     with pytest.raises(TaskFault, match=why) as fault:
         expanded(with_env_file(f"A={value}"), NODE)
     assert "hunter2" not in fault.value.message
 
 
-def test_a_variable_waits_for_its_secret() -> None:
+def test_environment_template_raises_a_retryable_fault_until_its_secret_arrives() -> None:
     with pytest.raises(TaskFault) as fault:
         expanded(with_env_file('A={{ secret "env" }}', files=b""), NODE)
     assert fault.value.retry is Retry.LATER
 
 
-def test_a_config_that_tells_a_variable_from_a_secret_is_one() -> None:
+def test_config_template_that_reads_a_secret_variable_is_treated_as_a_secret() -> None:
     conf = a_template("conf")
     files = {"conf": b'pw={{env "A"}}', "env": ENV_FILE}
     ref = FileRef(source="shop_env", target="/run/secrets/env", digest=BlobDigest("env"))

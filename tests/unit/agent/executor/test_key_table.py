@@ -1,4 +1,4 @@
-"""The table of keys is complete, and docs/executors.md says the same. (That it is true is tested in integration/keys.)"""
+"""The table of stack file keys is complete and matches docs/executors.md. `tests/integration/keys` checks that it is true."""
 
 from __future__ import annotations
 
@@ -31,37 +31,37 @@ RECORDS: tuple[type[Record], ...] = (
     stack.NetworkSpec,
     stack.Pool,
 )
-"""What reaches an executor. Restart policies and placement don't: they are the engine's."""
+"""The spec types that reach an executor. Restart policies and placement are handled by the decision engine instead."""
 
 
 FOLLOWS = {"ContainerSpec.digest"}
-"""What nobody writes: it is found out from the image."""
+"""Fields that stackd derives from the image, and that no stack file sets."""
 
 
 @pytest.mark.parametrize("record", RECORDS, ids=lambda record: record.__name__)
-def test_every_field_that_reaches_an_executor_is_in_the_table(record: type[Record]) -> None:
+def test_key_table_lists_every_spec_field_that_reaches_an_executor(record: type[Record]) -> None:
     fields = {f"{record.__name__}.{field.name}" for field in msgspec.structs.fields(record)} - FOLLOWS
     listed = {key.field for key in TABLE if key.field.startswith(f"{record.__name__}.")}
     assert listed == fields
 
 
-def test_every_kind_of_mount_is_in_the_table() -> None:
+def test_key_table_lists_every_mount_type() -> None:
     kinds = {key.written.partition(": ")[2] for key in TABLE if key.field == "Mount.type"}
     assert kinds == {kind.value for kind in stack.MountType}
 
 
-def test_each_executor_is_looked_at_in_its_own_way() -> None:
-    """An engine has no plan, a process nothing to inspect."""
+def test_key_table_uses_only_checks_that_each_executor_supports() -> None:
+    """The Docker executor has no plan, and the process executor has no inspect data."""
     assert not [key.field for key in TABLE if isinstance(key.docker, Planned | Limit)]
     assert not [key.field for key in TABLE if isinstance(key.process, Inspect | Network)]
 
 
-def test_what_is_probed_in_a_task_is_deployed_in_it() -> None:
-    """A probe without a value of its own looks at what another key of its group brings along."""
+def test_every_probed_group_of_the_key_table_deploys_a_setting() -> None:
+    """A probe without its own value checks a setting that another key of its group deploys."""
     deployed = {key.group for key in TABLE if key.container or key.task or key.network}
     assert {key.group for key in TABLE if isinstance(key.docker, Probe) or isinstance(key.process, Probe)} <= deployed
 
 
-def test_the_documentation_has_the_same_table() -> None:
-    """To bring it up to date: python -c 'from key_table import *; print(page(keys(Path("/host"))))' in tests/."""
+def test_executor_documentation_contains_the_current_key_table() -> None:
+    """To update the documentation, print `page(keys(Path("/host")))` from `tests.support.contracts.key_table`."""
     assert page(TABLE) in DOCUMENT.read_text()

@@ -1,4 +1,4 @@
-"""The node's own look at what a task asks of it."""
+"""Enforcement of the host access policy on the node."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ NODE = NodeDescription(hostname="host-1")
 
 
 class Host:
-    """A host with a folder that is allowed, one that isn't, and the daemon's data."""
+    """A host with an allowed directory, a forbidden directory, and the daemon's data directory."""
 
     def __init__(self, root: Path) -> None:
         self.open, self.closed, self.data = root / "open", root / "closed", root / "lib" / "stackd"
@@ -41,32 +41,32 @@ def host(tmp_path: Path) -> Host:
     return Host(tmp_path)
 
 
-def test_what_lies_in_an_allowed_folder_may_be_used(host: Host) -> None:
+def test_host_policy_allows_paths_inside_an_allowed_directory(host: Host) -> None:
     host.check(host.open / "app")
     host.check(host.open / "not there yet")
 
 
-def test_a_link_counts_as_where_it_leads(host: Host) -> None:
+def test_host_policy_checks_the_target_of_a_symlink(host: Host) -> None:
     (host.open / "inside").symlink_to(host.open / "app")
     (host.open / "outside").symlink_to(host.closed)
     host.check(host.open / "inside")
-    with pytest.raises(TaskFault, match=f"outside, which leads to {host.closed}"):
+    with pytest.raises(TaskFault, match=f"outside, which resolves to {host.closed}"):
         host.check(host.open / "outside")
 
 
-def test_an_allowed_path_may_be_a_link_itself(host: Host) -> None:
+def test_host_policy_resolves_an_allowed_path_that_is_a_symlink(host: Host) -> None:
     link = host.closed / "link"
     link.symlink_to(host.open)
     host.check(link / "app", link)
 
 
-def test_a_link_that_a_task_could_have_made_allows_nothing(host: Host) -> None:
+def test_host_policy_ignores_an_allowed_symlink_that_a_task_could_have_created(host: Host) -> None:
     (host.open / "mine").symlink_to("/")
     with pytest.raises(TaskFault):
         host.check(host.closed, host.open, host.open / "mine")
 
 
-def test_a_template_leads_nowhere_else(host: Host) -> None:
+def test_host_policy_rejects_a_template_that_escapes_the_allowed_directory(host: Host) -> None:
     path = f"{host.open}/{{{{.Service.Labels.where}}}}"
     host.check(path, labels=(("where", "app"),))
     with pytest.raises(TaskFault):
@@ -74,13 +74,13 @@ def test_a_template_leads_nowhere_else(host: Host) -> None:
 
 
 @pytest.mark.parametrize("folder", ["", "lib", "lib/stackd", "lib/stackd/tls"])
-def test_no_path_in_the_list_covers_the_data_of_the_daemon(host: Host, tmp_path: Path, folder: str) -> None:
+def test_host_policy_never_allows_the_data_directory_through_a_path_entry(host: Host, tmp_path: Path, folder: str) -> None:
     host.check(host.closed, "/")
-    with pytest.raises(TaskFault, match="stackd keeps its own data"):
+    with pytest.raises(TaskFault, match="overlaps stackd's data directory"):
         host.check(tmp_path / folder, "/")
     host.check(tmp_path / folder, "host")
 
 
-def test_rights_over_the_host_are_looked_at_too(host: Host) -> None:
+def test_host_policy_rejects_a_privileged_container(host: Host) -> None:
     with pytest.raises(TaskFault, match="asks for privileged"):
         host.check(host.open, privileged=True)

@@ -1,4 +1,4 @@
-"""Images that the cluster has itself: who fetches them, when, and that no registry is asked."""
+"""Images that were pushed to the cluster are fetched from a manager, never from a registry."""
 
 from __future__ import annotations
 
@@ -34,7 +34,7 @@ def carrier(tmp_path: Path, *, is_there: bool = True) -> Carrier:
 
 
 def prepared(engine: FakeEngine, tmp_path: Path, carrier: Carrier, *, is_manager: bool = False, tasks: int = 1) -> None:
-    """Prepare tasks with the image on a new executor that knows it."""
+    """Prepare tasks that use the pushed image, on a new executor."""
 
     async def main() -> None:
         executor = DockerExecutor(engine.url, tmp_path / "state")
@@ -52,15 +52,15 @@ def prepared(engine: FakeEngine, tmp_path: Path, carrier: Carrier, *, is_manager
 
 
 @pytest.mark.parametrize("is_manager", [False, True])
-def test_an_engine_gets_a_pushed_image_once_and_asks_no_registry(tmp_path: Path, is_manager: bool) -> None:
+def test_pushed_image_is_loaded_into_docker_once_without_a_registry_pull(tmp_path: Path, is_manager: bool) -> None:
     road = carrier(tmp_path)
     with fake_engine(tmp_path / "docker.sock") as engine:
         prepared(engine, tmp_path, road, is_manager=is_manager, tasks=2)
         assert (engine.loads, engine.logins) == (1, [])
-    assert road.store.has(CONTENT) is is_manager, "others fetch from managers; elsewhere it would lie there twice"
+    assert road.store.has(CONTENT) is is_manager, "only managers keep the archive"
 
 
-def test_a_task_waits_for_an_image_that_no_manager_can_give_now(tmp_path: Path) -> None:
+def test_prepare_fails_if_no_manager_can_provide_the_pushed_image(tmp_path: Path) -> None:
     with fake_engine(tmp_path / "docker.sock") as engine, pytest.raises(TaskFault) as fault:
         prepared(engine, tmp_path, carrier(tmp_path, is_there=False))
     assert fault.value.code == "content.nowhere"

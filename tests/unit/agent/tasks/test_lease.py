@@ -1,4 +1,4 @@
-"""How long a node may count on the cluster counting on it, and what of that a restart of its agent leaves."""
+"""The node's lease: renewal, expiry, and its state after a restart."""
 
 from __future__ import annotations
 
@@ -16,25 +16,25 @@ def a_lease(since: float, lasts: float, boot: str = "boot-1") -> Lease:
     return lease
 
 
-def test_before_any_answer_a_node_has_no_lease() -> None:
+def test_lease_is_expired_before_the_first_acknowledgement() -> None:
     lease = Lease("boot-1")
     lease.ask(at(0))
     assert lease.left(at(0)) == 0
 
 
-def test_a_lease_begins_when_the_heartbeat_was_sent_not_when_its_answer_came() -> None:
+def test_lease_starts_when_the_heartbeat_was_sent() -> None:
     lease = a_lease(since=10, lasts=20)
     assert lease.left(at(25)) == at(5)
     assert lease.left(at(30)) == lease.left(at(31)) == 0
 
 
-def test_later_answers_need_not_say_how_long_it_lasts() -> None:
+def test_lease_renewal_without_a_duration_keeps_the_previous_duration() -> None:
     lease = a_lease(since=10, lasts=20)
     lease.grant(lease.ask(at(15)))
     assert lease.left(at(15)) == at(20)
 
 
-def test_an_answer_that_comes_late_takes_nothing_away() -> None:
+def test_late_acknowledgement_does_not_shorten_the_lease() -> None:
     lease = a_lease(since=0, lasts=20)
     first, second = lease.ask(at(10)), lease.ask(at(15))
     lease.grant(second)
@@ -42,31 +42,31 @@ def test_an_answer_that_comes_late_takes_nothing_away() -> None:
     assert lease.left(at(15)) == at(20)
 
 
-def test_an_answer_to_nothing_grants_nothing() -> None:
+def test_lease_ignores_a_renewal_for_an_unknown_heartbeat() -> None:
     lease = Lease("boot-1")
     lease.grant(7, at(1000))
     assert lease.left(at(0)) == 0
 
 
-def test_a_cluster_without_leases_grants_one_for_ever() -> None:
+def test_lease_with_duration_zero_never_expires() -> None:
     assert a_lease(since=0, lasts=0).left(at(1e9)) == FOR_EVER
 
 
-def test_a_restart_of_the_agent_makes_a_lease_neither_longer_nor_shorter() -> None:
+def test_agent_restart_does_not_change_the_lease_expiry() -> None:
     noted = a_lease(since=10, lasts=20).note
     assert Lease("boot-1", noted).left(at(25)) == at(5)
     assert Lease("boot-1", noted).left(at(40)) == 0
 
 
-def test_an_answer_after_a_restart_renews_it() -> None:
+def test_lease_can_be_renewed_after_an_agent_restart() -> None:
     lease = Lease("boot-1", a_lease(since=10, lasts=20).note)
     lease.grant(lease.ask(at(40)), at(15))
     assert lease.left(at(40)) == at(15)
 
 
-def test_a_reboot_ends_every_lease() -> None:
+def test_reboot_expires_the_lease() -> None:
     assert Lease("boot-2", a_lease(since=10, lasts=20).note).left(at(1)) == 0
 
 
-def test_where_nobody_knows_whether_the_machine_was_rebooted_it_is_taken_for_rebooted() -> None:
+def test_saved_lease_is_ignored_if_the_boot_id_is_unknown() -> None:
     assert Lease("", LeaseNote("", at(10), at(20))).left(at(11)) == 0

@@ -1,4 +1,4 @@
-"""Files of stacks from git on a node: there before a task is prepared, gone with the last one that mounts them."""
+"""Files that stacks from git mount are fetched before a task is prepared, and deleted after their last task."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ from stackd.spec.stack import ContainerSpec, Mount, MountType, TaskSpec
 
 
 class Node:
-    """A node beside one manager, which may be away."""
+    """A node with one manager, which can be made unreachable."""
 
     def __init__(self, root: Path, *, is_manager: bool = False) -> None:
         self.manager = ContentStore(root / "manager")
@@ -34,7 +34,7 @@ class Node:
         yield Piece(data[offset:], len(data))
 
     def spec(self, text: str) -> TaskSpec:
-        """A task that mounts a folder with this text in it."""
+        """Return the spec of a task that mounts a directory whose index.html contains `text`."""
         digest = self.manager.add(lambda file: pack((PackedFile("index.html", text.encode()),), file)).digest
         mounts = (
             Mount(type=MountType.BIND, target="/www", source="./html", read_only=True, content=digest),
@@ -48,42 +48,42 @@ def shown(spec: TaskSpec) -> str:
 
 
 @pytest.mark.parametrize("is_manager", [False, True])
-def test_a_task_mounts_what_was_fetched_from_a_manager(tmp_path: Path, is_manager: bool) -> None:
+def test_task_mounts_stack_files_that_were_fetched_from_a_manager(tmp_path: Path, is_manager: bool) -> None:
     node = Node(tmp_path, is_manager=is_manager)
     spec = node.spec("hello")
     placed = node.files.placed(spec)
     asyncio.run(node.files.lay_out(spec))
     assert shown(placed) == "hello"
     assert placed.container.mounts[1] == spec.container.mounts[1]
-    assert node.store.has(spec.container.mounts[0].content) == is_manager  # others may fetch it there
+    assert node.store.has(spec.container.mounts[0].content) == is_manager  # a manager serves it to other nodes
 
 
-def test_while_no_manager_answers_the_task_waits_unless_the_files_are_there(tmp_path: Path) -> None:
+def test_unreachable_manager_blocks_a_task_only_if_its_stack_files_are_missing(tmp_path: Path) -> None:
     node = Node(tmp_path)
     spec = node.spec("hello")
     node.is_away = True
     with pytest.raises(StackdError) as caught:
         asyncio.run(node.files.lay_out(spec))
     assert caught.value.retry is Retry.LATER
-    assert caught.value.message == "./html can't be fetched: no manager answers"
+    assert caught.value.message == "cannot fetch ./html: no manager answers"
     node.is_away = False
     asyncio.run(node.files.lay_out(spec))
     node.is_away = True
     asyncio.run(node.files.lay_out(spec))
 
 
-def test_what_came_half_way_for_a_task_that_has_gone_is_removed(tmp_path: Path) -> None:
+def test_abandoned_partial_download_of_stack_files_is_removed(tmp_path: Path) -> None:
     node = Node(tmp_path)
     node.store.append("a1" * 32, 0, b"half", 8)
     (part,) = (tmp_path / "content").iterdir()
     asyncio.run(node.files.keep(lambda: ()))
-    assert part.exists()  # it may still be coming
+    assert part.exists()  # the download may still be in progress
     os.utime(part, (0, 0))
     asyncio.run(node.files.keep(lambda: ()))
     assert not part.exists()
 
 
-def test_files_go_with_the_last_task_that_mounts_them(tmp_path: Path) -> None:
+def test_stack_files_are_deleted_when_no_task_mounts_them(tmp_path: Path) -> None:
     node = Node(tmp_path)
     old, new = node.spec("old"), node.spec("new")
 

@@ -1,4 +1,4 @@
-"""What an agent remembers of its tasks, on disk and on a simulated one."""
+"""The agent's task state store, on disk and in the simulator."""
 
 from __future__ import annotations
 
@@ -27,21 +27,21 @@ def store(request: pytest.FixtureRequest, tmp_path: Path) -> TaskStateStore:
     return TaskFiles(tmp_path / "agent") if request.param == "files" else MemoryTaskStates()
 
 
-def test_what_was_saved_last_is_loaded(store: TaskStateStore) -> None:
+def test_state_store_loads_the_latest_state_of_each_task(store: TaskStateStore) -> None:
     store.save(a_task("a", TaskState.READY))
     store.save(a_task("b"))
     store.save(a_task("a", TaskState.RUNNING))
     assert store.load() == (a_task("a"), a_task("b"))
 
 
-def test_a_deleted_task_is_forgotten_and_deleting_it_again_is_no_error(store: TaskStateStore) -> None:
+def test_state_store_delete_is_idempotent(store: TaskStateStore) -> None:
     store.save(a_task())
     for _ in range(2):
         store.delete(TaskId("t1"))
     assert store.load() == ()
 
 
-def test_the_lease_that_was_noted_last_is_found(store: TaskStateStore) -> None:
+def test_state_store_loads_the_latest_lease(store: TaskStateStore) -> None:
     assert store.load_lease() is None
     for lasts in (Duration(10**15), Duration(0), Duration(15 * SECOND)):
         store.save_lease(LeaseNote(BOOT, Duration(7), lasts))
@@ -49,14 +49,14 @@ def test_the_lease_that_was_noted_last_is_found(store: TaskStateStore) -> None:
     assert store.load() == ()
 
 
-def test_a_damaged_note_of_the_lease_is_none(tmp_path: Path) -> None:
+def test_state_store_treats_a_corrupt_lease_file_as_no_lease(tmp_path: Path) -> None:
     store = TaskFiles(tmp_path)
     for damage in (b"", b"boot 1\n", b"boot one two\n", b"\xff\xfe 1 2\n"):
         (tmp_path / "lease").write_bytes(damage)
         assert store.load_lease() is None
 
 
-def test_a_damaged_file_is_set_aside_and_costs_no_other_task(tmp_path: Path) -> None:
+def test_state_store_renames_a_corrupt_task_file_and_loads_the_others(tmp_path: Path) -> None:
     store = TaskFiles(tmp_path)
     store.save(a_task("a"))
     store.save(a_task("b"))
@@ -65,12 +65,12 @@ def test_a_damaged_file_is_set_aside_and_costs_no_other_task(tmp_path: Path) -> 
     assert (tmp_path / "a.damaged").read_bytes() == b"torn"
 
 
-def test_a_write_that_was_not_finished_leaves_the_old_state(tmp_path: Path) -> None:
+def test_state_store_keeps_the_old_state_after_an_interrupted_write(tmp_path: Path) -> None:
     TaskFiles(tmp_path).save(a_task())
-    (tmp_path / "t1.new").write_bytes(b"half")
+    (tmp_path / "t1.task.new").write_bytes(b"half")
     assert TaskFiles(tmp_path).load() == (a_task(),)
 
 
-def test_the_directory_is_the_owners_alone(tmp_path: Path) -> None:
+def test_state_store_directory_is_accessible_only_to_its_owner(tmp_path: Path) -> None:
     TaskFiles(tmp_path / "agent")
     assert stat.S_IMODE((tmp_path / "agent").stat().st_mode) == 0o700

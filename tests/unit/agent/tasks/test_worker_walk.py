@@ -1,4 +1,4 @@
-"""One worker and one task, on a fake host in virtual time."""
+"""The task runner's state machine, on a fake host in virtual time."""
 
 from __future__ import annotations
 
@@ -35,7 +35,7 @@ WHOLE_WALK = [
 
 
 class Bench:
-    """A worker with everything around it; `said` are the statuses it reported."""
+    """A task runner with its dependencies. `reports` holds the statuses that it has reported."""
 
     def __init__(self, host: FakeHost, spec: TaskSpec, state: TaskState, desired: TaskState) -> None:
         self.host = host
@@ -53,7 +53,7 @@ class Bench:
         if self.host.states.full and is_terminal(status.state):
             assert status.id not in kept or kept[status.id].state >= TaskState.STARTING, "the next worker would start it"
         else:
-            assert kept[status.id].state >= status.state, "a status was reported before it was on file"
+            assert kept[status.id].state >= status.state, "a status was reported before it was saved"
         self.said.append(status)
 
     @property
@@ -93,7 +93,7 @@ def scenario(main: Callable[[FakeHost], Awaitable[None]]) -> None:
     run(whole())
 
 
-def test_a_task_walks_through_every_state_in_order() -> None:
+def test_runner_moves_a_task_through_every_state_in_order() -> None:
     async def main(host: FakeHost) -> None:
         async with working(host) as bench:
             await bench.reach(TaskState.RUNNING)
@@ -104,7 +104,7 @@ def test_a_task_walks_through_every_state_in_order() -> None:
     scenario(main)
 
 
-def test_a_task_desired_ready_is_prepared_and_held() -> None:
+def test_runner_holds_a_task_whose_desired_state_is_ready() -> None:
     async def main(host: FakeHost) -> None:
         async with working(host, desired=TaskState.READY) as bench:
             await asyncio.sleep(100)
@@ -117,7 +117,7 @@ def test_a_task_desired_ready_is_prepared_and_held() -> None:
     scenario(main)
 
 
-def test_raising_the_wish_during_the_preparation_does_not_disturb_it() -> None:
+def test_raising_the_desired_state_does_not_interrupt_prepare() -> None:
     async def main(host: FakeHost) -> None:
         async with working(host, "img:pulls-in-60s", desired=TaskState.READY) as bench:
             await asyncio.sleep(59)
@@ -128,7 +128,7 @@ def test_raising_the_wish_during_the_preparation_does_not_disturb_it() -> None:
     scenario(main)
 
 
-def test_exit_zero_is_complete_and_any_other_code_failed() -> None:
+def test_runner_maps_exit_zero_to_complete_and_other_codes_to_failed() -> None:
     async def main(host: FakeHost) -> None:
         async with working(host, "img:exits-0-after-2s") as bench:
             await bench.reach(TaskState.COMPLETE)
@@ -143,7 +143,7 @@ def test_exit_zero_is_complete_and_any_other_code_failed() -> None:
     scenario(main)
 
 
-def test_a_task_that_has_failed_tells_the_end_of_its_log_if_that_can_be_had() -> None:
+def test_failed_task_status_includes_its_last_log_lines_if_they_are_readable() -> None:
     async def main(host: FakeHost) -> None:
         async with working(host, "img:exits-3-after-2s") as bench:
             await bench.reach(TaskState.RUNNING)
@@ -165,7 +165,7 @@ async def _broken_log(**_wishes: object) -> AsyncIterator[list[LogLine]]:
     yield []
 
 
-def test_a_fault_before_the_start_rejects_and_one_at_the_start_fails() -> None:
+def test_fault_rejects_a_task_during_prepare_and_fails_it_during_start() -> None:
     async def main(host: FakeHost) -> None:
         async with working(host, "img:missing") as bench:
             await bench.reach(TaskState.REJECTED)
@@ -177,7 +177,7 @@ def test_a_fault_before_the_start_rejects_and_one_at_the_start_fails() -> None:
     scenario(main)
 
 
-def test_a_fault_that_is_not_repeated_is_logged_once_with_its_code(caplog: pytest.LogCaptureFixture) -> None:
+def test_permanent_task_fault_is_logged_once_with_its_code(caplog: pytest.LogCaptureFixture) -> None:
     async def main(host: FakeHost) -> None:
         async with working(host, "img:missing") as bench:
             await bench.reach(TaskState.REJECTED)
@@ -186,11 +186,11 @@ def test_a_fault_that_is_not_repeated_is_logged_once_with_its_code(caplog: pytes
     with caplog.at_level("INFO", "stackd.agent.tasks.runner"):
         scenario(main)
     assert [record.getMessage() for record in caplog.records] == [
-        "will not repeat: task=shop_web.1.t1 code=fake.image.missing error=No such image: img:missing"
+        "task operation failed, not retrying: task=shop_web.1.t1 code=fake.image.missing error=No such image: img:missing"
     ]
 
 
-def test_stopping_cancels_the_operation_under_way() -> None:
+def test_stopping_a_task_cancels_its_current_operation() -> None:
     async def main(host: FakeHost) -> None:
         for image in ("img:pulls-in-60s", "img:starts-in-60s"):
             async with working(a_host(), image) as bench:
@@ -203,7 +203,7 @@ def test_stopping_cancels_the_operation_under_way() -> None:
     scenario(main)
 
 
-def test_a_running_task_that_is_stopped_is_shutdown_with_its_exit_code_and_keeps_its_container() -> None:
+def test_stopped_task_is_shutdown_with_its_exit_code_and_keeps_its_container() -> None:
     async def main(host: FakeHost) -> None:
         async with working(host, "img:stops-in-8s") as bench:
             await bench.reach(TaskState.RUNNING)
@@ -216,7 +216,7 @@ def test_a_running_task_that_is_stopped_is_shutdown_with_its_exit_code_and_keeps
     scenario(main)
 
 
-def test_a_task_that_is_to_be_removed_leaves_nothing_once_its_record_has_gone() -> None:
+def test_removed_and_discarded_task_leaves_no_container_or_state_file() -> None:
     async def main(host: FakeHost) -> None:
         bench = Bench(host, a_spec(), TaskState.ASSIGNED, TaskState.RUNNING)
         async with asyncio.TaskGroup() as group:
@@ -233,7 +233,7 @@ def test_a_task_that_is_to_be_removed_leaves_nothing_once_its_record_has_gone() 
     scenario(main)
 
 
-def test_a_wish_from_the_past_is_ignored() -> None:
+def test_runner_ignores_an_assignment_with_a_lower_desired_state() -> None:
     async def main(host: FakeHost) -> None:
         async with working(host) as bench:
             await bench.reach(TaskState.RUNNING)
@@ -245,13 +245,13 @@ def test_a_wish_from_the_past_is_ignored() -> None:
     scenario(main)
 
 
-def test_an_engine_that_is_away_only_delays() -> None:
+def test_runner_retries_prepare_while_docker_is_unavailable() -> None:
     async def main(host: FakeHost) -> None:
         host.engine_up = False
         async with working(host) as bench:
             await asyncio.sleep(60)
             assert bench.state == TaskState.PREPARING
-            assert bench.worker.status.error == "the engine does not answer"
+            assert bench.worker.status.error == "the Docker Engine is unavailable"
             assert len(bench.said) == 3, "the same error is reported once"
             host.engine_up = True
             await bench.reach(TaskState.RUNNING)
@@ -261,7 +261,7 @@ def test_an_engine_that_is_away_only_delays() -> None:
     scenario(main)
 
 
-def test_a_stop_is_repeated_until_the_engine_is_back() -> None:
+def test_runner_retries_stop_until_docker_is_available() -> None:
     async def main(host: FakeHost) -> None:
         async with working(host) as bench:
             await bench.reach(TaskState.RUNNING)
@@ -275,7 +275,7 @@ def test_a_stop_is_repeated_until_the_engine_is_back() -> None:
     scenario(main)
 
 
-def test_a_task_waits_for_its_secrets_and_says_so() -> None:
+def test_runner_reports_that_it_is_waiting_for_secrets() -> None:
     async def main(host: FakeHost) -> None:
         async with working(host, secrets=(b"a", b"b")) as bench:
             await asyncio.sleep(60)
@@ -289,7 +289,7 @@ def test_a_task_waits_for_its_secrets_and_says_so() -> None:
     scenario(main)
 
 
-def test_a_full_disk_holds_a_task_where_it_is_and_starts_it_once_there_is_room() -> None:
+def test_full_disk_delays_a_tasks_start_until_its_state_can_be_saved() -> None:
     async def main(host: FakeHost) -> None:
         async with working(host, desired=TaskState.READY) as bench:
             await bench.reach(TaskState.READY)
@@ -305,14 +305,14 @@ def test_a_full_disk_holds_a_task_where_it_is_and_starts_it_once_there_is_room()
     scenario(main)
 
 
-def test_a_task_ends_on_a_full_disk_and_a_restarted_worker_learns_of_it_from_the_host() -> None:
+def test_task_stopped_on_a_full_disk_is_not_restarted_after_an_agent_restart() -> None:
     async def main(host: FakeHost) -> None:
         async with working(host) as bench:
             await bench.reach(TaskState.RUNNING)
             host.states.full = True
             bench.wish(TaskState.SHUTDOWN)
             await bench.reach(TaskState.SHUTDOWN)
-        (kept,) = host.states.load()  # without it, a manager that never heard of the start would have it run again
+        (kept,) = host.states.load()  # without it, a manager that missed the start would run the task again
         async with working(host, state=kept.status.state, desired=kept.assignment.desired) as bench:
             host.states.full = False
             await bench.reach(TaskState.FAILED)
@@ -321,7 +321,7 @@ def test_a_task_ends_on_a_full_disk_and_a_restarted_worker_learns_of_it_from_the
     scenario(main)
 
 
-def test_a_task_that_is_stopped_on_a_full_disk_before_it_has_run_leaves_no_file() -> None:
+def test_task_stopped_on_a_full_disk_before_it_ran_leaves_no_state_file() -> None:
     async def main(host: FakeHost) -> None:
         async with working(host, desired=TaskState.READY) as bench:
             await bench.reach(TaskState.READY)
@@ -333,7 +333,7 @@ def test_a_task_that_is_stopped_on_a_full_disk_before_it_has_run_leaves_no_file(
     scenario(main)
 
 
-def test_a_restarted_worker_adopts_what_runs() -> None:
+def test_restarted_runner_adopts_a_running_task() -> None:
     async def main(host: FakeHost) -> None:
         async with working(host) as bench:
             await bench.reach(TaskState.RUNNING)
@@ -348,7 +348,7 @@ def test_a_restarted_worker_adopts_what_runs() -> None:
     scenario(main)
 
 
-def test_an_exit_that_nobody_saw_is_reported_with_its_code() -> None:
+def test_exit_while_the_agent_was_down_is_reported_with_its_code() -> None:
     async def main(host: FakeHost) -> None:
         async with working(host, "img:exits-5-after-10s") as bench:
             await bench.reach(TaskState.RUNNING)
@@ -360,7 +360,7 @@ def test_an_exit_that_nobody_saw_is_reported_with_its_code() -> None:
     scenario(main)
 
 
-def test_a_task_that_ended_while_starting_is_not_started_again() -> None:
+def test_task_that_exited_in_state_starting_is_not_started_again() -> None:
     async def main(host: FakeHost) -> None:
         async with working(host, "img:exits-0-after-1s") as bench:
             await bench.reach(TaskState.RUNNING)
@@ -372,17 +372,17 @@ def test_a_task_that_ended_while_starting_is_not_started_again() -> None:
     scenario(main)
 
 
-def test_a_running_task_that_is_gone_from_the_host_has_failed() -> None:
+def test_started_task_that_is_missing_from_the_host_is_marked_failed() -> None:
     async def main(host: FakeHost) -> None:
         for state in (TaskState.RUNNING, TaskState.STARTING):
             async with working(a_host(), state=state) as bench:
                 await bench.reach(TaskState.FAILED)
-                assert bench.worker.status.error == "the task is gone from the host"
+                assert bench.worker.status.error == "the task no longer exists on the host"
 
     scenario(main)
 
 
-def test_what_was_prepared_and_is_gone_is_prepared_again_without_a_step_back() -> None:
+def test_ready_task_that_is_missing_from_the_host_is_prepared_again() -> None:
     async def main(host: FakeHost) -> None:
         async with working(host, state=TaskState.READY, secrets=(b"a",)) as bench:
             await asyncio.sleep(10)
@@ -394,7 +394,7 @@ def test_what_was_prepared_and_is_gone_is_prepared_again_without_a_step_back() -
     scenario(main)
 
 
-def test_a_wish_does_not_cut_the_adoption_short() -> None:
+def test_new_desired_state_does_not_interrupt_task_adoption() -> None:
     async def main(host: FakeHost) -> None:
         async with working(host) as bench:
             await bench.reach(TaskState.RUNNING)
@@ -415,7 +415,7 @@ def no_room(*_: object) -> None:
     raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC))
 
 
-def test_an_executor_without_room_on_the_hosts_disk_only_delays(caplog: pytest.LogCaptureFixture) -> None:
+def test_runner_retries_when_the_executor_runs_out_of_disk_space(caplog: pytest.LogCaptureFixture) -> None:
     async def main(host: FakeHost) -> None:
         async with working(host) as bench:
             vars(host)["create"] = no_room
@@ -429,10 +429,10 @@ def test_an_executor_without_room_on_the_hosts_disk_only_delays(caplog: pytest.L
     assert "Traceback" not in caplog.text
 
 
-def test_a_broken_executor_fails_the_task_and_not_the_agent() -> None:
+def test_unexpected_executor_exception_rejects_the_task_without_crashing_the_agent() -> None:
     async def main(host: FakeHost) -> None:
         async with working(host) as bench:
-            del host.containers  # a bug in an adapter
+            del host.containers  # simulates a bug in the executor
             await bench.reach(TaskState.REJECTED)
             assert "internal error" in bench.worker.status.error
 

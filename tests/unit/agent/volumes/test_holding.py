@@ -1,4 +1,4 @@
-"""Whoever is paused for a backup is let go of, whatever becomes of the agent or the engine meanwhile."""
+"""Tasks that are paused for a backup are always resumed, even if the agent or Docker restarts in between."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ T1 = TaskId("t1")
 
 
 class Task:
-    """The controller of a task, on an engine that may be away."""
+    """A fake task controller whose Docker Engine can be made unavailable."""
 
     def __init__(self) -> None:
         self.is_paused = False
@@ -37,7 +37,7 @@ def a_worker(task: Task) -> Any:
     return SimpleNamespace(controller=task, assignment=SimpleNamespace(id=T1))
 
 
-def test_a_task_is_noted_before_it_is_paused_and_forgotten_after() -> None:
+def test_paused_task_is_recorded_on_disk_and_resumed_even_if_the_backup_fails() -> None:
     async def story() -> None:
         states, task = MemoryTaskStates(), Task()
         holding = Holding(states, lambda _: a_worker(task))
@@ -54,7 +54,7 @@ def test_a_task_is_noted_before_it_is_paused_and_forgotten_after() -> None:
     run(story())
 
 
-def test_the_next_agent_lets_go_of_what_the_one_before_has_paused() -> None:
+def test_restarted_agent_resumes_tasks_that_a_backup_left_paused() -> None:
     async def story() -> None:
         states, task = MemoryTaskStates(), Task()
         states.save_paused((T1,))

@@ -1,4 +1,4 @@
-"""What a manager names is deleted, and only what really went is reported."""
+"""Volume removal at the manager's request."""
 
 from __future__ import annotations
 
@@ -14,14 +14,14 @@ from stackd.spec.stack import Mount, MountType
 
 
 class Disk:
-    """An executor, as far as its volumes go; one of them is busy."""
+    """A fake volume backend in which the volume `busy` can't be removed."""
 
     async def remove_volume(self, name: str) -> None:
         if name == "busy":
             raise TaskFault("agent.docker.volume", "volume is in use")
 
 
-def test_what_went_is_reported_and_what_did_not_is_left_for_the_next_session() -> None:
+def test_volume_removal_reports_only_the_volumes_that_were_deleted() -> None:
     async def story() -> None:
         agent, manager = memory_pair()
         await remove_volumes(Disk(), RemoveVolumes(names=("old", "busy")), agent)
@@ -30,7 +30,7 @@ def test_what_went_is_reported_and_what_did_not_is_left_for_the_next_session() -
     asyncio.run(story())
 
 
-def test_a_volume_of_processes_goes_with_its_files_and_its_name_can_be_used_again(tmp_path: Path) -> None:
+def test_process_executor_deletes_a_volumes_files_and_can_reuse_its_name(tmp_path: Path) -> None:
     host = ProcessHost(tmp_path, tmp_path, isolated=False, groups=None)
     mounts = (Mount(type=MountType.VOLUME, source="data", target="/data"),)
     host.make_sources(host.directory("t1"), mounts)

@@ -1,4 +1,4 @@
-"""While a volume is restored or leaves its node, no task begins to use it."""
+"""No task starts to use a volume while it is being restored or moved to another node."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ DATABASE = TaskSpec(container=ContainerSpec(image="img:stops-in-5s", mounts=MOUN
 
 
 def beside(story: Callable[[Workforce, dict[str, TaskState]], Awaitable[None]], host: FakeHost | None = None) -> None:
-    """One life of an agent."""
+    """Run `story` against the task set of one agent process."""
 
     place = host or a_host()
 
@@ -40,7 +40,7 @@ def beside(story: Callable[[Workforce, dict[str, TaskState]], Awaitable[None]], 
     run(main())
 
 
-def test_who_comes_next_waits_until_the_volume_is_free_again() -> None:
+def test_new_task_waits_until_its_volume_is_unlocked() -> None:
     async def story(workforce: Workforce, states: dict[str, TaskState]) -> None:
         first = an_assignment("t1", spec=DATABASE)
         workforce.apply(assignments(1, first, specs=[DATABASE]))
@@ -57,7 +57,7 @@ def test_who_comes_next_waits_until_the_volume_is_free_again() -> None:
     beside(story)
 
 
-def test_what_was_to_leave_is_withheld_until_a_manager_has_spoken() -> None:
+def test_interrupted_volume_move_keeps_the_lock_until_complete_assignments_arrive() -> None:
     async def until_it_is_over(workforce: Workforce) -> None:
         async with workforce.leaving("shop_data"):
             await asyncio.Event().wait()
@@ -85,7 +85,7 @@ def test_what_was_to_leave_is_withheld_until_a_manager_has_spoken() -> None:
     beside(starts_once_told, killed)
 
 
-def test_what_has_left_is_forgotten() -> None:
+def test_finished_volume_move_is_removed_from_the_state_store() -> None:
     async def story(workforce: Workforce, states: dict[str, TaskState]) -> None:
         async with workforce.leaving("shop_data"):
             assert host.states.load_leaving() == ("shop_data",)

@@ -1,4 +1,4 @@
-"""What an engine says about a container reaches whoever asks its task, in either direction."""
+"""Container requests are proxied to the Docker API, with data flowing in both directions."""
 
 from __future__ import annotations
 
@@ -43,13 +43,13 @@ def answers(folder: Path, *texts: str, given: bytes = b"") -> list[tuple[AnswerH
     return asyncio.run(main())
 
 
-def test_answers_come_whole_with_what_their_head_means(tmp_path: Path) -> None:
+def test_container_request_returns_dockers_status_selected_headers_and_whole_body(tmp_path: Path) -> None:
     files, missing = answers(tmp_path, "GET archive?path=%2Fa+b", "GET top")
     assert files == (AnswerHead(status=200, headers={"Content-Type": "application/x-tar", **STAT}), b"files" * 100_000)
     assert missing == (AnswerHead(status=404, headers={"Content-Type": "application/json"}), b'{"message":"no such thing"}')
 
 
-def test_what_is_given_reaches_the_engine(tmp_path: Path) -> None:
+def test_container_request_forwards_uploads_and_attached_stdin_to_docker(tmp_path: Path) -> None:
     given = b"abc" * 300_000
     written, attached = answers(tmp_path, "PUT archive?path=/", "POST attach?stdin=1&stream=1", given=given)
     assert written == (AnswerHead(status=200), b"900000")

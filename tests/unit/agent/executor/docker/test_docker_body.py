@@ -1,4 +1,4 @@
-"""What a container is created with beyond the plain settings, and what an engine of some version can't do."""
+"""Advanced container and network settings in Docker requests, and settings that a Docker version doesn't support."""
 
 from __future__ import annotations
 
@@ -41,7 +41,7 @@ def refusal(api: tuple[int, int] = OLD, system: str = "linux", **settings: Any) 
     return fault.value.message
 
 
-def test_rights_and_limits_reach_the_engine_under_its_names() -> None:
+def test_privileges_and_limits_map_to_docker_host_config_fields() -> None:
     config = host_config(
         read_only=True,
         privileged=True,
@@ -86,19 +86,19 @@ def test_rights_and_limits_reach_the_engine_under_its_names() -> None:
     }
 
 
-def test_terminal_and_open_input_are_the_containers_own_settings() -> None:
+def test_tty_and_stdin_open_map_to_docker_config_fields() -> None:
     body = create_body(a_context(tty=True, stdin_open=True), "data1", ())
     assert (body["Tty"], body["OpenStdin"]) == (True, True)
 
 
-def test_a_source_that_is_to_be_made_is_bound_in_the_form_in_which_every_engine_does_that() -> None:
+def test_bind_mount_with_create_host_path_uses_the_legacy_binds_format() -> None:
     made = Mount(type=MountType.BIND, source="/a", target="/b", read_only=True, propagation="rslave", create_host_path=True)
     config = host_config(mounts=(made, Mount(type=MountType.BIND, source="/c", target="/d", propagation="shared")))
     assert config["Binds"] == ["/a:/b:ro,rslave"]
     assert [mount["BindOptions"] for mount in config["Mounts"]] == [{"Propagation": "shared"}]
 
 
-def test_windows_credentials_are_a_security_option() -> None:
+def test_windows_credential_spec_becomes_a_docker_security_option() -> None:
     assert host_config(credentials=CredentialSpec(file="c.json"))["SecurityOpt"] == ["credentialspec=file://c.json"]
     assert host_config(credentials=CredentialSpec(registry="r"))["SecurityOpt"] == ["credentialspec=registry://r"]
 
@@ -111,12 +111,12 @@ def test_windows_credentials_are_a_security_option() -> None:
         ({"mounts": (Mount(type=MountType.IMAGE, source="i", target="/v"),)}, "1.48"),
     ],
 )
-def test_what_the_engines_api_lacks_is_refused_by_name(settings: dict[str, Any], since: str) -> None:
-    assert refusal(**settings).endswith(f"needs Docker API {since}, and the engine has 1.41")
+def test_setting_that_needs_a_newer_docker_api_is_rejected_with_the_version(settings: dict[str, Any], since: str) -> None:
+    assert refusal(**settings).endswith(f"needs Docker API {since}, but this node has 1.41")
     check_supported(a_context(**settings).spec, NEW, "linux")
 
 
-def test_what_no_engine_can_do_is_refused() -> None:
+def test_settings_that_no_docker_version_supports_are_rejected() -> None:
     assert "swarm mode only" in refusal(mounts=(Mount(type=MountType.CLUSTER, source="x", target="/x"),))
     assert "subpath" in refusal(NEW, mounts=(Mount(type=MountType.BIND, source="/x", target="/x", subpath="a"),))
     assert "colon" in refusal(mounts=(Mount(type=MountType.BIND, source="/a:b", target="/x", create_host_path=True),))
@@ -125,8 +125,8 @@ def test_what_no_engine_can_do_is_refused() -> None:
     check_supported(a_context(credentials=CredentialSpec(file="c")).spec, NEW, "windows")
 
 
-def test_in_the_hosts_network_no_port_can_be_mapped() -> None:
-    with pytest.raises(TaskFault, match="port 81:80 can't be mapped"):
+def test_port_mapping_is_rejected_in_the_host_network() -> None:
+    with pytest.raises(TaskFault, match="cannot map port 81:80"):
         check_supported(on("host", ports=(Port(target=80, published=81),)).spec, NEW, "linux")
     check_supported(on("host", ports=(Port(target=80, published=80),)).spec, NEW, "linux")
 
@@ -141,7 +141,7 @@ def engine_name(network: str) -> str:
     return f"x-{network}"
 
 
-def test_a_task_is_found_by_its_service_and_aliases_and_the_same_after_tasks() -> None:
+def test_docker_endpoint_has_the_service_name_aliases_and_tasks_prefixed_names() -> None:
     (network,) = joined(on("front"), engine_name)
     assert network.aliases == ("web", "shop_web", "tasks.web", "tasks.shop_web")
     body = create_body(on("front"), "data1", (), (network,))
@@ -150,24 +150,24 @@ def test_a_task_is_found_by_its_service_and_aliases_and_the_same_after_tasks() -
     assert body["Labels"]["stackd.networks"] == "front"
 
 
-def test_the_engines_own_networks_know_no_names_and_decide_the_mode() -> None:
+def test_predefined_docker_networks_have_no_aliases_and_set_the_network_mode() -> None:
     assert [one.name for one in joined(on("front", "host"), lambda name: name)] == ["host", "front"]
     assert joined(on("none"), lambda name: name) == (Joined("none"),)
 
 
-def test_ports_need_a_way_into_internal_networks() -> None:
+def test_task_with_ports_and_only_internal_networks_also_joins_the_default_bridge() -> None:
     internal = NetworkSpec(name="back", internal=True)
     names = [one.name for one in joined(on("back", ports=(Port(target=80),), known=(internal,)), engine_name)]
     assert names == ["bridge", "x-back"]
     assert len(joined(on("back", known=(internal,)), engine_name)) == 1
 
 
-def test_a_fixed_address_is_asked_for_by_its_version() -> None:
+def test_static_addresses_map_to_dockers_ipv4_and_ipv6_fields() -> None:
     endpoint = Joined("front", addresses=("10.0.0.9", "fd00::9")).endpoint
     assert endpoint == {"IPAMConfig": {"IPv4Address": "10.0.0.9", "IPv6Address": "fd00::9"}}
 
 
-def test_an_overlay_is_a_bridge_here_without_the_options_that_are_about_the_way_between_nodes() -> None:
+def test_overlay_network_becomes_a_docker_bridge_without_overlay_options() -> None:
     spec = NetworkSpec(
         name="front",
         driver_options=(
@@ -184,12 +184,12 @@ def test_an_overlay_is_a_bridge_here_without_the_options_that_are_about_the_way_
     assert body["Labels"] == {"team": "shop", "stackd.network": "front", "stackd.data": "data1"}
 
 
-def test_other_drivers_get_all_options_as_they_are() -> None:
+def test_macvlan_network_passes_its_driver_options_to_docker_unchanged() -> None:
     body = network_body(NetworkSpec(name="lan", driver="macvlan", driver_options=(("parent", "eth0"),)), "d", engine_name)
     assert (body["Driver"], body["Options"]) == ("macvlan", {"parent": "eth0"})
 
 
-def test_ipv6_without_a_subnet_gets_a_local_one_that_is_always_the_same() -> None:
+def test_ipv6_network_without_a_subnet_gets_a_deterministic_unique_local_subnet() -> None:
     first, again, other = (
         network_body(NetworkSpec(name=name, ipv6=True), "d", engine_name)["IPAM"]["Config"] for name in ("a", "a", "b")
     )

@@ -1,4 +1,4 @@
-"""Commands in containers, against a server that answers as the engine's documentation says."""
+"""`docker exec` for tasks, against a fake server that follows the Docker API documentation."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ SECONDS = 10
 
 
 class Engine:
-    """It has one container, `there`, in which every command says its arguments and gives its input back."""
+    """A fake Docker Engine with one container, `there`. Every command prints its arguments and echoes its input."""
 
     def __init__(self) -> None:
         self.asked: list[tuple[str, Any]] = []
@@ -49,7 +49,8 @@ class Engine:
             return data if self.made["Tty"] else bytes((stream, 0, 0, 0)) + len(data).to_bytes(4, "big") + data
 
         head = b"HTTP/1.1 101 UPGRADED\r\nContent-Type: application/vnd.docker.raw-stream\r\nUpgrade: tcp\r\n\r\n"
-        await client.write(head + said(1, " ".join(self.made["Cmd"]).encode()))  # in one piece: nothing of it may be lost
+        # one write, so the output arrives with the head
+        await client.write(head + said(1, " ".join(self.made["Cmd"]).encode()))
         while data := await client.read():
             await client.write(said(2, data))
             if self.made["Tty"]:
@@ -74,19 +75,19 @@ def run(command: Command, given: bytes, container: str = "there") -> tuple[Engin
     return engine, *asyncio.run(main())
 
 
-def test_a_command_has_two_outputs_and_an_exit_code() -> None:
+def test_docker_exec_returns_stdout_stderr_and_the_exit_code() -> None:
     engine, output, code = run(Command(argv=("cat", "-"), env=("A=1",), user="33"), b"given")
     assert output == [("stdout", b"cat -"), ("stderr", b"given")]
     assert code == 7
     assert (engine.made["Env"], engine.made["User"], engine.made["AttachStdin"]) == (["A=1"], "33", True)
 
 
-def test_a_terminal_has_one_output_and_a_size() -> None:
+def test_docker_exec_with_a_terminal_merges_output_and_sets_the_size() -> None:
     engine, output, _ = run(Command(argv=("sh",), terminal=True, rows=20, columns=80), b"typed")
     assert b"".join(data for _, data in output) == b"shtyped"
     assert ("POST /exec/e1/resize?h=20&w=80", None) in engine.asked
 
 
-def test_a_container_that_has_gone_is_told_in_the_engines_words() -> None:
+def test_docker_exec_in_a_missing_container_fails_with_dockers_message() -> None:
     with pytest.raises(TaskFault, match="No such container: gone"):
         run(Command(argv=("sh",)), b"", container="gone")

@@ -1,4 +1,4 @@
-"""How containers are held until their networks are there, and what the engine is told of their networks."""
+"""The start gate, the container's /etc files, and the split of networks between stackd and Docker."""
 
 from __future__ import annotations
 
@@ -35,19 +35,19 @@ IMAGE = {"Entrypoint": ["/entry"], "Cmd": ["serve"]}
         ({}, {"Entrypoint": None, "Cmd": ["serve"]}, ([ENTER], ["serve"])),
     ],
 )
-def test_a_container_runs_what_the_engine_would_have_run(
+def test_start_gate_wraps_the_entrypoint_and_command_that_docker_would_run(
     given: dict[str, list[str]], image: dict[str, object], expected: tuple[list[str], list[str]]
 ) -> None:
     body = entered(given, image)
     assert (body["Entrypoint"], body["Cmd"]) == expected
 
 
-def test_a_container_without_any_command_is_left_for_the_engine_to_refuse() -> None:
+def test_start_gate_is_not_added_to_a_container_without_a_command() -> None:
     assert entered({}, {}) == {}
 
 
 @pytest.mark.parametrize("reason", [0, 2])
-def test_who_waits_is_let_in_and_says_why_it_has_no_program(tmp_path: Path, reason: int) -> None:
+def test_opening_the_start_gate_releases_the_container_and_returns_its_exec_errno(tmp_path: Path, reason: int) -> None:
     lay_out(tmp_path)
 
     def container() -> None:
@@ -67,13 +67,13 @@ def test_who_waits_is_let_in_and_says_why_it_has_no_program(tmp_path: Path, reas
     thread.join()
 
 
-def test_nobody_is_waited_for_who_has_ended(tmp_path: Path) -> None:
+def test_opening_the_start_gate_returns_at_once_if_the_container_has_exited(tmp_path: Path) -> None:
     lay_out(tmp_path)
     assert let_in(tmp_path, lambda: False) == 0
     turn_away(tmp_path)
 
 
-def test_a_container_that_its_engine_has_lost_is_sent_away_when_its_task_is_removed(tmp_path: Path) -> None:
+def test_removing_a_task_makes_a_container_at_its_start_gate_exit(tmp_path: Path) -> None:
     networks, task = TaskNetworks(tmp_path), a_context()
     (mount,) = networks.lay_out(task)
     gate = os.open(Path(mount.source) / "open", os.O_RDONLY | os.O_NONBLOCK)
@@ -85,7 +85,7 @@ def test_a_container_that_its_engine_has_lost_is_sent_away_when_its_task_is_remo
     os.close(gate)
 
 
-def test_a_program_that_is_missing_is_told_in_the_engines_words() -> None:
+def test_start_gate_reports_exec_errors_in_dockers_wording() -> None:
     assert in_words(2, ["serve"]) == 'exec: "serve": executable file not found in $PATH'
     assert in_words(13, ["/serve"]) == 'exec: "/serve": permission denied'
 
@@ -93,13 +93,13 @@ def test_a_program_that_is_missing_is_told_in_the_engines_words() -> None:
 DOCKERS = "127.0.0.1\tlocalhost\n10.1.1.1\tdb\n172.17.0.5\tc0ffee\n"
 
 
-def test_a_containers_own_name_stands_for_the_address_at_which_others_find_it() -> None:
+def test_container_hosts_file_maps_its_hostname_to_its_overlay_address() -> None:
     expected = "127.0.0.1\tlocalhost\n10.1.1.1\tdb\n10.0.16.5\tc0ffee\n"
     assert hosts(DOCKERS, "c0ffee", "172.17.0.5", "10.0.16.5") == expected
     assert hosts("127.0.0.1\tlocalhost\n10.1.1.1\tdb\n", "c0ffee", "", "10.0.16.5") == expected
 
 
-def test_resolvers_that_the_engines_owner_names_are_asked_and_else_those_of_the_host() -> None:
+def test_upstream_dns_servers_come_from_the_service_or_dockerd_before_the_host() -> None:
     host = "nameserver 192.0.2.1\nnameserver 192.0.2.2\n"
     assert wanted_servers("nameserver 192.0.2.1\n", host, ()) == ()
     assert wanted_servers("nameserver 8.8.8.8\nnameserver 8.8.4.4\n", host, ()) == ()
@@ -117,7 +117,7 @@ def names(context: TaskContext) -> list[str]:
     return [one.network for one in engine_side(context).networks]
 
 
-def test_the_engine_has_the_networks_that_stackd_does_not_make() -> None:
+def test_docker_gets_only_the_networks_that_stackd_does_not_implement() -> None:
     front, lan = NetworkSpec(name="front"), NetworkSpec(name="lan", driver="macvlan")
     back = NetworkSpec(name="back", internal=True)
     assert names(on(front)) == []
@@ -128,7 +128,7 @@ def test_the_engine_has_the_networks_that_stackd_does_not_make() -> None:
     assert names(on(front, options=(("com.docker.network.endpoint.ifname", "lan0"),))) == ["front"]
 
 
-def test_a_later_manager_says_which_addresses_a_task_has() -> None:
+def test_task_without_overlay_addresses_gets_them_from_a_later_network_update() -> None:
     context = on(NetworkSpec(name="front"))
     member = Member(task_id=context.id, node_id=NodeId("n"), slot=1, v4="10.0.16.5")
     web = NetworkService(id=ServiceId("web"), name="shop_web", stack="shop", members=(member,))

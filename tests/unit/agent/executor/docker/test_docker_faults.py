@@ -1,4 +1,4 @@
-"""What people read when the engine refuses to start a task."""
+"""Error messages for containers that Docker fails to start."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ def fault_of(words: str) -> TaskFault:
         ("udp", "failed to bind host port 127.0.0.1:{}/udp: address already in use"),
     ],
 )
-def test_the_program_that_has_the_port_is_named(protocol: str, words: str) -> None:
+def test_docker_port_conflict_names_the_process_that_holds_the_port(protocol: str, words: str) -> None:
     with socket.socket(type=socket.SOCK_STREAM if protocol == "tcp" else socket.SOCK_DGRAM) as own:
         own.bind(("127.0.0.1", 0))
         if protocol == "tcp":
@@ -45,6 +45,6 @@ def test_the_program_that_has_the_port_is_named(protocol: str, words: str) -> No
     ("code", "words"),
     [("agent.docker.port_in_use", "Bind for 0.0.0.0:80 failed: port is already allocated"), ("agent.docker.start", "no way")],
 )
-def test_other_refusals_keep_the_engines_words(code: str, words: str) -> None:
+def test_other_docker_start_errors_keep_dockers_message(code: str, words: str) -> None:
     fault = fault_of(words)
     assert (fault.code, fault.message) == (code, PREAMBLE + words)

@@ -1,4 +1,4 @@
-"""Configs and secrets as files to be mounted."""
+"""Config and secret files that are mounted into containers."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ def a_task(**files: bytes) -> TaskContext:
     return a_context(files=files, configs=(ref("app.ini", "c1", 0o640),), secrets=(ref("key", "s1"), ref("/etc/key", "s2")))
 
 
-def test_each_file_has_its_content_its_mode_and_the_place_docker_gives_it(tmp_path: Path) -> None:
+def test_config_and_secret_files_have_the_right_content_mode_and_target(tmp_path: Path) -> None:
     files = TaskFiles(tmp_path / "configs", tmp_path / "memory")
     mounts = files.lay_out(a_task(c1=b"config", s1=b"one", s2=b"two"), NODE)
     assert [mount.target for mount in mounts] == ["/app.ini", "/run/secrets/key", "/etc/key"]
@@ -38,34 +38,34 @@ def test_each_file_has_its_content_its_mode_and_the_place_docker_gives_it(tmp_pa
     assert stat.S_IMODE(Path(mounts[1].source).parent.stat().st_mode) == 0o700
 
 
-def test_laying_out_again_leaves_a_mounted_file_in_place(tmp_path: Path) -> None:
+def test_rewriting_unchanged_secret_files_keeps_their_inodes(tmp_path: Path) -> None:
     files = TaskFiles(tmp_path / "configs", tmp_path / "memory")
     task = a_task(c1=b"config", s1=b"one", s2=b"two")
     before = [Path(mount.source).stat().st_ino for mount in files.lay_out(task, NODE)]
     assert [Path(mount.source).stat().st_ino for mount in files.lay_out(task, NODE)] == before
 
 
-def test_what_is_already_there_does_not_need_its_content_again(tmp_path: Path) -> None:
+def test_existing_secret_files_are_reused_when_their_content_is_not_in_memory(tmp_path: Path) -> None:
     files = TaskFiles(tmp_path / "configs", tmp_path / "memory")
     task = a_task(c1=b"config", s1=b"one", s2=b"two")
     mounts = files.lay_out(task, NODE)
     assert files.lay_out(TaskContext(assignment=task.assignment, spec=task.spec, files={}), NODE) == mounts
 
 
-def test_a_content_that_has_yet_to_come_is_waited_for(tmp_path: Path) -> None:
-    with pytest.raises(TaskFault, match="content of settings has not arrived") as raised:
+def test_missing_secret_content_is_a_retryable_fault(tmp_path: Path) -> None:
+    with pytest.raises(TaskFault, match="has not sent the content of settings") as raised:
         TaskFiles(tmp_path / "configs", tmp_path / "memory").lay_out(a_task(c1=b"config"), NODE)
     assert raised.value.retry is Retry.LATER
 
 
-def test_without_a_tmpfs_a_secret_is_refused_rather_than_written_to_disk(tmp_path: Path) -> None:
+def test_secret_is_rejected_instead_of_written_to_disk_if_there_is_no_tmpfs(tmp_path: Path) -> None:
     with pytest.raises(TaskFault) as raised:
         TaskFiles(tmp_path / "configs", None).lay_out(a_task(c1=b"config", s1=b"one", s2=b"two"), NODE)
     assert raised.value.code == "agent.docker.no_tmpfs"
     assert b"one" not in b"".join(path.read_bytes() for path in tmp_path.rglob("*") if path.is_file())
 
 
-def test_removing_a_task_leaves_no_file_of_it(tmp_path: Path) -> None:
+def test_removing_a_task_deletes_its_config_and_secret_files(tmp_path: Path) -> None:
     files = TaskFiles(tmp_path / "configs", tmp_path / "memory")
     task = a_task(c1=b"config", s1=b"one", s2=b"two")
     files.lay_out(task, NODE)
@@ -76,7 +76,7 @@ def test_removing_a_task_leaves_no_file_of_it(tmp_path: Path) -> None:
     assert [path for path in tmp_path.rglob("*") if path.is_file()] == []
 
 
-def test_the_place_for_secrets_is_in_memory() -> None:
+def test_secret_directory_is_on_a_tmpfs() -> None:
     place = memory_directory("data1")
     assert place is not None
     assert place.parts[1] in ("run", "dev")

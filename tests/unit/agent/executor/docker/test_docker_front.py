@@ -1,4 +1,4 @@
-"""Which ports of containers stackd publishes itself, and what is left to the engine."""
+"""The choice between ports that stackd shares and ports that Docker publishes, and the detection of Docker's network."""
 
 from __future__ import annotations
 
@@ -33,7 +33,7 @@ def a_front(tmp_path: Path, found: Home | None) -> Front:
     return front
 
 
-def test_ports_in_ingress_mode_are_shared_and_others_left_to_the_engine(tmp_path: Path) -> None:
+def test_only_numbered_tcp_and_udp_ingress_ports_are_shared(tmp_path: Path) -> None:
     front = a_front(tmp_path, Home())
     unnumbered, sctp = Port(target=82), Port(target=83, published=8083, protocol="sctp")
     assert front.of(a_spec(WEB, ADMIN, unnumbered, sctp)) == (WEB,)
@@ -41,7 +41,7 @@ def test_ports_in_ingress_mode_are_shared_and_others_left_to_the_engine(tmp_path
     assert a_front(tmp_path, None).of(a_spec(WEB)) == ()
 
 
-def test_of_a_service_that_moves_here_ports_in_host_mode_are_shared_too(tmp_path: Path) -> None:
+def test_host_mode_ports_are_shared_for_a_service_that_migrates_from_swarm(tmp_path: Path) -> None:
     front = a_front(tmp_path, Home())
     front.listening_of = lambda service: Listening.ASIDE if service == "shop_web" else Listening.OWN
     assert front.of(a_spec(WEB, ADMIN), "shop_web") == (WEB, ADMIN)
@@ -51,7 +51,7 @@ def test_of_a_service_that_moves_here_ports_in_host_mode_are_shared_too(tmp_path
 @pytest.mark.parametrize(
     ("forwarded", "expected"), [(False, {}), (True, {"80/tcp": [{"HostIp": "127.0.0.1", "HostPort": ""}]})]
 )
-def test_the_engine_publishes_a_shared_port_only_where_its_rules_are_needed(
+def test_shared_port_gets_a_loopback_binding_only_if_docker_uses_nat_rules(
     forwarded: bool, expected: dict[str, object]
 ) -> None:
     body = fronted(create_body(a_context(task={"ports": (WEB, ADMIN)}), "data1", ()), [WEB], forwarded=forwarded)
@@ -59,7 +59,7 @@ def test_the_engine_publishes_a_shared_port_only_where_its_rules_are_needed(
     assert body["Labels"]["stackd.ports"] == "shared"
 
 
-def test_a_container_without_shared_ports_says_so() -> None:
+def test_container_without_shared_ports_is_labelled_alone() -> None:
     before = create_body(a_context(task={"ports": (ADMIN,)}), "data1", ())
     body = fronted(before, [], forwarded=True)
     assert body["HostConfig"] == before["HostConfig"]
@@ -77,7 +77,7 @@ def as_root(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 @pytest.mark.usefixtures("as_root")
-def test_containers_are_reached_if_the_engines_bridge_is_on_this_host() -> None:
+def test_docker_network_is_local_only_if_its_bridge_address_is_on_this_host() -> None:
     assert home_of({}, bridge("127.0.0.1")) is not None
     assert home_of({}, bridge("192.0.2.1")) is None
     assert home_of({}, None) is None
@@ -108,7 +108,7 @@ def test_docker_bridge_without_a_reported_gateway_is_recognized_by_its_first_add
 
 
 @pytest.mark.usefixtures("as_root")
-def test_who_cannot_lead_clients_on_as_the_engine_does_leaves_all_ports_to_it(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_docker_publishes_all_ports_if_stackd_lacks_nftables_or_root(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(home, "_has_rules", lambda: True)
     monkeypatch.setattr(home, "open_nft", lambda: None)
     assert home_of({}, bridge("127.0.0.1")) is None
@@ -120,13 +120,13 @@ def test_who_cannot_lead_clients_on_as_the_engine_does_leaves_all_ports_to_it(mo
 
 @pytest.mark.usefixtures("as_root")
 @pytest.mark.parametrize(("said", "expected"), [("0.0.0.0", ""), ("127.0.0.5", "127.0.0.5")])
-def test_the_engines_own_default_address_is_kept(said: str, expected: str) -> None:
+def test_shared_ports_use_dockers_default_host_address(said: str, expected: str) -> None:
     found = home_of({}, bridge("127.0.0.1", **{"com.docker.network.bridge.host_binding_ipv4": said}))
     assert found is not None
     assert found.default_ip == expected
 
 
-def test_the_addresses_of_a_container_are_those_of_its_networks() -> None:
+def test_container_addresses_are_parsed_from_its_network_settings() -> None:
     networks = {"a": {"IPAddress": "10.1.0.2", "IPPrefixLen": 16, "Gateway": "10.1.0.1"}, "b": {"IPAddress": ""}}
     state = {
         "Status": "running",
@@ -140,13 +140,13 @@ def test_the_addresses_of_a_container_are_those_of_its_networks() -> None:
     assert container_of(inspected).addresses == (("10.1.0.2/16", "10.1.0.1"),)
 
 
-def test_containers_begin_with_a_program_of_ours_on_docker_alone(tmp_path: Path) -> None:
-    assert home.runs_ours({"OSType": "linux"}, tmp_path)
-    assert not home.runs_ours({"OSType": "linux", "BuildahVersion": "1.28.2"}, tmp_path)
-    assert not home.runs_ours({"OSType": "linux", "SecurityOptions": ["name=seccomp", "name=selinux"]}, tmp_path)
+def test_start_gate_is_unsupported_on_podman_and_with_selinux(tmp_path: Path) -> None:
+    assert home.supports_start_gate({"OSType": "linux"}, tmp_path)
+    assert not home.supports_start_gate({"OSType": "linux", "BuildahVersion": "1.28.2"}, tmp_path)
+    assert not home.supports_start_gate({"OSType": "linux", "SecurityOptions": ["name=seccomp", "name=selinux"]}, tmp_path)
 
 
-def test_clients_may_be_under_way_when_no_new_ones_are_let_in(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_connection_draining_waits_for_in_flight_connections_before_its_first_check(monkeypatch: pytest.MonkeyPatch) -> None:
     looked: list[float] = []
 
     async def scenario() -> None:

@@ -1,4 +1,4 @@
-"""Containers that somebody has attached: what becomes of them, and what managers hear of it."""
+"""Standalone containers on cluster networks: attachment, status reports and DNS settings."""
 
 from __future__ import annotations
 
@@ -34,7 +34,7 @@ def a_guest(**fields: Any) -> Guest:
 
 
 def inspected(*, running: bool = True, mode: str = "bridge", label: str = "", address: str = "172.17.0.2") -> dict[str, Any]:
-    """What an engine says of the container."""
+    """Return Docker inspect data for the test container."""
     return {
         "Id": SHELL,
         "Name": "/shell",
@@ -54,7 +54,7 @@ def inspected(*, running: bool = True, mode: str = "bridge", label: str = "", ad
 
 
 class Host:
-    """An engine with one container or none, and its networks: `on` are those of the container."""
+    """A fake Docker Engine and overlay with at most one container. `connected` holds the attached containers."""
 
     def __init__(self) -> None:
         self.found: dict[str, Any] = inspected()
@@ -85,7 +85,7 @@ class Host:
 
 
 def play(scenario: Callable[[Host, Guests], Any], monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(module, "AGAIN_SECONDS", 0.01)
+    monkeypatch.setattr(module, "RETRY_SECONDS", 0.01)
 
     async def run() -> None:
         host = Host()
@@ -114,14 +114,14 @@ def happens(action: str) -> ContainerEvent:
     return ContainerEvent(container_id=SHELL, action=action, at=Instant(1))
 
 
-def test_a_container_is_on_its_networks_while_it_runs(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_attached_container_is_connected_only_while_it_runs(monkeypatch: pytest.MonkeyPatch) -> None:
     async def scenario(host: Host, guests: Guests) -> None:
         guests.heed(told(a_guest()))
         await guests.wait_until_on(SHELL, FRONT)
         assert host.said == []
         host.found = inspected(running=False)
         guests.event(happens("die"))
-        await until(lambda: host.said[-2:] == [TaskState.COMPLETE] * 2)  # again, until managers say the same
+        await until(lambda: host.said[-2:] == [TaskState.COMPLETE] * 2)  # repeated until the manager agrees
         assert not host.on
         guests.heed(told(a_guest(runs=False)))
         host.found = inspected()
@@ -132,7 +132,7 @@ def test_a_container_is_on_its_networks_while_it_runs(monkeypatch: pytest.Monkey
     play(scenario, monkeypatch)
 
 
-def test_one_that_is_gone_or_detached_is_forgotten(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_removed_or_detached_container_is_disconnected_from_its_networks(monkeypatch: pytest.MonkeyPatch) -> None:
     async def scenario(host: Host, guests: Guests) -> None:
         guests.heed(told(a_guest()))
         await guests.wait_until_on(SHELL, FRONT)
@@ -150,7 +150,7 @@ def test_one_that_is_gone_or_detached_is_forgotten(monkeypatch: pytest.MonkeyPat
     play(scenario, monkeypatch)
 
 
-def test_who_attaches_hears_why_it_fails(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_failed_network_attach_reports_the_reason_to_the_caller(monkeypatch: pytest.MonkeyPatch) -> None:
     async def scenario(host: Host, guests: Guests) -> None:
         assert await guests.find("shell") == (SHELL, "shell")
         host.refuses = "the addresses mean another network"
@@ -158,7 +158,7 @@ def test_who_attaches_hears_why_it_fails(monkeypatch: pytest.MonkeyPatch) -> Non
         with pytest.raises(Refused, match="another network"):
             await guests.wait_until_on(SHELL, FRONT)
         host.found = {}
-        with pytest.raises(NotFound, match="no container of this node"):
+        with pytest.raises(NotFound, match='no container named "nobody"'):
             await guests.find("nobody")
 
     play(scenario, monkeypatch)
@@ -169,23 +169,23 @@ def test_who_attaches_hears_why_it_fails(monkeypatch: pytest.MonkeyPatch) -> Non
     [
         (inspected(running=False), "has stopped"),
         (inspected(label=TASK_LABEL), "is a task of the cluster"),
-        (inspected(mode="host"), "the network of its host"),
-        (inspected(mode="container:abc"), "the network of another one"),
+        (inspected(mode="host"), "uses the host's network"),
+        (inspected(mode="container:abc"), "shares another container's network"),
     ],
 )
-def test_containers_that_can_not_be_attached(found: dict[str, Any], reason: str) -> None:
+def test_network_attach_rejects_tasks_stopped_containers_and_shared_namespaces(found: dict[str, Any], reason: str) -> None:
     refused = why_not(found)
     assert refused is not None
     assert reason in refused[0]
 
 
-def test_addresses_that_mean_another_network_to_the_container_are_refused() -> None:
+def test_network_attach_rejects_a_subnet_that_overlaps_a_docker_network() -> None:
     check_subnets(a_guest(), container_of(inspected()))
-    with pytest.raises(TaskFault, match="is on a network of Docker"):
+    with pytest.raises(TaskFault, match="overlaps a Docker network"):
         check_subnets(a_guest(), container_of(inspected(address="10.9.1.1")))
 
 
-def test_a_containers_resolvers_come_back(tmp_path: Path) -> None:
+def test_detaching_a_container_restores_its_resolv_conf(tmp_path: Path) -> None:
     files = tmp_path / "containers" / SHELL
     files.mkdir(parents=True)
     kept, file = tmp_path / "kept", files / "resolv.conf"
@@ -199,7 +199,7 @@ def test_a_containers_resolvers_come_back(tmp_path: Path) -> None:
     assert not kept.exists()
 
 
-def test_a_container_that_asks_its_engine_still_does_for_other_names(tmp_path: Path) -> None:
+def test_attached_container_keeps_dockers_embedded_dns_as_its_upstream(tmp_path: Path) -> None:
     files = tmp_path / "containers" / SHELL
     files.mkdir(parents=True)
     file = files / "resolv.conf"

@@ -1,4 +1,4 @@
-"""Images that a task lacks: with which credentials they are pulled, and what is said if that fails."""
+"""Docker image pulls: the choice of credentials, and error messages."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ IMAGE = "registry.example.org/shop:1"
 
 @pytest.fixture
 def settings(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
-    """The docker command's settings of whoever runs the daemon."""
+    """Return the path of a private Docker CLI config file for the daemon's user."""
     monkeypatch.setenv("DOCKER_CONFIG", str(tmp_path))
     return tmp_path / "config.json"
 
@@ -36,7 +36,7 @@ def engine(tmp_path: Path, settings: Path) -> Iterator[FakeEngine]:
 
 
 def log_in(settings: Path, password: str) -> None:
-    """What `docker login` leaves behind."""
+    """Write credentials to the config file, as `docker login` does."""
     auth = base64.b64encode(f"ann:{password}".encode()).decode()
     settings.write_text(json.dumps({"auths": {"registry.example.org": {"auth": auth}}}))
 
@@ -60,7 +60,9 @@ def play(engine: FakeEngine, tmp_path: Path) -> None:
     asyncio.run(main())
 
 
-def test_who_logs_in_while_the_daemon_runs_is_logged_in(engine: FakeEngine, settings: Path, tmp_path: Path) -> None:
+def test_image_pull_picks_up_a_docker_login_made_while_the_daemon_runs(
+    engine: FakeEngine, settings: Path, tmp_path: Path
+) -> None:
     async def main() -> None:
         executor = DockerExecutor(engine.url, tmp_path / "state")
         try:
@@ -77,7 +79,9 @@ def test_who_logs_in_while_the_daemon_runs_is_logged_in(engine: FakeEngine, sett
     assert [login.get("password", "") for login in engine.logins] == ["", "of the morning", "of the evening"]
 
 
-def test_the_clusters_login_counts_before_the_nodes_own(engine: FakeEngine, settings: Path, tmp_path: Path) -> None:
+def test_image_pull_prefers_the_clusters_registry_login_to_the_nodes(
+    engine: FakeEngine, settings: Path, tmp_path: Path
+) -> None:
     log_in(settings, "of the node")
 
     async def main() -> None:
@@ -95,7 +99,7 @@ def test_the_clusters_login_counts_before_the_nodes_own(engine: FakeEngine, sett
     assert [login["password"] for login in engine.logins] == ["of the cluster", "of the node"]
 
 
-def test_certificates_of_registries_lie_where_engines_look_while_they_are_needed(tmp_path: Path) -> None:
+def test_registry_ca_certificates_are_installed_for_docker_and_removed_when_unused(tmp_path: Path) -> None:
     theirs = tmp_path / "a.test" / "ca.crt"
     theirs.parent.mkdir()
     theirs.write_text("of people")
@@ -103,7 +107,7 @@ def test_certificates_of_registries_lie_where_engines_look_while_they_are_needed
     logins.heed((RegistryLogin(registry="a.test", authority="A"), RegistryLogin(registry="b.test:5000", authority="B")))
     assert (tmp_path / "a.test/stackd-1234.crt").read_text() == "A"
     assert (tmp_path / "b.test:5000/stackd-1234.crt").read_text() == "B"
-    EngineLogins("1234", tmp_path).heed((RegistryLogin(registry="b.test:5000", authority="C"),))  # another life
+    EngineLogins("1234", tmp_path).heed((RegistryLogin(registry="b.test:5000", authority="C"),))  # a restarted daemon
     assert sorted(str(path.relative_to(tmp_path)) for path in tmp_path.glob("*/*")) == [
         "a.test/ca.crt",
         "b.test:5000/stackd-1234.crt",
@@ -121,7 +125,7 @@ BROKEN = {
 
 @pytest.mark.filterwarnings("ignore:docker-credential")
 @pytest.mark.parametrize(("text", "cause"), BROKEN.values(), ids=BROKEN)
-def test_credentials_that_can_not_be_had_only_matter_to_a_registry_that_wants_some(
+def test_broken_docker_credentials_only_fail_pulls_that_need_authentication(
     engine: FakeEngine, settings: Path, tmp_path: Path, text: str, cause: str
 ) -> None:
     settings.write_text(text)
@@ -139,7 +143,7 @@ def test_credentials_that_can_not_be_had_only_matter_to_a_registry_that_wants_so
 @pytest.mark.parametrize(
     "answer", [{"error": "denied"}, {"errorDetail": {"message": "denied"}}, {"error": "", "errorDetail": {"message": "denied"}}]
 )
-def test_a_failure_in_the_middle_of_a_pull_is_seen_in_the_form_of_every_engine(
+def test_error_during_a_pull_is_detected_in_every_docker_versions_format(
     engine: FakeEngine, tmp_path: Path, answer: dict[str, object]
 ) -> None:
     engine.refuses = answer
@@ -155,14 +159,14 @@ def test_a_failure_in_the_middle_of_a_pull_is_seen_in_the_form_of_every_engine(
         f"image with reference {IMAGE} was found but does not provide the specified platform (linux/arm64)",
     ],
 )
-def test_an_image_that_is_there_for_another_platform_only_is_pulled(engine: FakeEngine, tmp_path: Path, words: str) -> None:
+def test_image_that_exists_only_for_another_platform_is_pulled(engine: FakeEngine, tmp_path: Path, words: str) -> None:
     engine.missing = words
     play(engine, tmp_path)
     assert len(engine.logins) == 1
 
 
-def test_what_a_tag_stood_for_gives_way_to_what_is_here_under_it(tmp_path: Path, settings: Path) -> None:
-    """A node may have its images from an archive, and reach no registry."""
+def test_failed_pull_by_digest_falls_back_to_the_local_image_with_that_tag(tmp_path: Path, settings: Path) -> None:
+    """A node may have loaded its images from an archive, and have no access to a registry."""
     digest = f"sha256:{'a' * 64}"
     wanted = ContainerSpec(image=f"shop/web:1@{digest}", digest=digest)
 

@@ -1,4 +1,4 @@
-"""What was taken over is known to the next daemon, and offers don't last."""
+"""Adoption records survive a daemon restart, and offers expire."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ WEB = Taken(task=TaskId("t1"), stack="shop", container="c1", name="shop-web-1", 
 DB = Replaced(task=TaskId("t2"), stack="shop", container="c2", name="shop-db-1", restart={"Name": "no"})
 
 
-def test_the_next_daemon_reads_what_was_written(tmp_path: Path) -> None:
+def test_adoption_records_survive_a_daemon_restart(tmp_path: Path) -> None:
     ledger = Ledger(tmp_path / "taken.json")
     ledger.offer({"shop_web.1": Offer(container="c1", at=time.time()), "shop_db.1": Offer(container="c2", at=time.time())})
     ledger.take("shop_web.1", WEB)
@@ -25,13 +25,13 @@ def test_the_next_daemon_reads_what_was_written(tmp_path: Path) -> None:
         assert (known.offered("shop_web.1"), known.offered("shop_db.1")) == (None, None)
 
 
-def test_an_offer_is_for_the_tasks_of_the_moment(tmp_path: Path) -> None:
+def test_adoption_offer_expires(tmp_path: Path) -> None:
     ledger = Ledger(tmp_path / "taken.json")
     ledger.offer({"shop_web.1": Offer(container="c1", at=time.time() - OFFER_SECONDS)})
     assert ledger.offered("shop_web.1") is None
 
 
-def test_only_the_stack_that_is_released_is_let_go(tmp_path: Path) -> None:
+def test_releasing_a_stack_affects_only_its_own_adopted_containers(tmp_path: Path) -> None:
     ledger = Ledger(tmp_path / "taken.json")
     ledger.take("shop_web.1", WEB)
     ledger.release("other", True)

@@ -1,4 +1,4 @@
-"""The engine's log, from the bytes of a response to lines."""
+"""Parsing of Docker's log stream, from response bytes to lines."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ def texts(*frames: Frame) -> list[bytes]:
     return [line.line for block in lines_of([list(frames)]) for line in block]
 
 
-def test_lines_keep_time_stream_and_text() -> None:
+def test_docker_log_lines_keep_their_time_stream_and_text() -> None:
     (lines,) = lines_of([[(1, FIRST + b"hello world\n"), (2, SECOND + b"\n")]])
     assert [(line.at, line.stream, line.line) for line in lines] == [
         (1_000_000_000, "stdout", b"hello world"),
@@ -24,22 +24,22 @@ def test_lines_keep_time_stream_and_text() -> None:
     ]
 
 
-def test_a_long_line_stays_cut_where_the_engine_cuts_it() -> None:
+def test_long_log_line_stays_split_where_docker_split_it() -> None:
     full = b"a" * LINE_BYTES
     assert texts((1, FIRST + full), (2, SECOND + b"other\n"), (1, SECOND + b"b\n")) == [full, b"other", b"b"]
     assert texts((1, FIRST + full), (1, SECOND + b"\n"), (1, SECOND + b"\n")) == [full, b""], "it ended just there"
 
 
-def test_a_line_that_a_log_driver_has_left_whole_is_cut_as_well() -> None:
+def test_long_log_line_from_another_log_driver_is_split_too() -> None:
     assert [len(text) for text in texts((1, FIRST + b"a" * 40_000 + b"\n"))] == [16384, 16384, 7232]
 
 
-def test_a_last_line_without_an_end_is_not_lost() -> None:
+def test_final_log_line_without_a_newline_is_kept() -> None:
     assert texts((1, FIRST + b"prompt> ")) == [b"prompt> "]
 
 
 @pytest.mark.parametrize("size", [1, 7, 1000])
-def test_a_response_may_arrive_in_pieces_of_any_size(size: int) -> None:
+def test_docker_log_parser_accepts_data_in_pieces_of_any_size(size: int) -> None:
     frames = [(1, FIRST + b"one\n"), (2, SECOND + b"two\n"), (1, SECOND + b"x" * 300 + b"\n")]
     chunks = [bytes([stream, 0, 0, 0]) + len(text).to_bytes(4, "big") + text for stream, text in frames]
     sent = b"".join(b"%x\r\n%s\r\n" % (len(chunk), chunk) for chunk in chunks) + b"0\r\n\r\n"
@@ -50,7 +50,7 @@ def test_a_response_may_arrive_in_pieces_of_any_size(size: int) -> None:
 
 
 @pytest.mark.parametrize("size", [1, 7, 100_000])
-def test_what_a_terminal_shows_is_cut_into_lines_too(size: int) -> None:
+def test_log_of_a_tty_container_is_split_into_lines(size: int) -> None:
     full = b"a" * LINE_BYTES
     shown = FIRST + b"one\r\n" + FIRST + full + SECOND + b"rest\r\n" + SECOND + b"prompt> "
     pieces = [shown[at : at + size] for at in range(0, len(shown), size)]

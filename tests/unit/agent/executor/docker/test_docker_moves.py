@@ -1,4 +1,4 @@
-"""A task that stands in for one of Swarm's doesn't start beside it, where both would write to the same data."""
+"""During a Swarm migration, a task waits for the Swarm task that it replaces, so that they never write to the same data."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ LABELS = {"com.docker.swarm.service.id": "s1", "com.docker.swarm.service.name": 
 
 
 class Engine:
-    """One with a container of Swarm's, as long as it `runs`; in no swarm any more, so that it needs no manager."""
+    """A fake Docker Engine with one Swarm container while `runs` is set. It has left the swarm, so no manager is needed."""
 
     runs = True
 
@@ -51,11 +51,11 @@ def take(*services: str, beside: tuple[str, ...] = ()) -> SwarmRequest:
     return SwarmRequest(step="take", stacks=("shop",), services=services, beside=beside)
 
 
-def test_it_starts_when_swarm_s_task_has_ended(tmp_path: Path, watch: ContainerWatch) -> None:
+def test_migrating_task_starts_once_the_swarm_task_has_stopped(tmp_path: Path, watch: ContainerWatch) -> None:
     async def scenario() -> None:
         engine = Engine()
         found = a_move(tmp_path, engine, watch)
-        await found.make_way("shop_db")  # nobody has agreed on anything
+        await found.make_way("shop_db")  # no migration has started yet
         await found.take_step(take("shop_db"))
         waiting = asyncio.create_task(found.make_way("shop_db"))
         _, still = await asyncio.wait([waiting], timeout=0.05)
@@ -67,7 +67,9 @@ def test_it_starts_when_swarm_s_task_has_ended(tmp_path: Path, watch: ContainerW
     asyncio.run(scenario())
 
 
-def test_it_never_starts_beside_it(tmp_path: Path, watch: ContainerWatch, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_migrating_task_times_out_instead_of_starting_next_to_the_swarm_task(
+    tmp_path: Path, watch: ContainerWatch, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setattr(moves, "WAIT_SECONDS", 0.0)
 
     async def scenario() -> None:

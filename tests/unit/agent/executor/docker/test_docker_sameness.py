@@ -1,4 +1,4 @@
-"""What counts as the same container: what it does, not how it was asked for."""
+"""Comparison of an existing container with a task spec, by effective settings."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ IMAGE = {"Id": "sha256:1", "Config": {"Env": ["PATH=/bin"], "Cmd": ["serve"], "E
 
 
 def a_container(**config: Any) -> dict[str, Any]:
-    """As the engine describes one that Compose has made from the image, without any settings."""
+    """Return inspect data for a container that Compose created from the image with default settings."""
     labels = {"by": "them", "com.docker.compose.service": "web"}
     told = {"Env": ["PATH=/bin"], "Cmd": ["serve"], "Entrypoint": None, "Hostname": "0123456789ab", "Labels": labels}
     host = {
@@ -33,12 +33,12 @@ def compared(container: dict[str, Any], *, task: dict[str, Any] | None = None, *
     return differences(create_body(context, "d", ()), container, IMAGE)
 
 
-def test_what_the_image_says_counts_as_said() -> None:
+def test_container_comparison_treats_image_defaults_as_specified() -> None:
     assert compared(a_container()) == ()
     assert compared(a_container(), env=("PATH=/bin",), command=("serve",)) == ()
 
 
-def test_another_image_differs_whatever_else_is_equal() -> None:
+def test_container_comparison_reports_only_the_image_if_that_differs() -> None:
     assert compared(a_container() | {"Image": "sha256:2"}) == ("image",)
 
 
@@ -57,11 +57,11 @@ def test_another_image_differs_whatever_else_is_equal() -> None:
         ({"task": {"limits": Resources(memory_bytes=1 << 20)}}, ("deploy.resources.limits.memory",)),
     ],
 )
-def test_each_setting_that_differs_is_named_as_in_the_file(spec: dict[str, Any], keys: tuple[str, ...]) -> None:
+def test_container_comparison_names_each_difference_by_its_stack_file_key(spec: dict[str, Any], keys: tuple[str, ...]) -> None:
     assert compared(a_container(), **spec) == keys
 
 
-def test_ports_and_volumes_are_equal_however_they_were_asked_for() -> None:
+def test_container_comparison_normalizes_ports_and_volumes() -> None:
     container = copy.deepcopy(a_container())
     container["HostConfig"]["PortBindings"] = {"80/tcp": [{"HostIp": "0.0.0.0", "HostPort": "8080"}]}
     container["Mounts"] = [

@@ -1,4 +1,4 @@
-"""Which containers may be started before their turn."""
+"""The conditions under which a container may be prestarted."""
 
 from __future__ import annotations
 
@@ -29,13 +29,13 @@ WEB = Port(target=80, published=8080)
         ({}, {"ports": (WEB, Port(target=81, published=8081))}, False),
     ],
 )
-def test_a_container_waits_inside_only_if_nobody_else_notices(
+def test_container_is_prestarted_only_if_its_start_has_no_outside_effects(
     container: dict[str, Any], task: dict[str, Any], expected: bool
 ) -> None:
     assert may_wait(a_context(task=task, **container).spec, (WEB,)) is expected
 
 
-def test_the_health_check_of_an_image_counts() -> None:
+def test_prestart_detects_a_health_check_in_the_image() -> None:
     assert is_probed_by_image({"Healthcheck": {"Test": ["CMD", "true"]}})
     assert not is_probed_by_image({"Healthcheck": {"Test": ["NONE"]}})
     assert not is_probed_by_image({"Healthcheck": None})

@@ -1,4 +1,4 @@
-"""What the engine is asked for, and how its answers are read."""
+"""Docker's container create request, and the parsing of its responses."""
 
 from __future__ import annotations
 
@@ -34,7 +34,7 @@ def body_of(**settings: Any) -> dict[str, Any]:
     return create_body(with_id(a_context(**settings), "t1"), "data1", ())
 
 
-def test_a_plain_task_leaves_everything_else_to_the_image_and_the_engine() -> None:
+def test_create_request_of_a_minimal_task_omits_unset_fields() -> None:
     assert body_of(command=None) == {
         "Image": IMAGE,
         "Env": [],
@@ -45,7 +45,7 @@ def test_a_plain_task_leaves_everything_else_to_the_image_and_the_engine() -> No
     }
 
 
-def test_every_setting_of_a_task_reaches_the_engine() -> None:
+def test_create_request_contains_every_setting_of_the_task() -> None:
     context = a_context(
         ("serve", "--all"),
         entrypoint=("/entry",),
@@ -126,11 +126,11 @@ def test_every_setting_of_a_task_reaches_the_engine() -> None:
     }
 
 
-def test_a_container_label_cannot_pretend_to_be_another_task() -> None:
+def test_user_label_cannot_override_the_task_id_label() -> None:
     assert body_of(labels=(("stackd.task", "other"),))["Labels"]["stackd.task"] == "t1"
 
 
-def test_an_empty_entrypoint_removes_the_one_of_the_image() -> None:
+def test_empty_entrypoint_clears_the_images_entrypoint() -> None:
     assert body_of(entrypoint=())["Entrypoint"] == [""]
 
 
@@ -144,12 +144,12 @@ def test_an_empty_entrypoint_removes_the_one_of_the_image() -> None:
         (0, False, "unhealthy container", "unhealthy container"),
     ],
 )
-def test_an_exit_says_what_happened(code: int, oom: bool, cause: str, sentence: str) -> None:
+def test_exit_error_message_includes_the_exit_code_and_cause(code: int, oom: bool, cause: str, sentence: str) -> None:
     ended = exit_of(code, at=Instant(1), oom=oom, cause=cause)
     assert (ended.code, ended.error) == (code, sentence)
 
 
-def test_an_inspected_container_is_read_with_its_last_probe() -> None:
+def test_inspect_data_is_parsed_with_the_last_health_check_output() -> None:
     container = container_of(
         {
             "Id": "c1",
@@ -170,7 +170,7 @@ def test_an_inspected_container_is_read_with_its_last_probe() -> None:
     assert (container.started, container.ended, container.finished_at) == (True, False, 0)
 
 
-def test_health_events_and_exits_are_read_alike_from_all_engines() -> None:
+def test_docker_and_podman_events_are_parsed_to_the_same_records() -> None:
     died = event_of({"Action": "die", "Actor": {"ID": "c1", "Attributes": {"exitCode": "3"}}, "timeNano": 5})
     health = event_of({"Action": "health_status: healthy", "Actor": {"ID": "c1"}, "timeNano": 6})
     assert (died.action, died.exit_code, died.at) == ("die", 3, 5)
@@ -181,7 +181,7 @@ def test_health_events_and_exits_are_read_alike_from_all_engines() -> None:
     assert (health.action, health.health) == ("health", "healthy")
 
 
-def test_an_engine_describes_its_host() -> None:
+def test_docker_info_is_parsed_to_a_node_description() -> None:
     description = description_of(
         {
             "Name": "host1",
@@ -216,5 +216,5 @@ def test_an_engine_describes_its_host() -> None:
         ("0001-01-01T00:00:00Z", 0),
     ],
 )
-def test_times_keep_their_nanoseconds(text: str, instant: int) -> None:
+def test_docker_timestamps_are_parsed_with_nanosecond_precision(text: str, instant: int) -> None:
     assert instant_of(text) == instant

@@ -1,4 +1,4 @@
-"""Which containers of an engine are said to belong to nobody."""
+"""Detection of orphaned stackd containers."""
 
 from __future__ import annotations
 
@@ -15,18 +15,18 @@ def of(*data_ids: str) -> list[dict[str, str]]:
     return [{"stackd.data": data_id} for data_id in data_ids]
 
 
-def test_a_nodes_own_containers_are_nothing_to_remark() -> None:
+def test_nodes_own_containers_are_not_reported_as_orphans() -> None:
     assert in_words(of("ours", "ours"), "ours", USUAL) == ""
 
 
-def test_those_of_another_data_directory_are_named_with_the_command_for_the_nodes_engine() -> None:
+def test_orphaned_containers_are_reported_with_the_command_that_removes_them() -> None:
     said = in_words(of("ours", "lost", "lost"), "ours", USUAL)
-    assert said.startswith("2 containers of an earlier life")
-    assert "`docker rm -f $(docker ps -q --filter label=stackd.data=lost)` removes them" in said
+    assert said.startswith("found 2 containers from an earlier installation")
+    assert "run `docker rm -f $(docker ps -q --filter label=stackd.data=lost)`" in said
     assert "docker -H tcp://east:2375 ps -q" in in_words(of("lost"), "ours", "tcp://east:2375")
 
 
-def test_those_of_a_daemon_that_lives_are_its_own_business(tmp_path: Path) -> None:
+def test_containers_of_another_running_daemon_are_not_reported_as_orphans(tmp_path: Path) -> None:
     (tmp_path / "docker").mkdir()
     (tmp_path / "docker/id").write_text("theirs\n")
     holds = f"import sys; lock = open({str(tmp_path / 'lock')!r}, 'w'); print(flush=True); sys.stdin.read()"

@@ -1,4 +1,4 @@
-"""Knowledge about containers from events, and looking again after a gap."""
+"""Container state from Docker events, and its invalidation after a reconnect."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ def event(action: str, *, exit_code: int = 0, health: str = "") -> ContainerEven
     return ContainerEvent(container_id="c1", action=action, at=Instant(9), exit_code=exit_code, health=health)
 
 
-def test_a_death_is_known_with_code_time_and_reason() -> None:
+def test_container_watch_records_the_exit_code_time_and_oom_flag() -> None:
     watch = ContainerWatch()
     watched = watch.track("c1")
     watch.event(event("start"))
@@ -24,7 +24,7 @@ def test_a_death_is_known_with_code_time_and_reason() -> None:
     assert (watched.started, watched.ended, watched.exit_code, watched.oom, watched.ended_at) == (True, True, 137, True, 9)
 
 
-def test_a_container_removed_by_hand_has_ended_and_keeps_the_code_it_died_with() -> None:
+def test_container_watch_keeps_the_exit_code_after_the_container_is_removed() -> None:
     watch = ContainerWatch()
     watched = watch.track("c1")
     watch.event(event("die", exit_code=3))
@@ -32,7 +32,7 @@ def test_a_container_removed_by_hand_has_ended_and_keeps_the_code_it_died_with()
     assert (watched.ended, watched.gone, watched.exit_code) == (True, True, 3)
 
 
-def test_a_new_connection_makes_what_is_known_stale_and_wakes_whoever_waits() -> None:
+def test_container_watch_marks_state_stale_and_wakes_waiters_on_reconnect() -> None:
     watch = ContainerWatch()
     watched = watch.track("c1")
     watched.stale = False
@@ -42,7 +42,7 @@ def test_a_new_connection_makes_what_is_known_stale_and_wakes_whoever_waits() ->
     assert change.is_set()
 
 
-def test_a_change_between_looking_and_waiting_is_not_missed() -> None:
+def test_container_watch_does_not_miss_a_change_that_precedes_the_wait() -> None:
     async def scenario() -> None:
         watch = ContainerWatch()
         watched = watch.track("c1")
@@ -55,7 +55,7 @@ def test_a_change_between_looking_and_waiting_is_not_missed() -> None:
     asyncio.run(scenario())
 
 
-def test_events_of_containers_nobody_waits_for_are_dropped() -> None:
+def test_container_watch_ignores_events_of_untracked_containers() -> None:
     watch = ContainerWatch()
     watch.event(event("die"))
     assert watch.track("c1").stale

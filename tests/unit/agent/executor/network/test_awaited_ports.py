@@ -1,4 +1,4 @@
-"""When a task without a health check gets a share of the clients."""
+"""The ports on which a task without a health check must listen before it receives traffic."""
 
 from __future__ import annotations
 
@@ -8,17 +8,17 @@ from stackd.agent.executor.network.listeners import awaited_ports
 
 
 @pytest.mark.parametrize(
-    ("others", "before", "has_company", "awaited"),
+    ("others", "before", "has_replicas", "awaited"),
     [
-        ([], set(), False, set()),  # the first one: whoever asks has nobody else
+        ([], set(), False, set()),  # the only replica gets traffic at once
         ([], set(), True, {80}),
         ([{80, 9000}, {9000, 40000}], set(), True, {80, 9000}),
-        ([], {9000, 40000}, True, {80, 9000}),  # the others are on other nodes
+        ([], {9000, 40000}, True, {80, 9000}),  # the other replicas are on other nodes
         ([], {9000}, False, set()),
-        ([{7000}], {9000}, True, {80, 7000}),  # what listens now counts, not what did
+        ([{7000}], {9000}, True, {80, 7000}),  # running replicas take precedence over the predecessor
     ],
 )
-def test_a_task_listens_where_the_others_do_before_it_gets_clients(
-    others: list[set[int]], before: set[int], *, has_company: bool, awaited: set[int]
+def test_task_without_a_health_check_must_listen_on_the_same_ports_as_other_replicas(
+    others: list[set[int]], before: set[int], *, has_replicas: bool, awaited: set[int]
 ) -> None:
-    assert awaited_ports({80}, others, before, has_company=has_company) == awaited
+    assert awaited_ports({80}, others, before, has_company=has_replicas) == awaited

@@ -1,4 +1,4 @@
-"""Where the last task of a service listened is known to the next one."""
+"""The record of the ports on which each service's previous task listened."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from stackd.agent.executor.network import previous_ports as formerports
 from stackd.agent.executor.network.previous_ports import FormerPorts
 
 
-def test_ports_are_known_after_a_restart_of_the_daemon(tmp_path: Path) -> None:
+def test_previous_ports_survive_a_daemon_restart(tmp_path: Path) -> None:
     ports = FormerPorts(tmp_path)
     assert ports.of("shop_web") == frozenset()
     ports.note("shop_web", {443, 80})
@@ -18,13 +18,13 @@ def test_ports_are_known_after_a_restart_of_the_daemon(tmp_path: Path) -> None:
         assert (one.of("shop_web"), one.of("shop_db")) == ({80, 443}, frozenset())
 
 
-def test_what_cannot_be_read_is_forgotten(tmp_path: Path) -> None:
+def test_corrupt_previous_ports_file_is_ignored(tmp_path: Path) -> None:
     FormerPorts(tmp_path).note("shop_web", {80})
     (tmp_path / "former-ports").write_bytes(b'{"shop_web": [8')
     assert FormerPorts(tmp_path).of("shop_web") == frozenset()
 
 
-def test_only_the_last_services_are_remembered(tmp_path: Path) -> None:
+def test_previous_ports_keeps_only_the_most_recent_services(tmp_path: Path) -> None:
     ports = FormerPorts(tmp_path)
     for number in range(formerports.MOST + 1):
         ports._read()[f"s{number}"] = [80]

@@ -1,4 +1,4 @@
-"""At which address neighbours are found while no daemon answers: on the shared network if both have one there."""
+"""Hosts files list a task's overlay address if both tasks have one on the shared network."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ def a_member(directory: Path, name: str, number: int, *, front: str = "") -> Mem
     return Member("shop", f"10.213.0.{number}", names, directory / name, "", addresses=addresses)
 
 
-def test_tasks_meet_on_their_network_and_those_of_earlier_versions_in_the_nodes_own(tmp_path: Path) -> None:
+def test_hosts_files_use_overlay_addresses_and_fall_back_to_bridge_addresses(tmp_path: Path) -> None:
     neighbours = Neighbours()
     for number, name in enumerate(("api", "web", "old"), start=2):
         neighbours.enter(TaskId(name), a_member(tmp_path, name, number, front=f"10.0.0.{number}" if name != "old" else ""))

@@ -1,4 +1,4 @@
-"""Where others reach a process, whichever way the kernel is asked: only root may go to the network of another one."""
+"""Detection of a process's listening ports, with root (sock_diag) and without (/proc)."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ def refused(_namespace: str) -> set[int]:
 
 
 @pytest.mark.parametrize("is_root", [True, False])
-def test_ports_on_the_loopback_are_nobody_elses(is_root: bool, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_open_ports_excludes_listeners_on_loopback_addresses(is_root: bool, monkeypatch: pytest.MonkeyPatch) -> None:
     if not is_root:
         monkeypatch.setattr(listening, "open_ports", refused)
     with ExitStack() as stack:

@@ -1,4 +1,4 @@
-"""What process tasks find under a name, by the tasks that run beside them. The rules are those of their hosts files."""
+"""DNS name resolution between local tasks. The rules are the same as for hosts files."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ from tests.support.builders.dns import a_network, a_service
 
 
 class Node:
-    """Tasks named like `shop-db`, each on `front` and on its stack's own network."""
+    """A node with tasks named like `shop-db`, each on the network `front` and on its stack's default network."""
 
     def __init__(self, place: Path) -> None:
         self.place = place
@@ -45,7 +45,7 @@ class Node:
         self.names.announce(TaskId(task))
 
     def found(self, by: str, name: str) -> list[str] | None:
-        """Addresses; None if nobody has the name."""
+        """Return the addresses that `name` resolves to for the task `by`, or None if the name is unknown."""
         entries = self.names.view(self.records[by]).find(wire_name(name))
         return [".".join(map(str, target.v4)) for entry in entries for target in entry.targets] if entries else None
 
@@ -55,7 +55,7 @@ def node(tmp_path: Path) -> Node:
     return Node(tmp_path)
 
 
-def test_a_name_leads_to_every_running_task_of_the_service(node: Node) -> None:
+def test_service_name_resolves_to_every_running_task_of_the_service(node: Node) -> None:
     node.run("shop-db", "10.0.0.2")
     node.run("shop-web", "10.0.0.3")
     assert node.found("shop-web", "db") == node.found("shop-web", "tasks.shop_db") == ["10.0.0.2"]
@@ -64,11 +64,11 @@ def test_a_name_leads_to_every_running_task_of_the_service(node: Node) -> None:
     assert node.found("shop-web", "db") == []
 
 
-def test_a_name_that_two_stacks_have_means_ones_own(node: Node) -> None:
-    """Staging must never write into production's database, also while its own is away."""
+def test_service_name_shared_by_two_stacks_resolves_to_the_callers_own_stack(node: Node) -> None:
+    """Staging must never write to production's database, even while its own database is down."""
     for number, task in enumerate(("one-app", "one-db", "two-app"), start=1):
         node.run(task, f"10.0.0.{number}")
-    assert node.found("two-app", "db") == ["10.0.0.2"]  # whose else
+    assert node.found("two-app", "db") == ["10.0.0.2"]  # stack two has no db yet
     node.run("two-db", "10.0.0.4")
     assert (node.found("one-app", "db"), node.found("two-app", "db")) == (["10.0.0.2"], ["10.0.0.4"])
     assert node.found("two-app", "one_db") == ["10.0.0.2"]
@@ -80,16 +80,16 @@ def test_a_name_that_two_stacks_have_means_ones_own(node: Node) -> None:
     assert node.found("two-app", "db") is None
 
 
-def test_the_hosts_file_of_a_task_that_asks_has_itself_alone(node: Node) -> None:
+def test_hosts_file_of_a_task_that_uses_dns_lists_only_the_task_itself(node: Node) -> None:
     node.run("shop-db", "10.0.0.2")
     node.enter("shop-web", "10.0.0.3")
-    node.enter("shop-old", "10.0.0.4", asks=False)  # prepared by an earlier version
+    node.enter("shop-old", "10.0.0.4", asks=False)  # prepared by an older version
     line = "10.0.0.2\tdb shop_db tasks.db tasks.shop_db shop_db.1.shop-db\n"
     assert (node.place / "shop-web" / "hosts").read_text() == "own\n"
     assert (node.place / "shop-old" / "hosts").read_text() == f"own\n{line}"
 
 
-def test_on_networks_of_the_cluster_names_are_what_managers_say(node: Node) -> None:
+def test_dns_names_on_overlay_networks_come_from_the_manager(node: Node) -> None:
     front = NetworkId("front")
     node.run("shop-web", "10.213.0.2")
     node.records["shop-api"] = replace(node.records["shop-web"], attachments=(Attachment(network=front, v4="10.0.0.3/20"),))
@@ -102,8 +102,8 @@ def test_on_networks_of_the_cluster_names_are_what_managers_say(node: Node) -> N
     assert node.found("shop-api", "db") is None
 
 
-def test_what_is_on_file_for_a_task_is_what_it_finds(node: Node) -> None:
-    """Also if a network has the id that another one has as its name."""
+def test_dns_tables_on_disk_match_what_each_task_resolves(node: Node) -> None:
+    """This must hold even if one network's ID equals another network's name."""
     node.run("shop-db", "10.213.0.2")
     node.enter("shop-web", "10.213.0.3")
     node.names.heed({NetworkId("front"): a_network(a_service("shop", "db", "10.0.0.4", v4="10.0.0.9"))})

@@ -1,4 +1,4 @@
-"""Which numbers tasks get for ports that are published without one."""
+"""Assignment of host ports to ports that are published without a number."""
 
 from __future__ import annotations
 
@@ -19,33 +19,33 @@ def numbers(*ports: Port, others: frozenset[tuple[str, int]] = NOTHING) -> list[
 
 
 def is_free(listener: tuple[str, int]) -> bool:
-    """Somebody else has the last one of the range."""
+    """Return True for every port except the last one of the dynamic range."""
     return listener not in {("tcp", DYNAMIC_LAST)}
 
 
-def test_the_first_task_gets_the_lasting_number_of_its_service() -> None:
+def test_first_task_on_a_node_gets_the_services_stable_dynamic_port() -> None:
     assert numbers(Port(target=80), Port(target=443, published=8443)) == [30_000, 8443]
 
 
-def test_a_successor_takes_over_what_the_task_before_it_holds() -> None:
+def test_replacement_task_inherits_its_predecessors_dynamic_port() -> None:
     spec = TaskSpec(container=ContainerSpec(image="a"), ports=(Port(target=80),))
     after, _ = choose_ports(spec, LASTING, {("tcp", 30_000)}, NOTHING, lambda listener: False)
     assert after.ports[0].published == 30_000
 
 
-def test_another_task_on_the_node_gets_a_number_that_is_free() -> None:
+def test_second_task_on_a_node_gets_a_free_dynamic_port() -> None:
     assert numbers(Port(target=80), Port(target=81), others=frozenset({("tcp", 30_000)})) == [
         DYNAMIC_LAST - 1,
         DYNAMIC_LAST - 2,
     ]
 
 
-def test_a_task_in_the_hosts_network_publishes_nothing() -> None:
+def test_task_in_the_host_network_gets_no_dynamic_port() -> None:
     spec = TaskSpec(container=ContainerSpec(image="a"), ports=(Port(target=80),), networks=(NetworkAttachment(network="host"),))
     assert choose_ports(spec, LASTING, NOTHING, NOTHING, is_free) == (spec, ())
 
 
-def test_a_port_that_somebody_listens_on_is_not_free() -> None:
+def test_host_port_with_a_listener_is_not_free() -> None:
     with socket.create_server(("127.0.0.1", 0)) as server:
         number = server.getsockname()[1]
         assert not listens_nobody(("tcp", number))

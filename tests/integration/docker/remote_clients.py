@@ -1,9 +1,9 @@
-"""Run by a test in a network namespace that stands for the host, with another machine on its network in a third one.
+"""Checks shared ports from a remote client. A test runs this script in a network namespace that represents the host.
 
-    clients_from_afar.py STATE_DIR
+    remote_clients.py STATE_DIR
 
-Two containers of a service share a port on an engine that makes rules, and has a default address. Ends with 0 if clients on the
-other machine reach both, under their own address, and only as far as the host's owner lets them.
+Two containers of a service share a port on a dockerd with iptables rules and a default address. The script exits with 0 if a
+client in another namespace reaches both containers, keeps its source address, and is subject to the host's firewall.
 """
 
 from __future__ import annotations
@@ -53,7 +53,7 @@ async def scenario(executor: DockerExecutor, inside: tuple[str, ...]) -> None:
         await tasks[-1].start()
     assert asked(*inside) == {"a 10.99.0.2", "b 10.99.0.2"}, asked(*inside)
     assert {answer.split()[0] for answer in asked()} == {"a", "b"}
-    assert asked(host="127.0.0.1", tries=1) == {"no answer"}  # the engine's owner wants it so
+    assert asked(host="127.0.0.1", tries=1) == {"no answer"}  # dockerd's default address excludes loopback
 
     run("iptables", "-I", "DOCKER-USER", "-s", "10.99.0.2", "-j", "DROP")
     (answer,) = asked(*inside, tries=1)
@@ -75,7 +75,7 @@ async def main(state_dir: Path, url: str, inside: tuple[str, ...]) -> None:
             await scenario(executor, inside)
     finally:
         await executor.close()
-        Relays(state_dir / "relays").reopen()  # nobody needs them any more
+        Relays(state_dir / "relays").reopen()  # stops the unused relays
 
 
 if __name__ == "__main__":
