@@ -113,7 +113,7 @@ class Node:
             """Return the registry login for an image. A manager has all logins, and a worker only those that its tasks need."""
             if isinstance(supervisor.role, ManagerRole):
                 return supervisor.role.manager.login_for(image)
-            return supervisor.executor.logins.find(image) if supervisor.executor is not None else None
+            return supervisor.executor.images.logins.find(image) if supervisor.executor is not None else None
 
         page = page_port(supervisor, self._options.page_address, self._options.page_url)
         own = Calls(handlers_of(LocalNode(supervisor), NodeImages(supervisor.home, login_for), page), called=called)

@@ -326,7 +326,7 @@ class Supervisor:
         if self.home.mode is not NodeMode.IDLE and "agent" not in names:
             identity = self.home.identity
             self.executor = build_executor(identity, self.home.path)
-            self.executor.pushed.connect(self.contents, self._is_manager)
+            self.executor.images.pushed.connect(self.contents, self._is_manager)
             self._agent = Agent(
                 identity.node_id,
                 self.executor,

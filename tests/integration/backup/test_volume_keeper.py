@@ -117,7 +117,7 @@ def test_a_repository_that_is_away_and_a_command_that_fails_hold_nobody(tmp_path
         assert away.value.code == "backup.repository.missing"
         await restic.open()
         node.exit_code = 3
-        with pytest.raises(StackdError, match="ended with code 3: no such database"):
+        with pytest.raises(StackdError, match="exited with code 3: no such database"):
             await node.keeper.back_up(restic, BackUp(volume="data", label="data", before="dump"), silent)
         assert (node.paused, await restic.snapshots("data")) == (0, ())
 

@@ -103,7 +103,7 @@ def test_a_container_joins_a_network_and_leaves_it(cluster: Cluster) -> None:
         ("shop", "closed", "only tasks may be on"),
         ("shop", "nothing", 'no network named "nothing"'),
         ("over", "common", "has stopped"),
-        ("nobody", "common", 'no container of this node is called "nobody"'),
+        ("nobody", "common", 'no container named "nobody" on this node'),
     ):
         refused = node.cli("network", "attach", network, container)
         assert refused.code == 3 or refused.code == 1

@@ -80,7 +80,7 @@ def test_the_daemons_data_stays_out_of_reach(cluster: Cluster) -> None:
         assert ann.apply(name, source).returncode == 5
         # The command ends with the first task that is rejected; the other node may still be at its own.
         rejections = cluster.eventually(lambda name=name: ann.rejected_everywhere(name), "both nodes reject it")
-        assert all(f"which leads to {data}" in error for error in rejections.values())
+        assert all(f"which resolves to {data}" in error for error in rejections.values())
 
     allowed = ann.apply("allowed", ann.open / "app")
     assert allowed.returncode == 0, allowed.stderr

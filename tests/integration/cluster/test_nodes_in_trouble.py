@@ -137,7 +137,7 @@ def test_what_a_full_node_cannot_start_runs_elsewhere_and_what_runs_there_stays(
         tasks = manager.running_tasks(JOB)
         assert [task.id for task in tasks if task.node == "node3"] == [there.id]
         assert len(tasks) == 9
-        why = "node3 is disconnected: nothing can be written to its data directory"
+        why = "node3 is disconnected: data directory is not writable"
         cluster.eventually(lambda: why in manager.cli("status").out, "people are told why")
 
         filling.unlink()

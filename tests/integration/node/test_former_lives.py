@@ -36,15 +36,15 @@ def test_containers_of_a_lost_data_directory_are_named_with_the_command_that_rem
     before = {task.container_id for task in node.tasks("work_job")}
     assert "rm -f" not in node.cli("status").out
     _lose_data(node)
-    node.eventually(lambda: "2 containers of an earlier life" in node.cli("status").out, "`stackd status` names them")
+    node.eventually(lambda: "2 containers from an earlier installation" in node.cli("status").out, "`stackd status` names them")
     for command in (("node", "ls"), ("node", "inspect", "self")):
-        assert "2 containers of an earlier life" in node.cli(*command).out
-    (remedy,) = re.findall(r"`(docker .*?)` removes them", node.cli("status").out)
+        assert "2 containers from an earlier installation" in node.cli(*command).out
+    (remedy,) = re.findall(r"to remove orphans, run `(docker .*?)`", node.cli("status").out)
     subprocess.run(["sh", "-c", remedy], check=True, capture_output=True)
     left = set(node.engine.docker("ps", "--quiet", "--no-trunc").split())
     assert not before & left
     assert {task.container_id for task in node.tasks("work_job")} <= left
-    node.eventually(lambda: "earlier life" not in node.cli("status").out, "nothing is said any more")
+    node.eventually(lambda: "earlier installation" not in node.cli("status").out, "nothing is said any more")
 
 
 def test_a_second_stackd_on_the_same_engine_is_nobodys_earlier_life(docker_node: RunningNode, second_node: RunningNode) -> None:
@@ -54,4 +54,4 @@ def test_a_second_stackd_on_the_same_engine_is_nobodys_earlier_life(docker_node:
     second_node.kill()
     second_node.start()
     second_node.converged("work1_job")
-    assert "earlier life" not in second_node.cli("status").out
+    assert "earlier installation" not in second_node.cli("status").out

@@ -117,7 +117,10 @@ def test_a_task_whose_monitor_is_killed_ends_with_it_and_is_reported_so(tmp_path
         pid = await task.pid()
         os.kill(TaskDirectory(tmp_path / "tasks" / context.id).monitor_pid(), signal.SIGKILL)
         ended = await task.wait()
-        assert (ended.code, ended.error) == (137, "task: non-zero exit (137): its monitor was killed or the host went down")
+        assert (ended.code, ended.error) == (
+            137,
+            "task: non-zero exit (137): the task's monitor was killed or the host went down",
+        )
         await until(lambda: not os.path.exists(f"/proc/{pid}"), "the task has ended")
 
     drive(tmp_path, script)

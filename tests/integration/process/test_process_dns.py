@@ -185,7 +185,7 @@ def test_on_a_network_of_the_cluster_a_service_is_its_virtual_address(tmp_path: 
         web, client = on_cluster("10.0.0.2"), on_cluster("10.0.0.3")
         member = Member(task_id=web.id, node_id=NodeId("node"), slot=1, v4="10.0.0.2")
         front = a_network(a_service("shop", "web", member, v4="10.0.0.9"))
-        bench.executor.heed_networks(NodeNetworks(generation=1, complete=True, networks=(front,)))
+        bench.executor.networks.heed(NodeNetworks(generation=1, complete=True, networks=(front,)))
         asking = await bench.running(client)
         assert await ask(asking, "web") == ["10.0.0.9"]
         assert await ask(asking, "tasks.web") == []
@@ -202,7 +202,7 @@ def test_virtual_addresses_are_known_without_a_daemon_and_by_the_next_one(tmp_pa
     async def script(bench: Bench) -> None:
         client = on_cluster("10.0.0.3")
         front = a_network(a_service("shop", "web", v4="10.0.0.9"))
-        bench.executor.heed_networks(NodeNetworks(generation=1, complete=True, networks=(front,)))
+        bench.executor.networks.heed(NodeNetworks(generation=1, complete=True, networks=(front,)))
         asking = await bench.running(client)
         await bench.executor.close()
         assert await ask(asking, "web") == ["10.0.0.9"]

@@ -74,7 +74,7 @@ def test_a_task_has_its_interface_in_its_first_moment(tmp_path: Path) -> None:
 def test_a_service_is_reached_at_its_virtual_address_while_tasks_of_it_run(tmp_path: Path) -> None:
     async def script(bench: Bench) -> None:
         web = on_front(a_task("python3", "-c", SERVER % "one"), "10.9.0.2")
-        bench.executor.heed_networks(intent(web=web))
+        bench.executor.networks.heed(intent(web=web))
         client = await bench.running(on_front(a_task("python3", "-c", CLIENT), "10.9.0.3"))
         await until_logged(client, "ConnectionRefusedError")
         server = await bench.running(web)
@@ -104,7 +104,7 @@ def test_a_network_with_the_nodes_own_addresses_is_refused(tmp_path: Path) -> No
 def test_a_later_daemon_goes_on_with_the_networks_of_its_tasks(tmp_path: Path) -> None:
     async def script(bench: Bench) -> None:
         web = on_front(a_task("python3", "-c", SERVER % "one"), "10.9.0.2")
-        bench.executor.heed_networks(intent(web=web))
+        bench.executor.networks.heed(intent(web=web))
         await until_logged(await bench.running(web), "listens")
         await bench.a_later_daemon()
         client = await bench.running(on_front(a_task("python3", "-c", CLIENT), "10.9.0.3"))
@@ -120,7 +120,7 @@ def test_a_task_without_an_address_on_the_network_is_reached_all_the_same(tmp_pa
 
     async def script(bench: Bench) -> None:
         web = on_front(a_task("python3", "-c", SERVER % "old"), "10.9.0.2")
-        bench.executor.heed_networks(intent(web=web))
+        bench.executor.networks.heed(intent(web=web))
         earlier = replace(
             web,
             assignment=msgspec.structs.replace(web.assignment, attachments=()),

@@ -264,9 +264,9 @@ def test_what_somebody_changes_of_the_nodes_network_is_put_right(tmp_path: Path)
             ("ip", "link", "set", bridge, "down"),
             ("ip", "link", "delete", bridge),
         ):
-            before = bench.executor.mended
+            before = bench.executor.networks.mended
             await asyncio.to_thread(subprocess.run, harm, check=True)
-            await until(lambda: bench.executor.mended > before, f"{' '.join(harm)} is noticed")  # noqa: B023
+            await until(lambda: bench.executor.networks.mended > before, f"{' '.join(harm)} is noticed")  # noqa: B023
             await until(lambda: answers(port), f"{' '.join(harm)} is mended")
 
     with no_traces(tmp_path):

@@ -111,9 +111,9 @@ def test_tasks_reach_each_other_on_networks_that_they_share_and_nowhere_else(tmp
             assert there == expected, client
 
         open_up = ("nsenter", f"--net={namespaces['one']}", "nft", "flush", "chain", "inet", "stackd", "gate")
-        before = bench.executor.mended
+        before = bench.executor.networks.mended
         await asyncio.to_thread(subprocess.run, open_up, check=True)
-        await until(lambda: bench.executor.mended > before, "somebody has opened a task, and that is put right")
+        await until(lambda: bench.executor.networks.mended > before, "somebody has opened a task, and that is put right")
         assert await asyncio.to_thread(inside, namespaces["two"], lambda: reached(own["one"], "eth0", set())) == set()
 
     with no_traces(tmp_path):

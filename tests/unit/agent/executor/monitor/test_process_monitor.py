@@ -162,7 +162,7 @@ def test_a_damaged_exit_record_is_an_end_of_unknown_kind(tmp_path: Path) -> None
     (tmp_path / "exit").write_text("code=")
     ended = TaskDirectory(tmp_path).exit()
     assert ended is not None
-    assert ended.error.endswith("its exit record is damaged")
+    assert ended.error.endswith("the task's exit record is corrupt")
 
 
 def test_a_task_whose_monitor_vanished_is_recorded_once(tmp_path: Path) -> None:
