@@ -5,7 +5,6 @@ from __future__ import annotations
 import asyncio
 import logging
 import os
-import threading
 from concurrent.futures import Future
 from pathlib import Path
 
@@ -18,6 +17,7 @@ from stackd.images.logins import Logins
 from stackd.images.model import Image, platform_of
 from stackd.images.store import ImageStore
 from stackd.spec.stack import ContainerSpec
+from stackd.util.threads import run_detached
 
 log = logging.getLogger(__name__)
 
@@ -107,22 +107,15 @@ class Images:
 
     def _start(self, name: str, platform: str) -> Future[None]:
         """Pull in a thread of its own, for which a daemon that ends doesn't wait."""
-        done: Future[None] = Future()
-        done.set_running_or_notify_cancel()  # who stops waiting doesn't end it
 
-        def work() -> None:
+        def run_pull() -> None:
             from stackd.images.registry import pull  # most daemons never need it
 
-            try:
-                wanted = platform_of(platform, os.uname().machine)
-                pull(self.store, name, wanted, lambda text: log.info("pulling %s", text), login=self.logins.find(name))
-                self.store.prune(unused_seconds=UNUSED_SECONDS)
-                done.set_result(None)
-            except BaseException as error:
-                done.set_exception(error)
+            wanted = platform_of(platform, os.uname().machine)
+            pull(self.store, name, wanted, lambda text: log.info("pulling %s", text), login=self.logins.find(name))
+            self.store.prune(unused_seconds=UNUSED_SECONDS)
 
-        threading.Thread(target=work, name=f"pull {name}", daemon=True).start()
-        return done
+        return run_detached(run_pull, f"pull {name}")
 
 
 def _may_be_pulled(container: ContainerSpec) -> bool:
