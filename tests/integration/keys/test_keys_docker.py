@@ -1,4 +1,6 @@
-"""Each setting of a task acts on the Docker executor, or is refused with a code: tests/support/contracts/key_table.py, deployed."""
+"""Checks that each setting in tests/support/contracts/key_table.py takes effect on the Docker executor or is rejected with its
+error code.
+"""
 
 from __future__ import annotations
 
@@ -21,7 +23,7 @@ pytestmark = pytest.mark.needs("root", "docker")
 
 
 def is_settled_by_creating(effect: Effect) -> bool:
-    """Whether the effect is seen without starting the container (which a machine may not be able to do)."""
+    """Return True if the effect is visible without starting the container, which some test machines cannot do."""
     return isinstance(effect, Inspect) and effect.path.startswith(("Config.", "HostConfig."))
 
 
@@ -32,7 +34,7 @@ def dockerd() -> Iterator[PrivateDockerd]:
         yield engine
 
 
-def test_what_the_table_says_of_containers_is_so(dockerd: PrivateDockerd, tmp_path: Path) -> None:
+def test_docker_executor_applies_or_rejects_every_setting_in_the_key_table(dockerd: PrivateDockerd, tmp_path: Path) -> None:
     wrong: list[str] = []
     version = json.loads(dockerd.docker("version", "--format", "{{json .Server}}"))
     major, _, minor = version["ApiVersion"].partition(".")

@@ -1,4 +1,6 @@
-"""Each setting of a task acts on the process executor, or is refused with a code: tests/support/contracts/key_table.py, deployed."""
+"""Checks that each setting in tests/support/contracts/key_table.py takes effect on the process executor or is rejected with its
+error code.
+"""
 
 from __future__ import annotations
 
@@ -25,7 +27,7 @@ def table(tmp_path: Path) -> Iterator[tuple[Key, ...]]:
         yield keys(place)
 
 
-def test_what_the_table_says_of_process_tasks_is_so(tmp_path: Path, table: tuple[Key, ...]) -> None:
+def test_process_executor_applies_or_rejects_every_setting_in_the_key_table(tmp_path: Path, table: tuple[Key, ...]) -> None:
     inside = tmp_path / "state/volumes/shop_plain/_data/inside"
     inside.mkdir(parents=True)
     (inside / "mark").touch()
@@ -74,7 +76,7 @@ def test_what_the_table_says_of_process_tasks_is_so(tmp_path: Path, table: tuple
 
 
 def limit_of(group: str, limit: Limit) -> tuple[str, str]:
-    """What a limit is set to in the control group of a task, and what it should be."""
+    """Return the actual and the expected value of a limit in a task's cgroup."""
     for line in group.splitlines():
         _, controllers, path = line.split(":", 2)
         root, file, value = "/sys/fs/cgroup", limit.file_v2, limit.value_v2

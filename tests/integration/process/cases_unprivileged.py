@@ -1,4 +1,4 @@
-"""What a normal user gets from the process executor. Run by test_process_unprivileged.py as such a user."""
+"""Tests of the process executor without root. test_process_unprivileged.py runs them as an unprivileged user."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ from tests.support.images.archives import busybox_image, entry, layer
 HERE = Platform("linux", "amd64")
 
 
-def test_a_task_runs_as_a_plain_process_with_a_directory_of_its_own(tmp_path: Path) -> None:
+def test_unprivileged_task_runs_as_a_plain_process_in_its_own_directory(tmp_path: Path) -> None:
     async def script(bench: Bench) -> None:
         context = sh("id -u; pwd; echo x > mark; grep NoNewPrivs /proc/self/status; exit 3")
         ended, output = await bench.ended(context)
@@ -40,7 +40,7 @@ def test_a_task_runs_as_a_plain_process_with_a_directory_of_its_own(tmp_path: Pa
     drive(tmp_path, script)
 
 
-def test_everything_a_task_started_ends_with_it(tmp_path: Path) -> None:
+def test_stopping_an_unprivileged_task_kills_all_its_descendants(tmp_path: Path) -> None:
     async def script(bench: Bench) -> None:
         task = await bench.running(sh('setsid sleep 65.5 & (setsid sh -c "sleep 66.5; :" &); echo up; sleep 60'))
         await until_logged(task, "up")
@@ -52,7 +52,7 @@ def test_everything_a_task_started_ends_with_it(tmp_path: Path) -> None:
     drive(tmp_path, script)
 
 
-def test_a_task_ends_when_its_monitor_is_killed(tmp_path: Path) -> None:
+def test_unprivileged_task_exits_when_its_monitor_is_killed(tmp_path: Path) -> None:
     async def script(bench: Bench) -> None:
         context = sh("sleep 67.5; :")
         task = await bench.running(context)
@@ -63,7 +63,7 @@ def test_a_task_ends_when_its_monitor_is_killed(tmp_path: Path) -> None:
     drive(tmp_path, script)
 
 
-def test_a_stubborn_task_is_killed_after_its_grace_period(tmp_path: Path) -> None:
+def test_unprivileged_task_that_ignores_sigterm_is_killed_after_the_grace_period(tmp_path: Path) -> None:
     async def script(bench: Bench) -> None:
         stubborn = "trap '' TERM; echo up; while :; do sleep 0.05; done"
         task = await bench.running(sh(stubborn, stop_grace_ns=Duration(SECOND // 5)))
@@ -75,7 +75,7 @@ def test_a_stubborn_task_is_killed_after_its_grace_period(tmp_path: Path) -> Non
     drive(tmp_path, script)
 
 
-def test_a_later_daemon_adopts_the_task(tmp_path: Path) -> None:
+def test_restarted_daemon_adopts_an_unprivileged_task(tmp_path: Path) -> None:
     async def script(bench: Bench) -> None:
         context = sh("sleep 60")
         task = await bench.running(context)
@@ -87,7 +87,7 @@ def test_a_later_daemon_adopts_the_task(tmp_path: Path) -> None:
     drive(tmp_path, script)
 
 
-def test_a_published_port_that_is_the_tasks_own_is_fine(tmp_path: Path) -> None:
+def test_unprivileged_task_may_publish_a_port_equal_to_its_target_port(tmp_path: Path) -> None:
     with socket.socket() as probe:
         probe.bind(("127.0.0.1", 0))
         port = probe.getsockname()[1]
@@ -109,7 +109,7 @@ with socket.create_server(("", int(os.environ["PORT"]))) as server:
 """
 
 
-def test_tasks_that_listen_where_they_are_told_share_a_port(tmp_path: Path) -> None:
+def test_unprivileged_tasks_with_assigned_ports_share_a_published_port(tmp_path: Path) -> None:
     with socket.socket() as probe:
         probe.bind(("", 0))
         published = probe.getsockname()[1]
@@ -154,7 +154,7 @@ def test_tasks_that_listen_where_they_are_told_share_a_port(tmp_path: Path) -> N
         ("agent.process.limits", {"limits": Resources(pids=10)}),
     ],
 )
-def test_what_needs_root_is_refused_and_says_so(tmp_path: Path, code: str, more: dict[str, object]) -> None:
+def test_settings_that_need_root_are_rejected_with_a_hint(tmp_path: Path, code: str, more: dict[str, object]) -> None:
     async def script(bench: Bench) -> None:
         with pytest.raises(TaskFault) as fault:
             await bench.controller(sh("true", files={"c": b""}, **more)).prepare()
@@ -164,7 +164,7 @@ def test_what_needs_root_is_refused_and_says_so(tmp_path: Path, code: str, more:
     drive(tmp_path, script)
 
 
-def test_a_port_that_is_taken_is_a_fault(tmp_path: Path) -> None:
+def test_unprivileged_task_fails_to_start_if_its_port_is_in_use(tmp_path: Path) -> None:
     with socket.socket() as taken:
         taken.bind(("0.0.0.0", 0))
         taken.listen()
@@ -182,7 +182,7 @@ def test_a_port_that_is_taken_is_a_fault(tmp_path: Path) -> None:
 @pytest.mark.skipif(
     os.geteuid() == 0 or int(Path("/proc/sys/net/ipv4/ip_unprivileged_port_start").read_text()) <= 80, reason="may bind port 80"
 )
-def test_a_port_that_only_root_may_bind_is_not_called_taken(tmp_path: Path) -> None:
+def test_privileged_port_is_reported_as_permission_denied_rather_than_in_use(tmp_path: Path) -> None:
     async def script(bench: Bench) -> None:
         task = bench.controller(a_task("sleep", "60", ports=(Port(target=80, published=80),)))
         await task.prepare()
@@ -192,7 +192,7 @@ def test_a_port_that_only_root_may_bind_is_not_called_taken(tmp_path: Path) -> N
     drive(tmp_path, script)
 
 
-def test_the_node_does_not_claim_what_it_can_not_do(tmp_path: Path) -> None:
+def test_unprivileged_node_does_not_advertise_features_that_need_root(tmp_path: Path) -> None:
     async def script(bench: Bench) -> None:
         assert not {"ports-map", "namespaces", "limits"} & set((await bench.executor.describe()).features)
 
@@ -205,8 +205,8 @@ echo new > /etc/new; touch /data/kept; grep Seccomp: /proc/self/status; ls /home
 """
 
 
-def test_an_image_runs_in_a_user_namespace(tmp_path: Path) -> None:
-    """Where the kernel allows one. Its files are root's there, and ours on the host."""
+def test_rootless_image_runs_in_a_user_namespace(tmp_path: Path) -> None:
+    """Requires unprivileged user namespaces. Files owned by root in the task belong to the current user on the host."""
     assert trouble_with_images(tmp_path) == ""
     old = layer(
         entry("etc/old", b"old\n"),
@@ -248,7 +248,7 @@ def an_image_task(image: str, **more: Any) -> TaskContext:
 
 
 def running(argument: str) -> bool:
-    """Whether a process of this host has `argument` on its command line."""
+    """Return True if any process on this host has `argument` in its command line."""
     for path in Path("/proc").glob("[0-9]*/cmdline"):
         try:
             if argument.encode() in path.read_bytes().split(b"\0"):

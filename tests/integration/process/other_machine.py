@@ -1,9 +1,9 @@
-"""Run by a test in a network namespace that stands for the host, with another machine on its network in a third one.
+"""Test script that runs in a network namespace acting as the host, with a second namespace acting as a LAN peer.
 
-    other_machine.py in STATE_DIR     is a published port reached although FORWARD drops everything?
-    other_machine.py out STATE_DIR    does a task reach the machine, which knows no way back to tasks?
+    other_machine.py in STATE_DIR     check that a published port is reachable although the FORWARD policy is DROP
+    other_machine.py out STATE_DIR    check that a task reaches the peer, which has no route to the task network
 
-With `bare` as a last word the host has no nftables. Ends with 0 if so.
+A final argument `bare` simulates a host without nftables. Exits with 0 on success.
 """
 
 from __future__ import annotations
@@ -47,7 +47,7 @@ def run(*command: str) -> str:
 
 @contextmanager
 def other_machine() -> Iterator[tuple[str, ...]]:
-    """The words to put before a command that is to run there."""
+    """Create the peer's network namespace and yield the command prefix for running programs in it."""
     with subprocess.Popen(["unshare", "--net", "sh", "-c", "echo; exec sleep 120"], stdout=subprocess.PIPE) as client:
         try:
             assert client.stdout is not None

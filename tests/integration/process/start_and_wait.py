@@ -1,4 +1,6 @@
-"""A daemon for a test to kill: starts one task, says so, and waits. Arguments: state directory, assignment and spec in hex."""
+"""Minimal daemon for tests to kill: starts a task, prints "up" and waits. Takes a state directory and a hex-encoded assignment
+and spec.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Daemons come and go, tasks stay: adoption by a later daemon, exits that nobody saw, and what is swept."""
+"""Tests of process tasks across daemon restarts: adoption, exits while the daemon is down, and cleanup."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ STARTER = Path(__file__).with_name("start_and_wait.py")
 pytestmark = pytest.mark.needs("root", "net")
 
 
-def test_a_later_daemon_adopts_a_running_task(tmp_path: Path) -> None:
+def test_restarted_daemon_adopts_a_running_task(tmp_path: Path) -> None:
     port = free_port()
 
     async def script(bench: Bench) -> None:
@@ -53,7 +53,7 @@ def with_no_traces(tmp_path: Path, script: object) -> None:
         drive(tmp_path, script)  # type: ignore[arg-type]
 
 
-def test_a_later_daemon_adopts_a_prepared_task_and_starts_it(tmp_path: Path) -> None:
+def test_restarted_daemon_adopts_and_starts_a_prepared_task(tmp_path: Path) -> None:
     port = free_port()
 
     async def script(bench: Bench) -> None:
@@ -71,7 +71,7 @@ def test_a_later_daemon_adopts_a_prepared_task_and_starts_it(tmp_path: Path) -> 
     drive(tmp_path, script)
 
 
-def test_an_exit_while_no_daemon_ran_is_known_with_its_code(tmp_path: Path) -> None:
+def test_adopt_reports_the_exit_code_of_a_task_that_exited_while_the_daemon_was_down(tmp_path: Path) -> None:
     async def script(bench: Bench) -> None:
         context = sh("echo last words; sleep 0.3; exit 42")
         await bench.running(context)
@@ -88,8 +88,8 @@ def test_an_exit_while_no_daemon_ran_is_known_with_its_code(tmp_path: Path) -> N
     drive(tmp_path, script)
 
 
-def test_tasks_survive_the_death_of_the_daemon_that_started_them(tmp_path: Path) -> None:
-    """With a real process that is killed, not an object that is dropped."""
+def test_task_keeps_running_when_the_daemon_is_killed(tmp_path: Path) -> None:
+    """Uses a real daemon process and SIGKILL, rather than a discarded executor object."""
     context = sh("echo alive; sleep 60")
     arguments = [str(tmp_path), encode(context.assignment).hex(), encode(context.spec).hex()]
     with subprocess.Popen([sys.executable, str(STARTER), *arguments], stdout=subprocess.PIPE) as daemon:
@@ -110,7 +110,7 @@ def test_tasks_survive_the_death_of_the_daemon_that_started_them(tmp_path: Path)
     drive(tmp_path, script)
 
 
-def test_a_task_whose_monitor_is_killed_ends_with_it_and_is_reported_so(tmp_path: Path) -> None:
+def test_killing_the_monitor_kills_the_task_and_reports_exit_code_137(tmp_path: Path) -> None:
     async def script(bench: Bench) -> None:
         context = sh("sleep 64.5")
         task = await bench.running(context)
@@ -126,7 +126,7 @@ def test_a_task_whose_monitor_is_killed_ends_with_it_and_is_reported_so(tmp_path
     drive(tmp_path, script)
 
 
-def test_a_monitor_that_is_asked_to_terminate_stops_its_task_first(tmp_path: Path) -> None:
+def test_monitor_stops_its_task_gracefully_on_sigterm(tmp_path: Path) -> None:
     async def script(bench: Bench) -> None:
         context = sh("trap 'echo bye; exit 4' TERM; echo ready; while :; do sleep 0.05; done")
         task = await bench.running(context)
@@ -138,7 +138,7 @@ def test_a_monitor_that_is_asked_to_terminate_stops_its_task_first(tmp_path: Pat
     drive(tmp_path, script)
 
 
-def test_what_was_half_prepared_is_prepared_anew(tmp_path: Path) -> None:
+def test_partly_prepared_task_is_prepared_again_after_a_daemon_restart(tmp_path: Path) -> None:
     async def script(bench: Bench) -> None:
         context = sh("echo ran")
         await bench.controller(context).prepare()
@@ -155,7 +155,7 @@ def test_what_was_half_prepared_is_prepared_anew(tmp_path: Path) -> None:
     with_no_traces(tmp_path, script)
 
 
-def test_a_cancelled_prepare_leaves_nothing_that_a_remove_does_not_find(tmp_path: Path) -> None:
+def test_remove_cleans_up_after_a_cancelled_prepare(tmp_path: Path) -> None:
     async def script(bench: Bench) -> None:
         for pause in (0.0, 0.005, 0.02, 0.04):
             task = bench.controller(sh("sleep 60"))
@@ -168,7 +168,7 @@ def test_a_cancelled_prepare_leaves_nothing_that_a_remove_does_not_find(tmp_path
     with_no_traces(tmp_path, script)
 
 
-def test_a_new_daemon_sweeps_the_network_of_tasks_that_are_gone(tmp_path: Path) -> None:
+def test_restarted_daemon_removes_links_and_rules_of_dead_tasks(tmp_path: Path) -> None:
     async def script(bench: Bench) -> None:
         context = a_server(free_port())
         task = await bench.running(context)
@@ -182,7 +182,7 @@ def test_a_new_daemon_sweeps_the_network_of_tasks_that_are_gone(tmp_path: Path) 
     drive(tmp_path, script)
 
 
-def test_a_recycled_process_id_is_not_taken_for_the_monitor(tmp_path: Path) -> None:
+def test_reused_pid_is_not_mistaken_for_the_monitor(tmp_path: Path) -> None:
     (tmp_path / "monitor").write_text(f"{os.getpid()} 1 some-other-boot")
     assert TaskDirectory(tmp_path).monitor_pid() == 0
 

@@ -1,4 +1,4 @@
-"""Process tasks ask for names: who answers them, also while there is no daemon."""
+"""Tests of embedded DNS for process tasks, including while the daemon is down."""
 
 from __future__ import annotations
 
@@ -36,7 +36,7 @@ STAY = "echo up; sleep 100 & wait"
 def on(
     script: str, alias: str, *, networks: tuple[str, ...] = ("back",), dns: tuple[str, ...] = (), **more: Any
 ) -> TaskContext:
-    """A task on internal networks: names that nobody has are asked for nowhere, unless it names its own resolvers."""
+    """Return a task on internal networks, so that unknown names are forwarded only to the servers in `dns`."""
     context = sh(script)
     spec = TaskSpec(
         container=ContainerSpec(image="x", command=context.spec.container.command, dns_servers=dns, **more),
@@ -46,13 +46,13 @@ def on(
 
 
 def on_cluster(address: str) -> TaskContext:
-    """A task with an address on the cluster's network `front`, which is internal too."""
+    """Return a task with an address on the internal overlay network `front`."""
     context = joined(sh(STAY), {"front": address})
     return replace(context, networks={"front": NetworkSpec(name="front", internal=True)})
 
 
 async def ask(task: ProcessController, name: str, *, tcp: bool = False) -> list[str] | str:
-    """The addresses that the task hears, or why there are none."""
+    """Resolve `name` from inside the task and return the addresses, or the DNS error code."""
     namespace = f"/proc/{await task.pid()}/ns/net"
     send = dns.query.tcp if tcp else dns.query.udp
     query = dns.message.make_query(name, "A")
@@ -70,7 +70,7 @@ def address_of(bench: Bench, context: TaskContext) -> str:
 
 @contextmanager
 def a_resolver(address: str) -> Iterator[set[str]]:
-    """Knows 192.0.2.7 under every name; the names that it was asked for."""
+    """Run a DNS server that resolves every name to 192.0.2.7, and yield the set of queried names."""
     asked: set[str] = set()
     done = threading.Event()
     with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as listener:
@@ -98,7 +98,7 @@ def a_resolver(address: str) -> Iterator[set[str]]:
             thread.join()
 
 
-def test_tasks_find_each_other_and_programs_need_not_know_how(tmp_path: Path) -> None:
+def test_tasks_resolve_each_other_through_the_libc_resolver(tmp_path: Path) -> None:
     look = "getent ahostsv4 db | head -1; cat /etc/resolv.conf /etc/hosts; echo seen; sleep 100 & wait"
 
     async def script(bench: Bench) -> None:
@@ -111,17 +111,17 @@ def test_tasks_find_each_other_and_programs_need_not_know_how(tmp_path: Path) ->
         assert "ndots:0" in said
         assert "tasks." not in said
         for name in ("db", "tasks.db", "shop_db.back", "primary", db.assignment.name):
-            expected = "shop_web" if name == "shop_db.back" else name  # all tasks here are of one service
+            expected = "shop_web" if name == "shop_db.back" else name  # all tasks in this test belong to one service
             assert address_of(bench, db) in await ask(web, expected)
 
     with no_traces(tmp_path):
         drive(tmp_path, script)
 
 
-def test_a_task_is_found_from_its_start_to_its_end(tmp_path: Path) -> None:
+def test_task_has_a_dns_record_only_while_it_runs(tmp_path: Path) -> None:
     async def script(bench: Bench) -> None:
         web = await bench.running(on(STAY, "web"))
-        assert await ask(web, "db") == "SERVFAIL"  # nobody has the name, and there is no way out
+        assert await ask(web, "db") == "SERVFAIL"  # unknown name and no upstream server
         db = bench.controller(on(STAY, "db"))
         await db.prepare()
         assert await ask(web, "db") == []
@@ -135,7 +135,7 @@ def test_a_task_is_found_from_its_start_to_its_end(tmp_path: Path) -> None:
     drive(tmp_path, script)
 
 
-def test_a_task_that_is_told_to_stop_finds_others_and_is_found_no_more(tmp_path: Path) -> None:
+def test_stopping_task_is_removed_from_dns_but_can_still_resolve_names(tmp_path: Path) -> None:
     slow = "trap 'getent hosts db >/dev/null && echo found; until [ -e /tmp/go ]; do sleep 0.05; done; exit' TERM; echo up; "
     slow += "while :; do sleep 0.05; done"
 
@@ -153,7 +153,7 @@ def test_a_task_that_is_told_to_stop_finds_others_and_is_found_no_more(tmp_path:
     drive(tmp_path, script)
 
 
-def test_names_are_answered_without_a_daemon_and_by_the_next_one(tmp_path: Path) -> None:
+def test_dns_keeps_working_during_and_after_a_daemon_restart(tmp_path: Path) -> None:
     async def script(bench: Bench) -> None:
         context = on(STAY, "db")
         await bench.running(context)
@@ -167,7 +167,7 @@ def test_names_are_answered_without_a_daemon_and_by_the_next_one(tmp_path: Path)
         await bench.executor.close()
         assert await ask(web, "db") == [address_of(bench, context)]
         assert await ask(web, "a.example") == ["192.0.2.7"]
-        later = asyncio.create_task(ask(web, "db", tcp=True))  # waits for a daemon
+        later = asyncio.create_task(ask(web, "db", tcp=True))  # only the daemon serves TCP
         await asyncio.sleep(0.1)
         assert not later.done()
         await bench.a_later_daemon()
@@ -180,7 +180,7 @@ def test_names_are_answered_without_a_daemon_and_by_the_next_one(tmp_path: Path)
         drive(tmp_path, script)
 
 
-def test_on_a_network_of_the_cluster_a_service_is_its_virtual_address(tmp_path: Path) -> None:
+def test_service_name_resolves_to_its_virtual_ip_on_an_overlay_network(tmp_path: Path) -> None:
     async def script(bench: Bench) -> None:
         web, client = on_cluster("10.0.0.2"), on_cluster("10.0.0.3")
         member = Member(task_id=web.id, node_id=NodeId("node"), slot=1, v4="10.0.0.2")
@@ -198,7 +198,7 @@ def test_on_a_network_of_the_cluster_a_service_is_its_virtual_address(tmp_path: 
         drive(tmp_path, script)
 
 
-def test_virtual_addresses_are_known_without_a_daemon_and_by_the_next_one(tmp_path: Path) -> None:
+def test_virtual_ips_resolve_during_and_after_a_daemon_restart(tmp_path: Path) -> None:
     async def script(bench: Bench) -> None:
         client = on_cluster("10.0.0.3")
         front = a_network(a_service("shop", "web", v4="10.0.0.9"))
@@ -213,7 +213,7 @@ def test_virtual_addresses_are_known_without_a_daemon_and_by_the_next_one(tmp_pa
         drive(tmp_path, script)
 
 
-def test_a_task_that_ends_by_itself_leaves_nothing_behind(tmp_path: Path) -> None:
+def test_task_that_uses_dns_and_exits_leaks_no_host_resources(tmp_path: Path) -> None:
     async def script(bench: Bench) -> None:
         task = await bench.running(on("until getent hosts web >/dev/null; do sleep 0.05; done; echo found", "web"))
         await task.wait()

@@ -1,5 +1,6 @@
-"""Process tasks whose disk has no room left, for bytes or for files: what passes is repeated, and what was prepared runs to its
-end."""
+"""Tests of process tasks on a disk without free blocks or inodes: `prepare` is retried, and a prepared task runs to
+completion.
+"""
 
 from __future__ import annotations
 
@@ -19,12 +20,12 @@ pytestmark = pytest.mark.needs("root", "net")
 
 PAGE = 4096
 STEPS_MAX = 60
-"""Of room, after which a task must fit."""
+"""Maximum number of pages or inodes that preparing a task may need."""
 
 
 @pytest.fixture
 def small_disk(tmp_path: Path) -> Iterator[Path]:
-    """A file system of 1 MiB and 200 files."""
+    """Mount a tmpfs limited to 1 MiB and 200 inodes."""
     disk = tmp_path / "disk"
     disk.mkdir()
     subprocess.run(["mount", "-t", "tmpfs", "-o", "size=1m,nr_inodes=200", "tmpfs", disk], check=True)
@@ -35,7 +36,7 @@ def small_disk(tmp_path: Path) -> Iterator[Path]:
 
 
 class Bytes:
-    """Ballast that takes all bytes but for some pages."""
+    """Fills a filesystem's blocks, leaving a given number of pages free."""
 
     def __init__(self, disk: Path) -> None:
         self._file = disk / "ballast"
@@ -50,7 +51,7 @@ class Bytes:
 
 
 class Files:
-    """Ballast that takes all files there may be but for some."""
+    """Uses up a filesystem's inodes, leaving a given number free."""
 
     def __init__(self, disk: Path) -> None:
         self._directory = disk / "ballast"
@@ -89,7 +90,7 @@ async def fault_of(step: Awaitable[object]) -> TaskFault | None:
 
 
 @pytest.mark.parametrize("kind", [Bytes, Files])
-def test_a_task_for_which_there_is_no_room_is_repeated_and_one_that_was_prepared_runs_to_its_end(
+def test_full_disk_makes_prepare_retryable_and_does_not_affect_a_prepared_task(
     small_disk: Path, kind: type[Bytes | Files]
 ) -> None:
     ballast = kind(small_disk)

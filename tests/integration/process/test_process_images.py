@@ -1,4 +1,4 @@
-"""Process tasks that run an image: its own files and settings, shared layers, and none of the host."""
+"""Tests of process tasks that run an image: image configuration, shared layers, and isolation from the host's files."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ pytestmark = pytest.mark.needs("root", "net")
 
 
 def bring(state_dir: Path, *layers: bytes, **said: Any) -> ImageStore:
-    """An image `app:1` with a shell on the node."""
+    """Load a busybox image named `app:1` into the node's image store."""
     (state_dir / "tasks").mkdir(parents=True, exist_ok=True)
     store = ImageStore(state_dir / "images", state_dir / "tasks")
     file = io.BufferedReader(io.BytesIO(busybox_image(*layers, **said)))
@@ -42,7 +42,7 @@ def in_container(*command: str, image: str = "app:1", pull_policy: str = "never"
     )
 
 
-def test_an_image_runs_as_it_says(tmp_path: Path) -> None:
+def test_task_uses_the_entrypoint_user_env_and_volumes_of_its_image(tmp_path: Path) -> None:
     upper = layer(
         entry("etc/.wh.group"),
         entry("etc/passwd", b"root:x:0:0:root:/root:/bin/sh\nweb:x:77:78:web:/srv/web:/bin/sh\n"),
@@ -65,15 +65,15 @@ def test_an_image_runs_as_it_says(tmp_path: Path) -> None:
         assert lines[:5] == ["77", "78", "/srv/web", "/srv/web red zero one", "planted"]
         assert "group" not in lines
         assert "app" in lines
-        assert "can't create /data/new" in output  # the volume has the owner that the image gave the folder
-        assert ended.code == 1  # there is no /home: nothing of the host shows through
+        assert "can't create /data/new" in output  # the volume inherits the owner of the image's directory
+        assert ended.code == 1  # `ls /home` fails, because no host files are visible
 
     with no_traces(tmp_path):
         bring(tmp_path, upper, **said)
         drive(tmp_path, script_of)
 
 
-def test_tasks_share_an_image_and_write_to_their_own(tmp_path: Path) -> None:
+def test_tasks_share_image_layers_but_have_separate_writable_layers(tmp_path: Path) -> None:
     async def script(bench: Bench) -> None:
         first = await bench.running(in_container("sh", "-c", "echo first > /etc/motd; cat /etc/motd; sleep 60"))
         await until_logged(first, "first")
@@ -88,7 +88,7 @@ def test_tasks_share_an_image_and_write_to_their_own(tmp_path: Path) -> None:
         assert store.prune(loaded=True)[1] > 0
 
 
-def test_as_many_layers_as_images_may_have(tmp_path: Path) -> None:
+def test_task_runs_an_image_with_120_layers(tmp_path: Path) -> None:
     async def script(bench: Bench) -> None:
         _, output = await bench.ended(in_container("sh", "-c", "cat /n; ls /f* | wc -l"))
         assert output.splitlines() == ["119120"]
@@ -97,7 +97,7 @@ def test_as_many_layers_as_images_may_have(tmp_path: Path) -> None:
     drive(tmp_path, script)
 
 
-def test_the_images_stop_signal_and_health_check_outlive_the_daemon(tmp_path: Path) -> None:
+def test_adopted_task_uses_the_stop_signal_of_its_image(tmp_path: Path) -> None:
     async def script(bench: Bench) -> None:
         context = in_container(
             "sh", "-c", "trap 'echo quit; exit 0' QUIT; trap 'echo term' TERM; echo up; while :; do sleep 0.1; done"
@@ -118,7 +118,7 @@ def test_the_images_stop_signal_and_health_check_outlive_the_daemon(tmp_path: Pa
     drive(tmp_path, script)
 
 
-def test_an_unhealthy_image_is_found_out(tmp_path: Path) -> None:
+def test_start_fails_if_the_health_check_of_the_image_fails(tmp_path: Path) -> None:
     async def script(bench: Bench) -> None:
         with pytest.raises(TaskFault, match="unhealthy"):
             await bench.running(in_container("sleep", "60"))
@@ -128,7 +128,7 @@ def test_an_unhealthy_image_is_found_out(tmp_path: Path) -> None:
     drive(tmp_path, script)
 
 
-def test_configs_secrets_and_volumes_lie_in_the_image(tmp_path: Path) -> None:
+def test_named_volume_is_populated_from_the_image_and_persists_across_tasks(tmp_path: Path) -> None:
     volume = Mount(type=MountType.VOLUME, target="/srv/data", source="kept")
 
     async def script(bench: Bench) -> None:
@@ -143,7 +143,7 @@ def test_configs_secrets_and_volumes_lie_in_the_image(tmp_path: Path) -> None:
     drive(tmp_path, script)
 
 
-def test_an_image_is_confined_as_docker_does_it(tmp_path: Path) -> None:
+def test_image_runs_under_the_default_docker_seccomp_profile(tmp_path: Path) -> None:
     look = "grep -E 'Seccomp:|NoNewPrivs' /proc/self/status; unshare -m true || echo refused; ls /proc/asound /sys/firmware"
 
     async def script(bench: Bench) -> None:
@@ -153,7 +153,7 @@ def test_an_image_is_confined_as_docker_does_it(tmp_path: Path) -> None:
         assert "refused" in lines
         _, output = await bench.ended(in_container("sh", "-c", look, security_options=("seccomp=unconfined",)))
         assert "Seccomp:\t0" in output
-        # Where a task may mount, the profile lets it; and what the profile doesn't know isn't forbidden, but missing.
+        # With CAP_SYS_ADMIN, the profile allows unshare and mount. System calls that it doesn't know return ENOSYS.
         _, output = await bench.ended(in_container("sh", "-c", look, cap_add=("CAP_SYS_ADMIN",)))
         assert "Seccomp:\t2" in output
         assert "refused" not in output
@@ -164,7 +164,7 @@ def test_an_image_is_confined_as_docker_does_it(tmp_path: Path) -> None:
     drive(tmp_path, script)
 
 
-def test_one_pull_serves_all_tasks_that_need_an_image(tmp_path: Path) -> None:
+def test_concurrent_tasks_share_a_single_image_pull(tmp_path: Path) -> None:
     registry = Registry()
     registry.tag("1", registry.blobs.put_image([busybox_archive()], {"Cmd": ["echo", "pulled"]}))
 
@@ -187,9 +187,9 @@ def test_one_pull_serves_all_tasks_that_need_an_image(tmp_path: Path) -> None:
     drive(tmp_path, script)
 
 
-def test_what_is_missing_is_said(tmp_path: Path) -> None:
+def test_prepare_reports_a_missing_command_or_image(tmp_path: Path) -> None:
     async def script(bench: Bench) -> None:
-        with pytest.raises(TaskFault, match="neither the service nor app:1 says") as nothing:
+        with pytest.raises(TaskFault, match="neither the service nor app:1 specifies") as nothing:
             await bench.controller(in_container()).prepare()
         assert nothing.value.code == "agent.process.no_command"
         store.remove("app:1")

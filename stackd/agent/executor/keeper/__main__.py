@@ -1,4 +1,4 @@
-"""Entry: `python -I -S .../executor/keeper/__main__.py DIRECTORY`, with the socket for the daemon's orders as input."""
+"""Entry point of the DNS keeper: `python -I -S .../executor/keeper/__main__.py DIRECTORY`. Stdin is the control socket."""
 
 import socket
 import sys

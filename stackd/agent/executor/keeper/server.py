@@ -1,10 +1,12 @@
-"""What the keeper does: for each container it listens at a socket as a monitor does, and understands what monitors understand
-of names (monitor/names.py). The daemon says whom to keep, over a unix socket:
+"""The DNS keeper, which holds the DNS sockets of Docker containers while the daemon is down.
 
-    keep PID DIRECTORY    with the listening socket of that task's directory; PID is the container's first process
+It listens on one socket per container and speaks the monitor's DNS socket protocol (monitor/dns_sockets.py). The daemon
+registers containers over a Unix control socket:
+
+    keep PID DIRECTORY    passes the listening socket of the task directory; PID is the container's init
     drop DIRECTORY
 
-The answer is `ok`. Whoever ends is dropped, and with the last one the keeper ends.
+The response is `ok`. A container that exits is dropped, and the keeper exits after the last container.
 """
 
 from __future__ import annotations
@@ -23,13 +25,13 @@ if TYPE_CHECKING:
 
 _REQUEST_BYTES = 8192
 _LISTEN_SECONDS = 1.0
-"""The daemon says all that it has to say at once."""
+"""Timeout for reading a request. It is short because the daemon sends each request in one piece."""
 
 _LOOK_SECONDS = 10.0
 
 
 def main(control: socket.socket) -> None:
-    """Serve until there is nobody left."""
+    """Run the keeper until no containers remain."""
     for number in (signal.SIGHUP, signal.SIGINT):
         signal.signal(number, signal.SIG_IGN)
     keeper = Keeper(control)
@@ -38,7 +40,7 @@ def main(control: socket.socket) -> None:
 
 
 class Keeper:
-    """The containers that are kept, by their directories. `control` is where the daemon asks."""
+    """Event loop of the DNS keeper. It tracks containers by task directory and reads the daemon's requests from `control`."""
 
     def __init__(self, control: socket.socket) -> None:
         self._control = control
@@ -53,9 +55,9 @@ class Keeper:
         return self._is_new or bool(self._kept)
 
     def turn(self, seconds: float) -> None:
-        """Wait for something to happen, and see to it."""
+        """Wait up to `seconds` for readable file descriptors and run their handlers."""
         for descriptor, _ in self._epoll.poll(seconds):
-            if handler := self._handlers.get(descriptor):  # else it was closed by one of those before it
+            if handler := self._handlers.get(descriptor):  # an earlier handler may have closed the descriptor
                 handler()
 
     def _hear(self) -> None:
@@ -72,7 +74,7 @@ class Keeper:
                     self._drop(rest)
                 daemon.sendall(b"ok\n")
             except (OSError, ValueError, IndexError):
-                pass  # it has gone in the middle, and will come again
+                pass  # the daemon disconnected mid-request and will retry
 
     def _keep(self, pid: int, directory: str, listener: socket.socket) -> None:
         process = os.pidfd_open(pid)
@@ -95,7 +97,7 @@ class Keeper:
 
 
 class _Kept:
-    """One container: where the daemon lends its sockets, and the sockets."""
+    """The DNS sockets of one container, and the listener on which the daemon passes them."""
 
     def __init__(
         self,
@@ -121,11 +123,11 @@ class _Kept:
         self._names.close()
 
     def _at_home(self, handler: Callable[[], None]) -> None:
-        """The files that say who has which name are found from the task's own directory."""
+        """Run `handler` in the task directory, because the paths of the DNS record files are relative to it."""
         try:
             os.chdir(self._directory)
         except OSError:
-            self._names.close()  # it was removed, and nobody asks any more
+            self._names.close()  # the task directory was removed, so no more queries will arrive
             return
         handler()
 

@@ -1,4 +1,4 @@
-"""Entry: `python -I -S .../monitor/__main__.py ROOM`; see zygote.py."""
+"""Entry point of the monitor fork server: `python -I -S .../monitor/__main__.py PLACEHOLDER`. See zygote.py."""
 
 import sys
 

@@ -1,12 +1,12 @@
-"""Files into a task and out of it, as a program of its own: what Docker's API calls the archive of a container.
+"""Helper program that copies files into and out of a task, like the container archive endpoint of the Docker API.
 
     python -I -S .../archive.py PID ROOT METHOD PATH [OPTION...]
 
-PID is a process of the task, whose file tree becomes ours, so that no path and no link leads out of it. A task without one has
-its home folder: ROOT, else "". For PUT the archive is read from the standard input. Out comes the head of the answer, a line of
-JSON, and behind it the answer.
+The program enters the mount namespace of PID, so no path or symlink can escape the task's root filesystem. For a task without a
+mount namespace, ROOT is its home directory; otherwise ROOT is "". PUT reads a tar archive from stdin. The output is one line of
+JSON with the status and headers, followed by the response body.
 
-The tree belongs to others, and we may be root: nothing is loaded from it. So all that is needed is loaded before.
+The task's files are untrusted and this program may run as root, so it imports everything before it enters the task.
 """
 
 from __future__ import annotations
@@ -35,16 +35,19 @@ STAT = "X-Docker-Container-Path-Stat"
 _GO_MODES = {stat.S_IFDIR: 31, stat.S_IFLNK: 27, stat.S_IFBLK: 26, stat.S_IFIFO: 25, stat.S_IFSOCK: 24}
 _GO_BITS = {stat.S_ISUID: 23, stat.S_ISGID: 22, stat.S_ISVTX: 20}
 _GO_CHARACTER = 1 << 26 | 1 << 21
-"""How Go writes the mode of a file: kinds and rights have bits of their own."""
+"""File type and permission bits of Go's `os.FileMode`, which differ from those of stat(2)."""
 
 _PACKERS = ("zlib", "bz2", "lzma")
-"""What unpacks archives that are packed: as far as this interpreter has it."""
+"""Decompression modules to import in advance, if this interpreter has them."""
 
 _STATUS = {errno.ENOENT: 404, errno.ENOTDIR: 400, errno.EACCES: 403, errno.EPERM: 403, errno.EROFS: 403}
 
 
 def main(pid: int, root: str, method: str, path: str, options: tuple[str, ...]) -> None:
-    """`options`: `replace` lets files take the place of folders; `as USER` gives all to a user of the task."""
+    """Handle one archive request.
+
+    In `options`, `replace` allows a file to overwrite a directory, and `as USER` makes that user of the task own all files.
+    """
     place = os.path.join("/", path)
     try:
         has_users = _enter(pid, root)
@@ -74,7 +77,7 @@ def _put(place: str, options: tuple[str, ...], *, has_users: bool) -> None:
 
 
 def _enter(pid: int, root: str) -> bool:
-    """See the task's file tree, and nothing else any more. Whether files in it can belong to others than root."""
+    """Enter the task's root filesystem for good. Return True if users other than root can own files there."""
     for name in _PACKERS:
         with contextlib.suppress(ImportError):
             __import__(name)
@@ -113,7 +116,7 @@ def _told(path: str, found: os.stat_result) -> str:
 
 
 def _answer(status: int, headers: dict[str, str] | None = None, *, why: str = "") -> None:
-    """`why` is what a refusal says."""
+    """Write the status and headers to stdout, followed by a JSON error body if `why` is given."""
     told = headers or ({"Content-Type": "application/json"} if why else {})
     body = json.dumps({"message": why}) + "\n" if why else ""
     sys.stdout.buffer.write(f"{json.dumps({'status': status, 'headers': told})}\n{body}".encode())

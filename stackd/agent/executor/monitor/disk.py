@@ -1,4 +1,4 @@
-"""What a full disk looks like. It passes, so nothing is given up for it."""
+"""Detection of disk-full errors, which callers treat as temporary."""
 
 from __future__ import annotations
 
@@ -6,5 +6,5 @@ import errno
 
 
 def is_full(error: BaseException) -> bool:
-    """Whether it is for lack of room on a disk, or of what its owner may use of it."""
+    """Return True if the error is caused by a full disk or an exceeded disk quota."""
     return isinstance(error, OSError) and error.errno in (errno.ENOSPC, errno.EDQUOT)

@@ -1,10 +1,10 @@
-"""The sockets at which the task asks for names. A daemon answers there; while there is none, we do.
+"""The DNS sockets of a task. The daemon serves queries on them, and the monitor takes over while the daemon is down.
 
-So a task finds names whatever becomes of the daemon, and a new daemon goes on with the same sockets: nothing has to be changed
-in the task's world, and no question is lost. A daemon keeps its connection open for as long as it answers:
+Name resolution therefore survives a daemon restart. The new daemon reuses the sockets, so the task's network namespace stays
+unchanged and no query is lost. A daemon keeps its connection open for as long as it serves queries. Its requests are:
 
-    lend [RESOLVER...]    with the sockets for UDP and TCP, and the one from which resolvers are asked, if any may be: `held`
-    borrow                `held` with the same sockets, or `none`
+    lend [RESOLVER...]    passes the UDP and TCP sockets, and the upstream socket if forwarding is allowed; returns `held`
+    borrow                returns `held` with the same sockets, or `none`
 """
 
 from __future__ import annotations
@@ -17,14 +17,14 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
 
 NAMES_FILE = "names"
-"""In the task's directory: its stack, and the files that say who has which name (`stackd.net.dns.fallback`)."""
+"""File in the task directory that lists the task's stack and the DNS record files (see `stackd.net.dns.fallback`)."""
 
 DESCRIPTORS = 3
 _DESCRIPTOR_BYTES = 4
 
 
 class Names:
-    """The sockets of one task. `watch` and `forget` are the monitor's: what to do when a descriptor has something to read."""
+    """Holder of one task's DNS sockets. `watch` and `forget` add and remove read handlers in the monitor's event loop."""
 
     def __init__(self, watch: Callable[[int, Callable[[], None]], None], forget: Callable[[int], None]) -> None:
         self._watch = watch
@@ -34,8 +34,8 @@ class Names:
         self._daemon: socket.socket | None = None
 
     def lend(self, daemon: socket.socket, sockets: list[socket.socket], resolvers: Sequence[str]) -> None:
-        """Hold these sockets, in place of earlier ones."""
-        from stackd.net.dns.fallback import StandIn  # now: when the daemon is gone, so may be its program
+        """Keep the sockets passed by the daemon, and close any earlier ones."""
+        from stackd.net.dns.fallback import StandIn  # import now: the package may be gone once the daemon exits
 
         self._make_stand_in = StandIn
         self._leave_to(daemon)
@@ -45,19 +45,19 @@ class Names:
         _tell(daemon, b"held\n", ())
 
     def borrow(self, daemon: socket.socket) -> None:
-        """Give them to another daemon."""
+        """Pass the DNS sockets to a new daemon."""
         self._leave_to(daemon)
         _tell(daemon, b"held\n" if self._sockets else b"none\n", self._sockets)
 
     def close(self) -> None:
-        """Let go of the sockets, and answer no more."""
+        """Close the DNS sockets and stop serving queries."""
         for one in (*self._sockets, *([self._daemon] if self._daemon else [])):
             self._forget(one.fileno())
             one.close()
         self._sockets, self._daemon = [], None
 
     def _leave_to(self, daemon: socket.socket) -> None:
-        """Answer no more as long as `daemon` is there."""
+        """Stop serving DNS queries for as long as `daemon` stays connected."""
         for one in (*self._sockets, *([self._daemon] if self._daemon else [])):
             self._forget(one.fileno())
         if self._daemon is not None:
@@ -66,7 +66,7 @@ class Names:
         self._watch(daemon.fileno(), self._stand_in)
 
     def _stand_in(self) -> None:
-        """The daemon has gone."""
+        """Start serving DNS queries after the daemon has disconnected."""
         assert self._daemon is not None
         self._forget(self._daemon.fileno())
         self._daemon.close()
@@ -84,17 +84,17 @@ def _tell(daemon: socket.socket, data: bytes, sockets: Sequence[socket.socket]) 
     try:
         send_with(daemon, data, sockets)
     except OSError:
-        pass  # it has gone again, and the end of its connection says so
+        pass  # the daemon exited; EOF on its connection triggers the fallback
 
 
 def send_with(target: socket.socket, data: bytes, sockets: Sequence[socket.socket]) -> None:
-    """Send `data` together with copies of `sockets`."""
+    """Send `data` and pass `sockets` along as SCM_RIGHTS ancillary data."""
     passed = b"".join(one.fileno().to_bytes(_DESCRIPTOR_BYTES, sys.byteorder) for one in sockets)
     target.sendmsg([data], [(socket.SOL_SOCKET, socket.SCM_RIGHTS, passed)] if passed else [])
 
 
 def receive_with(source: socket.socket, size: int) -> tuple[bytes, list[socket.socket]]:
-    """Up to `size` bytes, and the sockets that came with them."""
+    """Receive up to `size` bytes, and return them with any sockets passed through SCM_RIGHTS."""
     data, passed, _, _ = source.recvmsg(size, socket.CMSG_SPACE(DESCRIPTORS * _DESCRIPTOR_BYTES), socket.MSG_CMSG_CLOEXEC)
     numbers = b"".join(content for _, _, content in passed)
     starts = range(0, len(numbers) // _DESCRIPTOR_BYTES * _DESCRIPTOR_BYTES, _DESCRIPTOR_BYTES)

@@ -1,13 +1,14 @@
-"""A program that runs in a task's world beside the task, for as long as somebody wants it: `stackd exec`.
+"""Helper program for `stackd exec`, which runs a command in the namespaces of a task.
 
-    python -I -S .../visit.py PID CONTROL [INPUT OUTPUT ERRORS]
+    python -I -S .../exec.py PID CONTROL [STDIN STDOUT STDERR]
 
-PID is a process of the task, whose namespaces are joined; the others are descriptors. Without the last three the program gets a
-terminal. What it may do is read from the standard input, as a monitor's plan is. The control socket hears
+PID is a process of the task; the other arguments are file descriptors. Without the last three, the command gets a
+pseudoterminal. The marshalled plan, with the command and its privileges, is read from stdin. These messages are sent on the
+control socket:
 
-    running (with our end of the terminal, if there is one) | failed CODE TEXT | exited CODE
+    running (with the pty master, if any) | failed CODE TEXT | exited CODE
 
-and its end means that nobody wants the program any more: then it is ended, unless it is `detached`.
+When the daemon closes the control socket, the command is terminated unless it is `detached`.
 """
 
 from __future__ import annotations
@@ -41,16 +42,16 @@ _NAMESPACES = (
     ("pid", kernel.CLONE_NEWPID),
     ("mnt", kernel.CLONE_NEWNS),
 )
-"""In the order in which they are joined: each takes rights that the first one gives, and the last one hides /proc."""
+"""Namespaces in setns(2) order. The user namespace grants the capabilities for the rest; the mount namespace hides /proc."""
 
 _PATIENCE_MS = 1000
-"""How long a program that nobody wants may take to end by itself."""
+"""Time between SIGHUP and SIGKILL for a command whose client has disconnected."""
 
 
 def main(pid: int, control: socket.socket, streams: Streams | None) -> None:
-    """Returns once the program has ended; at once if it is detached, and leaves the rest to a child."""
+    """Run the command and wait for it to exit. For a detached command, fork and return at once."""
     if not (words := sys.stdin.buffer.read()):
-        return  # whoever wanted something has gone
+        return  # the daemon disconnected before sending a plan
     told = marshal.loads(words)
     plan: Plan = SimpleNamespace(**{**told, "rights": SimpleNamespace(**told["rights"])})  # type: ignore[assignment]
     if plan.detached and os.fork():
@@ -67,7 +68,7 @@ def main(pid: int, control: socket.socket, streams: Streams | None) -> None:
         return
     for descriptor in streams or (theirs,):
         os.close(descriptor)
-    with contextlib.suppress(OSError):  # nobody wants it already: `_wait` sees that, too
+    with contextlib.suppress(OSError):  # the daemon disconnected, which `_wait` also detects
         socket.send_fds(control, [b"running"], [ours] if ours >= 0 and not plan.detached else [])
     if plan.detached:
         code = _outlive(child, ours)
@@ -75,12 +76,12 @@ def main(pid: int, control: socket.socket, streams: Streams | None) -> None:
         if ours >= 0:
             os.close(ours)
         code = _wait(child, control)
-    with contextlib.suppress(OSError):  # nobody wants to know
+    with contextlib.suppress(OSError):  # the daemon disconnected
         control.send(b"exited %d" % code)
 
 
 def _enter(pid: int, plan: Plan) -> Launcher:
-    """Join the task's world; programs that are started from now on are in it."""
+    """Enter the task's namespaces and return a launcher for commands in them."""
     groups = [os.open(path, os.O_WRONLY) for path in plan.limit_groups]
     if not plan.isolated:
         return Launcher(plan, None, groups)
@@ -95,7 +96,7 @@ def _enter(pid: int, plan: Plan) -> Launcher:
 
 
 def _wait(child: int, control: socket.socket) -> int:
-    """The program's exit code. It is ended when nobody wants it any more."""
+    """Return the command's exit code. Terminate the command if the control socket closes first."""
     process = os.pidfd_open(child)
     poll = select.poll()
     poll.register(process, select.POLLIN)
@@ -109,12 +110,12 @@ def _wait(child: int, control: socket.socket) -> int:
 
 
 def _outlive(child: int, terminal: int) -> int:
-    """The exit code of a program that nobody listens to. What it writes to its terminal, if it has one, is taken from it."""
+    """Wait for a detached command and return its exit code, discarding its terminal output."""
     while terminal >= 0:
         try:
             os.read(terminal, 65536)
         except OSError:
-            break  # nobody has it open any more
+            break  # the last user of the pty slave closed it
     return _code_of(child)
 
 
@@ -126,4 +127,4 @@ def _code_of(child: int) -> int:
 
 if __name__ == "__main__":
     _numbers = [int(word) for word in sys.argv[1:]]
-    main(_numbers[0], socket.socket(fileno=_numbers[1]), tuple(_numbers[2:]) or None)  # type: ignore[arg-type]  # three or none
+    main(_numbers[0], socket.socket(fileno=_numbers[1]), tuple(_numbers[2:]) or None)  # type: ignore[arg-type]  # 3 or 0 fds

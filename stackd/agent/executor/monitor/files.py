@@ -1,4 +1,4 @@
-"""Small files in single system calls. What `open` makes lies in many pages, and a monitor would keep a copy of each."""
+"""Unbuffered I/O for small files. The built-in `open` would dirty many copy-on-write pages in every monitor."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ _MOST_BYTES = 1 << 16
 
 
 def read(path: str) -> str:
-    """A file of the kernel's, or one as small. Raises OSError."""
+    """Read a small file, such as one in /proc, with a single read(2). Raises OSError."""
     descriptor = os.open(path, os.O_RDONLY)
     try:
         return os.read(descriptor, _MOST_BYTES).decode()
@@ -18,7 +18,7 @@ def read(path: str) -> str:
 
 
 def write(path: str, data: bytes) -> None:
-    """Make a file, or replace what is in it. Raises OSError."""
+    """Create or overwrite a file with a single write(2). Raises OSError."""
     descriptor = os.open(path, os.O_WRONLY | os.O_CREAT | os.O_TRUNC, 0o600)
     try:
         if os.write(descriptor, data) < len(data):

@@ -1,4 +1,4 @@
-"""Naming a process so that no other one ever has the same name, not even after a reboot."""
+"""Process identifiers that stay unique across PID reuse and reboots."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ from stackd.agent.executor.monitor.files import read
 
 
 def identity(pid: int) -> str:
-    """`PID STARTTIME BOOT` of a process of this host (proc(5), field 22); OSError if there is none, or only its shell."""
+    """Return `PID STARTTIME BOOT_ID` for a process (proc(5), field 22). Raises OSError if it is missing or a zombie."""
     fields = read(f"/proc/{pid}/stat").rpartition(")")[2].split()
     if fields[0] in "ZX":
         raise ProcessLookupError(f"process {pid} has ended")

@@ -1,12 +1,12 @@
-"""The first process of a task's world: prepares it, waits at the gate, starts the task, reaps, and ends with it.
+"""The init process of a task: sets up the container, waits for `start`, runs the task, reaps children and exits with the task.
 
-In its own pid namespace it is process 1, so when it ends the kernel ends all the rest; elsewhere it adopts its orphaned
-descendants and ends them itself. It is driven by lines on one pipe and answers with lines on another:
+In a PID namespace it is PID 1, so the kernel kills all other processes when it exits. Without a PID namespace it is a child
+subreaper and kills its descendants itself. It talks to the monitor over two line-based pipes:
 
     commands   start | signal N | kill | probe MILLISECONDS
     reports    ready | refused TEXT | no-room TEXT | running | failed CODE TEXT | probed CODE TEXT | exited CODE
 
-The end of the command pipe means that the monitor is gone: then the task must not stay either.
+EOF on the command pipe means that the monitor has died, in which case the task is killed.
 """
 
 from __future__ import annotations
@@ -29,18 +29,18 @@ if TYPE_CHECKING:
     from stackd.agent.executor.monitor.plan import Plan
 
 PROBE_TIMED_OUT = -1
-"""What is reported of a health check that had to be killed."""
+"""Exit code reported for a health check that was killed after its timeout."""
 
 _PROBE_TEXT_BYTES = 300
-"""How much of a health check's output is reported: its end, where the cause stands."""
+"""Number of bytes reported from the end of a health check's output, where the cause of a failure usually is."""
 
 
 _PERSON_BYTES = 1 << 16
-"""As much as a pipe takes at once: room for thousands of groups."""
+"""Maximum size of the marshalled user record. This is the capacity of a pipe, enough for thousands of groups."""
 
 
 class Init:
-    """State of one init process."""
+    """State and event loop of a task's init process."""
 
     def __init__(self, plan: Plan, commands: int, reports: int, output: int, errors: int) -> None:
         self._plan = plan
@@ -50,14 +50,14 @@ class Init:
         self._errors = errors
         self._task = 0
         self._terminal = -1
-        """Our end of the task's terminal, while it has one."""
+        """Master side of the task's pseudoterminal, or -1."""
         self._probe = 0
         self._probe_output = -1
         self._probe_deadline = 0.0
         self._buffer = b""
 
     def run(self) -> None:
-        """Prepare, then serve until the task has ended. Returns nothing and leaves only by `os._exit`."""
+        """Set up the container, then handle commands until the task exits. Never returns; exits through `os._exit`."""
         try:
             self._launcher = self._prepare()
         except (OSError, LookupError, ValueError) as error:
@@ -96,13 +96,16 @@ class Init:
         kernel.unshare(kernel.CLONE_NEWNS | kernel.CLONE_NEWUTS | kernel.CLONE_NEWIPC | network)
         kernel.set_hostname(plan.hostname)
         person = self._lay_out()
-        os.chdir("/")  # which is the task's by now
-        plan.files = plan.etc = ()  # type: ignore[misc]  # secrets: laid out, so forgotten
+        os.chdir("/")  # after pivot_root, this is the task's root
+        plan.files = plan.etc = ()  # type: ignore[misc]  # drop secrets from memory
         return Launcher(plan, person, groups)
 
     def _lay_out(self) -> users.TaskUser:
-        """Build the task's root, and find in it whom the task runs as. A child does it: the memory that this takes would stay
-        with us for as long as the task runs. If it can't be done, the child has said so."""
+        """Build the task's root filesystem and return the user that the task runs as.
+
+        A child process does the work, so that the init doesn't keep the memory for the task's lifetime. The child reports its
+        own errors to the monitor.
+        """
         reader, writer = os.pipe()
         child = os.fork()
         if child == 0:
@@ -158,20 +161,20 @@ class Init:
         self._report("running")
 
     def _streams(self) -> tuple[Streams, tuple[int, ...]]:
-        """The task's input, output and errors, and which of them are nothing to us once it has them."""
+        """Return the task's stdin, stdout and stderr, and the descriptors that the init must close after the fork."""
         if self._plan.terminal:
             self._terminal, slave = os.openpty()
             os.set_inheritable(self._terminal, False)
             self._poll.register(self._terminal, select.POLLIN)
             return (slave, slave, slave), (slave, self._errors)
         if self._plan.stdin_open:
-            reader, _ = os.pipe()  # whose other end stays open as long as we are there
+            reader, _ = os.pipe()  # the write end stays open, so stdin never reaches EOF
             return (reader, self._output, self._errors), (reader, self._output, self._errors)
         null = os.open(os.devnull, os.O_RDONLY)
         return (null, self._output, self._errors), (null, self._output, self._errors)
 
     def _copy_terminal(self) -> bool:
-        """Pass on what the task shows; False once nobody has the terminal open any more."""
+        """Copy terminal output to the log pipe. Return False once the pty slave has been closed."""
         try:
             shown = os.read(self._terminal, 65536)
         except OSError:
@@ -185,7 +188,7 @@ class Init:
         return False
 
     def _start_probe(self, patience_ms: int) -> None:
-        """Begin one check of health; a check that can't be started is a failed one."""
+        """Start a health check. A check that cannot be started is reported as failed."""
         self._probe_output = os.memfd_create("probe")
         null = os.open(os.devnull, os.O_RDONLY)
         try:
@@ -199,7 +202,7 @@ class Init:
 
     def _end_probe(self, code: int) -> None:
         if code == PROBE_TIMED_OUT:
-            _kill(-self._probe, signal.SIGKILL)  # a session leader, so its children as well
+            _kill(-self._probe, signal.SIGKILL)  # kill the check's whole process group
         self._probe = 0
         end = os.fstat(self._probe_output).st_size
         said = os.pread(self._probe_output, _PROBE_TEXT_BYTES, max(0, end - _PROBE_TEXT_BYTES)).decode(errors="replace").strip()
@@ -221,23 +224,23 @@ class Init:
                 self._end_probe(code if code >= 0 else 128 - code)
 
     def _finish(self, code: int) -> None:
-        """The task has ended: whatever it left behind ends too, then the monitor hears of it."""
+        """Kill the task's remaining processes, report its exit code to the monitor, and exit."""
         self._task = self._probe = 0
         self._end_descendants()
         while self._terminal >= 0 and self._copy_terminal():
-            pass  # to its end: everybody who had it open is dead
+            pass  # drain the terminal; all writers are dead
         self._report(f"exited {code}")
         os._exit(0)
 
     def _kill_all(self) -> None:
         if self._plan.isolated:
-            _kill(-1, signal.SIGKILL)  # everything in this pid namespace but ourselves
+            _kill(-1, signal.SIGKILL)  # all other processes in this PID namespace
         elif self._task:
-            _kill(-self._task, signal.SIGKILL)  # its process group; what left that is ended in _finish
+            _kill(-self._task, signal.SIGKILL)  # its process group; _finish kills any others
             _kill(self._task, signal.SIGKILL)
 
     def _end_descendants(self) -> None:
-        """End children until none is left; those of a dead child become ours, so this reaches all of them."""
+        """Kill and reap children until none remain. Orphans are reparented to the init, so this covers all descendants."""
         while True:
             if self._plan.isolated:
                 _kill(-1, signal.SIGKILL)
@@ -256,18 +259,18 @@ class Init:
         try:
             os.write(self._reports, line.replace("\n", " ").encode() + b"\n")
         except BrokenPipeError:
-            pass  # the monitor is gone; the command pipe has ended too and says what to do
+            pass  # the monitor died; EOF on the command pipe handles that
 
 
 def _kill(pid: int, number: int) -> None:
     try:
         os.kill(pid, number)
     except ProcessLookupError:
-        pass  # it has just ended; its status is on its way
+        pass  # already exited and will be reaped
 
 
 def refusal(error: Exception) -> str:
-    """What is reported when the task can't be prepared: `refused TEXT`, or `no-room TEXT` for a full disk, which passes."""
+    """Return the report for a setup error: `no-room TEXT` for a full disk, which is retried, or else `refused TEXT`."""
     word = "no-room" if is_full(error) else "refused"
     return f"{word} {_sentence(error)}"
 

@@ -1,4 +1,4 @@
-"""The system calls that Python 3.11's os module lacks, through libc. Each raises OSError with the path or call it failed on."""
+"""ctypes wrappers for system calls that Python 3.11's os module lacks. They raise OSError naming the failed path or call."""
 
 from __future__ import annotations
 
@@ -20,10 +20,10 @@ PROPAGATION = {
     "shared": MS_SHARED,
     "rshared": MS_SHARED | MS_REC,
 }
-"""How mounts made later below a bind mount are passed on between host and task, in Docker's words."""
+"""Mount flags for each of Docker's bind propagation modes."""
 
 _OPEN_TREE, _MOVE_MOUNT = 428, 429
-"""System calls that libc may not know yet; their numbers are the same on every architecture."""
+"""Numbers of system calls that libc may not wrap yet. They are the same on every architecture."""
 _AT_FDCWD, _AT_RECURSIVE, _OPEN_TREE_CLONE, _MOVE_MOUNT_F_EMPTY_PATH = -100, 0x8000, 1, 4
 
 _RENAME_EXCHANGE = 2
@@ -47,7 +47,7 @@ def _call(name: str, *arguments: object, about: str = "") -> None:
 
 
 def mount(source: str | None, target: str, kind: str | None = None, flags: int = 0, options: str = "") -> None:
-    """mount(2)."""
+    """Mount a filesystem with mount(2)."""
     _call(
         "mount",
         os.fsencode(source) if source is not None else None,
@@ -60,28 +60,32 @@ def mount(source: str | None, target: str, kind: str | None = None, flags: int =
 
 
 def bind(source: str, target: str, *, read_only: bool = False) -> None:
-    """Show `source` with all that is mounted below it also at `target`. Only the top mount becomes read-only; the other
-    restrictions it has (statvfs reports them by the same bits) stay."""
+    """Bind-mount `source` recursively at `target`.
+
+    `read_only` affects only the top mount, and preserves its nosuid, nodev and noexec flags (statvfs uses the same bits).
+    """
     mount(source, target, None, MS_BIND | MS_REC)
     if read_only:
         make_read_only(target)
 
 
 def make_read_only(target: str) -> None:
-    """Let nobody write through the mount at `target`."""
+    """Remount `target` read-only."""
     kept = os.statvfs(target).f_flag & (MS_NOSUID | MS_NODEV | MS_NOEXEC)
     mount(None, target, None, MS_BIND | MS_REMOUNT | MS_RDONLY | kept)
 
 
 def open_tree(path: str) -> int:
-    """A copy of the mount at `path`, with all below, that isn't mounted anywhere yet. It stays what the mount is to its
-    peers (shared, slave), which a bind out of a private namespace would not (open_tree(2), Linux 5.2)."""
+    """Return a file descriptor for a detached recursive clone of the mount at `path` (open_tree(2), Linux 5.2).
+
+    The clone keeps its propagation type (shared or slave), which a bind mount from a private namespace would lose.
+    """
     flags = ctypes.c_uint(_OPEN_TREE_CLONE | _AT_RECURSIVE | os.O_CLOEXEC)
     return _syscall(_OPEN_TREE, ctypes.c_int(_AT_FDCWD), os.fsencode(path), flags, about=path)
 
 
 def move_mount(tree: int, target: str) -> None:
-    """Mount what `open_tree` gave (move_mount(2))."""
+    """Attach a mount returned by `open_tree` at `target`, with move_mount(2)."""
     at = ctypes.c_int(_AT_FDCWD)
     flags = ctypes.c_uint(_MOVE_MOUNT_F_EMPTY_PATH)
     _syscall(_MOVE_MOUNT, ctypes.c_int(tree), b"", at, os.fsencode(target), flags, about=f"mount {target}")
@@ -96,22 +100,22 @@ def _syscall(number: int, *arguments: object, about: str) -> int:
 
 
 def unmount(target: str) -> None:
-    """Detach at once; what is still in use lives on until it is closed."""
+    """Unmount `target` lazily (MNT_DETACH), so that open files remain usable."""
     _call("umount2", os.fsencode(target), MNT_DETACH, about=f"umount {target}")
 
 
 def pivot_root(new: str, old: str) -> None:
-    """pivot_root(2)."""
+    """Change the root mount with pivot_root(2)."""
     _call("pivot_root", os.fsencode(new), os.fsencode(old))
 
 
 def unshare(flags: int) -> None:
-    """unshare(2)."""
+    """Create new namespaces with unshare(2)."""
     _call("unshare", flags)
 
 
 def join(namespace: str, kind: int) -> None:
-    """setns(2), to the namespace that a file stands for."""
+    """Enter the namespace at the path `namespace` with setns(2)."""
     descriptor = os.open(namespace, os.O_RDONLY)
     try:
         _call("setns", ctypes.c_int(descriptor), ctypes.c_int(kind), about=namespace)
@@ -120,41 +124,41 @@ def join(namespace: str, kind: int) -> None:
 
 
 def set_hostname(name: str) -> None:
-    """sethostname(2), in the caller's own UTS namespace."""
+    """Set the hostname of the current UTS namespace."""
     data = name.encode()
     _call("sethostname", data, ctypes.c_size_t(len(data)))
 
 
 def die_with_parent(number: int) -> None:
-    """Get signal `number` when the parent ends."""
+    """Request signal `number` when the parent process exits (PR_SET_PDEATHSIG)."""
     _prctl(_PR_SET_PDEATHSIG, number)
 
 
 def adopt_orphans() -> None:
-    """Become the parent of all descendants that lose theirs."""
+    """Make this process a child subreaper, so that orphaned descendants are reparented to it."""
     _prctl(_PR_SET_CHILD_SUBREAPER, 1)
 
 
 def no_new_privileges() -> None:
-    """From now on no program started gains rights by its set-uid bit or file capabilities."""
+    """Set no_new_privs, so that execve ignores set-user-ID bits and file capabilities."""
     _prctl(_PR_SET_NO_NEW_PRIVS, 1)
 
 
 def confine(program: bytes) -> None:
-    """Let a program decide on each system call of the caller, and of all that it starts (seccomp(2))."""
+    """Install a seccomp BPF filter for this process and its descendants."""
     code = ctypes.create_string_buffer(program, len(program))
-    # struct sock_fprog: how many instructions of 8 bytes, and where they are
+    # struct sock_fprog: the number of 8-byte instructions, and a pointer to them
     filter = (ctypes.c_size_t * 2)(len(program) // 8, ctypes.addressof(code))
     _call("prctl", _PR_SET_SECCOMP, ctypes.c_ulong(_SECCOMP_MODE_FILTER), filter, about="seccomp")
 
 
 def take_terminal(descriptor: int) -> None:
-    """Make a terminal that of the caller's session, which it leads."""
+    """Make `descriptor` the controlling terminal of this process, which must be a session leader."""
     _call("ioctl", ctypes.c_int(descriptor), ctypes.c_ulong(_TIOCSCTTY), ctypes.c_int(0), about="terminal")
 
 
 def set_limit(number: int, soft: int, hard: int) -> None:
-    """setrlimit(2); -1 is unlimited."""
+    """Set a resource limit with setrlimit(2). -1 means unlimited."""
     _call("setrlimit", ctypes.c_int(number), (ctypes.c_ulong * 2)(soft, hard), about="ulimit")
 
 
@@ -166,8 +170,10 @@ def bound_capabilities(kept: int) -> None:
 
 
 def set_capabilities(kept: int) -> None:
-    """Make the bit set `kept`, as far as the kernel knows and the caller has it, permitted and effective, nothing
-    inheritable."""
+    """Set the permitted and effective capabilities to the bit set `kept`, and clear the inheritable set.
+
+    Capabilities that this process lacks, or that the kernel doesn't know, are ignored.
+    """
     header = (ctypes.c_uint32 * 2)(_CAPABILITY_VERSION_3, 0)
     kept &= _permitted_capabilities()
     low, high = kept & 0xFFFFFFFF, kept >> 32
@@ -180,7 +186,7 @@ def _last_capability() -> int:
 
 
 def _permitted_capabilities() -> int:
-    """What the caller may have: a daemon in a container doesn't have all there is."""
+    """Return the permitted capabilities of this process. A daemon in a container has only a subset."""
     header = (ctypes.c_uint32 * 2)(_CAPABILITY_VERSION_3, 0)
     sets = (ctypes.c_uint32 * 6)()
     _call("capget", header, sets)
@@ -192,6 +198,6 @@ def _prctl(option: int, value: int) -> None:
 
 
 def exchange(first: str, second: str) -> None:
-    """Exchange the names of two files or folders of one file system, at one stroke. Not every file system can."""
+    """Swap two paths atomically with RENAME_EXCHANGE. They must be on the same filesystem, which must support the flag."""
     at, flags = ctypes.c_int(_AT_FDCWD), ctypes.c_uint(_RENAME_EXCHANGE)
     _call("renameat2", at, os.fsencode(first), at, os.fsencode(second), flags, about=first)

@@ -1,4 +1,4 @@
-"""From a fork of the init to the task's own program: who it is, what it may do, and exec with errors in plain words."""
+"""Fork and exec of a task's programs: sets the user and privileges, and reports exec failures as readable messages."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ if TYPE_CHECKING:
     from stackd.agent.executor.monitor.rootfs.users import TaskUser
 
     Streams = tuple[int, int, int]
-    """Input, output, errors."""
+    """File descriptors for stdin, stdout and stderr."""
 
 NOT_FOUND = 127
 NOT_EXECUTABLE = 126
@@ -22,7 +22,7 @@ NOT_EXECUTABLE = 126
 
 
 class ExecFailed(Exception):
-    """The program could not be started: a sentence, and the exit code that stands for it."""
+    """A program could not be started. Holds the error message and the corresponding exit code."""
 
     def __init__(self, text: str, code: int) -> None:
         super().__init__(text)
@@ -31,10 +31,10 @@ class ExecFailed(Exception):
 
 
 class Launcher:
-    """Starts programs inside the task's world: the task itself and the checks of its health."""
+    """Starts the task's main process and its health checks inside the task's namespaces."""
 
     def __init__(self, plan: Plan, person: TaskUser | None, groups: list[int]) -> None:
-        """`person` None: nobody is switched to. `groups` are open `cgroup.procs` files."""
+        """Create a launcher. If `user` is None, programs keep the current user. `groups` are open `cgroup.procs` files."""
         self._plan = plan
         self._person = person
         self._groups = groups
@@ -43,15 +43,17 @@ class Launcher:
             self._env.setdefault("HOME", person.home)
 
     def start(self, argv: tuple[str, ...], streams: Streams, *, terminal: bool = False) -> int:
-        """Start `argv` and return its process id once it runs; raises ExecFailed if it doesn't. `terminal`: its streams are
-        one, which becomes that of its session."""
+        """Start `argv` and return its PID after a successful exec. Raises ExecFailed otherwise.
+
+        If `terminal` is true, `streams` refer to a pty, which becomes the controlling terminal.
+        """
         reader, writer = os.pipe()
         child = os.fork()
         if child == 0:
             self._become(argv, streams, terminal, writer)
         os.close(writer)
         with open(reader, "rb") as pipe:
-            said = pipe.read()  # ends empty when exec closes the pipe
+            said = pipe.read()  # empty if a successful exec closed the pipe
         if not said:
             return child
         os.waitpid(child, 0)
@@ -59,7 +61,7 @@ class Launcher:
         raise ExecFailed(text, int(code))
 
     def _become(self, argv: tuple[str, ...], streams: Streams, terminal: bool, writer: int) -> None:
-        """Runs in the child and never returns."""
+        """Set up the forked child and exec `argv`, writing any error to `writer`. Never returns."""
         try:
             self._dress(streams, terminal)
             self._execute(argv)
@@ -72,7 +74,7 @@ class Launcher:
             os._exit(NOT_FOUND)
 
     def _dress(self, streams: Streams, terminal: bool) -> None:
-        """All that happens between fork and exec. Rights are given up in this order: each step needs those that follow."""
+        """Set up the child between fork and exec. The order matters: each step needs privileges that later steps drop."""
         for descriptor in self._groups:
             os.write(descriptor, b"0")
         if self._groups:
@@ -113,7 +115,7 @@ class Launcher:
         kernel.set_capabilities(capabilities if person.uid == 0 else 0)
 
     def _execute(self, argv: tuple[str, ...]) -> None:
-        """execvpe with the task's own PATH, relative to its working directory."""
+        """Execute `argv` like execvpe(3), using the task's PATH and working directory."""
         program = argv[0]
         found: OSError | None = None
         if "/" in program:
@@ -133,7 +135,7 @@ class Launcher:
 
 
 def _see_own_groups_only() -> None:
-    """Make the groups that the caller is in the top of what it sees; a kernel before Linux 4.6 shows where they are."""
+    """Enter a new cgroup namespace. Do nothing on kernels before Linux 4.6, where the task sees the host's cgroup paths."""
     try:
         kernel.unshare(kernel.CLONE_NEWCGROUP)
     except OSError as error:

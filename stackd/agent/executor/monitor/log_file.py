@@ -1,7 +1,7 @@
-"""The task's log: one line per line of output, `NANOSECONDS o|e TEXT`, in `log`, older ones in `log.1`, `log.2`, ...
+"""Writer of a task's log. Each line is `NANOSECONDS o|e TEXT`; `log` is rotated to `log.1`, `log.2` and so on.
 
-A line longer than 16 KiB is cut into several, as Docker does. When the disk refuses, output is dropped and counted, and
-the number of lost lines is written once there is room again: a full disk must not end the task.
+Lines longer than 16 KiB are split, as in Docker. A full disk must not stop the task, so output is then dropped, and the number
+of lost lines is logged once space is available.
 """
 
 from __future__ import annotations
@@ -13,7 +13,7 @@ LINE_BYTES = 16384
 
 
 class NoLog:
-    """Where the output of a task goes that keeps no log."""
+    """Log writer that discards all output, for the `none` log driver."""
 
     def write(self, stream: str, data: bytes) -> None:
         pass
@@ -26,7 +26,7 @@ class LogFile:
     """Appends to the log in the current directory and rotates it."""
 
     def __init__(self, limit_bytes: int, files: int) -> None:
-        """`files` counts the current one too."""
+        """Open the log. `files` is the maximum number of log files, including the current file."""
         self._limit = limit_bytes
         self._files = files
         self._partial = {"o": b"", "e": b""}
@@ -34,7 +34,7 @@ class LogFile:
         self._descriptor, self._size = _new_file("log"), 0
 
     def write(self, stream: str, data: bytes) -> None:
-        """Take output of `stream` ("o" or "e") in pieces of any size; whole lines are written."""
+        """Buffer output from `stream` ("o" or "e") and write the complete lines."""
         stamp = b"%d %s " % (time.time_ns(), stream.encode())
         *lines, rest = (self._partial[stream] + data).split(b"\n")
         while len(rest) >= LINE_BYTES:
@@ -45,7 +45,7 @@ class LogFile:
         self._append([stamp + piece + b"\n" for piece in pieces])
 
     def close(self) -> None:
-        """Write what has no newline yet."""
+        """Flush any incomplete last lines."""
         for stream, rest in self._partial.items():
             if rest:
                 self._append([b"%d %s %s\n" % (time.time_ns(), stream.encode(), rest)])
@@ -61,7 +61,7 @@ class LogFile:
                 self._rotate()
             written = os.write(self._descriptor, data)
             self._size += written
-            if written < len(data):  # the disk filled up in the middle: no torn line may stay
+            if written < len(data):  # disk full: remove the partial write
                 self._size -= written
                 os.ftruncate(self._descriptor, self._size)
                 raise OSError
@@ -70,7 +70,7 @@ class LogFile:
             self._lost += len(lines) - bool(self._lost)
 
     def _rotate(self) -> None:
-        fresh = _new_file("log.new")  # first: if there is no room, everything stays as it is
+        fresh = _new_file("log.new")  # create it first, so that a full disk changes nothing
         for number in range(self._files - 1, 0, -1):
             older = f"log.{number}"
             newer = f"log.{number - 1}" if number > 1 else "log"

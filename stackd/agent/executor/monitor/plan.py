@@ -1,7 +1,7 @@
-"""What a monitor is told: everything about one task, resolved by the daemon, as plain values.
+"""The plan: a task's complete runtime configuration, which the daemon resolves to plain values and sends to the monitor.
 
-A plan travels once, over the monitor's standard input, and lives in memory only (it holds the contents of secrets). The
-form is `marshal`: both ends are the same interpreter, and unlike json it costs the monitor no import.
+A plan is sent once, over the monitor's stdin. It contains secrets, so it is never written to disk. It is encoded with
+`marshal`, because both ends run the same interpreter and, unlike json, the monitor needs no extra import.
 """
 
 from __future__ import annotations
@@ -12,7 +12,7 @@ from dataclasses import asdict, dataclass, field
 
 @dataclass(frozen=True, slots=True)
 class FilePlan:
-    """A file of the task. `uid` and `gid` are numbers or names of the task's own passwd and group files."""
+    """A file to create in the task. `uid` and `gid` are numeric IDs, or names from the task's passwd and group files."""
 
     target: str
     data: bytes = field(repr=False)
@@ -23,9 +23,13 @@ class FilePlan:
 
 @dataclass(frozen=True, slots=True)
 class MountPlan:
-    """A mount of the task: of `source` on the host, or ("" as source) a tmpfs of `size_bytes` (0: the kernel's default) and
-    `tmpfs_mode` (0: as /tmp). `fill`: an empty source first gets what the root holds at the target, as Docker does with new
-    volumes. `subpath` is a folder of the source that is mounted instead of it; `propagation` "" is rprivate."""
+    """A bind mount of the host path `source`, or a tmpfs if `source` is empty.
+
+    - `size_bytes`, `tmpfs_mode`: tmpfs options; 0 means the kernel's default size, and mode 1777.
+    - `fill`: populate an empty source from the target's content, as Docker does for new volumes.
+    - `subpath`: subdirectory of the source to mount.
+    - `propagation`: mount propagation; "" means rprivate.
+    """
 
     target: str
     source: str = ""
@@ -39,8 +43,7 @@ class MountPlan:
 
 @dataclass(frozen=True, slots=True)
 class PortPlan:
-    """A port of the host that rules of the kernel forward to the task, and that its monitor holds; it may be `shared` with the
-    monitors of other tasks."""
+    """A host port that nftables forwards to the task and the monitor reserves. Several monitors may bind a `shared` port."""
 
     number: int
     protocol: str
@@ -50,7 +53,7 @@ class PortPlan:
 
 @dataclass(frozen=True, slots=True)
 class DevicePlan:
-    """A device of the host, or all in a directory of it, and where the task has it."""
+    """A host device, or a directory of devices, and its path inside the task."""
 
     source: str
     target: str
@@ -58,9 +61,14 @@ class DevicePlan:
 
 @dataclass(frozen=True, slots=True)
 class RightsPlan:
-    """What the task's processes may do. `capabilities` is a bit set of what root keeps; `privileged`: the kernel's own files
-    and the host's devices too. `groups` are names or numbers of further groups, `limits` resource limits as (number, soft,
-    hard), -1 for none. `seccomp` is a program that says which system calls they may make; none confines them to nothing."""
+    """Privileges and resource limits of the task's processes.
+
+    - `capabilities`: bit set of the capabilities that root keeps.
+    - `privileged`: leave /proc and /sys unmasked and writable, and expose the host's devices.
+    - `groups`: names or IDs of supplementary groups.
+    - `limits`: rlimits as (resource, soft, hard); -1 means unlimited.
+    - `seccomp`: BPF filter program; empty means unconfined.
+    """
 
     capabilities: int = 0
     no_new_privileges: bool = True
@@ -73,16 +81,23 @@ class RightsPlan:
 
 @dataclass(frozen=True, slots=True)
 class Plan:
-    """One task. `isolated`: in namespaces and on a root of its own, which needs root; else a plain child process.
+    """Runtime configuration of one task.
 
-    `lower` is the directory under the task's root ("/": the host's own); `layers` are directories to lay over one another
-    instead, the uppermost first; `hidden` a directory of the host the task must
-    not see; those in `emptied` it has empty, but for what lies in `shown`. `limit_groups` are `cgroup.procs` files to join,
-    `oom_counter` is a file with a line `oom_kill N`. `host_network`: the task stays in the host's network namespace.
-    `terminal`: its input and output are a terminal of its own; `stdin_open`: else its input never ends, instead of being
-    empty. `sysctls` are files with what is written to them, `log_files` 0 keeps no log.
-    `rootless`: with `isolated`, in a user namespace, where nobody but root exists. `detached`: only of a command beside a task,
-    which then outlives whoever has run it."""
+    - `isolated`: use new namespaces and a separate root filesystem (needs root); otherwise run a plain child process.
+    - `rootless`: with `isolated`, use a user namespace in which only root is mapped.
+    - `lower`: overlayfs lower directory of the root filesystem; "/" is the host's root.
+    - `layers`: image layers to use instead of `lower`, topmost first.
+    - `hidden`: host directory that the task must not see.
+    - `emptied`: directories that appear empty, except for the paths in `shown`.
+    - `limit_groups`: `cgroup.procs` files of the cgroups to join.
+    - `oom_counter`: file that contains a line `oom_kill N`.
+    - `host_network`: stay in the host's network namespace.
+    - `terminal`: allocate a pseudoterminal.
+    - `stdin_open`: without a terminal, keep stdin open instead of using /dev/null.
+    - `sysctls`: paths under /proc/sys with their values.
+    - `log_files`: number of log files; 0 disables logging.
+    - `detached`: for exec only; the command keeps running after the client disconnects.
+    """
 
     argv: tuple[str, ...]
     env: tuple[str, ...]
@@ -119,6 +134,6 @@ class Plan:
 
 
 def encode_plan(plan: Plan) -> bytes:
-    """The plan as it travels: its length in decimal, a newline, its fields."""
+    """Encode a plan as its length in decimal, a newline and the marshalled fields."""
     body = marshal.dumps(asdict(plan))
     return b"%d\n%s" % (len(body), body)

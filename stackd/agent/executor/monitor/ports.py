@@ -1,7 +1,7 @@
-"""The ports of the host that a monitor holds for its task, from the moment the task may start until it has ended.
+"""Host port reservations, which a monitor holds from just before the task starts until it exits.
 
-Rules of the kernel forward them, and only a bound socket keeps others from taking them. Nobody listens there: clients who come
-while the rules lead to no task are refused.
+nftables rules forward the ports, but only a bound socket stops other programs from taking them. The sockets don't listen, so
+connections are refused while the rules point to no task.
 """
 
 from __future__ import annotations
@@ -14,7 +14,7 @@ if TYPE_CHECKING:
 
 
 class Ports:
-    """Ports of one task. They go with the monitor."""
+    """Host ports reserved for one task. They are released when the monitor exits."""
 
     def __init__(self, plans: tuple[PortPlan, ...]) -> None:
         self._plans = plans
@@ -22,7 +22,7 @@ class Ports:
         self._taken = False
 
     def take(self) -> str:
-        """All of them or none: `ok`, or `unusable NUMBER/PROTOCOL ERRNO`. May be repeated."""
+        """Bind all ports or none, and return `ok` or `unusable NUMBER/PROTOCOL ERRNO`. Idempotent."""
         if self._taken:
             return "ok"
         for port in self._plans:
@@ -41,10 +41,10 @@ class Ports:
         if port.shared:
             holder.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEPORT, 1)
         if kind == socket.SOCK_STREAM:
-            holder.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)  # connections of others may linger there
+            holder.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)  # old connections may be in TIME_WAIT
         holder.bind((port.host_ip, port.number))
         if kind == socket.SOCK_STREAM:
-            # A socket that has listened keeps its port, and without this option it keeps out those who set it as well.
+            # A socket keeps its port after listen and shutdown. Clearing SO_REUSEADDR also blocks sockets that set the option.
             holder.listen(0)
             holder.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 0)
             holder.shutdown(socket.SHUT_RDWR)

@@ -1,14 +1,16 @@
-"""The monitor itself: lives in the host's namespaces beside the init, serves the daemon, keeps log and exit record.
+"""The monitor process: supervises a task's init from the host's namespaces, serves the daemon, and writes the log and exit
+record.
 
-Everything the daemon knows of a task it learns here, over a socket in the task's directory or from files there:
+The daemon gets all task state from the monitor's control socket or from these files in the task directory:
 
-    monitor   `PID STARTTIME BOOT`: who holds this task; written before anything exists that would have to be cleaned up
-    started   exists once the gate has been opened
-    exit      how it ended; written whole or not at all
+    monitor   `PID STARTTIME BOOT_ID` of the monitor; written before anything is created that needs cleanup
+    started   created when the task is started
+    exit      exit status; written atomically
     log*      output
 
-One request per connection, a line, answered with one line: `status`, `reserve`, `start`, `stop SIGNAL SECONDS`, `kill`,
-`probe MILLISECONDS`, and those of names.py. A monitor that gets SIGTERM (a host going down) stops its task as the plan says.
+Each connection carries one request line and one response line. The requests are `status`, `reserve`, `start`, `stop SIGNAL
+SECONDS`, `kill`, `probe MILLISECONDS`, and those in dns_sockets.py. On SIGTERM (host shutdown), the monitor stops its task with
+the plan's stop signal and grace period.
 """
 
 from __future__ import annotations
@@ -41,11 +43,11 @@ _READ_BYTES = 65536
 _REQUEST_BYTES = 1024
 _RECORD_BYTES = 4096
 _KILL_PATIENCE_SECONDS = 10.0
-"""How long the init may take to end what it was told to kill before it is killed itself."""
+"""Time that the init has to carry out a `kill` command before the monitor kills the init itself."""
 
 
 def main(directory: str) -> None:
-    """Run one task from its plan to its end; never returns."""
+    """Receive a plan and supervise its task until the task exits. Never returns."""
     os.umask(0o077)
     os.chdir(directory)
     daemon = socket.socket(fileno=0)
@@ -56,15 +58,15 @@ def main(directory: str) -> None:
             write("monitor.new", identity(os.getpid()).encode())
             os.replace("monitor.new", "monitor")
             supervisor.begin()
-        except OSError as error:  # with this process the init ends as well
+        except OSError as error:  # the init exits together with this process
             _answer(daemon, refusal(error))
             os._exit(1)
         supervisor.serve()
-    os._exit(0)  # without the interpreter's farewell: someone waits for this process to end
+    os._exit(0)  # skip interpreter shutdown, because the daemon is waiting for this exit
 
 
 def receive_plan(daemon: socket.socket) -> Plan | None:
-    """The plan from the daemon; None if it went away before it had sent all of it."""
+    """Read the plan from the daemon. Return None if the connection closes before the plan is complete."""
     start = b""
     while b"\n" not in start:
         if not (data := daemon.recv(_READ_BYTES)):
@@ -77,19 +79,19 @@ def receive_plan(daemon: socket.socket) -> Plan | None:
             return None
         pieces.append(data)
         left -= len(data)
-    plan: Plan = _with_attributes(marshal.loads(b"".join(pieces)))  # type: ignore[assignment]  # the same fields, another class
+    plan: Plan = _with_attributes(marshal.loads(b"".join(pieces)))  # type: ignore[assignment]  # has Plan's fields
     return plan
 
 
 def _with_attributes(value: object) -> object:
-    """The records of a plan with their fields as attributes. The daemon's own classes would cost too much memory here."""
+    """Convert nested dicts to objects with attributes. Importing the plan's dataclasses would use too much memory."""
     if isinstance(value, dict):
         return SimpleNamespace(**{key: _with_attributes(item) for key, item in value.items()})
     return tuple(map(_with_attributes, value)) if isinstance(value, tuple) else value
 
 
 class Supervisor:
-    """State of one monitor."""
+    """State and event loop of a task's monitor process."""
 
     def __init__(self, plan: Plan, daemon: socket.socket) -> None:
         self._plan = plan
@@ -109,13 +111,13 @@ class Supervisor:
         self._killed = False
 
     def begin(self) -> None:
-        """Start the init, and take now what a full disk must not deny later. Raises OSError."""
+        """Start the init, and preallocate the files that must be writable later even if the disk is full. Raises OSError."""
         for number in (signal.SIGHUP, signal.SIGINT):
             signal.signal(number, signal.SIG_IGN)
         self._outputs = self._fork_init()
-        self._plan.files = self._plan.etc = ()  # type: ignore[misc]  # secrets: the init has laid them out, forget them
+        self._plan.files = self._plan.etc = ()  # type: ignore[misc]  # the init has its own copy of the secrets
         self._log = LogFile(self._plan.log_bytes, self._plan.log_files) if self._plan.log_files else NoLog()
-        write("exit.new", b" " * _RECORD_BYTES)  # so that it finds room later, even on a full disk
+        write("exit.new", b" " * _RECORD_BYTES)  # reserve disk space for the exit record
         write("started.new", b"")
         self._listen()
         self._watch_termination()
@@ -123,7 +125,7 @@ class Supervisor:
             self._watch(descriptor, partial(self._copy, descriptor, stream))
 
     def serve(self) -> None:
-        """Serve until the init has ended; then write down how."""
+        """Handle events until the init exits, then write the exit record."""
         while self._init_pid:
             for descriptor, _ in self._poll.poll(self._patience_ms()):
                 if descriptor in self._handlers:
@@ -136,13 +138,13 @@ class Supervisor:
         self._record_exit()
 
     def _fork_init(self) -> tuple[int, int]:
-        """Start the init; returns the reading ends of the task's output and error streams."""
+        """Fork the init and return the read ends of the task's stdout and stderr pipes."""
         commands, self._commands = os.pipe()
         self._reports_end, reports = os.pipe()
         output_end, output = os.pipe()
         errors_end, errors = os.pipe()
         gc.freeze()
-        gc.disable()  # nothing here makes cycles, and a collection would copy the pages shared with the init
+        gc.disable()  # no reference cycles arise here, and a collection would copy pages shared with the init
         needs_root = self._plan.isolated and not self._plan.rootless
         if needs_root:
             kernel.unshare(kernel.CLONE_NEWPID)
@@ -157,7 +159,7 @@ class Supervisor:
                 os.close(descriptor)
             Init(self._plan, commands, reports, output, errors).run()
         if needs_root:
-            kernel.join("/proc/self/ns/pid", kernel.CLONE_NEWPID)  # else threads would be refused, as they can't be in two
+            kernel.join("/proc/self/ns/pid", kernel.CLONE_NEWPID)  # otherwise the kernel refuses to create threads
         for descriptor in (commands, reports, output, errors):
             os.close(descriptor)
         self._watch(self._reports_end, self._hear_init)
@@ -189,7 +191,7 @@ class Supervisor:
         if self._handlers.pop(descriptor, None):
             self._poll.unregister(descriptor)
 
-    # The daemon's requests
+    # Requests from the daemon
 
     def _accept(self) -> None:
         client, _ = self._listener.accept()
@@ -197,7 +199,7 @@ class Supervisor:
         self._watch(client.fileno(), partial(self._serve, client))
 
     def _serve(self, client: socket.socket) -> None:
-        """Read one request (it fits one packet) and answer; `start` and `probe` are answered when the init has."""
+        """Handle one request, which fits in a single packet. Responses to `start` and `probe` wait for the init's report."""
         self._forget(client.fileno())
         try:
             request, sockets = receive_with(client, _REQUEST_BYTES)
@@ -238,7 +240,7 @@ class Supervisor:
         self._tell("start")
 
     def _stop(self, number: int, grace_seconds: float) -> None:
-        """Signal now and kill after the grace period. What never started just goes."""
+        """Send the stop signal and schedule SIGKILL after the grace period. A task that hasn't started is killed at once."""
         if self._state == "running" and not self._killed:
             self._tell(f"signal {number}")
             deadline = time.monotonic() + grace_seconds
@@ -247,7 +249,7 @@ class Supervisor:
             self._kill()
 
     def _kill(self) -> None:
-        """End everything; the second time, or before the start, by ending the init."""
+        """Tell the init to kill the task. Kill the init itself on the second call, or if the task hasn't started."""
         if self._killed or self._state in ("preparing", "ready"):
             os.kill(self._init_pid, signal.SIGKILL)
             self._deadline = None
@@ -260,12 +262,12 @@ class Supervisor:
         try:
             os.write(self._commands, line.encode() + b"\n")
         except BrokenPipeError:
-            pass  # it is ending; the report pipe says so
+            pass  # the init is exiting; EOF on the report pipe handles that
 
     def _patience_ms(self) -> int | None:
         return None if self._deadline is None else max(0, int((self._deadline - time.monotonic()) * 1000) + 1)
 
-    # The init's reports
+    # Reports from the init
 
     def _hear_init(self) -> None:
         data = os.read(self._reports_end, _READ_BYTES)
@@ -274,13 +276,13 @@ class Supervisor:
             word, _, rest = line.decode().partition(" ")
             self._heard(word, rest)
         if not data:
-            # It has ended, and before it everything that ran. Taking down the namespaces takes the kernel much longer;
-            # that is worth waiting for only if the init was killed, because then the kernel does the killing as well.
+            # The init has exited, normally after all other processes. Namespace teardown is slow, so wait for it only if the
+            # init was killed: in that case the teardown is what kills the remaining processes.
             self._forget(self._reports_end)
             if self._code is None:
                 os.waitpid(self._init_pid, 0)
             if self._code is None and self._state not in ("preparing", "ready"):
-                self._code, self._error = 128 + signal.SIGKILL, "its first process was killed"
+                self._code, self._error = 128 + signal.SIGKILL, "the task's init process was killed"
             self._ended_at = time.time_ns()
             self._init_pid = 0
 
@@ -307,7 +309,7 @@ class Supervisor:
             _answer(client, line)
         clients.clear()
 
-    # Output and end
+    # Output and exit
 
     def _copy(self, descriptor: int, stream: str) -> None:
         data = os.read(descriptor, _READ_BYTES)
@@ -317,7 +319,7 @@ class Supervisor:
             self._forget(descriptor)
 
     def _drain(self, descriptor: int, stream: str) -> None:
-        """What is left in the pipe now that every writer is dead (or, without namespaces, out of reach)."""
+        """Copy the rest of a pipe to the log without blocking. Without namespaces, a writer may have survived the task."""
         os.set_blocking(descriptor, False)
         try:
             while data := os.read(descriptor, _READ_BYTES):
@@ -342,17 +344,17 @@ def _answer(client: socket.socket, line: str) -> None:
     try:
         client.sendall(line.encode() + b"\n")
     except OSError:
-        pass  # whoever asked has gone; the next one asks again
+        pass  # the client disconnected; the next one repeats the request
     client.close()
 
 
 def _only_child(pid: int) -> int:
-    """The host's number of the init's one child: the init itself sees it under another number."""
+    """Return the host PID of the init's only child. The init sees a different PID in its namespace."""
     return int((read(f"/proc/{pid}/task/{pid}/children").split() or ["0"])[0])
 
 
 def _oom_kills(path: str) -> int:
-    """The count in the line `oom_kill N` of a memory group's file; 0 without such a group."""
+    """Return the `oom_kill` count from a memory cgroup file, or 0 if the task has no memory cgroup."""
     if not path:
         return 0
     return sum(int(line.split()[1]) for line in read(path).splitlines() if line.startswith("oom_kill "))

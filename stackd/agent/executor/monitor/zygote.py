@@ -1,10 +1,10 @@
-"""The parent of monitors: an interpreter that has everything loaded, and forks one for each task.
+"""The zygote: a fork server that preloads the monitor's modules and forks one monitor per task.
 
-A new interpreter for each would take more time than all that it has to prepare, and memory for what is the same in all of them.
-Monitors outlive their parent, which goes when the daemon does.
+Starting a new interpreter for each task would take longer than the task's setup, and would share no memory. The zygote exits
+with the daemon; the monitors keep running.
 
-A request is one packet: the task's directory, with the monitor's socket and the file for what it complains of. Before anything
-else that socket gets the monitor's process id, with a pidfd.
+A request is one packet with the path of the task directory and two file descriptors: the monitor's socket and its error log.
+The first message on that socket is the monitor's PID, with a pidfd.
 """
 
 from __future__ import annotations
@@ -22,15 +22,17 @@ _PATH_BYTES = 4096
 
 
 def main(room: str) -> None:
-    """Serve the socket that is descriptor 0 until its other end is closed. `room` is the last word of our command line: each
-    monitor writes its directory over it."""
+    """Serve fork requests on file descriptor 0 until the daemon closes it.
+
+    `placeholder` is the last command-line argument. Each monitor overwrites it with its task directory.
+    """
     requests = socket.socket(fileno=0)
-    signal.signal(signal.SIGCHLD, signal.SIG_IGN)  # the kernel forgets them by itself
+    signal.signal(signal.SIGCHLD, signal.SIG_IGN)  # let the kernel reap the monitors
     title = _last_word(os.fsencode(room))
     import stackd.net.dns.fallback  # noqa: F401 - each monitor of a task with names would load it for itself
 
     gc.freeze()
-    gc.disable()  # a collection would copy the pages that all share
+    gc.disable()  # a collection would copy the shared pages
     while True:
         directory, descriptors, _, _ = socket.recv_fds(requests, _PATH_BYTES, 2)
         if not directory:
@@ -45,7 +47,9 @@ def main(room: str) -> None:
 
 
 def _introduce(child: int, descriptor: int) -> None:
-    """Say to whoever asked for a monitor which one it is. It has gone already if nobody listens."""
+    """Send the new monitor's PID and pidfd to the daemon. A send error means that the daemon has disconnected, and is
+    ignored.
+    """
     try:
         process = os.pidfd_open(child)
     except ProcessLookupError:
@@ -61,7 +65,7 @@ def _introduce(child: int, descriptor: int) -> None:
 
 
 def _become_monitor(directory: bytes, descriptors: list[int], title: tuple[int, int]) -> None:
-    """Runs in the child and never returns."""
+    """Run the monitor in the forked child. Never returns."""
     try:
         signal.signal(signal.SIGCHLD, signal.SIG_DFL)
         os.setsid()
@@ -81,7 +85,7 @@ def _become_monitor(directory: bytes, descriptors: list[int], title: tuple[int, 
 
 
 def _last_word(word: bytes) -> tuple[int, int]:
-    """Where the last word of our command line is in memory, and its length (proc(5): `arg_end`)."""
+    """Return the memory address and length of the last command-line argument (`arg_end` in proc(5))."""
     with open("/proc/self/stat") as file:
         end = int(file.read().rpartition(")")[2].split()[46])
     start = end - len(word) - 1

@@ -1,8 +1,8 @@
-"""Control groups behind one small port: limits on memory, CPU and processes, and the count of out-of-memory kills.
+"""cgroup v1 and v2 drivers for memory, CPU and PID limits and the OOM kill counter.
 
-Two forms, chosen by what the kernel shows under /sys/fs/cgroup: v1 (a tree per controller) and v2 (one tree). All groups
-of one data directory lie under one parent group, so that leftovers can be told apart from everybody else's. What can't
-be enforced is never silently dropped: `lacking` names it and the caller refuses the task.
+The version is detected from /sys/fs/cgroup. All cgroups of one data directory share a parent, so that leftovers can be told
+apart from the cgroups of other programs. A limit that cannot be enforced is never ignored: `unsupported_limits` names it and
+the caller rejects the task.
 """
 
 from __future__ import annotations
@@ -23,43 +23,43 @@ _SMALLEST_QUOTA_US = 1_000
 """The kernel's lower bound for a CPU quota."""
 
 _MOVES = 10
-"""How often processes are moved out of a group; those that are there may start others meanwhile."""
+"""Maximum number of attempts to move all processes out of a cgroup. They may fork during an attempt."""
 
 
 @dataclass(frozen=True, slots=True)
 class Group:
-    """A group made for one task: files that take a process id to join it, and the file that counts `oom_kill`."""
+    """A task's cgroup: the `cgroup.procs` files for joining it, and the file that contains its `oom_kill` count."""
 
     join_files: tuple[str, ...]
     oom_counter: str = ""
 
 
 class Groups(Protocol):
-    """The groups of one data directory. All operations may be repeated."""
+    """Manager of the cgroups of one data directory. All operations are idempotent."""
 
     def lacking(self, limits: Resources) -> str:
-        """Which of `limits` this host can't enforce, in words; "" if it can all."""
+        """Return the names of the limits that this host cannot enforce, separated by commas, or "" if there are none."""
         ...
 
     def create(self, name: str, limits: Resources) -> Group:
-        """Make the group and set its limits; raises OSError."""
+        """Create a cgroup and set its limits. Raises OSError."""
         ...
 
     def names(self) -> tuple[str, ...]:
-        """Every group there is."""
+        """Return the names of all task cgroups."""
         ...
 
     def kill(self, name: str) -> None:
-        """SIGKILL to every process in it."""
+        """Send SIGKILL to every process in the cgroup."""
         ...
 
     def remove(self, name: str) -> bool:
-        """Remove it, and the parent with the last one; False while processes are still ending in it."""
+        """Remove a cgroup, and its parent if that is now empty. Return False if the cgroup still contains processes."""
         ...
 
 
 def detect(parent: str, root: Path = CGROUP_ROOT, own: Path = _OWN) -> Groups | None:
-    """The form of this host; None if it has no groups that we may write. `own` tells which groups we are in."""
+    """Return the driver for this host's cgroup version, or None if no cgroup is writable. `own` is /proc/self/cgroup."""
     if (root / "cgroup.controllers").is_file():
         place = root if (root / parent).exists() else _delegated(root, own)
         return GroupsV2(parent, place) if os.access(place / "cgroup.subtree_control", os.W_OK) else None
@@ -68,8 +68,11 @@ def detect(parent: str, root: Path = CGROUP_ROOT, own: Path = _OWN) -> Groups | 
 
 
 def _delegated(root: Path, own: Path) -> Path:
-    """The group that systemd has handed to our unit, if we live in a subgroup of it (`DelegateSubgroup`, systemd 254); else the
-    root. A unit's group that is our own can't be divided: while tasks run, systemd could start no new daemon in it."""
+    """Return the cgroup that systemd delegated to the unit if the daemon runs in a subgroup of it, otherwise the root cgroup.
+
+    This needs `DelegateSubgroup` (systemd 254). If the daemon runs directly in the unit's cgroup, that cgroup cannot be
+    subdivided, because systemd could not start a new daemon in it while tasks run.
+    """
     path = next((line.removeprefix("0::") for line in own.read_text().splitlines() if line.startswith("0::")), "/")
     above = root / path.strip("/") / ".."
     try:
@@ -80,7 +83,7 @@ def _delegated(root: Path, own: Path) -> Path:
 
 
 def _asked(limits: Resources) -> dict[str, str]:
-    """Controllers that `limits` needs, with the word people know the limit by."""
+    """Map each cgroup controller that `limits` needs to the user-facing name of the limit."""
     wanted = {"memory": ("memory", limits.memory_bytes), "cpu": ("cpus", limits.nano_cpus), "pids": ("pids", limits.pids)}
     return {controller: word for controller, (word, value) in wanted.items() if value}
 
@@ -90,7 +93,7 @@ def _quota_us(nano_cpus: int) -> int:
 
 
 class GroupsV1:
-    """cgroup v1: the same group is made in the tree of each controller it needs."""
+    """cgroup v1 driver. It creates a task's cgroup in the hierarchy of each required controller."""
 
     def __init__(self, parent: str, root: Path, controllers: frozenset[str]) -> None:
         self._parent = parent
@@ -131,17 +134,17 @@ class GroupsV1:
 
 
 def _limit_memory_v1(group: Path, limit: int) -> None:
-    """Memory, and as much swap again, as Docker allows where swap is counted."""
+    """Set the memory limit and, where swap accounting is enabled, allow the same amount of swap, as Docker does."""
     swap = group / "memory.memsw.limit_in_bytes"
     if swap.exists():
-        _write(swap, -1)  # first out of the way: it may never be below the other
+        _write(swap, -1)  # lift it first: it must never be below the memory limit
     _write(group / "memory.limit_in_bytes", limit)
     if swap.exists():
         _write(swap, 2 * limit)
 
 
 class GroupsV2:
-    """cgroup v2: one tree, in which a parent hands controllers down to its children."""
+    """cgroup v2 driver, for the unified hierarchy in which a parent enables controllers for its children."""
 
     def __init__(self, parent: str, root: Path) -> None:
         self._root = root
@@ -173,7 +176,7 @@ class GroupsV2:
     def kill(self, name: str) -> None:
         try:
             _write(self._home / name / "cgroup.kill", 1)
-        except OSError:  # before Linux 5.14, or no such group
+        except OSError:  # the kernel is older than 5.14, or the cgroup doesn't exist
             _kill_each(self._home / name / "cgroup.procs")
 
     def remove(self, name: str) -> bool:
@@ -181,8 +184,11 @@ class GroupsV2:
 
 
 def _hand_down(group: Path, controllers: str) -> None:
-    """Give controllers to the groups below one. It may hold no processes itself then, unless it is the host's root; in a
-    container the root that we see is a group like any other, so whoever is in it moves to one below."""
+    """Enable controllers for the children of a cgroup.
+
+    Only the host's root cgroup may both do this and contain processes. In a container the visible root is an ordinary cgroup,
+    so its processes are first moved to a child.
+    """
     for _ in range(_MOVES):
         try:
             _write(group / "cgroup.subtree_control", controllers)
@@ -196,7 +202,7 @@ def _hand_down(group: Path, controllers: str) -> None:
             try:
                 _write(below / "cgroup.procs", pid)
             except ProcessLookupError:
-                pass  # ended meanwhile
+                pass  # already exited
     _write(group / "cgroup.subtree_control", controllers)
 
 
@@ -224,7 +230,7 @@ def _kill_each(procs: Path) -> None:
         try:
             os.kill(int(pid), signal.SIGKILL)
         except ProcessLookupError:
-            pass  # ended meanwhile
+            pass  # already exited
 
 
 def _remove(parent: Path, name: str) -> bool:
@@ -237,5 +243,5 @@ def _remove(parent: Path, name: str) -> bool:
     try:
         os.rmdir(parent)
     except OSError:
-        pass  # has other groups, or is gone already
+        pass  # not empty, or already removed
     return True

@@ -1,4 +1,4 @@
-"""What is asked of a task that is a process, answered as an engine answers it for a container."""
+"""Docker container API endpoints (archive, attach, stats, top, kill, wait) for process tasks."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ from stackd.base.time import Instant
 _SCRIPT = str(Path(monitor.__file__).with_name("archive.py"))
 _CHUNK = 64 * 1024
 _SECOND = 1.0
-"""Between two looks at what a task uses, as with Docker."""
+"""Interval between two stats samples, as in Docker."""
 
 _STREAMS = {"stdout": 1, "stderr": 2}
 _JSON = {"Content-Type": "application/json"}
@@ -43,7 +43,9 @@ class Logs(Protocol):
 
 @dataclass(frozen=True, slots=True)
 class Subject:
-    """The task. `root` is its home folder if it has no file tree of its own, `ended` waits for its exit code."""
+    """The task that an API request refers to. `root` is its home directory if it has no root filesystem; `ended` awaits its
+    exit code.
+    """
 
     pid: int
     id: str
@@ -57,7 +59,7 @@ class Subject:
 
 
 class Answer:
-    """One that is made here; implements `Running`."""
+    """A response stream generated in the daemon. Implements `Running`."""
 
     def __init__(self, pieces: Pieces) -> None:
         self._pieces = pieces
@@ -66,10 +68,10 @@ class Answer:
         return self._pieces
 
     async def write(self, data: bytes) -> None:
-        """There is nobody who would take it."""
+        """Discard the input, because these requests have no body."""
 
     async def resize(self, rows: int, columns: int) -> None:
-        """There is no terminal."""
+        """Do nothing, because the response has no terminal."""
 
     async def ended(self) -> int:
         return 0
@@ -93,7 +95,7 @@ def answer_of(request: TaskRequest, task: Subject) -> Running:
         case "wait":
             return Answer(_wait(task))
         case _:
-            return Answer(_refused(501, "a task that is a process has no such thing"))
+            return Answer(_refused(501, "this operation is not supported for process tasks"))
 
 
 def _head(status: int = 200, headers: dict[str, str] = _JSON) -> tuple[str, bytes]:
@@ -110,7 +112,7 @@ async def _refused(status: int, why: str) -> Pieces:
 
 
 async def _attach(request: TaskRequest, task: Subject) -> Pieces:
-    """What it writes from now on, and with `logs` what it has written. Its input belongs to nobody."""
+    """Stream the task's new output, preceded by earlier output if `logs` is set. Stdin is not attached."""
     yield _head(headers=_RAW)
     wanted = [stream for stream in _STREAMS if request.says(stream)]
     blocks = task.logs(follow=request.says("stream"), tail=-1 if request.says("logs") else 0, since=Instant(0))
@@ -136,35 +138,38 @@ async def _kill(request: TaskRequest, task: Subject) -> Pieces:
 
 
 async def _wait(task: Subject) -> Pieces:
-    yield _head()  # at once: clients wait for it before they go on
+    yield _head()  # send the headers first, because clients wait for them
     yield _body({"StatusCode": await task.ended()})
 
 
 async def _top(request: TaskRequest, task: Subject) -> Pieces:
-    """What `ps` says of it, with whatever options, as far as these show process ids."""
+    """Run `ps` with the requested options and return the rows of the task's processes. The output needs a PID column."""
     options = (request.query.get("ps_args") or "-ef").split()
     try:
         process = await asyncio.create_subprocess_exec(
             "ps", *options, stdin=asyncio.subprocess.DEVNULL, stdout=asyncio.subprocess.PIPE, stderr=asyncio.subprocess.PIPE
         )
     except FileNotFoundError:
-        raise TaskFault("agent.command.refused", "the node has no program `ps`") from None
+        raise TaskFault("agent.command.refused", "`ps` is not installed on the node") from None
     said, complaint = await process.communicate()
     titles, *rows = [line.split() for line in said.decode(errors="replace").splitlines()] or [[]]
     if process.returncode or "PID" not in titles:
-        why = complaint.decode(errors="replace").strip().partition("\n")[0] or "its output has no column PID"
+        why = complaint.decode(errors="replace").strip().partition("\n")[0] or "the output has no PID column"
         async for piece in _refused(400, f"ps: {why}"):
             yield piece
         return
     column, own = titles.index("PID"), set(map(str, await asyncio.to_thread(processes_of, task.pid)))
-    last = len(titles) - 1  # a command has spaces
+    last = len(titles) - 1  # the last column, the command, may contain spaces
     shown = [[*row[:last], " ".join(row[last:])] for row in rows if len(row) > column and row[column] in own]
     yield _head()
     yield _body({"Titles": titles, "Processes": shown})
 
 
 async def _stats(request: TaskRequest, task: Subject) -> Pieces:
-    """A look each second; or a single one, which is compared with one a second before unless it is to be `one-shot`."""
+    """Stream a stats sample every second, or send a single sample.
+
+    A single sample includes the CPU usage of one second earlier, unless `one-shot` is set.
+    """
     yield _head()
     follows, before = request.says("stream", usual=True), None
     if not follows and not request.says("one-shot"):
@@ -174,7 +179,7 @@ async def _stats(request: TaskRequest, task: Subject) -> Pieces:
     while True:
         now = await asyncio.to_thread(usage_of, task.pid)
         if not now.threads:
-            return  # it has ended
+            return  # the task has exited
         yield _body(stats_body(task, limit, now, before))
         if not follows:
             return
@@ -183,7 +188,7 @@ async def _stats(request: TaskRequest, task: Subject) -> Pieces:
 
 
 def stats_body(task: Subject, limit: int, now: Usage, before: Usage | None) -> dict[str, Any]:
-    """As the engine has it, as far as clients read it."""
+    """Return a stats sample in the Docker Engine's format, with the fields that clients use."""
     moves = [("read", now.read_bytes), ("write", now.written_bytes)]
     return {
         "read": datetime.fromtimestamp(time.time(), UTC).isoformat().replace("+00:00", "Z"),
@@ -207,7 +212,7 @@ def _processor(usage: Usage) -> dict[str, Any]:
 
 
 class Archive:
-    """Files into a task, or out of it: the daemon's side of `monitor.archive`; implements `Running`."""
+    """A copy of files into or out of a task, carried out by the `monitor.archive` helper. Implements `Running`."""
 
     def __init__(self, request: TaskRequest, task: Subject) -> None:
         replaces = () if request.says("noOverwriteDirNonDir") else ("replace",)
@@ -230,14 +235,14 @@ class Archive:
         while data := await self._process.stdout.read(_CHUNK):
             yield "", data
         if await self._process.wait() or not head:
-            raise TaskFault("agent.command.refused", "the files could not be read to their end")
+            raise TaskFault("agent.command.refused", "failed to copy files: the archive helper exited before it finished")
         self._is_ended = True
 
     async def write(self, data: bytes) -> None:
         await self._started.wait()
         assert self._process is not None
         assert self._process.stdin is not None
-        with contextlib.suppress(OSError):  # it has refused, and says why
+        with contextlib.suppress(OSError):  # the helper rejected the request and reports the reason
             if data:
                 self._process.stdin.write(data)
                 await self._process.stdin.drain()
@@ -245,7 +250,7 @@ class Archive:
                 self._process.stdin.close()
 
     async def resize(self, rows: int, columns: int) -> None:
-        """There is no terminal."""
+        """Do nothing, because a file copy has no terminal."""
 
     async def ended(self) -> int:
         return 0

@@ -1,7 +1,7 @@
-"""One task as one monitored process: the controller of the process executor.
+"""Task controller of the process executor.
 
-The monitor does the work and outlives us; here its words become the port's words. What exists is always looked up, in
-the task's directory and from the monitor, so each operation may be repeated, also by another daemon.
+The task's monitor does the work and outlives the daemon. This module adapts the monitor protocol to the `Controller` interface.
+State is always read from the task directory and the monitor, so every operation is idempotent, even across daemon restarts.
 """
 
 from __future__ import annotations
@@ -39,16 +39,16 @@ from stackd.spec.stack import ContainerSpec
 from stackd.spec.templating import listens_where_told
 
 KILL_SECONDS = 15.0
-"""How long a killed task may take to end; one that takes longer hangs in the kernel, and the stop is tried again."""
+"""Time to wait for a task to exit after SIGKILL. A task that takes longer is stuck in the kernel, and the stop is retried."""
 
 FAREWELL_PAUSE_SECONDS = 0.02
 
 _GROUP_PATIENCE_SECONDS = 3.0
-"""How long a control group may stay busy after its last process was killed."""
+"""Time to wait for a cgroup to become removable after its last process was killed."""
 
 
 class ProcessController:
-    """One task; see the `Controller` port for what each operation promises."""
+    """Controls the lifecycle of one process task. The `Controller` protocol documents each operation."""
 
     def __init__(self, host: ProcessHost, context: TaskContext) -> None:
         self._host = host
@@ -62,7 +62,7 @@ class ProcessController:
         self._take_up(dressed(self._container, image.settings) if image else self._container)
 
     def _take_up(self, container: ContainerSpec) -> None:
-        """Go by these settings: those of the service, over those of its image if it has one."""
+        """Set the effective container spec, which includes the image's defaults, and derive the health check from it."""
         self._container = container
         self._check = check_of(container.healthcheck)
 
@@ -75,7 +75,7 @@ class ProcessController:
         if monitor is None and self._directory.started():
             return Found(Handle(), running=False, exit=await self._lost())
         if monitor is None or self._directory.record() is None:
-            await self.remove()  # it never got as far as to be worth anything
+            await self.remove()  # the task was never fully prepared
             return None
         state, pid = await self._look(monitor)
         if state == "gone":
@@ -106,7 +106,7 @@ class ProcessController:
             self._known = await lay_out(self._host, context, node, image, told)
         except OSError as error:
             await self.remove()
-            text = f"the task can't be prepared: {error.strerror or error}"
+            text = f"cannot prepare the task: {error.strerror or error}"
             raise TaskFault("agent.process.prepare", text, retry=Retry.LATER) from error
         except TaskFault:
             await self.remove()
@@ -114,7 +114,7 @@ class ProcessController:
         return Handle()
 
     async def stand_by(self) -> None:
-        """All is done: its monitor holds it at the gate."""
+        """Do nothing, because after `prepare` the monitor already holds the task at the start gate."""
 
     async def start(self) -> Handle:
         monitor = self._monitor()
@@ -122,7 +122,7 @@ class ProcessController:
             ended = self._directory.exit()
             if ended is not None:
                 raise TaskEnded(ended)
-            raise TaskFault("agent.process.missing", "what was prepared for the task is gone")
+            raise TaskFault("agent.process.missing", "cannot start the task: its monitor process is no longer running")
         state, pid = await self._look(monitor)
         if state != "running":
             pid = await self._open_gate(monitor)
@@ -148,7 +148,7 @@ class ProcessController:
         monitor = self._monitor()
         if monitor is not None:
             if self._is_paused:
-                await self.resume()  # else it would hear of it only when it is killed
+                await self.resume()  # a paused task cannot handle the stop signal
             await in_thread(lambda: self._host.neighbours.hide(self._context.id))
             await self._see_clients_off(monitor)
             grace = self._container.stop_grace_ns / SECOND
@@ -166,7 +166,11 @@ class ProcessController:
         deadline = time.monotonic() + _GROUP_PATIENCE_SECONDS
         while not self._host.remove_group(self._context.id):
             if time.monotonic() > deadline:
-                raise TaskFault("agent.process.remove", "processes of the task survive SIGKILL", retry=Retry.LATER)
+                raise TaskFault(
+                    "agent.process.remove",
+                    "cannot remove the task: its processes are still running after SIGKILL",
+                    retry=Retry.LATER,
+                )
             await asyncio.sleep(0.01)
         if self._directory.exists():
             await in_thread(self._directory.remove)
@@ -180,13 +184,13 @@ class ProcessController:
     async def run(self, command: Command) -> Running:
         pid, image = await self.pid(), self._host.images.claimed(self._directory.path)
         if not pid:
-            raise TaskFault("agent.command.not_running", "the task doesn't run")
+            raise TaskFault("agent.command.not_running", "the task is not running")
         isolated = self._host.isolated or image is not None
         home = "/" if isolated else str(self._directory.path / "home")
         container = self._container
         own = [
             entry for entry in environment_of(pid) if not (command.user and entry.startswith("HOME="))
-        ]  # another has another
+        ]  # a different user gets its own HOME
         plan = Plan(
             argv=command.argv,
             env=(*own, *(("TERM=xterm",) if command.terminal else ()), *command.env),
@@ -204,7 +208,7 @@ class ProcessController:
     async def pause(self) -> None:
         pid = await self.pid()
         if not pid:
-            raise TaskFault("agent.task.not_running", "the task doesn't run")
+            raise TaskFault("agent.task.not_running", "the task is not running")
         self._is_paused = True
         await in_thread(lambda: freeze(pid))
 
@@ -217,7 +221,7 @@ class ProcessController:
         monitor, image = self._monitor(), self._host.images.claimed(self._directory.path)
         pid = (await self._look(monitor))[1] if monitor is not None else 0
         if monitor is None or not pid:
-            raise TaskFault("agent.command.not_running", "the task doesn't run")
+            raise TaskFault("agent.command.not_running", "the task is not running")
 
         async def ended() -> int:
             await monitor.ended()
@@ -245,7 +249,9 @@ class ProcessController:
     # Starting
 
     async def _open_gate(self, monitor: Monitor) -> int:
-        """Ports first, as it must be known before the task runs whether they are to be had; then the task. Its process id."""
+        """Reserve the task's ports, start the task and return its PID. A port conflict must be detected before the task
+        runs.
+        """
         try:
             await self._take_ports(monitor)
             said, _, rest = (await monitor.ask("start")).partition(" ")
@@ -257,7 +263,7 @@ class ProcessController:
             await monitor.ended()
             await self._withdraw_ports()
             raise TaskFault("agent.process.exec", rest)
-        return (await self._look(monitor))[1]  # somebody else's start came first
+        return (await self._look(monitor))[1]  # a concurrent call already started the task
 
     @property
     def _has_own_network(self) -> bool:
@@ -265,13 +271,13 @@ class ProcessController:
 
     @property
     def _is_published(self) -> bool:
-        """Whether we lead clients to it. Else it listens on the host's ports itself, if it has any."""
+        """Return True if stackd forwards published ports to the task. Otherwise the task binds any host ports itself."""
         return bool(self._context.spec.ports) and (
             self._has_own_network or (not self._host.isolated and listens_where_told(self._context.spec))
         )
 
     def _targets(self) -> set[int]:
-        """The TCP ports at which clients of its published ones are led to it."""
+        """Return the TCP target ports of the task's published ports."""
         record = self._directory.record()
         ports = (*record.ports, *(record.relayed or ())) if record is not None else ()
         return {port.target for port in ports if port.protocol == "tcp"}
@@ -286,26 +292,28 @@ class ProcessController:
         await in_thread(lambda: self._host.close_ports(self._context.id))
 
     async def _reserve_ports(self, monitor: Monitor) -> None:
-        """Raises TaskFault if one can't be had."""
+        """Reserve the task's published ports. Raises TaskFault if a port is unavailable."""
         shared = await in_thread(lambda: self._host.reserve_ports(self._context.id))
         said, *rest = (await monitor.ask("reserve")).split(" ")
         if said != "unusable":
             return
         name, number = rest
         if name in shared and int(number) == errno.EADDRINUSE:
-            return  # a monitor of an earlier version has it, for a task that shares it: those let nobody in beside them
+            return  # a monitor from an older release holds the shared port, and those bind it exclusively
         await self._withdraw_ports()
         raise port_fault(
             next(port for port in self._context.spec.ports if f"{port.published}/{port.protocol}" == name), int(number)
         )
 
     async def _end_of_start(self, monitor: Monitor) -> NoReturn:
-        """The monitor went away while the task was being started: say how the task ended."""
+        """Raise TaskEnded with the task's exit status, after the monitor disconnected during the start."""
         await monitor.ended()
         raise TaskEnded(await self._exit())
 
     async def _until_ready(self, pid: int) -> None:
-        """Without a health check, a task that others can stand in for gets no clients before it listens where they do."""
+        """Wait until a task without a health check listens on its ports, if other replicas can serve clients in the
+        meantime.
+        """
         has_company = await in_thread(lambda: self._host.has_company(self._context.id))
         others, before = [], frozenset[int]()
         if self._has_own_network:
@@ -318,7 +326,7 @@ class ProcessController:
     # Health
 
     async def _until_healthy(self, monitor: Monitor, check: Check) -> None:
-        """Return at the first success; raises TaskEnded if the task ends, or has to be ended, before."""
+        """Wait for the first successful health check. Raises TaskEnded if the task exits or becomes unhealthy first."""
         tally = Tally(check, time.monotonic())
         while monitor.running:
             state = await self._probe(monitor, check, tally)
@@ -332,7 +340,7 @@ class ProcessController:
         raise TaskEnded(await self._exit())
 
     async def _watch_health(self, monitor: Monitor) -> None:
-        """End a running task that becomes unhealthy."""
+        """Run periodic health checks, and stop the task if it becomes unhealthy."""
         if self._check is None:
             return
         tally = Tally(self._check, time.monotonic(), healthy=True)
@@ -352,10 +360,10 @@ class ProcessController:
             self._cause = f"unhealthy container: {said}" if said else "unhealthy container"
         return state
 
-    # Ending
+    # Stopping
 
     async def _see_clients_off(self, monitor: Monitor) -> None:
-        """Before the task is told to stop: no new clients, and a moment for those that it has."""
+        """Stop routing new connections to the task, and give open connections the drain time to finish."""
         if not (self._is_published or (self._has_own_network and self._context.assignment.attachments)):
             return
         await in_thread(lambda: self._host.close_ports(self._context.id))
@@ -372,7 +380,7 @@ class ProcessController:
                 return
 
     async def _end(self, monitor: Monitor, request: str, patience: float) -> None:
-        """Ask the monitor to end its task; when that has no effect, end the monitor."""
+        """Send a stop or kill request to the monitor, and kill the monitor if it doesn't exit in time."""
         try:
             async with asyncio.timeout(patience):
                 await monitor.ask(request)
@@ -385,10 +393,12 @@ class ProcessController:
     async def _end_stubborn(self, monitor: Monitor) -> None:
         monitor.kill()
         if not await _ended_within(monitor, KILL_SECONDS):
-            raise TaskFault("agent.process.stop", f"the task survives SIGKILL for {KILL_SECONDS:.0f} s", retry=Retry.LATER)
+            raise TaskFault(
+                "agent.process.stop", f"the task is still running {KILL_SECONDS:.0f} s after SIGKILL", retry=Retry.LATER
+            )
 
     async def _exit(self) -> Exit:
-        """How the ended task ended, after giving back its ports."""
+        """Release the ports of an exited task and return its exit status."""
         ended = self._directory.exit() or await self._lost()
         await self._withdraw_ports()
         if self._cause:
@@ -396,25 +406,25 @@ class ProcessController:
         return ended
 
     async def _lost(self) -> Exit:
-        """The monitor is gone: read again whether it left a word after all, else record that it didn't."""
+        """Return the exit status after the monitor has died, recording the task as lost if there is no exit record."""
         ended = self._directory.exit() or self._directory.write_lost(Instant(time.time_ns()))
         await self._withdraw_ports()
         return ended
 
     async def _withdraw_ports(self) -> None:
-        """Publish the task's ports no longer; the next task may want them. The rest goes with `remove`."""
+        """Unpublish the task's ports so that the next task can use them. `remove` releases the other resources."""
         await in_thread(lambda: self._host.withdraw_ports(self._context.id))
 
-    # Looking
+    # Status
 
     def _monitor(self) -> Monitor | None:
-        """The task's living monitor."""
+        """Return the task's monitor, or None if it is not running."""
         if self._known is None or not self._known.running:
             self._known = Monitor.find(self._directory)
         return self._known
 
     async def _look(self, monitor: Monitor) -> tuple[str, int]:
-        """The monitor's state, and the task's process id (0 if it doesn't run); "gone" if it has just ended."""
+        """Return the monitor's state ("gone" if it has just exited) and the task's PID (0 if the task is not running)."""
         try:
             state, _, pid = (await monitor.ask("status")).split(" ")
         except MonitorGone:

@@ -1,4 +1,4 @@
-"""Commands in tasks that are processes: the daemon's side of `monitor.visit`."""
+"""Exec sessions in process tasks: the daemon's client for the `monitor.exec` helper."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ _END_SECONDS = 5.0
 
 
 class Visit:
-    """A command that runs; implements `Running`."""
+    """A command running inside a process task. Implements `Running`."""
 
     def __init__(self, process: asyncio.subprocess.Process, control: socket.socket) -> None:
         self._process = process
@@ -38,7 +38,7 @@ class Visit:
 
     @classmethod
     async def begin(cls, pid: int, plan: Plan, rows: int, columns: int) -> Visit:
-        """Run the plan's command beside the process `pid`. Raises CommandFailed."""
+        """Start the plan's command in the namespaces of process `pid`. Raises CommandFailed."""
         ours, theirs = socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET)
         ours.setblocking(False)
         pipes = [] if plan.terminal or plan.detached else [os.pipe(), os.pipe(), os.pipe()]
@@ -47,7 +47,7 @@ class Visit:
             ends = [os.open(os.devnull, os.O_RDWR) for _ in range(3)]
         mine = [pipes[1][0], pipes[2][0], pipes[0][1]] if pipes else []
         visit: Visit | None = None
-        try:  # whoever asked may go at any moment, and then nothing may be left
+        try:  # the caller may be cancelled at any point, and no descriptor or process may leak
             visit = cls(await _program(pid, (theirs.fileno(), *ends)), ours)
             for end in (theirs.detach(), *ends):
                 os.close(end)
@@ -71,7 +71,7 @@ class Visit:
     async def _tell(self, plan: bytes) -> None:
         assert self._process.stdin is not None
         self._process.stdin.write(plan)
-        with contextlib.suppress(ConnectionError):  # then it says why
+        with contextlib.suppress(ConnectionError):  # the helper reports the reason on the control socket
             await self._process.stdin.drain()
         self._process.stdin.close()
 
@@ -89,7 +89,7 @@ class Visit:
             self._input = await _writer(os.dup(self._terminal))
 
     async def _word(self) -> tuple[str, list[int]]:
-        """What the other side says next; "" if it has gone."""
+        """Return the helper's next control message and any passed file descriptors. The message is "" at EOF."""
         loop, arrived = asyncio.get_running_loop(), asyncio.Event()
         loop.add_reader(self._control, arrived.set)
         try:
@@ -125,7 +125,7 @@ class Visit:
         if self._input is None:
             return
         if not data:
-            if self._terminal < 0:  # a terminal has no end: what is typed says so
+            if self._terminal < 0:  # a terminal cannot be half-closed; the user sends EOF by typing it
                 self._input.close()
                 self._input = None
             return
@@ -142,7 +142,9 @@ class Visit:
         return int(code) if word == "exited" else 137
 
     async def close(self) -> None:
-        """The end of the control socket ends the command, and that of its input whoever hasn't been told of one."""
+        """Close the session. Closing the control socket terminates the command; closing stdin ends a helper that has no plan
+        yet.
+        """
         self._control.close()
         if self._process.stdin is not None:
             self._process.stdin.close()
@@ -171,7 +173,7 @@ async def _program(pid: int, given: tuple[int, ...]) -> asyncio.subprocess.Proce
 
 
 class _ToTheEnd(asyncio.StreamReaderProtocol):
-    """A terminal that nobody has open any more ends with an error, which would hide what came before it."""
+    """Stream protocol that treats a read error as EOF. A closed pty fails with EIO, which would discard buffered output."""
 
     def connection_lost(self, exc: Exception | None) -> None:
         super().connection_lost(None)
@@ -193,14 +195,15 @@ async def _writer(descriptor: int) -> asyncio.StreamWriter:
 
 
 def environment_of(pid: int) -> tuple[str, ...]:
-    """The environment that a process was started with. Raises OSError if it has ended."""
+    """Return the initial environment of a process. Raises OSError if the process has exited."""
     entries = Path(f"/proc/{pid}/environ").read_bytes().split(b"\0")
     return tuple(os.fsdecode(entry) for entry in entries if entry)
 
 
 def groups_of(pid: int) -> tuple[str, ...]:
-    """The files by which another process gets into the control groups of this one, as far as we may. Raises OSError if it has
-    ended."""
+    """Return the writable `cgroup.procs` files of the cgroups that a process is in. Raises OSError if the process has
+    exited.
+    """
     found = []
     for line in Path(f"/proc/{pid}/cgroup").read_text().splitlines():
         _, controllers, path = line.split(":", 2)

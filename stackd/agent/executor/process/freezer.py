@@ -1,5 +1,6 @@
-"""Pausing a process task: all that runs in it stops until it is let go. Only the first process of its world, which is ours,
-goes on: it starts health checks and reaps."""
+"""Pausing and resuming a process task with SIGSTOP and SIGCONT. The init keeps running, to start health checks and reap
+children.
+"""
 
 from __future__ import annotations
 
@@ -13,26 +14,28 @@ from stackd.base.errors import TaskFault
 
 _PROC = Path("/proc")
 _STOPPED = "TtZX"
-"""The kernel's letters for processes that do nothing, or are over."""
+"""State codes in /proc/PID/stat for stopped, traced, zombie and dead processes."""
 
 _PATIENCE_SECONDS = 5.0
-"""A process that waits for its disk stops when that has answered."""
+"""Time to wait for all processes to stop. A process in uninterruptible disk I/O stops only when the I/O completes."""
 
 
 def freeze(pid: int) -> None:
-    """Return once no process in the world of `pid` runs. Whoever isn't stopped yet may start others meanwhile, so it is looked
-    again until all are. Raises TaskFault, and lets go of them."""
+    """Stop all processes of the task that contains `pid`, repeating until none is running, because they may fork meanwhile.
+
+    On timeout, resumes the processes and raises TaskFault.
+    """
     deadline = time.monotonic() + _PATIENCE_SECONDS
     while running := [one for one in _company(pid) if _state(one) not in _STOPPED]:
         if time.monotonic() > deadline:
             thaw(pid)
-            raise TaskFault("agent.process.pause", f"{len(running)} processes of the task don't stop")
+            raise TaskFault("agent.process.pause", f"cannot pause the task: {len(running)} of its processes did not stop")
         _signal(running, signal.SIGSTOP)
         time.sleep(0.001)
 
 
 def thaw(pid: int) -> None:
-    """Let them go on."""
+    """Resume all processes of the task that contains `pid`."""
     _signal(_company(pid), signal.SIGCONT)
 
 
@@ -41,11 +44,13 @@ def _signal(pids: list[int], number: signal.Signals) -> None:
         try:
             os.kill(pid, number)
         except ProcessLookupError:
-            pass  # ended meanwhile
+            pass  # already exited
 
 
 def _company(pid: int) -> list[int]:
-    """The processes that share a process namespace with `pid`, without its first; `pid` and its descendants if that is ours."""
+    """Return the processes in the PID namespace of `pid`, except its init. In the daemon's namespace, return `pid` and its
+    descendants.
+    """
     own, world = _world(os.getpid()), _world(pid)
     if world in ("", own):
         return list(_family(pid)) if world else []
@@ -54,7 +59,7 @@ def _company(pid: int) -> list[int]:
 
 
 def _world(pid: int) -> str:
-    """The process namespace of a process; "" if it has ended."""
+    """Return the PID namespace of a process, or "" if it has exited."""
     try:
         return os.readlink(_PROC / str(pid) / "ns/pid")
     except OSError:
@@ -62,7 +67,7 @@ def _world(pid: int) -> str:
 
 
 def _is_first(pid: int) -> bool:
-    """Whether it is number 1 in its namespace."""
+    """Return True if the process is PID 1 in its namespace."""
     numbers = next((line.split() for line in _read(pid, "status").splitlines() if line.startswith("NSpid:")), [""])
     return numbers[-1] == "1"
 
@@ -74,7 +79,9 @@ def _family(pid: int) -> Iterator[int]:
 
 
 def _state(pid: int) -> str:
-    """Its state as the kernel's letter; X if it is gone. The name before it may have blanks and brackets."""
+    """Return the state code from /proc/PID/stat, or "X" if the process is gone. The preceding name may contain spaces and
+    parentheses.
+    """
     return _read(pid, "stat").rpartition(") ")[2][:1] or "X"
 
 

@@ -1,8 +1,8 @@
-"""What counts as healthy. Pure: times are arguments, in seconds.
+"""Health check state machine. It does no I/O; times are passed in as seconds.
 
-Docker's rules (interval 30 s, timeout 30 s, 3 retries, no start period, failures within the start period don't count),
-with one difference: until the first success checks follow one another quickly, so that a task which is up after two
-seconds isn't waited for until the first interval is over. Failures still count at the pace of the interval.
+It follows Docker's rules: a 30 s interval, a 30 s timeout, 3 retries and no start period by default, and failures during the
+start period don't count. Unlike in Docker, checks run in quick succession until the first success, so a task that starts
+quickly needn't wait a full interval. At most one failure per interval still counts.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ EAGER_SECONDS = 1.0
 
 @dataclass(frozen=True, slots=True)
 class Check:
-    """A health check with Docker's defaults filled in; `start_interval` 0 is ours."""
+    """A health check with Docker's defaults applied. A `start_interval` of 0 selects stackd's default."""
 
     argv: tuple[str, ...]
     interval: float
@@ -36,7 +36,7 @@ class Health(enum.Enum):
 
 
 def check_of(spec: Healthcheck | None) -> Check | None:
-    """The check a spec asks for; None if none or ("NONE",)."""
+    """Return the health check for a spec, or None if the spec has no test or disables it with NONE."""
     if spec is None or not spec.test or spec.test[0] == "NONE":
         return None
     kind, *words = spec.test
@@ -51,10 +51,10 @@ def check_of(spec: Healthcheck | None) -> Check | None:
 
 
 class Tally:
-    """Turns results of checks into a state of health."""
+    """Derives a task's health status from consecutive health check results."""
 
     def __init__(self, check: Check, started: float, *, healthy: bool = False) -> None:
-        """`healthy` for a task that was healthy before this daemon came."""
+        """Create a tracker. Pass `healthy` for a task that has already passed a check, such as an adopted task."""
         self._check = check
         self._counted_at = started
         self._forgiven_until = started + check.start_period
@@ -63,13 +63,13 @@ class Tally:
 
     @property
     def pause(self) -> float:
-        """Seconds until the next check."""
+        """Return the number of seconds until the next health check."""
         if self.state is not Health.STARTING:
             return self._check.interval
         return self._check.start_interval or min(EAGER_SECONDS, self._check.interval)
 
     def add(self, succeeded: bool, now: float) -> Health:
-        """One more result; returns the new state."""
+        """Record the result of a health check and return the new status."""
         if succeeded:
             self._failures = 0
             self.state = Health.HEALTHY
@@ -81,5 +81,5 @@ class Tally:
         return self.state
 
     def _counts(self, now: float) -> bool:
-        """Whether a failure before the first success counts: after the start period, and one per interval."""
+        """Return True if a failure before the first success counts: only after the start period, and once per interval."""
         return now >= self._forgiven_until and now - self._counted_at >= self._check.interval

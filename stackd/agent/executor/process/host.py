@@ -1,7 +1,6 @@
-"""What all tasks of one process executor share: directories, roots, volumes, the node's network, control groups.
+"""Host resources shared by all process tasks: directories, root filesystems, volumes, the node's network and cgroups.
 
-Everything here may be repeated and tolerates that parts are already there or gone. Calls that take more than a moment
-are made from a thread by their callers.
+All operations are idempotent and tolerate partly created or removed state. Callers run the slow operations in a thread.
 """
 
 from __future__ import annotations
@@ -44,18 +43,18 @@ from stackd.spec.stack import CONTAINER, Mount, MountType, Port, Resources
 log = logging.getLogger(__name__)
 
 _DRIVERS = ("log:json-file", "log:local", "network:bridge", "network:overlay", "volume:local")
-"""What there is of the drivers that specs can name, in the scheduler's words."""
+"""Log, network and volume drivers that this executor supports, as node features for the scheduler."""
 
 
 TOLD_PORTS = range(20_000, 30_000)
-"""For tasks that listen where they are told. Programs on Linux get others when they leave the choice to the kernel."""
+"""Host ports assigned to tasks that use `{{.Task.Port}}`. The range is below Linux's ephemeral port range."""
 
 RELAY_FEATURE = "ports-relay"
-"""Located of a node where published ports take a relay instead of rules of the kernel."""
+"""Node feature indicating that published ports use a userspace relay instead of nftables."""
 
 
 class ProcessHost:
-    """One state directory on this host. `isolated`: tasks get namespaces, which needs root."""
+    """Host resources of one executor state directory. If `isolated` is true, tasks get namespaces, which requires root."""
 
     def __init__(self, state_dir: Path, hidden: Path, *, isolated: bool, groups: Groups | None) -> None:
         self.tasks = state_dir / "tasks"
@@ -68,18 +67,18 @@ class ProcessHost:
         self.neighbours = Resolving(state_dir / "names")
         self._relays = Relays(state_dir / "relays")
         self.port_turn = asyncio.Lock()
-        """Held while a task takes its ports: first it is looked up whether they are free, then they are bound."""
+        """Lock that makes checking and then binding a task's ports atomic."""
         self.networks = ClusterNetworks(state_dir, self.neighbours.heed, self._mend_network)
         for path in (state_dir, self.tasks, self.volumes, self.roots):
             path.mkdir(mode=0o700, parents=True, exist_ok=True)
         if isolated:
-            self.roots.chmod(0o755)  # a task's root directory is looked through by the task's own user
+            self.roots.chmod(0o755)  # the task's user must be able to traverse its root directory
         self.images = Images(state_dir)
         self.zygote = Zygote(self.tasks)
         self._owner = self.place = state_dir
 
     def describe(self) -> NodeDescription:
-        """The host as tasks find it."""
+        """Return the node's platform, resources and supported features."""
         system = os.uname()
         memory = os.sysconf("SC_PAGE_SIZE") * os.sysconf("SC_PHYS_PAGES")
         return NodeDescription(
@@ -105,7 +104,7 @@ class ProcessHost:
             return ()
         if self._network.publishing.nft is not None:
             return (SHARES_PORTS,)
-        # The monitor of a task of an earlier version has its ports for itself.
+        # A monitor from an older release binds its task's ports exclusively.
         shares = all(record.relayed is not None for _, record in self._living())
         return (RELAY_FEATURE, SHARES_PORTS) if shares else (RELAY_FEATURE,)
 
@@ -113,14 +112,16 @@ class ProcessHost:
         return TaskDirectory(self.tasks / task_id)
 
     def task_ids(self) -> tuple[TaskId, ...]:
-        """Every task that has a directory or a control group."""
+        """Return the IDs of all tasks that have a directory or a cgroup."""
         found = {TaskId(entry.name) for entry in self.tasks.iterdir()}
         if self._groups is not None:
             found |= {TaskId(name) for name in self._groups.names()}
         return tuple(sorted(found))
 
     def reopen(self) -> None:
-        """Find the network of an earlier daemon and sweep what belongs to no living task. Without one, do nothing yet."""
+        """Restore the network left by a previous daemon, and remove whatever belongs to no running task. Create no new network
+        yet.
+        """
         if not self.isolated:
             self._reopen_relays()
             return
@@ -138,13 +139,13 @@ class ProcessHost:
             self._network = HostNetwork(self._owner)
             self._network.reopen(addresses, published, closed)
         except (OSError, TaskFault) as error:
-            # Tasks are refused one by one then, each with this reason; those that run go on.
-            log.warning("no network for tasks: error=%s", error)
+            # Running tasks continue. Each new task will be rejected with this error.
+            log.warning("failed to set up the task network: error=%s", error)
             self._network = None
             return
         if self._network.publishing.nft is None:
             found = self._network.publishing
-            log.info("published ports take a relay: %s: reason=%s", found.cost, found.reason)
+            log.info("published ports use a userspace relay: %s: reason=%s", found.cost, found.reason)
             return
         self.networks.open((id, record, self.directory(id).started()) for id, record in self._living())
 
@@ -156,7 +157,7 @@ class ProcessHost:
         self._relays.reopen()
 
     def close(self) -> None:
-        """Let go of the kernel; monitors and network stay as they are."""
+        """Close the daemon's sockets and helpers. Monitors keep running and the network stays configured."""
         self.networks.close()
         self.neighbours.close()
         self._relays.close()
@@ -166,11 +167,11 @@ class ProcessHost:
             self._network = None
 
     def _mend_network(self) -> list[str]:
-        """Put the node's own network right; what was wrong."""
+        """Repair the node's bridge network and return the problems found."""
         try:
             return self._network.mend() if self._network is not None else []
         except (OSError, StackdError) as error:
-            log.warning("the node's own network is not as it should be: error=%s", error)
+            log.warning("failed to repair the node's bridge network: error=%s", error)
             return []
 
     def _living(self) -> Iterator[tuple[TaskId, TaskRecord]]:
@@ -181,25 +182,29 @@ class ProcessHost:
                 yield id, record
 
     def enter(self, task_id: TaskId, record: TaskRecord) -> None:
-        """Let a task find the others."""
+        """Register a task for name resolution, so that it can resolve other tasks."""
         self.neighbours.enter(task_id, record, self.directory(task_id).path)
 
     async def resume_names(self) -> None:
-        """Answer the tasks that an earlier daemon answered."""
+        """Resume serving DNS for the tasks started by a previous daemon."""
         for id, record in self._living():
             if record.resolver is not None:
                 await self.neighbours.resume(id, record, self.directory(id))
 
     def lower_of(self, image: str) -> str:
-        """The root under a task: the directory registered for its image, else the host's own. `service update --image` takes
-        any name, also one that is a path: there is none for that."""
+        """Return the overlay lower directory for an image name: its registered root directory, or else the host's root.
+
+        `service update --image` accepts any name, so a name that is a path outside the roots directory counts as unregistered.
+        """
         registered = self.roots / image
         is_registered = lies_in(str(registered), str(self.roots)) and registered.is_dir()
         return str(registered) if self.isolated and is_registered else HOST
 
     def make_sources(self, directory: TaskDirectory, mounts: tuple[Mount, ...]) -> None:
-        """The directories behind volumes. Named ones stay for ever, with their labels beside them; others go with the task.
-        Also the missing sources of binds that want them made."""
+        """Create the directories of a task's volumes, and missing bind sources that have `create_host_path`.
+
+        Named volumes persist, with their labels stored alongside. Anonymous volumes are removed with the task.
+        """
         for number, mount in enumerate(mounts):
             if mount.create_host_path:
                 os.makedirs(mount.source, exist_ok=True)
@@ -213,14 +218,16 @@ class ProcessHost:
                 _make_volume(path, dict(mount.labels))
 
     def volume_folder(self, name: str, *, make: bool) -> Path | None:
-        """Where its files lie."""
+        """Return the data directory of a named volume, or None if it doesn't exist and `make` is false."""
         path = volume_data(self.volumes, name)
         if make and not path.exists():
             _make_volume(path, {})
         return path if path.exists() else None
 
     def remove_volume(self, name: str) -> None:
-        """Its files and labels; first out of the way, so that what breaks off in the middle leaves no half of a volume."""
+        """Delete a volume's data and labels. The directory is renamed first, so that an interruption leaves no partial
+        volume.
+        """
         place = volume_data(self.volumes, name).parent
         doomed = place.with_name(f".removed-{name}")
         if place.exists():
@@ -230,14 +237,17 @@ class ProcessHost:
             shutil.rmtree(doomed)
 
     def network(self) -> HostNetwork:
-        """The node's network; raises TaskFault if this host can't have one."""
+        """Return the node's bridge network, creating it on first use. Raises TaskFault if the host doesn't support it."""
         if self._network is None:
             self._network = HostNetwork(self._owner)
         return self._network
 
     def reserve_ports(self, task_id: TaskId) -> frozenset[str]:
-        """Take a prepared task's ports for it, but for those that its monitor is to hold; of these, the ones that it shares
-        (`8080/tcp`). Raises TaskFault if one is taken by anybody who doesn't share it."""
+        """Reserve a prepared task's ports, except for binding those that its monitor will hold.
+
+        Returns the monitor's ports that are shared with other tasks, such as `8080/tcp`. Raises TaskFault if a port is in use
+        and cannot be shared.
+        """
         record, name = self.directory(task_id).record(), endpoint_name(task_id)
         if record is None or not (record.ports or record.relayed):
             return frozenset()
@@ -257,40 +267,40 @@ class ProcessHost:
         return frozenset(str(port.place) for port in published if port not in alone)
 
     def free_port(self) -> int:
-        """A port of the host for a task to listen on that has no network of its own. Raises TaskFault."""
+        """Return a free host port for a task without a network namespace. Raises TaskFault if there is none."""
         taken = {port.target for _, record in self._living() for port in record.relayed or ()}
         free = [number for number in TOLD_PORTS if number not in taken]
         for number in random.sample(free, len(free)):
             if listens_nobody(("tcp", number)) and listens_nobody(("udp", number)):
                 return number
-        text = f"all ports from {TOLD_PORTS.start} to {TOLD_PORTS.stop - 1} are taken"
+        text = f"all ports from {TOLD_PORTS.start} to {TOLD_PORTS.stop - 1} are in use"
         raise TaskFault("agent.process.port_in_use", text, retry=Retry.LATER)
 
     def announce(self, task_id: TaskId) -> None:
-        """The task runs and is healthy: let others find it."""
+        """Add a running, healthy task to DNS and load balancing."""
         self.neighbours.announce(task_id)
         self.networks.serve(task_id, serves=True)
 
     def open_ports(self, task_id: TaskId) -> None:
-        """Let a task take new connections at its ports."""
+        """Start routing new connections on the published ports to a task."""
         self.directory(task_id).note_closed(False)
         self._relays.publish(endpoint_name(task_id))
         if self._network is not None:
             self._network.publish(endpoint_name(task_id))
 
     def has_company(self, task_id: TaskId) -> bool:
-        """Whether another task has one of its ports too, here or on another node."""
+        """Return True if another task, on any node, shares one of this task's published ports."""
         name = endpoint_name(task_id)
         here = self._relays.has_company(name) or (self._network is not None and self._network.has_company(name))
         return here or self.networks.has_company(task_id)
 
     def stand_ins(self, task_id: TaskId) -> list[int]:
-        """A process of each other task to which new connections to its service go."""
+        """Return the init PID of each other local task that receives new connections for the same service."""
         records = (self.directory(other).record() for other in self.networks.stand_ins(task_id))
         return [int(record.init.split()[0]) for record in records if record is not None and record.init]
 
     def close_ports(self, task_id: TaskId) -> None:
-        """Let a task take no more new connections; those that it has go on."""
+        """Stop routing new connections to a task. Established connections continue."""
         self.directory(task_id).note_closed(True)
         self.networks.serve(task_id, serves=False)
         self._relays.withdraw(endpoint_name(task_id))
@@ -298,7 +308,7 @@ class ProcessHost:
             self._network.withdraw(endpoint_name(task_id))
 
     def withdraw_ports(self, task_id: TaskId) -> None:
-        """The task has ended: it has its ports and names no longer."""
+        """Release the published ports and DNS names of a task that has exited."""
         self.neighbours.withdraw(task_id)
         self.networks.serve(task_id, serves=False)
         self._vacate(endpoint_name(task_id))
@@ -309,7 +319,7 @@ class ProcessHost:
             self._network.vacate(name)
 
     def release_endpoint(self, task_id: TaskId) -> None:
-        """Take a task's interface, address, names and published ports back."""
+        """Release a task's network interface, address, DNS names and published ports."""
         self.neighbours.leave(task_id)
         self.networks.leave(task_id)
         self._relays.vacate(endpoint_name(task_id))
@@ -317,23 +327,27 @@ class ProcessHost:
             self._network.release(endpoint_name(task_id))
 
     def limit(self, task_id: TaskId, limits: Resources) -> Group:
-        """The control group that enforces `limits`; an empty one without limits. Raises TaskFault if it can't be."""
+        """Create the cgroup that enforces `limits`, or return an empty one if there are no limits. Raises TaskFault on
+        failure.
+        """
         if limits == Resources():
             return Group(())
         lacking = "cpus, memory and pids" if self._groups is None else self._groups.lacking(limits)
         if self._groups is None or lacking:
             raise TaskFault(
                 "agent.process.limits",
-                f"the limits asked for can't be enforced on this host: no control groups for {lacking}",
+                f"cannot enforce resource limits on this host: no control groups for {lacking}",
                 hint="run stackd as root on a host with cgroups, or remove deploy.resources.limits",
             )
         try:
             return self._groups.create(task_id, limits)
         except OSError as error:
-            raise TaskFault("agent.process.limits", f"the limits can't be set: {error.strerror} ({error.filename})") from error
+            raise TaskFault(
+                "agent.process.limits", f"cannot set resource limits: {error.strerror} ({error.filename})"
+            ) from error
 
     def remove_group(self, task_id: TaskId) -> bool:
-        """Remove a task's control group with whatever still runs in it; False while that is ending."""
+        """Kill any processes in a task's cgroup and remove it. Return False while processes are still exiting."""
         if self._groups is None or self._groups.remove(task_id):
             return True
         self._groups.kill(task_id)
@@ -358,7 +372,7 @@ def _port(port: PublishedPort) -> Port:
 
 
 def port_fault(port: Port, number: int) -> TaskFault:
-    """The fault for a port of the host that can't be had; `number` is the kernel's errno."""
+    """Return the TaskFault for a host port that cannot be bound. `number` is the errno."""
     name = f"port {port.published}/{port.protocol}"
     if number != errno.EADDRINUSE:
         where = f" on {port.host_ip}" if port.host_ip else ""
@@ -367,7 +381,7 @@ def port_fault(port: Port, number: int) -> TaskFault:
 
 
 def check_port_free(port: Port) -> None:
-    """Raise the fault if the port can't be had. The task itself binds it later, so this is a courtesy."""
+    """Raise TaskFault if the host port cannot be bound. This is only an early check, because the port is really bound later."""
     kind = socket.SOCK_STREAM if port.protocol == "tcp" else socket.SOCK_DGRAM
     with socket.socket(socket.AF_INET, kind) as probe:
         probe.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, int(kind == socket.SOCK_STREAM))

@@ -1,4 +1,4 @@
-"""The images of process tasks: pulled when a task needs one, kept for as long as a task has it, and for a while after that."""
+"""Images of process tasks. They are pulled on demand, and pruned after they have been unused for some time."""
 
 from __future__ import annotations
 
@@ -22,16 +22,16 @@ from stackd.util.threads import run_detached
 log = logging.getLogger(__name__)
 
 UNUSED_SECONDS = 7 * 86_400.0
-"""How long an image is kept that no task uses and that can be pulled again: a rollback to last week's finds it."""
+"""Retention time for an unused image that can be pulled again. A rollback within a week needs no pull."""
 
 
 def store_in(state_dir: Path) -> ImageStore:
-    """The store of the executor whose state is in this directory."""
+    """Return the image store in an executor's state directory."""
     return ImageStore(state_dir / "images", state_dir / "tasks", has_users=may_isolate())
 
 
 class Images:
-    """What the node has, for its executor."""
+    """Pulls, loads and tracks the images of the process executor."""
 
     def __init__(self, state_dir: Path) -> None:
         self._place = state_dir
@@ -41,7 +41,7 @@ class Images:
         self._pulls = Pulls(self._start)
 
     async def get(self, container: ContainerSpec) -> Image:
-        """The image of a task, pulled if it's missing or its policy asks for that. Raises TaskFault."""
+        """Return a task's image, pulling it if it is missing or the pull policy requires it. Raises TaskFault."""
         try:
             image = await asyncio.to_thread(self.store.find, container.image)
             is_due = self._pulls.is_due(container)
@@ -54,12 +54,14 @@ class Images:
         except StackdError as error:
             raise TaskFault(error.code, error.message, hint=error.hint, retry=error.retry) from error
         if image is None:
-            text = f"this node has no image {container.image}, and may not pull it"
-            raise TaskFault("agent.process.image", text, hint="`stackd image load` brings it there")
+            text = f"this node has no image {container.image}, and pulling it is not allowed"
+            raise TaskFault("agent.process.image", text, hint="run `stackd image load` on the node to import the image")
         return image
 
     async def _pulled(self, container: ContainerSpec) -> Image | None:
-        """What there is after a pull. Where that fails, what is here under the tag that people wrote. Raises StackdError."""
+        """Pull an image and return it. If the pull fails, fall back to the local image with the spec's tag. Raises
+        StackdError.
+        """
         try:
             await self._pulls.pull(container)
         except StackdError as error:
@@ -67,46 +69,46 @@ class Images:
             image = await asyncio.to_thread(self.store.find, written.image) if written is not None else None
             if image is None:
                 raise
-            log.warning("runs what is here under the tag: image=%s reason=%s", image.name, error.message)
+            log.warning("pull failed, using the local image with the same tag: image=%s reason=%s", image.name, error.message)
             return image
         return await asyncio.to_thread(self.store.find, container.image)
 
     async def take(self, pushed: PushedImage) -> None:
-        """Have an image ahead of the tasks that need it, where tasks can run images. Raises StackdError."""
+        """Preload a pushed image, if this node can run images. Raises StackdError."""
         if not await asyncio.to_thread(trouble_with_images, self._place):
             await self._load(pushed)
 
     async def _load(self, pushed: PushedImage) -> Image | None:
-        """The image as it was last pushed."""
+        """Return the latest pushed version of an image, loading it into the store if necessary."""
         image = await asyncio.to_thread(self.store.find, pushed.name)
         if image is not None and image.id in pushed.ids:
             return image
         async with self.pushed.archive(pushed) as archive:
             image = await asyncio.to_thread(self.store.find, pushed.name)
-            if image is None or image.id not in pushed.ids:  # else another task has had it loaded meanwhile
+            if image is None or image.id not in pushed.ids:  # another task may have loaded it meanwhile
                 await asyncio.to_thread(self._load_from, archive, pushed)
         return await asyncio.to_thread(self.store.find, pushed.name)
 
     def _load_from(self, archive: Path, pushed: PushedImage) -> None:
-        from stackd.images.archive import load  # most daemons never need it
+        from stackd.images.archive import load  # lazy import: most daemons never need it
 
         here, name = platform_of("", os.uname().machine), pushed.name if pushed.renamed else ""
         with open(archive, "rb") as file:
             load(self.store, file, here, name, lambda text: log.info("loading %s", text), lasting=False)
 
     def claim(self, image: Image, directory: Path, task: str) -> None:
-        """Let a task have an image for as long as its directory is there. Raises TaskFault if it has just been removed."""
+        """Mark an image as in use for as long as the task directory exists. Raises TaskFault if the image was just removed."""
         try:
             self.store.claim(image, directory, task)
         except StackdError as error:
             raise TaskFault(error.code, error.message, hint=error.hint, retry=Retry.LATER) from error
 
     def claimed(self, directory: Path) -> Image | None:
-        """The image that a task has."""
+        """Return the image used by the task in `directory`, or None."""
         return self.store.claimed(directory)
 
     def _start(self, name: str, platform: str) -> Future[None]:
-        """Pull in a thread of its own, for which a daemon that ends doesn't wait."""
+        """Start an image pull in a daemon thread, which doesn't delay shutdown."""
 
         def run_pull() -> None:
             from stackd.images.registry import pull  # most daemons never need it
@@ -119,4 +121,4 @@ class Images:
 
 
 def _may_be_pulled(container: ContainerSpec) -> bool:
-    return container.pull_policy != "never" and not container.image.startswith("sha256:")  # an id is no name in a registry
+    return container.pull_policy != "never" and not container.image.startswith("sha256:")  # an ID cannot be pulled

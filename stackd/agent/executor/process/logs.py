@@ -1,7 +1,7 @@
-"""Reading a task's log while its monitor may be writing and rotating it (format: stackd.agent.executor.monitor.log_file).
+"""Reader for a task's log, safe against concurrent writes and rotation. See `monitor.log_file` for the format.
 
-No more than a block of lines, or the last ones asked for, is in memory at a time. Whoever follows is woken by inotify
-on the task's directory, not by polling.
+Only one block of lines, or the requested tail, is held in memory. Following a log uses inotify on the task directory instead of
+polling.
 """
 
 from __future__ import annotations
@@ -20,22 +20,24 @@ from stackd.api.agent.messages import LogLine
 from stackd.base.time import Instant
 
 _READ_BYTES = 1 << 15
-"""Some thousand short lines, read in the event loop: it is held up for milliseconds."""
+"""Size of one log read. Parsing this much (about a thousand short lines) blocks the event loop for only milliseconds."""
 
 _BLOCK_LINES = 64
-"""Of the last lines; they may be as long as lines get, and heartbeats travel on the same stream."""
+"""Lines per block when sending a log's tail. Lines can be long, and heartbeats share the same stream."""
 
 _IN_MODIFY, _IN_CREATE = 0x2, 0x100
 _STREAMS = {b"o": "stdout", b"e": "stderr"}
 
 
 async def read_log(directory: Path, monitor: Monitor | None, *, tail: int, since: Instant) -> AsyncIterator[Sequence[LogLine]]:
-    """Lines so far (the last `tail`, all if negative) not older than `since`; with a `monitor` also those to come until
-    it ends."""
+    """Yield the last `tail` log lines (all if negative) that are not older than `since`.
+
+    If `monitor` is given, follow the log until the monitor exits.
+    """
     reader = _Reader(directory)
     try:
         if tail >= 0:
-            # Everything has to be read to know the last ones, but only those are kept.
+            # Finding the tail requires reading the whole log, but only the last lines are kept.
             found = await asyncio.to_thread(lambda: tuple(deque(chain.from_iterable(reader.blocks(since)), maxlen=tail)))
             for start in range(0, len(found), _BLOCK_LINES):
                 yield found[start : start + _BLOCK_LINES]
@@ -43,7 +45,7 @@ async def read_log(directory: Path, monitor: Monitor | None, *, tail: int, since
                 return
         with _Wakeups(directory) as wakeups:
             while True:
-                last = monitor is None or not monitor.running  # what is read after its end is complete
+                last = monitor is None or not monitor.running  # a read after the monitor's exit is complete
                 for block in reader.blocks(since):
                     yield block
                 if monitor is None or last:
@@ -54,7 +56,7 @@ async def read_log(directory: Path, monitor: Monitor | None, *, tail: int, since
 
 
 class _Reader:
-    """Reads `log.N` ... `log.1`, `log` in the order of writing and remembers where it stopped."""
+    """Incremental reader of the rotated log files, from `log.N` down to `log`."""
 
     def __init__(self, directory: Path) -> None:
         self._directory = directory
@@ -62,9 +64,9 @@ class _Reader:
         self._rest = b""
 
     def blocks(self, since: Instant) -> Iterator[list[LogLine]]:
-        """What has been written since the last call, as far as lines are complete."""
+        """Yield blocks of the complete lines written since the previous call."""
         while True:
-            following = self._following()  # looked for first: what isn't the newest file is complete when it is read
+            following = self._following()  # check first: a file with a successor is complete
             if self._file >= 0:
                 yield from self._read(since)
             if following is None:
@@ -81,8 +83,10 @@ class _Reader:
             yield [line for text in whole if (line := _parse(text)) is not None and line.at >= since]
 
     def _following(self) -> Path | None:
-        """The file after the one that is open; None if that is the newest. Rotation renames files, so the place in the
-        row is told by the inode. A file that is no longer in the row was dropped: on with the oldest."""
+        """Return the log file after the open file, or None if the open file is the newest.
+
+        Rotation renames files, so the open file is identified by inode. If it has been deleted, return the oldest file.
+        """
         files = self._files()
         here = os.fstat(self._file).st_ino if self._file >= 0 else -1
         places = [number for number, path in enumerate(files) if _inode(path) == here]
@@ -93,12 +97,12 @@ class _Reader:
         try:
             descriptor = os.open(path, os.O_RDONLY)
         except FileNotFoundError:
-            return  # rotated just now: look again
+            return  # just rotated; the caller retries
         self.close()
         self._file, self._rest = descriptor, b""
 
     def _files(self) -> list[Path]:
-        """Oldest first."""
+        """Return the log files, oldest first."""
         found = [path for path in self._directory.glob("log*") if re.fullmatch(r"log(\.\d+)?", path.name)]
         return sorted(found, key=lambda path: -int(path.suffix[1:] or 0))
 
@@ -111,7 +115,7 @@ def _inode(path: Path) -> int:
 
 
 def _parse(text: bytes) -> LogLine | None:
-    """A line of the file; None for a torn one (the host went down while it was written)."""
+    """Parse a log line. Return None for a partial line left by a host crash."""
     at, _, rest = text.partition(b" ")
     stream = _STREAMS.get(rest[:1])
     if stream is None or not at.isdigit():
@@ -120,7 +124,7 @@ def _parse(text: bytes) -> LogLine | None:
 
 
 class _Wakeups:
-    """Tells when something is written in a directory (inotify(7))."""
+    """inotify(7) watcher for writes in a directory."""
 
     def __init__(self, directory: Path) -> None:
         libc = ctypes.CDLL(None, use_errno=True)
@@ -139,7 +143,7 @@ class _Wakeups:
         os.close(self._descriptor)
 
     async def next(self, monitor: Monitor) -> None:
-        """Return when there may be more to read, or the monitor has ended."""
+        """Wait until a file in the directory is written or the monitor exits."""
         waits = [asyncio.ensure_future(self._written.wait()), asyncio.ensure_future(monitor.ended())]
         try:
             await asyncio.wait(waits, return_when=asyncio.FIRST_COMPLETED)

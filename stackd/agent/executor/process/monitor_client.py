@@ -1,7 +1,7 @@
-"""The daemon's end of a monitor: starting one, asking it, and knowing when it has ended. No polling, no thread.
+"""The daemon's client for a monitor process: starts it, sends requests and detects its exit, without polling or threads.
 
-A monitor is a child of the executor's zygote, in a session of its own; a later daemon reaches it through the socket in the
-task's directory. Its end is told by a pidfd, after which the exit record is final.
+A monitor is forked by the zygote and runs in its own session. A restarted daemon reconnects through the socket in the task
+directory. A pidfd signals the monitor's exit, after which the exit record is final.
 """
 
 from __future__ import annotations
@@ -21,11 +21,11 @@ _ANSWER_BYTES = 4096
 
 
 class MonitorGone(Exception):
-    """The monitor has ended; the task's directory says how the task did."""
+    """The monitor has exited. The task's exit status is in the task directory."""
 
 
 class Monitor:
-    """A living monitor, started here or found."""
+    """Handle for a running monitor process, either newly started or adopted."""
 
     def __init__(self, directory: TaskDirectory, pidfd: int) -> None:
         self._directory = directory
@@ -35,8 +35,11 @@ class Monitor:
 
     @classmethod
     async def spawn(cls, zygote: Zygote, directory: TaskDirectory, plan: Plan) -> tuple[Monitor, str]:
-        """Start a monitor and hand it the plan; returns it with its word: `ready PID`, `refused TEXT`, `no-room TEXT` if
-        that passes, or "" if it died. Raises OSError if none can be started."""
+        """Start a monitor, send it the plan, and return the monitor with its response.
+
+        The response is `ready PID`, `refused TEXT`, `no-room TEXT` (disk full, retry later), or "" if the monitor died. Raises
+        OSError if no monitor can be started.
+        """
         ours, theirs = socket.socketpair()
         with ours:
             with theirs, open(directory.path / "faults", "wb") as faults:
@@ -46,12 +49,12 @@ class Monitor:
             try:
                 return spawned, await _exchange(ours, encode_plan(plan))
             except BaseException:
-                spawned.kill()  # nobody would know of it
+                spawned.kill()  # otherwise the monitor would leak
                 raise
 
     @classmethod
     def find(cls, directory: TaskDirectory) -> Monitor | None:
-        """The monitor of an earlier daemon; None if it has ended."""
+        """Return the running monitor of a task directory, or None if it has exited."""
         pid = directory.monitor_pid()
         if not pid:
             return None
@@ -59,7 +62,7 @@ class Monitor:
             found = cls(directory, os.pidfd_open(pid))
         except ProcessLookupError:
             return None
-        if directory.monitor_pid() != pid:  # it ended, and the number was taken, between the two looks
+        if directory.monitor_pid() != pid:  # the monitor exited and its PID was reused between the checks
             found.close()
             return None
         return found
@@ -69,7 +72,7 @@ class Monitor:
         return not self._ended.is_set()
 
     async def ask(self, request: str) -> str:
-        """The monitor's answer to one request; raises MonitorGone."""
+        """Send a request to the monitor and return the response. Raises MonitorGone."""
         try:
             with control_address(self._directory.path) as address, socket.socket(socket.AF_UNIX, socket.SOCK_STREAM) as client:
                 client.setblocking(False)
@@ -82,17 +85,17 @@ class Monitor:
         return answer
 
     async def ended(self) -> None:
-        """Return when it has ended."""
+        """Wait until the monitor exits."""
         await self._ended.wait()
 
     def kill(self) -> None:
-        """The last resort: end the monitor itself; its task ends with it, without an exit record."""
+        """Kill the monitor as a last resort. Its task dies with it, and no exit record is written."""
         if self.running:
-            with contextlib.suppress(ProcessLookupError):  # it has ended, and the loop hasn't noticed yet
+            with contextlib.suppress(ProcessLookupError):  # it exited before the event loop noticed
                 signal.pidfd_send_signal(self._pidfd, signal.SIGKILL)
 
     def close(self) -> None:
-        """Stop watching; the monitor lives on."""
+        """Stop watching the monitor, which keeps running."""
         if self._pidfd >= 0:
             asyncio.get_running_loop().remove_reader(self._pidfd)
             os.close(self._pidfd)
@@ -104,7 +107,7 @@ class Monitor:
 
 
 async def _pidfd_from(client: socket.socket) -> int:
-    """The process that a zygote has made for us."""
+    """Receive the pidfd of the monitor that the zygote has forked."""
     loop = asyncio.get_running_loop()
     arrived = asyncio.Event()
     loop.add_reader(client, arrived.set)
@@ -114,12 +117,12 @@ async def _pidfd_from(client: socket.socket) -> int:
         loop.remove_reader(client)
     _, descriptors, _, _ = socket.recv_fds(client, _ANSWER_BYTES, 1, socket.MSG_CMSG_CLOEXEC)
     if not descriptors:
-        raise ConnectionError("no monitor can be started")
+        raise ConnectionError("failed to start a monitor process")
     return descriptors[0]
 
 
 async def _exchange(client: socket.socket, data: bytes) -> str:
-    """Send `data` and read one line; "" if the other side closes instead."""
+    """Send `data` and return one response line, or "" if the peer closes the connection."""
     loop = asyncio.get_running_loop()
     received = b""
     try:

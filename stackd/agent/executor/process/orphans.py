@@ -1,7 +1,7 @@
-"""Tasks that an earlier life of this data directory has left behind, when the directory was removed or replaced under them.
+"""Cleanup of orphaned tasks, which kept running when the data directory was deleted or replaced.
 
-Their monitors stand in directories that are there no more, so nobody can ask them anything, and on ports that others want. The
-path is ours, and so are they: whoever runs this holds its lock.
+Their monitors can no longer be reached, because the control sockets are gone, but they still hold ports. Stopping them is safe
+because the caller holds the lock on the same data directory path.
 """
 
 from __future__ import annotations
@@ -15,10 +15,12 @@ _GONE = " (deleted)"
 
 
 def end_ghosts(tasks: Path) -> int:
-    """Have every task end whose directory in `tasks` was removed while it ran, each as its plan says. Returns how many."""
+    """Send SIGTERM to each monitor whose directory under `tasks` was deleted, so that it stops its task. Return their
+    number.
+    """
     found = 0
     for entry in Path("/proc").glob("[0-9]*"):
-        with contextlib.suppress(OSError):  # it has ended meanwhile, or is another user's
+        with contextlib.suppress(OSError):  # the process exited or belongs to another user
             process = os.pidfd_open(int(entry.name))
             try:
                 if _is_ghost(entry, tasks):
@@ -30,7 +32,7 @@ def end_ghosts(tasks: Path) -> int:
 
 
 def _is_ghost(process: Path, tasks: Path) -> bool:
-    """Whether it is a monitor that stands where nothing is any more. In a container the same path is another place."""
+    """Return True if the process is a monitor whose task directory was deleted. Processes in other containers don't count."""
     place = os.readlink(process / "cwd")
     if not (place.startswith(f"{tasks}/") and place.endswith(_GONE)):
         return False

@@ -1,7 +1,6 @@
-"""Laying out a process task on the host: all that happens between "prepare it" and a monitor that holds it at the gate.
+"""Preparation of a process task, up to the point where its monitor waits for the start request.
 
-The order is that of need, and the record comes last: a task with a record is completely prepared. Whoever calls this
-removes what a failure leaves half made.
+The task record is written last, so a task with a record is fully prepared. The caller cleans up after a failure.
 """
 
 from __future__ import annotations
@@ -35,15 +34,17 @@ from stackd.spec.stack import NetworkAttachment, PublishMode, TaskSpec
 T = TypeVar("T")
 
 _LOOPBACK = "127.0.0.1"
-"""Where relays reach tasks that have no network of their own."""
+"""Address at which relays reach tasks that have no network namespace."""
 
 
 async def lay_out(
     host: ProcessHost, context: TaskContext, node: NodeDescription, image: Image | None, told: int = 0
 ) -> Monitor:
-    """Directory, address, limits, names, monitor, network and record of an expanded task. Without an image it gets the files
-    that are registered for it, else the host's. `told` is the port of the host on which it was told to listen, if so. Raises
-    TaskFault and OSError."""
+    """Create a task's directory, address, cgroup, monitor, network, DNS and record, and return the monitor.
+
+    The task's templates must be expanded. Without an image, the task uses its registered root directory or the host's root.
+    `assigned_port` is the host port that the task must listen on, or 0. Raises TaskFault and OSError.
+    """
     spec = context.spec
     directory = host.directory(context.id)
     directory.make()
@@ -90,7 +91,7 @@ async def lay_out(
 
 
 async def _address(host: ProcessHost, context: TaskContext) -> Endpoint | None:
-    """An address on the node's bridge, for a task that gets a network of its own."""
+    """Allocate an address on the node's bridge. Return None if the task needs no address."""
     networks = {attachment.network for attachment in context.spec.networks}
     if not host.isolated or "host" in networks or networks == {"none"}:
         return None
@@ -100,7 +101,7 @@ async def _address(host: ProcessHost, context: TaskContext) -> Endpoint | None:
 async def _spawn(
     host: ProcessHost, directory: TaskDirectory, context: TaskContext, node: NodeDescription, place: Place
 ) -> tuple[Monitor, str]:
-    """The task's monitor, and the process id of its init."""
+    """Start the task's monitor and return it with the PID of the task's init."""
     plan = await in_thread(lambda: make_plan(context, node, place))
     monitor, word = await Monitor.spawn(host.zygote, directory, plan)
     said, _, rest = word.partition(" ")
@@ -109,14 +110,14 @@ async def _spawn(
     if said == "no-room":
         raise TaskFault("agent.process.prepare", rest, retry=Retry.LATER)
     if said != "ready":
-        await monitor.ended()  # what it complains of may come after its last word
+        await monitor.ended()  # the monitor may write its error log after closing the socket
         complaint = directory.complaint() or "no reason given"
-        raise TaskFault("agent.process.monitor", f"the task's monitor ended while preparing: {complaint}")
+        raise TaskFault("agent.process.monitor", f"the task's monitor exited during setup: {complaint}")
     return monitor, rest
 
 
 def _join(host: ProcessHost, context: TaskContext, endpoint: Endpoint | None, namespace: str) -> None:
-    """Connect the task's network namespace, unless it is the host's."""
+    """Attach the task's network namespace to the bridge, or bring up only loopback. Do nothing for host networking."""
     if endpoint is not None:
         host.network().attach(endpoint, namespace, routed=_reaches_out(context))
     elif not host_network(context.spec):
@@ -124,29 +125,33 @@ def _join(host: ProcessHost, context: TaskContext, endpoint: Endpoint | None, na
 
 
 def _resolver(host: ProcessHost, context: TaskContext) -> ResolverRecord | None:
-    """How a task with an address finds names; None: through its hosts file, where there are no rules to lead its questions to
-    us, or on no network on which others have names."""
+    """Return the embedded DNS settings for a task that has an address.
+
+    Return None if the task uses only /etc/hosts, because nftables is unavailable or the task is on no user-defined network.
+    """
     if host.network().publishing.nft is None or not _named(context):
         return None
     return ResolverRecord(reaches_out=_reaches_out(context), servers=context.spec.container.dns_servers)
 
 
 async def _answer(host: ProcessHost, context: TaskContext, record: TaskRecord, namespace: str) -> None:
-    """Answer the task's questions for names from now on."""
+    """Start serving the task's DNS queries."""
     try:
         await host.neighbours.serve(context.id, record, host.directory(context.id), namespace)
     except NftFailed as error:
-        raise TaskFault("agent.process.names", f"the task can't be given names: {error.message}") from error
+        raise TaskFault("agent.process.names", f"cannot set up DNS for the task: {error.message}") from error
 
 
 def _named(context: TaskContext) -> list[NetworkAttachment]:
-    """The networks on which tasks have names."""
+    """Return the task's attachments to user-defined networks, which are the networks with service discovery."""
     return [attachment for attachment in context.spec.networks if attachment.network not in PREDEFINED]
 
 
 def _reaches_out(context: TaskContext) -> bool:
-    """Whether the task may reach more than its neighbours: not if all its networks are internal, unless it publishes ports,
-    as a way in is one out as well (in Swarm too)."""
+    """Return True if the task has external connectivity.
+
+    A task on only internal networks has none, unless it publishes ports (as in Swarm).
+    """
     networks = [context.networks.get(attachment.network) for attachment in context.spec.networks]
     return bool(context.spec.ports) or not networks or any(network is None or not network.internal for network in networks)
 
@@ -194,7 +199,7 @@ def _ports(spec: TaskSpec, publishing: Publishing, *, relayed: bool) -> tuple[Po
 
 
 async def in_thread(function: Callable[[], T]) -> T:
-    """Run in a thread what blocks for some milliseconds. A cancelled call is waited for, so that none comes late."""
+    """Run a short blocking call in a thread. On cancellation, wait for the call, so that it cannot take effect later."""
     work = asyncio.ensure_future(asyncio.to_thread(function))
     try:
         return await asyncio.shield(work)

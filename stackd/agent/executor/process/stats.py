@@ -1,4 +1,4 @@
-"""What the processes of a task use, by /proc: it knows of all of them, also where no control group counts."""
+"""Resource usage of a task, read from /proc because a task without limits has no cgroup."""
 
 from __future__ import annotations
 
@@ -24,12 +24,14 @@ _COLUMNS = (
     "tx_errors",
     "tx_dropped",
 )
-"""Those of /proc/net/dev that Docker's API has."""
+"""Docker API names of the columns in /proc/net/dev. Unused columns are ""."""
 
 
 @dataclass(frozen=True, slots=True)
 class Usage:
-    """Times are those since the start, in nanoseconds; `host_ns` is that of all processors, idle or not."""
+    """Resource usage of a task. CPU times are cumulative nanoseconds; `host_ns` is the total of all CPUs, including idle
+    time.
+    """
 
     user_ns: int
     system_ns: int
@@ -42,8 +44,9 @@ class Usage:
 
 
 def processes_of(pid: int, proc: Path = PROC) -> tuple[int, ...]:
-    """A task's process, and all that belong to it: those in its namespace, without the first one there, which is ours; where it
-    has none, its descendants."""
+    """Return the PIDs of a task: all in its PID namespace except the init or, without a namespace, `pid` and its
+    descendants.
+    """
     parents = {int(entry.name): int(fields[1]) for entry in proc.glob("[0-9]*") if (fields := _fields(entry))}
     if pid not in parents:
         return ()
@@ -61,7 +64,7 @@ def processes_of(pid: int, proc: Path = PROC) -> tuple[int, ...]:
 
 
 def usage_of(pid: int, proc: Path = PROC) -> Usage:
-    """All that a task uses now. What has ended meanwhile counts for nothing."""
+    """Return the current resource usage of a task. Processes that exit while being read are ignored."""
     processes = [proc / str(one) for one in processes_of(pid, proc)]
     rows = [fields for process in processes if (fields := _fields(process))]
     told = [_io(process) for process in processes]
@@ -83,18 +86,20 @@ def memory_of_host(proc: Path = PROC) -> int:
 
 
 def _fields(process: Path) -> list[str]:
-    """Those of `stat` behind the name, which may hold anything; none for a process that has ended."""
+    """Return the fields of /proc/PID/stat after the command name, which may contain any character, or [] if the process has
+    exited.
+    """
     return _content(process / "stat").rpartition(")")[2].split()
 
 
 def _memory(process: Path) -> int:
-    """Its share of what it has together with others."""
+    """Return the proportional set size (PSS) of a process in bytes."""
     sizes = _sizes(process / "smaps_rollup")
     return sizes.get("Pss", 0)
 
 
 def _sizes(file: Path) -> dict[str, int]:
-    """Lines such as `MemTotal:   24614348 kB`, in bytes."""
+    """Parse lines such as `MemTotal: 24614348 kB` into sizes in bytes."""
     rows = (line.split() for line in _content(file).splitlines())
     return {row[0].rstrip(":"): int(row[1]) * 1024 for row in rows if row[-1:] == ["kB"]}
 

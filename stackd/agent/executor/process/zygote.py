@@ -1,4 +1,4 @@
-"""The daemon's end of the parent of monitors (`monitor.zygote`): started with the first task, and anew if it has died."""
+"""Client for the monitor fork server (`monitor.zygote`), which is started for the first task and restarted if it dies."""
 
 from __future__ import annotations
 
@@ -13,14 +13,14 @@ from stackd.agent.executor import monitor
 _SCRIPT = str(Path(monitor.__file__).with_name("__main__.py"))
 
 _NAME_ROOM = "-" * 64
-"""Keeps room for the name of a task's directory in the command line of its monitor."""
+"""Placeholder argument that reserves space for the task directory's name in a monitor's command line."""
 
 _SECONDS = 10.0
-"""For a request to be taken, and for the end."""
+"""Timeout for sending a request to the zygote, and for waiting for it to exit."""
 
 
 class Zygote:
-    """Has monitors forked for the tasks whose directories are in `tasks`."""
+    """Handle for the fork server that creates monitors for the task directories under `tasks`."""
 
     def __init__(self, tasks: Path) -> None:
         self._tasks = tasks
@@ -28,8 +28,7 @@ class Zygote:
         self._requests: socket.socket | None = None
 
     def fork(self, directory: Path, daemon: socket.socket, faults: int) -> None:
-        """Have a monitor made that talks to us over `daemon`; the first thing it says there is which process it is. Raises
-        OSError."""
+        """Fork a monitor that communicates over the socket `daemon`, where its PID is the first message. Raises OSError."""
         request = os.fsencode(directory)
         descriptors = [daemon.fileno(), faults]
         if self._requests is not None:
@@ -37,11 +36,11 @@ class Zygote:
                 socket.send_fds(self._requests, [request], descriptors)
                 return
             except ConnectionError:
-                self.close()  # somebody has ended it
+                self.close()  # the zygote has died
         socket.send_fds(self._start(), [request], descriptors)
 
     def close(self) -> None:
-        """End it; the monitors live on."""
+        """Stop the zygote. The monitors keep running."""
         if self._requests is not None:
             self._requests.close()
         if self._process is not None:

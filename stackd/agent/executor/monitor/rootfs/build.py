@@ -1,11 +1,12 @@
-"""The task's own file tree: an overlay over a directory or over the host's root, with its own /proc, /dev, /tmp and volumes.
+"""Setup of a task's root filesystem: an overlay on an image, a directory or the host's root, plus /proc, /dev, /tmp and
+volumes.
 
-Runs in the task's new mount namespace, so all of it vanishes with the task. Targets are resolved only after pivot_root:
-a symbolic link in the task's tree can never lead to a path of the host.
+This runs in the task's new mount namespace, so all mounts disappear with the task. Mount targets are resolved only after
+pivot_root, so a symlink in the task's filesystem can never point to a host path.
 
-The host's root can't be an overlay's lower directory while the upper one lies on the same file system (the kernel refuses
-overlapping layers). Therefore it first becomes a read-only overlay of its own, and that is the lower directory. Where
-the kernel can't stack that deep (the host's root is an overlay already), what the task writes is kept in memory instead.
+The kernel rejects overlapping layers, so the host's root cannot be the lower directory while the upper directory is on the same
+filesystem. The root is therefore first mounted as a read-only overlay, which serves as the lower directory. If the kernel
+cannot stack that deep (the host's root is already an overlay), the task's writes go to a tmpfs instead.
 """
 
 from __future__ import annotations
@@ -27,19 +28,19 @@ if TYPE_CHECKING:
     from stackd.agent.executor.monitor.plan import FilePlan, MountPlan, Plan
 
 _PRIVATE_PLACES = ("/proc", "/sys", "/dev", "/run", "/tmp")
-"""Top directories of the host that a task gets new and empty."""
+"""Top-level host directories that are replaced with new, empty ones in a task."""
 
 _NOT_FILES = """
 autofs bpf binfmt_misc cgroup cgroup2 configfs debugfs devpts devtmpfs efivarfs fuse.lxcfs fusectl hugetlbfs mqueue nsfs
 overlay proc pstore rpc_pipefs securityfs sysfs tracefs
 """
-"""Kinds of mounts on the host that hold no files a task might need (overlays are other containers' roots)."""
+"""Filesystem types that are not mounted into a task: pseudo-filesystems, and overlays (other containers' roots)."""
 
 _COPY_BYTES = 1 << 20
 
 
 def build(plan: Plan) -> None:
-    """Make the plan's root and enter it. The current directory is the task's; a plain OSError says what failed."""
+    """Build the root filesystem and pivot into it. Must be called in the task directory. Raises OSError."""
     trees = [kernel.open_tree(mount.source) if mount.propagation else -1 for mount in plan.mounts]
     nodes = devices.find(plan)
     limits = groups.find(plan)
@@ -62,7 +63,7 @@ def build(plan: Plan) -> None:
     host = os.open("/", os.O_PATH)
     os.chdir("root")
     kernel.pivot_root(".", ".")
-    # The host's root now lies invisibly on top of ours; it is let go once everything has been bound out of it.
+    # The old root is now stacked on top of the new one. It is unmounted after all bind mounts from it have been made.
     os.chdir("/")
     system.make_directories(plan, lent)
     groups.show(limits, writable=plan.rights.privileged)
@@ -88,7 +89,7 @@ def build(plan: Plan) -> None:
 
 
 def make_read_only(plan: Plan) -> None:
-    """Let the task write nowhere but into its volumes and /dev. To be called when all is laid out."""
+    """Remount everything read-only except /proc, /sys, /dev and the task's volumes. Call this after all other setup."""
     places = ("/proc", "/sys", "/dev", *(os.path.realpath(mount.target) for mount in plan.mounts))
     for point in sorted({mount.path for mount in mounts()}):
         if _inside(point, places):
@@ -98,24 +99,26 @@ def make_read_only(plan: Plan) -> None:
         except OSError as error:
             if error.errno not in (errno.ENOENT, errno.EINVAL):
                 raise
-            # Another mount covers this one, so nobody can reach it.
+            # The mount is hidden by another mount, so the task cannot reach it.
 
 
 def _source(mount: MountPlan, tree: int) -> int:
-    """The open source of a mount; -1 for a tmpfs."""
+    """Return a file descriptor for the source of a mount, or -1 for a tmpfs."""
     if tree >= 0 or not mount.source:
         return tree
     source = os.open(mount.source, os.O_PATH)
     for name in filter(None, mount.subpath.split("/")):
-        # Step by step and through no link: what is in a volume must not lead out of it.
+        # Open one component at a time with O_NOFOLLOW, so that a symlink cannot escape the volume.
         above, source = source, os.open(name, os.O_PATH | os.O_NOFOLLOW, dir_fd=source)
         os.close(above)
     return source
 
 
 def _lay_image(layers: tuple[str, ...], further: str) -> None:
-    """The layers of an image under the task's root. Their paths would be too long for the kernel, which takes a page of
-    options: it is told their numbers, and what `further` options say."""
+    """Mount the image layers as the task's root filesystem, with extra mount options appended.
+
+    The layers are passed as /proc/self/fd paths, because mount options are limited to one page.
+    """
     opened = [os.open(layer, os.O_PATH) for layer in layers]
     lower = ":".join(f"/proc/self/fd/{descriptor}" for descriptor in opened)
     _mount_writable(lower + further, None, "root", 0, apart=False)
@@ -124,13 +127,16 @@ def _lay_image(layers: tuple[str, ...], further: str) -> None:
 
 
 def _overlay(lower: str, target: str, number: int) -> None:
-    """The same for a directory of the host, which may hold the one that is written to."""
+    """Mount a writable overlay on a host directory, which may contain the upper directory."""
     _mount_writable(_escaped(lower), os.stat(lower), target, number, apart=True)
 
 
 def _mount_writable(lower: str, below: os.stat_result | None, target: str, number: int, *, apart: bool) -> None:
-    """Mount an overlay over `lower` (in the form of an option) at `target`; what is written goes to disk, or to memory where
-    that can't be. Its top is as `below`; without that it's root's, and everybody may look into it."""
+    """Mount a writable overlay at `target`, with `lower` as the lowerdir option.
+
+    The upper directory is on disk if possible, otherwise on a tmpfs. It takes its owner and mode from `below`, and defaults to
+    root-owned and world-readable.
+    """
     upper, work = f"upper/{number}", f"work/{number}"
     os.mkdir(upper)
     os.mkdir(work)
@@ -148,7 +154,7 @@ def _mount_writable(lower: str, below: os.stat_result | None, target: str, numbe
 
 
 def _mount_on_disk(lower: str, upper: str, work: str, target: str) -> None:
-    """What a task writes goes with it, so nothing of it has to be forced to disk. Before Linux 5.10 that can't be said."""
+    """Mount an overlay with `volatile` where supported (Linux 5.10). A task's writes are temporary, so they need no fsync."""
     try:
         _mount_overlay(lower, upper, work, target, ",volatile")
     except OSError as error:
@@ -158,7 +164,7 @@ def _mount_on_disk(lower: str, upper: str, work: str, target: str) -> None:
 
 
 def _lower_apart(lower: str, number: int) -> str:
-    """`lower` as a read-only overlay of its own (with an empty second layer, which the kernel wants)."""
+    """Mount `lower` as a read-only overlay and return its path. The kernel requires a second layer, which is left empty."""
     empty, apart = f"stage/empty{number}", f"stage/lower{number}"
     os.mkdir(empty)
     os.mkdir(apart)
@@ -169,12 +175,12 @@ def _lower_apart(lower: str, number: int) -> str:
 def _mount_overlay(lower: str, upper: str, work: str, target: str, more: str) -> None:
     options = f"lowerdir={lower},upperdir={upper},workdir={work}{more}"
     kernel.mount("overlay", target, "overlay", kernel.MS_NODEV, options)
-    if os.statvfs(target).f_flag & os.ST_RDONLY:  # so the kernel mounts it if there is no room for what it needs to write
+    if os.statvfs(target).f_flag & os.ST_RDONLY:  # overlayfs falls back to read-only when the disk is full
         raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC), upper)
 
 
 def _escaped(path: str) -> str:
-    """A path as an overlay option: backslash, colon and comma have meanings there."""
+    """Escape backslashes, colons and commas in a path for use in an overlayfs mount option."""
     for character in "\\:,":
         path = path.replace(character, "\\" + character)
     return path
@@ -188,7 +194,7 @@ def _like(path: str, model: os.stat_result | None) -> None:
 
 
 def _empty(places: tuple[str, ...]) -> None:
-    """Give the task new and empty directories in the place of the host's."""
+    """Mask the given host directories with empty directories."""
     for number, place in enumerate(places):
         os.mkdir(f"empty{number}")
         _like(f"empty{number}", os.stat(place))
@@ -196,13 +202,13 @@ def _empty(places: tuple[str, ...]) -> None:
 
 
 def _lay_host_mounts(plan: Plan) -> None:
-    """Over the host's root: its other file systems in the same way, and nothing of the daemon's own directory."""
+    """Add the host's other filesystems to the task's root as overlays, and mask the daemon's data directory."""
     for number, (path, read_only) in enumerate(_host_mounts(plan), start=1):
         target = f"root{path}"
         if path in plan.shown:
             _make_target(target, directory=os.path.isdir(path))
         if not os.path.exists(target):
-            continue  # its mount point belongs to a mount that was left out (a chroot's /sys, say)
+            continue  # the mount point is inside a skipped mount, such as a chroot's /sys
         if read_only or not os.path.isdir(target):
             kernel.bind(path, target, read_only=True)
             continue
@@ -211,15 +217,17 @@ def _lay_host_mounts(plan: Plan) -> None:
         except OSError as error:
             if is_full(error):
                 raise
-            # A file system that can't be a layer (some network ones): shown as it is, but not writable.
+            # Some network filesystems cannot be an overlay layer, so bind-mount them read-only.
             kernel.bind(path, target, read_only=True)
     if os.path.isdir(f"root{plan.hidden}"):
         kernel.mount("tmpfs", f"root{plan.hidden}", "tmpfs", kernel.MS_RDONLY, "mode=000,size=4k")
 
 
 def _host_mounts(plan: Plan) -> list[tuple[str, bool]]:
-    """The host's file systems below /, and what is shown of emptied directories: path, whether read-only. Outer ones first; of
-    stacked ones the last."""
+    """Return (path, read-only) for the host's mounts below / and for the `shown` paths in masked directories.
+
+    Parents come before their children. Of several mounts on one path, the last is used.
+    """
     found = {path: False for path in plan.shown if _inside(path, plan.emptied)}
     no_files = _NOT_FILES.split()
     for mount in mounts():
@@ -234,7 +242,7 @@ def _inside(path: str, places: tuple[str, ...]) -> bool:
 
 
 def _write_new(file: FilePlan) -> None:
-    """Write a file of the root itself in the place of whatever is there (often a link to somewhere else)."""
+    """Create a file in the root filesystem, replacing any existing file or symlink."""
     os.makedirs(os.path.dirname(file.target), exist_ok=True)
     try:
         os.unlink(file.target)
@@ -254,7 +262,7 @@ def _write(path: str, file: FilePlan) -> None:
 
 
 def _lay_volumes(mounts: tuple[MountPlan, ...], sources: list[int]) -> None:
-    """Mount in the order of targets, so that one may lie inside another."""
+    """Mount the task's volumes, sorted by target so that nested mounts work."""
     for mount, source in sorted(zip(mounts, sources, strict=True), key=lambda pair: pair[0].target):
         if not mount.source:
             os.makedirs(mount.target, exist_ok=True)
@@ -277,7 +285,7 @@ def _lay_volumes(mounts: tuple[MountPlan, ...], sources: list[int]) -> None:
 
 
 def _lay_files(files: tuple[FilePlan, ...]) -> None:
-    """Configs and secrets: held by one tmpfs, each bound read-only to its target. Nothing of them reaches a disk."""
+    """Write configs and secrets to a tmpfs and bind-mount each read-only at its target, so that they never reach a disk."""
     if not files:
         return
     staging = "/run/.files"
@@ -301,7 +309,7 @@ def _make_target(path: str, *, directory: bool) -> None:
 
 
 def _copy_tree(source: str, target: str) -> None:
-    """Copy the content of a directory with owners and modes; links stay links, devices and sockets are left out."""
+    """Copy a directory recursively, preserving owners, modes and symlinks. Devices and sockets are skipped."""
     _like(target, os.stat(source))
     for entry in os.scandir(source):
         path = f"{target}/{entry.name}"

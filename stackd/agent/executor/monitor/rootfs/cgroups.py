@@ -1,7 +1,7 @@
-"""A task's control groups as it sees them: in /sys/fs/cgroup, where programs look up what memory and processors they have.
+"""The /sys/fs/cgroup mounts of a task, from which programs read their memory and CPU limits.
 
-Only a task with limits has groups of its own, so only there is something to see. With cgroup v1 there is a tree per controller;
-where the task has no limit, it sees the group that it shares with the monitor, as some programs (Java) want all trees or none.
+Only tasks with resource limits have their own cgroups and get these mounts. cgroup v1 has one hierarchy per controller, and
+some programs (Java) need all of them or none. For a controller without a limit, the task therefore sees the monitor's cgroup.
 """
 
 from __future__ import annotations
@@ -16,11 +16,11 @@ if TYPE_CHECKING:
 
 _PLACE = "/sys/fs/cgroup"
 _TELLING = {"cpu", "cpuacct", "cpuset", "memory", "pids"}
-"""Controllers of v1 whose files tell a program what it has."""
+"""cgroup v1 controllers from which programs read their resource limits."""
 
 
 def find(plan: Plan) -> list[tuple[str, int]]:
-    """The groups to show, as open directories of the host, each with the name of its tree ("" with v2)."""
+    """Open the cgroups to mount in the task. Return (hierarchy name, directory descriptor) pairs; the name is "" for v2."""
     own = [os.path.dirname(path) for path in plan.limit_groups]
     if not own:
         return []
@@ -32,15 +32,15 @@ def find(plan: Plan) -> list[tuple[str, int]]:
 
 
 def _group(tree: str, shared: str, own: list[str]) -> str:
-    """The task's own group in a tree of v1, else the one that it shares."""
+    """Return the path of the task's cgroup in a v1 hierarchy, falling back to the monitor's cgroup."""
     places = [f"{_PLACE}/{controller}/" for controller in tree.split(",")]
     mine = next((group for group in own if group.startswith(tuple(places))), "")
-    # In a container that has no view of its own, the path is the host's and leads nowhere here.
+    # In a container without a cgroup namespace, the path is relative to the host's hierarchy and doesn't exist here.
     return mine or next(filter(os.path.isdir, (places[0] + shared.strip("/"), places[0])))
 
 
 def show(groups: list[tuple[str, int]], *, writable: bool) -> None:
-    """Mount what `find` has found, in the task's own /sys."""
+    """Bind-mount the opened cgroup directories under the task's /sys/fs/cgroup."""
     if groups and groups[0][0]:
         kernel.mount("tmpfs", _PLACE, "tmpfs", kernel.MS_NOSUID | kernel.MS_NODEV | kernel.MS_NOEXEC, "mode=755,size=4k")
     for tree, group in groups:

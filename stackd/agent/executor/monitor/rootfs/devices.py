@@ -1,7 +1,7 @@
-"""Device files of a task: the harmless ones that every task has, those its spec names, for a privileged one all of the host's.
+"""Device nodes of a task: the default devices, those listed in the spec, and all host devices for a privileged task.
 
-They are made anew in the task's own /dev, so nothing of the host's is shared but the device. Found before the task's root is
-entered, made inside it.
+The nodes are created in the task's own /dev, so only the devices themselves are shared with the host. They are looked up before
+pivot_root and created afterwards.
 """
 
 from __future__ import annotations
@@ -19,11 +19,13 @@ if TYPE_CHECKING:
 
 _EVERYBODYS = {"null": (1, 3), "zero": (1, 5), "full": (1, 7), "random": (1, 8), "urandom": (1, 9), "tty": (5, 0)}
 _OWN = ("/dev/pts", "/dev/shm", "/dev/mqueue", "/dev/fd", "/dev/ptmx", "/dev/console")
-"""What a task has of its own."""
+"""Paths under /dev that are private to each task and never copied from the host."""
 
 
 def make_everybodys(lent: int | None) -> None:
-    """The devices of every task, in its new /dev; those of the host if its own /dev is `lent`, as only root can make any."""
+    """Create the default devices in the task's /dev. Only root can call mknod, so a rootless task bind-mounts the host's
+    nodes.
+    """
     for name, (major, minor) in _EVERYBODYS.items():
         if lent is not None:
             os.close(os.open(f"/dev/{name}", os.O_WRONLY | os.O_CREAT, 0o600))
@@ -34,7 +36,7 @@ def make_everybodys(lent: int | None) -> None:
 
 
 def find(plan: Plan) -> list[Node]:
-    """The further devices of a task: where they shall be, and what they are on the host. A directory means all in it."""
+    """Return the target path and host stat result of each additional device. Directories are expanded recursively."""
     wanted = [(device.source, device.target) for device in plan.devices]
     if plan.rights.privileged:
         wanted.append(("/dev", "/dev"))
@@ -46,7 +48,7 @@ def _below(source: str, target: str) -> list[Node]:
     if _is_device(known):
         return [(target, known)]
     if not stat.S_ISDIR(known.st_mode):
-        raise ValueError(f"{source} is no device")
+        raise ValueError(f"{source} is not a device")
     found: list[Node] = []
     for entry in os.scandir(source):
         if entry.path in _OWN or entry.is_symlink():
@@ -63,7 +65,9 @@ def _is_device(known: os.stat_result) -> bool:
 
 
 def make(nodes: list[Node]) -> None:
-    """Make what `find` has found. Only below /dev do device files work; elsewhere one of those is bound."""
+    """Create device nodes. Only /dev is mounted without nodev, so a node for any other path is created there and
+    bind-mounted.
+    """
     for number, (target, known) in enumerate(nodes):
         if os.path.exists(target):
             continue

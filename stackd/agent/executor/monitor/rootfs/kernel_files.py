@@ -1,4 +1,4 @@
-"""The kernel's own files as a task has them: new /proc, /sys, /dev and /run, without what could be used against the host."""
+"""Mounts of /proc, /sys, /dev and /run in a task, with masked and read-only paths that protect the host."""
 
 from __future__ import annotations
 
@@ -14,18 +14,20 @@ if TYPE_CHECKING:
 _MASKED_FILES = [f"/proc/{name}" for name in ("kcore", "keys", "latency_stats", "sched_debug", "timer_list", "timer_stats")]
 _MASKED_DIRECTORIES = ("/proc/acpi", "/proc/asound", "/proc/scsi", "/sys/firmware", "/sys/devices/virtual/powercap")
 _READ_ONLY = ("/proc/sys", "/proc/sysrq-trigger", "/proc/irq", "/proc/bus", "/proc/fs")
-"""Files of the kernel that a task's root could otherwise use against the host; Docker hides the same."""
+"""Masked and read-only paths, which root in a task could otherwise use to attack the host. Docker uses the same lists."""
 
 _SHM_BYTES = 64 << 20
-"""The size of /dev/shm where the spec names none, as in Docker."""
+"""Default size of /dev/shm, as in Docker."""
 
 _OWN_NETWORK = {"ip_unprivileged_port_start": "0", "ping_group_range": "0 2147483647"}
-"""In a network of its own a task may listen on every port and ping, whoever it runs as; Docker sets the same."""
+"""Sysctls that let any user in the task's network namespace bind low ports and use ping, as in Docker."""
 
 
 def make_directories(plan: Plan, lent: dict[str, int]) -> None:
-    """/proc, /dev, /sys, and but for an image, which may have something there, /run: new. What the kernel makes for root alone
-    is `lent` by the host, as open directories."""
+    """Mount new /proc, /dev and /sys filesystems, and /run unless the task has an image, which may have files there.
+
+    A rootless task cannot mount sysfs or create devices, so it gets the host's /sys and /dev as directory descriptors.
+    """
     locked = kernel.MS_NOSUID | kernel.MS_NODEV | kernel.MS_NOEXEC
     for path in ("/proc", "/dev", "/sys", "/run"):
         os.makedirs(path, exist_ok=True)
@@ -60,7 +62,7 @@ def protect_kernel_files() -> None:
 
 
 def open_network() -> None:
-    """Loosen the settings of the task's own network. What a kernel doesn't know, or denies in a container, stays as it is."""
+    """Apply the default network sysctls, skipping any that the kernel lacks or that a container may not set."""
     for name, value in _OWN_NETWORK.items():
         try:
             set_value(f"/proc/sys/net/ipv4/{name}", value)

@@ -1,4 +1,4 @@
-"""What is mounted where, as the kernel tells it (proc(5), mountinfo)."""
+"""Parser for /proc/self/mountinfo (proc(5))."""
 
 from __future__ import annotations
 
@@ -10,8 +10,9 @@ if TYPE_CHECKING:
 
 
 class Mounted:
-    """A mount of this namespace. `root` is the folder of its file system that it shows; `peers` are words such as
-    `shared:12` and `master:3`."""
+    """A line of mountinfo. `root` is the mounted directory within its filesystem; `peers` holds tags such as `shared:12` and
+    `master:3`.
+    """
 
     __slots__ = ("kind", "path", "peers", "read_only", "root")
 
@@ -26,12 +27,12 @@ class Mounted:
 
 
 def mounts() -> Iterator[Mounted]:
-    """Every mount, in the order in which they were made."""
+    """Yield the mounts of the current mount namespace in the order of their creation."""
     with open("/proc/self/mountinfo", "rb") as lines:
         yield from map(Mounted, lines)
 
 
 def _plain(path: bytes) -> str:
-    """A path as it was before the kernel wrote blanks, newlines and backslashes in octal."""
-    first, *others = path.split(b"\\")  # by hand: inside of an image the interpreter no longer finds its codecs
+    """Decode the octal escapes that mountinfo uses for spaces, newlines and backslashes in a path."""
+    first, *others = path.split(b"\\")  # no codec: Python cannot import codecs after pivot_root
     return os.fsdecode(first + b"".join(bytes((int(part[:3], 8),)) + part[3:] for part in others))

@@ -1,10 +1,10 @@
-"""Users and groups as the task's own /etc/passwd and /etc/group know them (libc's look-ups would ask the host's services)."""
+"""User and group lookup in the task's /etc/passwd and /etc/group. libc is avoided because it would query the host's NSS."""
 
 from __future__ import annotations
 
 
 class TaskUser:
-    """Whom a task runs as."""
+    """The UID, GID, supplementary groups and home directory of a task's user."""
 
     def __init__(self, uid: int, gid: int, groups: list[int], home: str) -> None:
         self.uid = uid
@@ -14,7 +14,9 @@ class TaskUser:
 
 
 def resolve(user: str) -> TaskUser:
-    """`user`, `uid`, `user:group` or `uid:gid`; "" is root. Raises LookupError in Docker's words for an unknown name."""
+    """Resolve `user`, `uid`, `user:group` or `uid:gid`; "" means root. Raises LookupError, with Docker's message, for an
+    unknown name.
+    """
     name, _, group = user.partition(":")
     name = name or "0"
     entry = _find("/etc/passwd", name)
@@ -30,12 +32,12 @@ def resolve(user: str) -> TaskUser:
 
 
 def user_id(name: str) -> int:
-    """The number of a user given by number or name."""
+    """Return the UID for a user name or numeric ID."""
     return int(name) if name.isdigit() else resolve(name).uid
 
 
 def group_id(name: str) -> int:
-    """The number of a group given by number or name; LookupError if unknown."""
+    """Return the GID for a group name or numeric ID. Raises LookupError for an unknown name."""
     if name.isdigit():
         return int(name)
     entry = _find("/etc/group", name)
@@ -52,7 +54,7 @@ def _find(path: str, name: str) -> list[str] | None:
 
 
 def _rows(path: str) -> list[list[str]]:
-    """The file's well-formed rows; none if there is no such file."""
+    """Return the valid rows of a passwd or group file, or an empty list if it cannot be read."""
     try:
         with open(path, encoding="utf-8", errors="replace") as lines:
             rows = [line.rstrip("\n").split(":") for line in lines]

@@ -1,6 +1,6 @@
-"""From a task's spec to a monitor's plan: what is asked for, in terms of this host. What it can't give is in `support`.
+"""Translation of a task spec into a monitor plan for this host. `unsupported` rejects the settings that cannot be translated.
 
-Pure but for looking at the host's own files that become part of a plan (hosts, resolv.conf).
+The only I/O is reading host files that become part of a plan (hosts, resolv.conf).
 """
 
 from __future__ import annotations
@@ -29,22 +29,29 @@ from stackd.net.ports.backend import Publishing
 from stackd.spec.stack import ContainerSpec, FileRef, LogDriver, Mount, MountType, PublishMode, TaskSpec
 
 DEFAULT_PATH = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
-"""Docker's PATH for images that name none."""
+"""Docker's default PATH, for images that don't set one."""
 
 HOST = "/"
-"""The root of a task whose image isn't registered: the host's own."""
+"""The host's root directory, which is the lower directory for tasks whose image is not registered."""
 
 
 LOG_BYTES, LOG_FILES = 10_000_000, 3
-"""How much of its output is kept of a task that doesn't say."""
+"""Default size of a log file, and default number of log files per task."""
 
 
 @dataclass(frozen=True, slots=True)
 class Place:
-    """Where a task is to run. `lower` is its root's directory, or `layers` are those of its image, the uppermost first;
-    `volumes` is where named volumes lie. `address` is its own, "" in
-    the host's network or in none; `gateway` is where it reaches the host, and `publishing` the way of its published ports.
-    `asks_us`: it gets names from us. `rootless`: we aren't root, and it is only in a user namespace of its own."""
+    """Host resources allocated to a task.
+
+    - `lower`: overlay lower directory of the root filesystem.
+    - `layers`: image layers to use instead of `lower`, topmost first.
+    - `volumes`: directory that contains the named volumes.
+    - `address`: the task's IP address; "" with the `host` or `none` network.
+    - `gateway`: the host's address as seen from the task.
+    - `publishing`: the backend for published ports.
+    - `asks_us`: the task uses stackd's embedded DNS server.
+    - `rootless`: the daemon is not root, so the task runs in a user namespace.
+    """
 
     directory: Path
     lower: str
@@ -62,8 +69,10 @@ class Place:
 
 
 def make_plan(context: TaskContext, node: NodeDescription, place: Place) -> Plan:
-    """The plan of an expanded task that `check_supported` has passed. Raises TaskFault, with Retry.LATER if a file has yet
-    to come."""
+    """Build the plan for a task whose templates are expanded and that has passed `check_supported`.
+
+    Raises TaskFault, with Retry.LATER if a config or secret has not arrived yet.
+    """
     spec = context.spec
     container = spec.container
     hostname = hostname_of(context, node)
@@ -111,18 +120,18 @@ def make_plan(context: TaskContext, node: NodeDescription, place: Place) -> Plan
 
 
 def rights_in(container: ContainerSpec, *, isolated: bool, has_image: bool) -> RightsPlan:
-    """What the processes of a task may do."""
+    """Return the privileges of a task's processes, including the seccomp filter."""
     confined = isolated and is_confined(container, has_image=has_image)
     return replace(rights_of(container), seccomp=program_for(capabilities_of(container)) if confined else b"")
 
 
 def hostname_of(context: TaskContext, node: NodeDescription) -> str:
-    """The spec's, else in the host's network the host's, else the beginning of the task's id."""
+    """Return the task's hostname: the spec's if set, the node's with host networking, or else the short task ID."""
     return context.spec.container.hostname or (node.hostname if host_network(context.spec) else context.id[:12])
 
 
 def hosts_of(context: TaskContext, node: NodeDescription, place: Place) -> str:
-    """The part of the task's hosts file that doesn't depend on its neighbours."""
+    """Return the static part of the task's /etc/hosts, without entries for other tasks."""
     further = [line.replace("host-gateway ", f"{place.gateway} ", 1) for line in context.spec.container.hosts]
     if host_network(context.spec):
         return Path("/etc/hosts").read_text() + own_hosts("", "", further)
@@ -130,7 +139,7 @@ def hosts_of(context: TaskContext, node: NodeDescription, place: Place) -> str:
 
 
 def stop_signal(name: str) -> int:
-    """`SIGUSR1`, `USR1` or `10` as a number; "" is SIGTERM. Raises TaskFault for an unknown one."""
+    """Return the number of a signal given as `SIGUSR1`, `USR1` or `10`; "" means SIGTERM. Raises TaskFault if it is unknown."""
     if not name:
         return int(signal.SIGTERM)
     try:
@@ -142,11 +151,13 @@ def stop_signal(name: str) -> int:
 
 
 def _environment(spec: TaskSpec, place: Place, hostname: str) -> tuple[str, ...]:
-    """The spec's own variables over PATH and, where it isn't taken from the task's passwd file, HOME. One that is named
-    without a value is taken away, as Docker does."""
+    """Return the task's environment: defaults such as PATH, overridden by the spec's variables.
+
+    HOME is set here only if it doesn't come from the task's passwd file. A variable without a value is unset, as in Docker.
+    """
     path = DEFAULT_PATH
     if place.lower == HOST:
-        # The image is this host, so programs are also found where the daemon finds them (a Python under a home, say).
+        # The task runs on the host's files, so add the daemon's PATH (for example, for a Python in a home directory).
         path = ":".join(dict.fromkeys([*path.split(":"), *os.environ.get("PATH", "").split(":")])).strip(":")
     env = {"PATH": path}
     if place.isolated:
@@ -169,14 +180,18 @@ def _search_path(env: tuple[str, ...]) -> str:
 
 
 def _default_directory(place: Place) -> str:
-    """An image's root; on the host's root an empty place, or a server started there would serve the whole host."""
+    """Return the default working directory. On the host's root it is an empty directory, or a file server would expose the
+    host.
+    """
     if not place.isolated:
         return str(place.directory / "home")
     return "/tmp" if place.lower == HOST else "/"
 
 
 def _network_files(container: ContainerSpec, place: Place, hostname: str) -> tuple[FilePlan, ...]:
-    """What a task knows of itself and of resolvers. Its hosts file is another matter: that changes while it runs."""
+    """Return the task's /etc/hostname and /etc/resolv.conf. /etc/hosts is bind-mounted instead, because it changes at run
+    time.
+    """
     host = host_resolver(reachable=not place.address)
     if place.asks_us:
         text = own_resolver(ADDRESS, container.dns_search, container.dns_options, host)
@@ -194,7 +209,9 @@ def _hosts_mount(container: ContainerSpec, place: Place) -> tuple[MountPlan, ...
 
 
 def _ports(spec: TaskSpec, place: Place) -> tuple[PortPlan, ...]:
-    """The ports that the monitor holds: those of a task in its own network that rules forward. Relays hold the others."""
+    """Return the ports that the monitor reserves: those that nftables forwards into the task's network. Relays bind the
+    others.
+    """
     return tuple(
         PortPlan(port.published, port.protocol, port.host_ip, shared=port.mode is PublishMode.INGRESS)
         for port in spec.ports
@@ -207,7 +224,7 @@ _UNITS = {"": 1, "k": 1 << 10, "m": 1 << 20, "g": 1 << 30}
 
 
 def _log_size(log: LogDriver | None) -> tuple[int, int]:
-    """Bytes per file, and how many files; none for the driver that keeps nothing."""
+    """Return the maximum log file size in bytes and the number of files, which is 0 for the `none` driver."""
     if log is None:
         return LOG_BYTES, LOG_FILES
     if log.name == "none":
@@ -216,14 +233,17 @@ def _log_size(log: LogDriver | None) -> tuple[int, int]:
     size = _SIZE.fullmatch(options.get("max-size", str(LOG_BYTES)))
     files = options.get("max-file", str(LOG_FILES))
     if size is None or not files.isdigit() or int(files) < 1:
-        raise TaskFault("agent.process.log_driver", "the log's max-size has to be like 10m, its max-file a number from 1 on")
+        raise TaskFault(
+            "agent.process.log_driver",
+            "invalid log options: max-size must be a size such as 10m, and max-file must be at least 1",
+        )
     return int(size[1]) * _UNITS[size[2].lower()], int(files)
 
 
 def _file(context: TaskContext, node: NodeDescription, ref: FileRef, base: str) -> FilePlan:
     content = content_of(context, ref, node)
     if content is None:
-        text = f"the content of {ref.source} has not arrived"
+        text = f"config or secret {ref.source} has not arrived from the manager yet"
         raise TaskFault("agent.process.content_missing", text, retry=Retry.LATER)
     return FilePlan(os.path.join(base, ref.target), content.data, ref.uid, ref.gid, ref.mode)
 
@@ -241,14 +261,14 @@ def _mount(mount: Mount, number: int, place: Place) -> MountPlan:
 
 
 def _inner_path(subpath: str) -> str:
-    """A path inside a volume; raises TaskFault for one that leads out of it."""
+    """Normalize a volume subpath. Raises TaskFault if it could escape the volume."""
     if ".." in subpath.split("/"):
         raise TaskFault("agent.process.volume_name", f"invalid subpath of a volume: {subpath}")
     return subpath.strip("/")
 
 
 def volume_data(volumes: Path, name: str) -> Path:
-    """Where a named volume's files lie; raises TaskFault for a name that would lead elsewhere."""
+    """Return the data directory of a named volume. Raises TaskFault if the name could escape the volumes directory."""
     if "/" in name or name.startswith("."):
         raise TaskFault("agent.process.volume_name", f"invalid volume name: {name}")
     return volumes / name / "_data"

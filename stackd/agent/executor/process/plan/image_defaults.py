@@ -1,4 +1,4 @@
-"""A service's settings over those of its image, by the rules of Docker. Pure."""
+"""Merging of a service's container spec with its image's configuration, following Docker's rules."""
 
 from __future__ import annotations
 
@@ -11,11 +11,11 @@ from stackd.spec.stack import ContainerSpec, Healthcheck, Mount, MountType
 
 
 def dressed(container: ContainerSpec, image: Settings) -> ContainerSpec:
-    """What runs, with nothing left to the image."""
+    """Return the container spec with unset fields filled in from the image."""
     entrypoint, command = container.entrypoint, container.command
     if entrypoint is None:
         entrypoint = image.entrypoint
-        command = image.command if command is None else command  # an entrypoint of the service's own doesn't know these words
+        command = image.command if command is None else command  # a custom entrypoint discards the image's CMD
     return msgspec.structs.replace(
         container,
         entrypoint=entrypoint,
@@ -30,7 +30,7 @@ def dressed(container: ContainerSpec, image: Settings) -> ContainerSpec:
 
 
 def _healthcheck(own: Healthcheck | None, image: Healthcheck | None) -> Healthcheck | None:
-    """The image's check, with the times that the service gives it; or the service's, with times of the image."""
+    """Merge the health checks of the service and the image field by field. The service takes precedence."""
     if own is None or image is None:
         return own or image
     return Healthcheck(
@@ -44,7 +44,7 @@ def _healthcheck(own: Healthcheck | None, image: Healthcheck | None) -> Healthch
 
 
 def _volumes(container: ContainerSpec, image: Settings) -> tuple[Mount, ...]:
-    """The image's volumes, where the service mounts nothing of its own."""
+    """Return anonymous volumes for the image's VOLUME paths at which the service mounts nothing."""
     taken = {posixpath.normpath(mount.target) for mount in container.mounts}
     targets = dict.fromkeys(posixpath.normpath(path) for path in image.volumes if path.startswith("/"))
     return tuple(Mount(type=MountType.VOLUME, target=target) for target in targets if target not in taken)

@@ -1,8 +1,8 @@
-"""What a task on the host's own file tree sees of the host's people and keys, as nobody gave those to it.
+"""Masking of home directories and credentials for tasks that run on the host's root filesystem.
 
-/root and /home are empty for it, but for a home that its service names: by a path in its command, health check, environment or
-working directory, as `~`, or by running as the user who lives there. Folders of homes with programs on its PATH are there too,
-but not the rest of those homes. Password hashes and the host's SSH keys are left out of their files. A bind mount shows all.
+/root and /home appear empty. A home directory is visible only if the service refers to it: by a path in its command, health
+check, environment or working directory, by `~`, or by running as its owner. Subdirectories of a home that contain programs on
+the task's PATH are also visible. Password hashes and SSH host keys are blanked out. Bind mounts are never masked.
 """
 
 from __future__ import annotations
@@ -21,31 +21,31 @@ _PASSWORDS = ("/etc/shadow", "/etc/gshadow")
 _KEYS = ("/etc/shadow-", "/etc/gshadow-", "/var/backups/*shadow*", "/etc/ssh/ssh_host_*_key")
 
 _SYSTEM_PATH = frozenset({"/usr/sbin", "/usr/bin", "/sbin", "/bin"})
-"""What the host's packages install; nothing there leads into a home."""
+"""PATH directories managed by the system's packages. They are assumed to contain no symlinks into home directories."""
 
 _PATH_IN_TEXT = re.compile(r"""(?<![\w.~}/-])/[^\s"'`;:,()|&<>]*""")
 _OWN_HOME = re.compile(r"(?<![\w./-])~(?![\w.-])|\$\{?HOME\b")
 _OPEN = re.compile(r"[$*?{\[]")
-"""What a shell has yet to replace."""
+"""Pattern for shell variables and glob characters that have not been expanded yet."""
 
 _MOST_LINKS = 40
-"""As many as the kernel follows."""
+"""Maximum number of symlinks to follow, the same as the kernel's limit."""
 
 
 class Homes:
-    """Where people's homes are: that of root, and the folder of all others."""
+    """Decides which home directories a task may see. `root` is root's home, and `others` is the parent of all other homes."""
 
     def __init__(self, root: str = "/root", others: str = "/home") -> None:
         self._root = os.path.realpath(root)
         self._others = os.path.realpath(others)
 
     def seen_by(self, container: ContainerSpec, search_path: str) -> tuple[tuple[str, ...], tuple[str, ...]]:
-        """The places that are empty for the task of a service, and what it sees in them nevertheless."""
+        """Return the directories to mask for a service's tasks, and the paths inside them that stay visible."""
         shown = _outermost({*self._named(container), *self._needed_by_programs(search_path)})
         return tuple(place for place in (self._root, self._others) if os.path.isdir(place) and place not in shown), shown
 
     def _named(self, container: ContainerSpec) -> Iterator[str]:
-        """Homes that the service's own words lead into."""
+        """Yield the home directories that the container spec refers to."""
         argv = (*(container.entrypoint or ()), *(container.command or ()))
         test = container.healthcheck.test if container.healthcheck else ()
         text = "\n".join((*argv, *(test or ()), container.working_dir, *container.env))
@@ -55,13 +55,13 @@ class Homes:
             for step in _steps(path):
                 for found in look(step):
                     yield found
-                    look = self._folder  # what it leads on to is a program's own affair
+                    look = self._folder  # for further symlink targets, expose only the subdirectory
         home = _home_of_user(container.user)
         if home != self._root or _OWN_HOME.search(text):
             yield from self._home(home)
 
     def _needed_by_programs(self, search_path: str) -> Iterator[str]:
-        """Folders of homes that are on the PATH, or that links there lead to."""
+        """Yield the subdirectories of homes that are on the PATH or are the target of a symlink on the PATH."""
         for folder in dict.fromkeys(search_path.split(":")):
             if folder in _SYSTEM_PATH or not os.path.isdir(folder):
                 continue
@@ -71,7 +71,9 @@ class Homes:
                     yield from self._folder(step)
 
     def _home(self, path: str) -> Iterator[str]:
-        """The home that `path` lies in; all of them if it leaves open which."""
+        """Yield the home directory that contains `path`, or the parent of all homes if the user name is missing or a
+        pattern.
+        """
         if _inside(path, self._root):
             yield self._root
         elif _inside(path, self._others):
@@ -79,13 +81,13 @@ class Homes:
             yield self._others if not name or _OPEN.search(name) else f"{self._others}/{name}"
 
     def _folder(self, path: str) -> Iterator[str]:
-        """What lies directly in the home and holds `path`: `HOME/.pyenv` of `HOME/.pyenv/shims`."""
+        """Yield the top-level entry of a home directory that contains `path`, such as `HOME/.pyenv` for `HOME/.pyenv/shims`."""
         for home in self._home(path):
             yield f"{home}/{path.removeprefix(home).strip('/').partition('/')[0]}".rstrip("/")
 
 
 def _steps(path: str) -> Iterator[str]:
-    """Where a path leads: itself, and what it links to if it is a link, each with the links above it resolved."""
+    """Yield `path` and each target in its symlink chain, with parent directories resolved."""
     for _ in range(_MOST_LINKS):
         above, name = os.path.split(path)
         path = os.path.join(os.path.realpath(above), name)
@@ -99,11 +101,11 @@ def _home_of_user(user: str) -> str:
     try:
         return os.path.realpath(users.resolve(user).home)
     except LookupError:
-        return ""  # the task will say so
+        return ""  # the unknown user is reported when the task is prepared
 
 
 def _outermost(paths: Iterable[str]) -> tuple[str, ...]:
-    """Those that exist and lie in no other."""
+    """Return the paths that exist and are not inside another of the paths."""
     kept: list[str] = []
     for path in sorted(paths):
         if os.path.exists(path) and not any(_inside(path, other) for other in kept):
@@ -116,14 +118,14 @@ def _inside(path: str, place: str) -> bool:
 
 
 def without_keys() -> tuple[FilePlan, ...]:
-    """The host's files of passwords and keys as the task has them: users without their hashes, keys without content."""
+    """Return replacements for the host's credential files: shadow files without password hashes, and empty key files."""
     passwords = [_in_place_of(path, _without_hashes(path)) for path in _PASSWORDS if os.path.exists(path)]
     keys = [_in_place_of(path, b"") for pattern in _KEYS for path in glob.glob(pattern) if os.path.isfile(path)]
     return (*passwords, *keys)
 
 
 def _without_hashes(path: str) -> bytes:
-    """The rows with `*` for each password (shadow(5)), so that users stay what they are."""
+    """Return a shadow(5) file with each password hash replaced by `*`, so that the accounts remain valid."""
     with open(path, "rb") as file:
         return re.sub(rb"(?m)^([^:\n]*):[^:\n]*[^:\n!*][^:\n]*:", rb"\1:*:", file.read())
 

@@ -1,6 +1,6 @@
-"""What a process task may do, from the words of a stack file to the kernel's numbers. Pure.
+"""Translation of capabilities, ulimits, sysctls and security options from a stack file into kernel values.
 
-Raises TaskFault for a word that the kernel doesn't know, and for what can't be kept apart from the host.
+Raises TaskFault for unknown names, and for settings that are not namespaced and would affect the host.
 """
 
 from __future__ import annotations
@@ -20,17 +20,17 @@ SYS_RESOURCE SYS_TIME SYS_TTY_CONFIG MKNOD LEASE AUDIT_WRITE AUDIT_CONTROL SETFC
 BLOCK_SUSPEND AUDIT_READ PERFMON BPF CHECKPOINT_RESTORE
 """
 CAPABILITIES = tuple(_NAMES.split())
-"""In the order of their numbers (capabilities(7))."""
+"""Capability names, indexed by capability number (capabilities(7))."""
 
 _KEPT = "CHOWN DAC_OVERRIDE FOWNER FSETID KILL SETGID SETUID SETPCAP NET_BIND_SERVICE NET_RAW SYS_CHROOT AUDIT_WRITE SETFCAP"
 DEFAULT_CAPABILITIES = frozenset(_KEPT.split())
-"""What root keeps inside a task: Docker's default set without MKNOD, because no device cgroup stands behind it here."""
+"""Default capabilities of root in a task: Docker's default set without MKNOD, because there is no device cgroup."""
 
 _LIMITS = {
     name.removeprefix("RLIMIT_").lower(): int(getattr(resource, name)) for name in dir(resource) if name.startswith("RLIMIT_")
 }
 _LIMITS |= {"locks": 10}
-"""Resource limits by Docker's names (setrlimit(2)); Python doesn't know `locks`."""
+"""setrlimit(2) resource numbers by Docker's ulimit name. Python's resource module lacks `locks`."""
 
 _OWN_SYSCTLS = frozenset(
     {
@@ -39,16 +39,16 @@ _OWN_SYSCTLS = frozenset(
     }
 )
 _OWN_SYSCTL_TREES = ("fs.mqueue.", "net.")
-"""Settings of the kernel that each namespace has for itself; Docker allows the same."""
+"""Namespaced sysctls, which a task may set. Docker allows the same ones."""
 
 _TRUE_ALREADY = ("apparmor=unconfined", "label=disable", "label:disable", "systempaths=confined")
-"""Security options that ask for what every process task is."""
+"""Security options that are accepted and have no effect, because they already hold for every process task."""
 
 _CONFINED, _UNCONFINED = "seccomp=builtin", "seccomp=unconfined"
 
 
 def rights_of(container: ContainerSpec) -> RightsPlan:
-    """The rights of a task, but for the system calls that it may make."""
+    """Return a task's privileges and rlimits, without the seccomp filter."""
     return RightsPlan(
         capabilities=_bits(capabilities_of(container)),
         no_new_privileges=_no_new_privileges(container),
@@ -60,14 +60,17 @@ def rights_of(container: ContainerSpec) -> RightsPlan:
 
 
 def is_confined(container: ContainerSpec, *, has_image: bool) -> bool:
-    """Whether only the system calls of Docker's profile are allowed: to an image unless it says otherwise, and to others if
-    they ask for it."""
+    """Return True if Docker's seccomp profile applies. It is the default for tasks with an image, and opt-in for other
+    tasks.
+    """
     options = {option.replace(":", "=", 1) for option in container.security_options}
     return not container.privileged and _UNCONFINED not in options and (has_image or _CONFINED in options)
 
 
 def capabilities_of(container: ContainerSpec) -> frozenset[str]:
-    """Docker's rule: of all that is added what is dropped is left out, of all that is dropped what is added is kept."""
+    """Return the task's capabilities after applying `cap_add` and `cap_drop`. As in Docker, a named capability overrides
+    ALL.
+    """
     if container.privileged:
         return frozenset(CAPABILITIES)
     added, dropped = _named(container.cap_add), _named(container.cap_drop)
@@ -91,14 +94,17 @@ def _bits(names: AbstractSet[str]) -> int:
 
 
 def _no_new_privileges(container: ContainerSpec) -> bool:
-    """On unless the task is privileged or says otherwise. Raises TaskFault for an option that isn't known here."""
+    """Return True if no_new_privs should be set, which is the default unless the task is privileged.
+
+    Raises TaskFault for an unsupported security option.
+    """
     wanted = not container.privileged
     for option in container.security_options:
         name, _, value = option.replace(":", "=", 1).partition("=")
         if name == "no-new-privileges" and value in ("", "true", "false"):
             wanted = value != "false"
         elif option not in _TRUE_ALREADY and option.replace(":", "=", 1) not in (_CONFINED, _UNCONFINED):
-            text = f"the process executor doesn't know the security option {option}"
+            text = f"the process executor does not support the security option {option}"
             raise TaskFault("agent.process.unsupported", text)
     return wanted
 
@@ -110,13 +116,12 @@ def _limit(limit: Ulimit) -> tuple[int, int, int]:
 
 
 def sysctls_of(settings: Pairs, *, host_network: bool) -> Pairs:
-    """The files behind settings of the kernel, with what is to be written. Raises TaskFault for one that would change the
-    host."""
+    """Return the /proc/sys path and value of each sysctl. Raises TaskFault for a sysctl that would affect the host."""
     return tuple((_sysctl_file(name, host_network=host_network), value) for name, value in settings)
 
 
 def _sysctl_file(name: str, *, host_network: bool) -> str:
     trees = ("fs.mqueue.",) if host_network else _OWN_SYSCTL_TREES
     if (name not in _OWN_SYSCTLS and not name.startswith(trees)) or "/" in name or ".." in name:
-        raise TaskFault("agent.process.sysctl", f"the setting {name} is the host's, not a task's own")
+        raise TaskFault("agent.process.sysctl", f"cannot set sysctl {name}: it is not namespaced and would affect the host")
     return "/proc/sys/" + name.replace(".", "/")

@@ -1,4 +1,4 @@
-"""What this process may do on its host, and what a task with an image is like where that isn't much."""
+"""Detection of the daemon's privileges, and the restrictions on running images in rootless mode."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ _ROOT = ("", "0", "root")
 
 @cache
 def may_isolate() -> bool:
-    """Whether we may make namespaces. Root in a container often may not: there it is a user like any other."""
+    """Return True if the daemon can create namespaces. Root in a container often lacks the required capabilities."""
     status = Path("/proc/self/status").read_text()
     effective = next(int(line.split()[1], 16) for line in status.splitlines() if line.startswith("CapEff:"))
     return os.geteuid() == 0 and all(effective >> capability & 1 for capability in (_CAP_NET_ADMIN, _CAP_SYS_ADMIN))
@@ -31,8 +31,9 @@ def may_isolate() -> bool:
 
 @cache
 def trouble_with_images(folder: Path) -> str:
-    """Why tasks can't run images that lie in this folder; "" if they can. Without root that takes user namespaces, which are
-    tried out."""
+    """Return the reason why images stored in `folder` cannot be run, or "" if they can. Without root, this tests user
+    namespaces.
+    """
     if may_isolate():
         return ""
     library = str(Path(images.__file__).parents[2])
@@ -40,14 +41,16 @@ def trouble_with_images(folder: Path) -> str:
     try:
         tried = subprocess.run(command, capture_output=True, text=True, timeout=_TRIAL_SECONDS, check=True)
     except (OSError, subprocess.SubprocessError) as error:
-        return f"user namespaces can't be tried out: {error}"
+        return f"cannot test for user namespace support: {error}"
     return tried.stdout.strip()
 
 
 def on_hosts_network(context: TaskContext, trouble: str) -> TaskContext:
-    """A task with an image as it is without root. Raises TaskFault if it can't be."""
+    """Return the task context switched to host networking, as rootless mode requires. Raises TaskFault if the task needs
+    root.
+    """
     if trouble:
-        text = f"without root {context.spec.container.image} can't be run here: {trouble}"
+        text = f"cannot run {context.spec.container.image} without root on this node: {trouble}"
         raise TaskFault("agent.process.needs_root", text, hint="run stackd as root, or use the Docker executor")
     networks = [attachment.network for attachment in context.spec.networks]
     if "none" in networks:
@@ -57,7 +60,7 @@ def on_hosts_network(context: TaskContext, trouble: str) -> TaskContext:
 
 
 def check_rootless(spec: TaskSpec) -> None:
-    """Raise TaskFault for what a service or its image asks for that takes more than one user."""
+    """Raise TaskFault if the service or its image uses a setting that rootless mode does not support, such as another user."""
     container = spec.container
     user, _, group = container.user.partition(":")
     if user not in _ROOT or group not in _ROOT:
@@ -81,5 +84,5 @@ def _only_with_root(container: ContainerSpec) -> dict[str, bool]:
 
 
 def _needs_root(what: str) -> TaskFault:
-    text = f"{what} needs root: without it a container has one user, root, and the network of the host"
+    text = f"{what} needs root: a rootless container has only the root user and uses the host's network"
     return TaskFault("agent.process.needs_root", text, hint="run stackd as root, or use the Docker executor")

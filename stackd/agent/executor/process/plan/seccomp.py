@@ -1,7 +1,7 @@
-"""Docker's default seccomp profile as a program for the kernel: which system calls a task may make, given its capabilities.
+"""Compilation of Docker's default seccomp profile into a BPF filter for a given set of capabilities.
 
-`docker-seccomp.json` is the profile of moby 20.10.24, unchanged (Apache-2.0, see NOTICE). libseccomp, which every host with
-systemd has, turns it into a program once for each set of capabilities; whoever starts a task only hands that to the kernel.
+`docker-seccomp.json` is the unmodified profile of moby 20.10.24 (Apache-2.0, see NOTICE). libseccomp, which every systemd host
+has, compiles it once per capability set. The launcher only loads the result into the kernel.
 """
 
 from __future__ import annotations
@@ -21,14 +21,14 @@ from stackd.base.errors import TaskFault
 _PROFILE = Path(__file__).with_name("docker-seccomp.json")
 
 _WITHHELD = frozenset({"io_uring_enter", "io_uring_register", "io_uring_setup"})
-"""What Docker has refused only since version 25: too many ways out of containers led through it."""
+"""System calls that Docker has blocked since version 25, because io_uring enabled many container escapes."""
 
 _ALLOW, _ERRNO = 0x7FFF0000, 0x00050000
 _EPERM, _ENOSYS = 1, 38
 
 _OPERATIONS = ("", "NE", "LT", "LE", "EQ", "GE", "GT", "MASKED_EQ")
 _ALSO_RUNS = {"x86_64": (b"x86", b"x32"), "aarch64": (b"arm",)}
-"""What programs of other architectures a machine runs, in libseccomp's words."""
+"""Additional architectures whose binaries each machine type can run, by libseccomp name."""
 
 _GO_NAMES = {"x86_64": "amd64", "aarch64": "arm64", "armv7l": "arm"}
 
@@ -65,7 +65,7 @@ class _Rule(msgspec.Struct, frozen=True, rename="camel"):
 
     @property
     def answer(self) -> int:
-        """What the kernel is to do, in its own words."""
+        """Return the rule's action as a seccomp return value."""
         return _ALLOW if self.action == "SCMP_ACT_ALLOW" else _ERRNO | (self.errno_ret or _EPERM)
 
 
@@ -74,15 +74,17 @@ class _Profile(msgspec.Struct):
 
 
 class _Comparison(ctypes.Structure):
-    """scmp_arg_cmp of seccomp.h."""
+    """`struct scmp_arg_cmp` from seccomp.h."""
 
     _fields_ = (("arg", ctypes.c_uint), ("op", ctypes.c_int), ("a", ctypes.c_uint64), ("b", ctypes.c_uint64))
 
 
 @cache
 def program_for(capabilities: frozenset[str]) -> bytes:
-    """The program for tasks with these capabilities (`NET_RAW`), in the form of seccomp(2). Raises
-    TaskFault("agent.process.seccomp") on a host that can't make one."""
+    """Return the seccomp BPF filter for tasks with the given capabilities, such as `NET_RAW`.
+
+    Raises TaskFault("agent.process.seccomp") if the host cannot compile it.
+    """
     machine = os.uname()
     kernel = tuple(int(part) for part in machine.release.split("-")[0].split(".")[:2])
     rules = msgspec.json.decode(_PROFILE.read_bytes(), type=_Profile).syscalls
@@ -109,8 +111,10 @@ def _library() -> Any:
     try:
         library = ctypes.CDLL("libseccomp.so.2")
     except OSError as error:
-        hint = "install it (Debian: libseccomp2), or say `security_opt: [seccomp=unconfined]`"
-        raise TaskFault("agent.process.seccomp", "this host has no libseccomp to confine containers with", hint=hint) from error
+        hint = "install libseccomp (Debian: libseccomp2), or set `security_opt: [seccomp=unconfined]`"
+        raise TaskFault(
+            "agent.process.seccomp", "cannot apply the seccomp profile: libseccomp is not installed", hint=hint
+        ) from error
     library.seccomp_init.restype = ctypes.c_void_p
     library.seccomp_arch_native.restype = library.seccomp_arch_resolve_name.restype = ctypes.c_uint32
     library.seccomp_arch_add.argtypes = [ctypes.c_void_p, ctypes.c_uint32]
@@ -122,7 +126,7 @@ def _library() -> Any:
 
 def _add(library: Any, context: int, rule: _Rule, number: int) -> None:
     if rule.answer == _ERRNO | _EPERM:
-        return  # that is what becomes of everything else
+        return  # this is already the default action
     compared = [
         _Comparison(one.index, _OPERATIONS.index(one.op.removeprefix("SCMP_CMP_")), one.value, one.value_two)
         for one in rule.args or ()
@@ -141,16 +145,18 @@ def _exported(library: Any, context: int) -> bytes:
 
 
 def _unknown_is_said(native: int, newest: int) -> Iterator[bytes]:
-    """Instructions that answer calls newer than the profile by "there is none", as runc does: programs then take an older one,
-    where they would give up if it were forbidden."""
+    """Yield BPF instructions that return ENOSYS for system calls newer than the profile, as runc does.
+
+    Programs fall back to an older system call on ENOSYS, but fail on EPERM.
+    """
     load, equal, greater, back = 0x20, 0x15, 0x25, 0x06
     yield struct.pack("=HBBI", load, 0, 0, 4)  # the architecture
     yield struct.pack("=HBBI", equal, 0, 3, native)
-    yield struct.pack("=HBBI", load, 0, 0, 0)  # the call's number
+    yield struct.pack("=HBBI", load, 0, 0, 0)  # the system call number
     yield struct.pack("=HBBI", greater, 0, 1, newest)
     yield struct.pack("=HBBI", back, 0, 0, _ERRNO | _ENOSYS)
 
 
 def _check(code: int) -> None:
     if code < 0:
-        raise TaskFault("agent.process.seccomp", f"the system calls of containers can't be confined: {os.strerror(-code)}")
+        raise TaskFault("agent.process.seccomp", f"cannot compile the seccomp profile: {os.strerror(-code)}")

@@ -1,4 +1,6 @@
-"""What the process executor can't do, said before anything is made: a fault with a reason, never a key that is ignored."""
+"""Checks for settings that the process executor does not support. They run before any setup, so no setting is silently
+ignored.
+"""
 
 from __future__ import annotations
 
@@ -16,10 +18,10 @@ from stackd.engine.state.values import NodeDescription
 from stackd.spec.stack import CONTAINER, ContainerSpec, LogDriver, Mount, MountType, NetworkSpec, TaskSpec
 
 _ARCHITECTURES = {"x86_64": "amd64", "aarch64": "arm64", "armv7l": "arm"}
-"""The kernel's names of architectures, as platforms of images are written."""
+"""Image platform architecture for each `uname -m` value."""
 
 _PULLED_NOWHERE = ("", "missing", "if_not_present", "never")
-"""Pull policies that mean nothing where there is nothing to pull."""
+"""Pull policies that are accepted for a task without an image."""
 
 _LOG_DRIVERS = ("", "json-file", "local", "none")
 _LOG_OPTIONS = ("max-size", "max-file")
@@ -28,8 +30,10 @@ _BRIDGE_DRIVERS = ("", "overlay", "bridge")
 
 
 def check_supported(context: TaskContext, node: NodeDescription, *, isolated: bool, is_told: bool = False) -> None:
-    """Raise TaskFault for what this executor can't do on this host. `is_told`: the task has no network of its own, and
-    listens on a port that it was given."""
+    """Raise TaskFault if the task uses a setting that this executor cannot provide on this host.
+
+    `has_assigned_port` means that the task has no network namespace and listens on a host port assigned to it.
+    """
     spec = context.spec
     container = spec.container
     for sentence in _unsupported(container, node, runs_image(spec)):
@@ -39,7 +43,7 @@ def check_supported(context: TaskContext, node: NodeDescription, *, isolated: bo
     _check_log(spec.log)
     _check_networks(context, is_connected=bool(context.assignment.attachments) and KNOWS_NETWORKS in node.features)
     if any(port.published == 0 for port in spec.ports):
-        text = "no number was found for a published port"
+        text = "no host port was assigned to a published port"
         raise TaskFault("agent.process.port_unset", text, hint="write PUBLISHED:TARGET, such as 8080:80")
     if not isolated:
         _check_unprivileged(spec)
@@ -48,52 +52,53 @@ def check_supported(context: TaskContext, node: NodeDescription, *, isolated: bo
 
 
 def runs_image(spec: TaskSpec) -> bool:
-    """Whether the task runs on the files of its image. Else it does on the host's, which is what services have always meant
-    that don't say so."""
+    """Return True if the task runs in its image. By default, a process task runs on the host's filesystem instead."""
     return spec.executor == CONTAINER
 
 
 def check_command(spec: TaskSpec) -> None:
-    """Raise TaskFault if nobody says what the task runs: neither its service nor, if it runs on one, its image."""
+    """Raise TaskFault if neither the service nor its image specifies a command."""
     container = spec.container
     if container.entrypoint or container.command:
         return
     if runs_image(spec):
-        text = f"neither the service nor {container.image} says what to run"
+        text = f"neither the service nor {container.image} specifies a command"
         raise TaskFault("agent.process.no_command", text, hint="give the service a `command`")
     raise TaskFault(
         "agent.process.no_command",
-        "the service runs on the files of its node, and doesn't say what it runs",
-        hint="give it a `command`; or to run its image, say `executor: container` under its `x-stackd`",
+        "the service runs on the node's filesystem without an image, but has no command",
+        hint="set `command`, or set `executor: container` under `x-stackd` to run the service's image",
     )
 
 
 def host_network(spec: TaskSpec) -> bool:
-    """Whether the task is to stay in the host's own network."""
+    """Return True if the task uses the host's network namespace."""
     return any(attachment.network == "host" for attachment in spec.networks)
 
 
 def _unsupported(container: ContainerSpec, node: NodeDescription, has_image: bool) -> Iterator[str]:
-    """Sentences about keys that have no meaning without a container runtime, Windows or an image."""
+    """Yield an error message for each unsupported setting, such as those that need an OCI runtime, Windows or an image."""
     if container.runtime:
-        yield f"runtime {container.runtime}: there are no container runtimes without an engine"
+        yield f"runtime {container.runtime} requires the Docker executor"
     if container.isolation not in ("", "default"):
-        yield f"isolation {container.isolation} is for Windows"
+        yield f"isolation {container.isolation} is only supported on Windows"
     if container.credentials is not None:
-        yield "credential specs are for Windows"
+        yield "credential specs are only supported on Windows"
     if container.init is False:
-        yield "init: false: every process task has an init"
+        yield "`init: false` is not supported: process tasks always run under an init process"
     if container.pull_policy not in _PULLED_NOWHERE and not has_image:
-        yield f"pull_policy {container.pull_policy}: the service runs on the files of its node, so there is nothing to pull"
+        yield f"pull_policy {container.pull_policy} does not apply: the service runs on the node's filesystem without an image"
     if container.platform and not _runs_on(container.platform, node):
-        yield f"platform {container.platform}: this node is {node.os}/{_ARCHITECTURES.get(node.arch, node.arch)}"
+        yield (
+            f"platform {container.platform} is not supported: this node is {node.os}/{_ARCHITECTURES.get(node.arch, node.arch)}"
+        )
     for device in container.devices:
         if set(device.permissions) != set("rwm"):
-            yield f"the device {device.target} can't be kept from being read, written or made anew: permissions have to be rwm"
+            yield f"cannot restrict access to device {device.target}: permissions must be rwm"
 
 
 def _runs_on(platform: str, node: NodeDescription) -> bool:
-    """Whether `os/arch[/variant]` is this node; the variant is about images."""
+    """Return True if the platform `os/arch[/variant]` matches this node. The variant is ignored."""
     system, _, rest = platform.partition("/")
     architecture = rest.partition("/")[0]
     return system == node.os and architecture in ("", node.arch, _ARCHITECTURES.get(node.arch))
@@ -102,7 +107,10 @@ def _runs_on(platform: str, node: NodeDescription) -> bool:
 def _check_mount(mount: Mount) -> None:
     where = f"the {mount.type} mount at {mount.target}"
     if mount.type in (MountType.NPIPE, MountType.CLUSTER, MountType.IMAGE):
-        raise TaskFault("agent.process.unsupported", f"{where}: the process executor has binds, local volumes and tmpfs")
+        raise TaskFault(
+            "agent.process.unsupported",
+            f"{where} is not supported: the process executor supports only bind mounts, local volumes and tmpfs",
+        )
     if mount.type is MountType.VOLUME and (mount.driver not in ("", "local") or mount.driver_options):
         raise TaskFault("agent.process.volume_driver", f"volume {mount.source}: only plain local volumes are supported here")
     if mount.subpath and mount.type is not MountType.VOLUME:
@@ -114,11 +122,15 @@ def _check_mount(mount: Mount) -> None:
     kind = mount.propagation.removeprefix("r")
     if kind in ("shared", "slave") and not _is_passed_on(mount.source, kind):
         text = f"bind source {mount.source} is not on a {kind} mount of the host, so nothing would be propagated"
-        raise TaskFault("agent.process.propagation", text, hint="`mount --make-rshared` on the host, or leave propagation out")
+        raise TaskFault(
+            "agent.process.propagation", text, hint="run `mount --make-rshared` on the host, or remove the propagation option"
+        )
 
 
 def _is_passed_on(source: str, kind: str) -> bool:
-    """Whether the mount that holds `source` is shared, or for a slave at least a slave itself."""
+    """Return True if the host mount that contains `source` supports the propagation: shared needs shared, slave needs shared or
+    slave.
+    """
     real = Path(os.path.realpath(source))
     best, peers = "", ""
     for mount in mounts():
@@ -131,15 +143,14 @@ def _check_log(log: LogDriver | None) -> None:
     if log is None:
         return
     if log.name not in _LOG_DRIVERS:
-        raise TaskFault("agent.process.log_driver", f"the process executor has no log driver {log.name}")
+        raise TaskFault("agent.process.log_driver", f"the process executor does not support log driver {log.name}")
     unknown = sorted(key for key, _ in log.options if key not in _LOG_OPTIONS)
     if unknown:
-        raise TaskFault("agent.process.log_driver", f"the process executor has no log option {unknown[0]}")
+        raise TaskFault("agent.process.log_driver", f"the process executor does not support log option {unknown[0]}")
 
 
 def _check_networks(context: TaskContext, *, is_connected: bool) -> None:
-    """Where managers give no addresses all networks are one bridge with IPv4 addresses of its own: what can't be true of that
-    is refused."""
+    """Reject unsupported network settings. Without addresses from the managers, all networks share one IPv4 bridge."""
     for attachment in context.spec.networks:
         spec = context.networks.get(attachment.network)
         is_real = is_connected and spec is not None and spec.driver == OVERLAY
@@ -149,20 +160,22 @@ def _check_networks(context: TaskContext, *, is_connected: bool) -> None:
             *(_network_needs(spec) if spec is not None and not is_real else []),
         ]
         if sentences:
-            text = f"network {attachment.network}: the process executor has no {sentences[0]}"
-            raise TaskFault("agent.process.network", text, hint="use the Docker executor, or leave it out")
+            text = f"network {attachment.network}: the process executor does not support {sentences[0]}"
+            raise TaskFault("agent.process.network", text, hint="use the Docker executor, or remove the setting")
 
 
 def _network_needs(spec: NetworkSpec) -> list[str]:
     return [
         *([f"driver {spec.driver}"] if spec.driver not in _BRIDGE_DRIVERS else []),
         *(["IPv6"] if spec.ipv6 else []),
-        *(["subnets to choose"] if spec.pools or spec.ipam_driver not in ("", "default") else []),
+        *(["custom subnets"] if spec.pools or spec.ipam_driver not in ("", "default") else []),
     ]
 
 
 def _check_unprivileged(spec: TaskSpec) -> None:
-    """Without root a task shares the host's file tree and network: what would change either is refused, never ignored."""
+    """Reject settings that need root. Without root, a task shares the host's filesystem and network and cannot change
+    either.
+    """
     container = spec.container
     needs = [
         *([f"running {container.image}"] if runs_image(spec) else []),
@@ -177,13 +190,13 @@ def _check_unprivileged(spec: TaskSpec) -> None:
     if needs:
         raise TaskFault(
             "agent.process.needs_root",
-            f"{needs[0]} needs root: a process task of a normal user has no file tree and no namespaces of its own",
+            f"{needs[0]} needs root: an unprivileged process task has no root filesystem or namespaces of its own",
             hint="run stackd as root (in a container: with CAP_SYS_ADMIN and CAP_NET_ADMIN), or use the Docker executor",
         )
 
 
 def _root_only(container: ContainerSpec) -> dict[str, object]:
-    """Keys that need namespaces or rights."""
+    """Return the values of the settings that need namespaces or privileges, by stack file key."""
     return {
         "read_only": container.read_only,
         "group_add": container.groups,
@@ -202,12 +215,13 @@ def _root_only(container: ContainerSpec) -> dict[str, object]:
 
 
 def _check_ports(spec: TaskSpec) -> None:
-    """In the host's network a port is published by listening on it."""
+    """Reject port mappings for a task in the host's network, where the published and target ports must be equal."""
     for port in spec.ports:
         if port.published != port.target:
             raise TaskFault(
                 "agent.process.port_map",
-                f"port {port.published}:{port.target} can't be mapped in the host's own network: both have to be the same",
+                f"cannot map port {port.published}:{port.target} in the host's network: the published and target ports "
+                "must be equal",
                 hint=f"publish {port.target}:{port.target}, or give the task a network (without root: "
                 "let the program listen on the port {{.Task.Port}})",
             )
