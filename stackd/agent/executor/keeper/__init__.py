@@ -1,3 +1,4 @@
-"""Holds the sockets at which containers ask for names, since containers have no monitor that would: one process for all of a
-data directory. While there is no daemon it answers there. It imports nothing that costs memory.
+"""The DNS keeper: one process per data directory that holds the DNS sockets of Docker containers, which have no monitor.
+
+It serves their queries while the daemon is down, and imports only lightweight modules.
 """

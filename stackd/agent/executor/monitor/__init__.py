@@ -1,5 +1,5 @@
-"""One program per task that outlives the daemon: builds the task's world, holds it at the gate, keeps its log, records its end.
+"""The per-task monitor process, comparable to a containerd shim. It outlives the daemon.
 
-Only modules of the standard library that cost little memory may be imported here, and of stackd nothing but this package:
-a node runs one monitor per task.
+A monitor creates the task's namespaces and root filesystem, starts the task on request, writes its log and records its exit.
+Because there is one monitor per task, this package may import only lightweight standard library modules and its own modules.
 """

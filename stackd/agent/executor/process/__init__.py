@@ -1,18 +1,23 @@
-"""Tasks as processes of this host, with no engine at all.
+"""The process executor, which runs tasks as Linux processes without Docker Engine.
 
-executor    the port: one per state directory
-task        the controller: one per task
-spec        from a task's spec to a monitor's plan, and faults for what can't be done
-plan        what a monitor is told
-host        directories, roots, volumes, network and control groups that tasks share
-directory   what is found of a task on disk
-channel     the daemon's end of a monitor
-listeners   who has a port that is taken
-privacy     which of the host's homes and keys a task sees
-health      what counts as healthy (pure)
-logs        reading and following a task's log
+executor        the `Executor` implementation, one per state directory
+controller      the `Controller` implementation, one per task
+prepare         setup of a task before it starts
+plan            translation of a task spec into a monitor plan
+host            directories, volumes, network and cgroups shared by all tasks
+monitor_client  client for a task's monitor process
+zygote          client for the fork server that starts monitors
+cgroups         cgroup v1 and v2 drivers
+images          image pulls and retention
+health          health check state machine
+logs            reading and following a task's log
+exec            exec sessions
+container_api   Docker container API endpoints
+stats           resource usage from /proc
+freezer         pause and resume
+orphans         cleanup after a deleted data directory
 
-The monitor itself is `stackd.agent.executor.monitor`: a program of its own that imports none of this.
+The monitor is a separate program, `stackd.agent.executor.monitor`, and imports nothing from this package.
 """
 
 from stackd.agent.executor.process.executor import ProcessExecutor, way_of_ports

@@ -111,7 +111,7 @@ class Images:
         """Start an image pull in a daemon thread, which doesn't delay shutdown."""
 
         def run_pull() -> None:
-            from stackd.images.registry import pull  # most daemons never need it
+            from stackd.images.registry import pull  # lazy import: most daemons never need it
 
             wanted = platform_of(platform, os.uname().machine)
             pull(self.store, name, wanted, lambda text: log.info("pulling %s", text), login=self.logins.find(name))

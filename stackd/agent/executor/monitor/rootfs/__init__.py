@@ -1,1 +1,1 @@
-"""TODO: say in one sentence what this package does."""
+"""Setup of a task's root filesystem inside its mount namespace: overlays, volumes, devices, /proc, /sys and users."""

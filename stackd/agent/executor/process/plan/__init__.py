@@ -1,1 +1,1 @@
-"""TODO: say in one sentence what this package does."""
+"""Validation of a task spec and its translation into a monitor plan: mounts, privileges, seccomp and image defaults."""
