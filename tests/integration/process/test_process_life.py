@@ -1,4 +1,4 @@
-"""Life of a process task on a real kernel: prepare, gate, start, exit codes, signals, stop, remove."""
+"""Lifecycle tests of process tasks on a real kernel: prepare, start, exit codes, signals, health checks, stop and remove."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ from tests.support.hosts.process_host import Bench, a_task, drive, lines_of, no_
 pytestmark = pytest.mark.needs("root", "net")
 
 
-def test_a_task_runs_ends_and_leaves_nothing_behind(tmp_path: Path) -> None:
+def test_process_task_reports_exit_code_and_output_and_is_removed_cleanly(tmp_path: Path) -> None:
     async def script(bench: Bench) -> None:
         with no_traces(tmp_path):
             task = await bench.running(sh("echo out; echo err >&2; exit 3"))
@@ -37,7 +37,7 @@ def test_a_task_runs_ends_and_leaves_nothing_behind(tmp_path: Path) -> None:
     drive(tmp_path, script)
 
 
-def test_exit_code_zero_has_no_error(tmp_path: Path) -> None:
+def test_task_that_exits_with_zero_reports_no_error(tmp_path: Path) -> None:
     async def script(bench: Bench) -> None:
         ended, _ = await bench.ended(sh("exit 0"))
         assert (ended.code, ended.error) == (0, "")
@@ -45,7 +45,7 @@ def test_exit_code_zero_has_no_error(tmp_path: Path) -> None:
     drive(tmp_path, script)
 
 
-def test_a_prepared_task_does_not_run_before_its_gate_is_opened(tmp_path: Path) -> None:
+def test_prepared_task_does_not_run_until_it_is_started(tmp_path: Path) -> None:
     async def script(bench: Bench) -> None:
         task = bench.controller(sh("echo ran"))
         await task.prepare()
@@ -62,7 +62,7 @@ def test_a_prepared_task_does_not_run_before_its_gate_is_opened(tmp_path: Path) 
     drive(tmp_path, script)
 
 
-def test_a_prepared_task_that_is_stopped_never_ran(tmp_path: Path) -> None:
+def test_stopping_a_prepared_task_never_runs_its_command(tmp_path: Path) -> None:
     async def script(bench: Bench) -> None:
         task = bench.controller(sh("echo ran"))
         await task.prepare()
@@ -72,7 +72,7 @@ def test_a_prepared_task_that_is_stopped_never_ran(tmp_path: Path) -> None:
     drive(tmp_path, script)
 
 
-def test_starting_twice_starts_once(tmp_path: Path) -> None:
+def test_starting_a_task_twice_runs_its_command_once(tmp_path: Path) -> None:
     async def script(bench: Bench) -> None:
         task = await bench.running(sh("echo once; sleep 60"))
         first = await task.pid()
@@ -85,8 +85,8 @@ def test_starting_twice_starts_once(tmp_path: Path) -> None:
     drive(tmp_path, script)
 
 
-def test_sigterm_ends_a_program_that_does_not_care_for_it(tmp_path: Path) -> None:
-    """As process 1 of a namespace it would be immune; here it has an init above it."""
+def test_sigterm_stops_a_task_without_a_signal_handler(tmp_path: Path) -> None:
+    """The command runs under an init process. As PID 1 it would ignore signals that it has no handler for."""
 
     async def script(bench: Bench) -> None:
         task = await bench.running(a_task("sleep", "60"))
@@ -97,7 +97,7 @@ def test_sigterm_ends_a_program_that_does_not_care_for_it(tmp_path: Path) -> Non
     drive(tmp_path, script)
 
 
-def test_the_stop_signal_of_the_spec_is_sent_and_may_be_handled(tmp_path: Path) -> None:
+def test_stop_sends_the_configured_stop_signal(tmp_path: Path) -> None:
     async def script(bench: Bench) -> None:
         trap = "trap 'echo got usr1; exit 5' USR1; echo ready; while :; do sleep 0.05; done"
         task = await bench.running(sh(trap, stop_signal="SIGUSR1"))
@@ -110,7 +110,7 @@ def test_the_stop_signal_of_the_spec_is_sent_and_may_be_handled(tmp_path: Path) 
     drive(tmp_path, script)
 
 
-def test_after_the_grace_period_everything_in_the_task_is_killed(tmp_path: Path) -> None:
+def test_all_processes_of_a_task_are_killed_after_the_stop_grace_period(tmp_path: Path) -> None:
     async def script(bench: Bench) -> None:
         stubborn = "trap '' TERM; (trap '' TERM; setsid sleep 61.5) & echo ready; while :; do sleep 0.05; done"
         task = await bench.running(sh(stubborn, stop_grace_ns=Duration(SECOND // 5)))
@@ -123,7 +123,7 @@ def test_after_the_grace_period_everything_in_the_task_is_killed(tmp_path: Path)
     drive(tmp_path, script)
 
 
-def test_what_a_task_leaves_running_ends_with_it(tmp_path: Path) -> None:
+def test_background_processes_are_killed_when_the_main_process_exits(tmp_path: Path) -> None:
     async def script(bench: Bench) -> None:
         ended, _ = await bench.ended(sh("setsid sleep 62.5 & exit 0"))
         assert ended.code == 0
@@ -132,7 +132,7 @@ def test_what_a_task_leaves_running_ends_with_it(tmp_path: Path) -> None:
     drive(tmp_path, script)
 
 
-def test_a_signal_from_outside_ends_the_task_with_its_code(tmp_path: Path) -> None:
+def test_task_killed_by_an_external_sigkill_reports_exit_code_137(tmp_path: Path) -> None:
     async def script(bench: Bench) -> None:
         task = await bench.running(a_task("sleep", "60"))
         os.kill(await task.pid(), signal.SIGKILL)
@@ -150,9 +150,7 @@ def test_a_signal_from_outside_ends_the_task_with_its_code(tmp_path: Path) -> No
         (("/etc/hostname",), 'exec: "/etc/hostname": permission denied'),
     ],
 )
-def test_a_program_that_can_not_be_started_is_a_fault_in_plain_words(
-    tmp_path: Path, command: tuple[str, ...], words: str
-) -> None:
+def test_start_reports_a_readable_error_when_exec_fails(tmp_path: Path, command: tuple[str, ...], words: str) -> None:
     async def script(bench: Bench) -> None:
         task = bench.controller(a_task(*command))
         await task.prepare()
@@ -163,7 +161,7 @@ def test_a_program_that_can_not_be_started_is_a_fault_in_plain_words(
     drive(tmp_path, script)
 
 
-def test_a_task_without_a_command_is_refused_with_a_hint(tmp_path: Path) -> None:
+def test_task_without_a_command_is_rejected_with_a_hint(tmp_path: Path) -> None:
     async def script(bench: Bench) -> None:
         with pytest.raises(TaskFault) as fault:
             await bench.controller(a_task()).prepare()
@@ -173,7 +171,7 @@ def test_a_task_without_a_command_is_refused_with_a_hint(tmp_path: Path) -> None
     drive(tmp_path, script)
 
 
-def test_preparing_again_after_a_fault_starts_clean(tmp_path: Path) -> None:
+def test_failed_prepare_leaks_no_host_resources(tmp_path: Path) -> None:
     async def script(bench: Bench) -> None:
         context = sh("exit 0", user="nobody-of-that-name")
         task = bench.controller(context)
@@ -185,7 +183,7 @@ def test_preparing_again_after_a_fault_starts_clean(tmp_path: Path) -> None:
     drive(tmp_path, script)
 
 
-def test_a_start_waits_until_the_task_is_healthy(tmp_path: Path) -> None:
+def test_start_waits_until_the_task_is_healthy(tmp_path: Path) -> None:
     async def script(bench: Bench) -> None:
         tenth = Duration(SECOND // 10)
         check = Healthcheck(test=("CMD-SHELL", "test -e /tmp/up"), interval_ns=tenth, start_period_ns=Duration(60 * SECOND))
@@ -198,7 +196,7 @@ def test_a_start_waits_until_the_task_is_healthy(tmp_path: Path) -> None:
     drive(tmp_path, script)
 
 
-def test_a_task_that_ends_before_it_is_healthy_tells_its_exit_code(tmp_path: Path) -> None:
+def test_start_reports_the_exit_code_of_a_task_that_exits_before_it_is_healthy(tmp_path: Path) -> None:
     async def script(bench: Bench) -> None:
         task = bench.controller(sh("sleep 0.2; exit 9", healthcheck=Healthcheck(test=("CMD", "false"))))
         await task.prepare()
@@ -209,7 +207,7 @@ def test_a_task_that_ends_before_it_is_healthy_tells_its_exit_code(tmp_path: Pat
     drive(tmp_path, script)
 
 
-def test_an_unhealthy_task_is_ended_and_the_exit_says_why(tmp_path: Path) -> None:
+def test_unhealthy_task_is_stopped_and_its_error_includes_the_health_check_output(tmp_path: Path) -> None:
     async def script(bench: Bench) -> None:
         check = Healthcheck(
             test=("CMD-SHELL", "test -e /tmp/up || { seq 1000; echo no longer up; exit 1; }"),
@@ -226,7 +224,7 @@ def test_an_unhealthy_task_is_ended_and_the_exit_says_why(tmp_path: Path) -> Non
     drive(tmp_path, script)
 
 
-def test_a_check_that_hangs_is_killed_and_counts_as_failed(tmp_path: Path) -> None:
+def test_health_check_that_times_out_is_killed_and_counts_as_failed(tmp_path: Path) -> None:
     async def script(bench: Bench) -> None:
         quick = Duration(SECOND // 10)
         check = Healthcheck(test=("CMD", "sleep", "63.5"), interval_ns=quick, timeout_ns=quick, retries=1)
@@ -239,7 +237,7 @@ def test_a_check_that_hangs_is_killed_and_counts_as_failed(tmp_path: Path) -> No
     drive(tmp_path, script)
 
 
-def test_tasks_go_on_without_the_process_that_their_monitors_come_from(tmp_path: Path) -> None:
+def test_tasks_keep_running_and_starting_after_the_monitor_fork_server_is_killed(tmp_path: Path) -> None:
     async def script(bench: Bench) -> None:
         first = await bench.running(a_task("sleep", "60"))
         zygote = parent_of(monitor_of(first))
@@ -250,7 +248,7 @@ def test_tasks_go_on_without_the_process_that_their_monitors_come_from(tmp_path:
         assert parent_of(monitor_of(second)) not in (zygote, 1)
         for task in (first, second):
             words = Path(f"/proc/{monitor_of(task)}/cmdline").read_bytes().rstrip(b"\0").split(b"\0")
-            assert words[-1] == bytes(task._directory.path), "people see whose monitor it is"
+            assert words[-1] == bytes(task._directory.path), "the command line must show the task directory"
             ended = await task.stop()
             assert ended is not None
             assert ended.code == 143
@@ -267,7 +265,7 @@ def parent_of(pid: int) -> int:
 
 
 def _running(argument: str) -> list[str]:
-    """Processes of the host whose command line ends with an argument of its own."""
+    """Return the PIDs of the host's processes whose last command-line argument is `argument`."""
     found = []
     for path in Path("/proc").glob("[0-9]*/cmdline"):
         try:

@@ -1,4 +1,4 @@
-"""Logs of process tasks while they are written and rotated."""
+"""Tests of reading the logs of process tasks while they are written and rotated."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from tests.support.hosts.process_host import Bench, drive, lines_of, sh, until_l
 pytestmark = pytest.mark.needs("root", "net")
 
 
-def test_a_follower_sees_every_line_as_it_comes_and_then_the_end(tmp_path: Path) -> None:
+def test_following_a_log_yields_every_line_until_the_task_exits(tmp_path: Path) -> None:
     async def script(bench: Bench) -> None:
         task = await bench.running(sh("echo 0; for i in 1 2 3; do sleep 0.1; echo $i; done; printf 4"))
         lines = await lines_of(task, follow=True)
@@ -23,7 +23,7 @@ def test_a_follower_sees_every_line_as_it_comes_and_then_the_end(tmp_path: Path)
     drive(tmp_path, script)
 
 
-def test_tail_and_since_choose_what_is_shown(tmp_path: Path) -> None:
+def test_logs_are_filtered_by_tail_and_since(tmp_path: Path) -> None:
     async def script(bench: Bench) -> None:
         task = await bench.running(sh("for i in $(seq 9); do echo $i; done; sleep 0.1; echo late"))
         await task.wait()
@@ -35,8 +35,8 @@ def test_tail_and_since_choose_what_is_shown(tmp_path: Path) -> None:
     drive(tmp_path, script)
 
 
-def test_logs_are_rotated_and_a_follower_loses_nothing_it_can_keep_up_with(tmp_path: Path) -> None:
-    """22 MB of output against 10 MB per file; the newest lines of the follower and of a later reader are the same."""
+def test_following_a_log_across_rotation_yields_lines_in_order_without_duplicates(tmp_path: Path) -> None:
+    """Writes 22 MB with 10 MB per log file. A follower and a later reader must see the same most recent lines."""
 
     async def script(bench: Bench) -> None:
         write = "import sys\nfor i in range(220000): sys.stdout.write(f'{i:09d}' + 'x' * 90 + chr(10))"
@@ -57,7 +57,7 @@ def test_logs_are_rotated_and_a_follower_loses_nothing_it_can_keep_up_with(tmp_p
     drive(tmp_path, script)
 
 
-def test_a_long_line_is_cut_and_bytes_stay_as_they_are(tmp_path: Path) -> None:
+def test_log_splits_long_lines_and_preserves_non_utf8_bytes(tmp_path: Path) -> None:
     async def script(bench: Bench) -> None:
         task = await bench.running(sh("head -c 40000 /dev/zero | tr '\\0' a; echo; printf '\\377\\n\\n'"))
         await task.wait()
@@ -68,7 +68,7 @@ def test_a_long_line_is_cut_and_bytes_stay_as_they_are(tmp_path: Path) -> None:
     drive(tmp_path, script)
 
 
-def test_a_task_that_says_nothing_has_no_lines(tmp_path: Path) -> None:
+def test_task_without_output_has_an_empty_log(tmp_path: Path) -> None:
     async def script(bench: Bench) -> None:
         context = sh("true")
         assert await lines_of(bench.controller(context)) == []
@@ -79,7 +79,7 @@ def test_a_task_that_says_nothing_has_no_lines(tmp_path: Path) -> None:
     drive(tmp_path, script)
 
 
-def test_a_follower_that_goes_away_leaves_the_task_alone(tmp_path: Path) -> None:
+def test_cancelling_a_log_follower_does_not_affect_the_task(tmp_path: Path) -> None:
     async def script(bench: Bench) -> None:
         task = await bench.running(sh("echo first; sleep 60"))
         await until_logged(task, "first")

@@ -1,4 +1,4 @@
-"""Process tasks on networks: who finds whom by name, who reaches what."""
+"""Tests of service discovery through /etc/hosts, and of the internal, `none` and `host` networks of process tasks."""
 
 from __future__ import annotations
 
@@ -35,7 +35,7 @@ def on(script: str, *networks: str, alias: str = "web", internal: bool = False, 
 
 @pytest.fixture
 def no_rules(monkeypatch: pytest.MonkeyPatch) -> None:
-    """A host without nftables: there tasks find each other in their hosts files."""
+    """Simulate a host without nftables, where tasks resolve each other through /etc/hosts."""
     monkeypatch.setattr(publishing, "open_nft", lambda: None)
 
 
@@ -44,7 +44,7 @@ def hosts_of(bench: Bench, context: TaskContext) -> str:
 
 
 @pytest.mark.usefixtures("no_rules")
-def test_running_tasks_are_in_the_hosts_files_of_their_networks(tmp_path: Path) -> None:
+def test_hosts_file_lists_the_running_tasks_on_the_same_networks(tmp_path: Path) -> None:
     web, db, stranger = on(STAY, "front"), on(STAY, "front", "back", alias="db"), on(STAY, "other", alias="stranger")
 
     async def script(bench: Bench) -> None:
@@ -54,7 +54,7 @@ def test_running_tasks_are_in_the_hosts_files_of_their_networks(tmp_path: Path) 
         (line,) = [line for line in hosts_of(bench, web).splitlines() if " tasks.db " in line]
         assert line.split()[1:] == ["db", "shop_web", "tasks.db", "tasks.shop_web", db.assignment.name]
         assert "stranger" not in hosts_of(bench, web)
-        assert hosts_of(bench, stranger).count("tasks.") == 2  # itself
+        assert hosts_of(bench, stranger).count("tasks.") == 2  # only its own entries
         await task.stop()
         assert " tasks.db " not in hosts_of(bench, web)
 
@@ -63,7 +63,7 @@ def test_running_tasks_are_in_the_hosts_files_of_their_networks(tmp_path: Path) 
 
 
 @pytest.mark.usefixtures("no_rules")
-def test_a_task_that_runs_already_finds_one_that_comes_later(tmp_path: Path) -> None:
+def test_hosts_file_of_a_running_task_is_updated_when_another_task_starts(tmp_path: Path) -> None:
     wait = "until grep -q tasks.db /etc/hosts; do sleep 0.05; done; getent hosts db >/dev/null && echo found; sleep 100 & wait"
 
     async def script(bench: Bench) -> None:
@@ -75,7 +75,7 @@ def test_a_task_that_runs_already_finds_one_that_comes_later(tmp_path: Path) -> 
 
 
 @pytest.mark.usefixtures("no_rules")
-def test_a_task_is_not_found_before_it_is_started(tmp_path: Path) -> None:
+def test_task_is_not_added_to_hosts_files_until_it_starts(tmp_path: Path) -> None:
     web, db = on(STAY, "front"), on(STAY, "front", alias="db")
 
     async def script(bench: Bench) -> None:
@@ -90,7 +90,7 @@ def test_a_task_is_not_found_before_it_is_started(tmp_path: Path) -> None:
 
 
 @pytest.mark.usefixtures("no_rules")
-def test_a_new_daemon_keeps_the_hosts_files_up_to_date(tmp_path: Path) -> None:
+def test_restarted_daemon_keeps_hosts_files_up_to_date(tmp_path: Path) -> None:
     web, db = on(STAY, "front"), on(STAY, "front", alias="db")
 
     async def script(bench: Bench) -> None:
@@ -112,7 +112,7 @@ async def seen_by(bench: Bench, context: TaskContext) -> str:
     return await output_of(task)
 
 
-def test_internal_networks_have_no_way_out_unless_ports_are_published(tmp_path: Path) -> None:
+def test_task_on_an_internal_network_has_no_default_route_unless_it_publishes_ports(tmp_path: Path) -> None:
     ports = (Port(target=9, published=free_port()),)
 
     async def script(bench: Bench) -> None:
@@ -123,7 +123,7 @@ def test_internal_networks_have_no_way_out_unless_ports_are_published(tmp_path: 
     drive(tmp_path, script)
 
 
-def test_none_is_a_network_with_nothing_but_its_loopback(tmp_path: Path) -> None:
+def test_task_on_the_none_network_has_only_a_loopback_interface(tmp_path: Path) -> None:
     async def script(bench: Bench) -> None:
         seen = await seen_by(bench, on(LOOK, "none"))
         assert "127.0.0.1/8" in seen
@@ -132,7 +132,7 @@ def test_none_is_a_network_with_nothing_but_its_loopback(tmp_path: Path) -> None
     drive(tmp_path, script)
 
 
-def test_host_is_the_hosts_own_network(tmp_path: Path) -> None:
+def test_task_on_the_host_network_shares_the_network_namespace_and_hostname_of_the_host(tmp_path: Path) -> None:
     async def script(bench: Bench) -> None:
         said = await seen_by(bench, on("readlink /proc/self/ns/net; echo; hostname", "host"))
         assert said.split() == [await asyncio.to_thread(os.readlink, "/proc/self/ns/net"), os.uname().nodename]

@@ -1,4 +1,4 @@
-"""Process tasks on networks of the cluster: interfaces from the first moment on, virtual addresses, killed daemons."""
+"""Tests of process tasks on overlay networks: interfaces, virtual IPs and daemon restarts."""
 
 from __future__ import annotations
 
@@ -60,7 +60,7 @@ def intent(**members: TaskContext) -> NodeNetworks:
     return NodeNetworks(generation=1, complete=True, networks=(NetworkIntent(id=FRONT, name="front", services=(web,)),))
 
 
-def test_a_task_has_its_interface_in_its_first_moment(tmp_path: Path) -> None:
+def test_overlay_interface_exists_before_the_task_command_starts(tmp_path: Path) -> None:
     async def script(bench: Bench) -> None:
         assert KNOWS_NETWORKS in (await bench.executor.describe()).features
         _, said = await bench.ended(on_front(a_task("ip", "-brief", "-4", "address"), "10.9.0.7"))
@@ -71,7 +71,7 @@ def test_a_task_has_its_interface_in_its_first_moment(tmp_path: Path) -> None:
         drive(tmp_path, script)
 
 
-def test_a_service_is_reached_at_its_virtual_address_while_tasks_of_it_run(tmp_path: Path) -> None:
+def test_service_virtual_ip_accepts_connections_only_while_a_task_runs(tmp_path: Path) -> None:
     async def script(bench: Bench) -> None:
         web = on_front(a_task("python3", "-c", SERVER % "one"), "10.9.0.2")
         bench.executor.networks.heed(intent(web=web))
@@ -87,7 +87,7 @@ def test_a_service_is_reached_at_its_virtual_address_while_tasks_of_it_run(tmp_p
         drive(tmp_path, script)
 
 
-def test_a_network_with_the_nodes_own_addresses_is_refused(tmp_path: Path) -> None:
+def test_overlay_subnet_that_overlaps_the_node_bridge_is_rejected(tmp_path: Path) -> None:
     async def script(bench: Bench) -> None:
         first = a_task("sleep", "100")
         await bench.running(first)
@@ -101,7 +101,7 @@ def test_a_network_with_the_nodes_own_addresses_is_refused(tmp_path: Path) -> No
         drive(tmp_path, script)
 
 
-def test_a_later_daemon_goes_on_with_the_networks_of_its_tasks(tmp_path: Path) -> None:
+def test_restarted_daemon_restores_the_overlay_networks_of_its_tasks(tmp_path: Path) -> None:
     async def script(bench: Bench) -> None:
         web = on_front(a_task("python3", "-c", SERVER % "one"), "10.9.0.2")
         bench.executor.networks.heed(intent(web=web))
@@ -115,8 +115,8 @@ def test_a_later_daemon_goes_on_with_the_networks_of_its_tasks(tmp_path: Path) -
         drive(tmp_path, script)
 
 
-def test_a_task_without_an_address_on_the_network_is_reached_all_the_same(tmp_path: Path) -> None:
-    """As one that an earlier version has started."""
+def test_virtual_ip_reaches_a_task_that_has_no_overlay_address(tmp_path: Path) -> None:
+    """Tasks started by an older release have no overlay address."""
 
     async def script(bench: Bench) -> None:
         web = on_front(a_task("python3", "-c", SERVER % "old"), "10.9.0.2")
@@ -133,8 +133,8 @@ def test_a_task_without_an_address_on_the_network_is_reached_all_the_same(tmp_pa
         drive(tmp_path, script)
 
 
-def test_daemons_that_are_killed_at_any_moment_leave_nothing_behind(tmp_path: Path) -> None:
-    """In the long form it is `make churn`."""
+def test_killing_the_daemon_at_random_times_leaks_no_network_resources(tmp_path: Path) -> None:
+    """A short version of `make churn`."""
     command = ("unshare", "--net", sys.executable, network_churn.__file__, "process", tmp_path / "state", "15")
     done = subprocess.run(command, capture_output=True, text=True, check=False, timeout=115)
     assert done.returncode == 0, done.stdout + done.stderr

@@ -1,4 +1,4 @@
-"""Files, processes and figures of a process task, as those of a container are had."""
+"""Tests of the Docker container API (archive, top, stats, kill and exec) on a running process task."""
 
 from __future__ import annotations
 
@@ -14,14 +14,14 @@ from tests.support.hosts.process_host import Bench, drive, sh
 pytestmark = pytest.mark.needs("root", "net")
 
 
-def test_a_process_is_as_open_as_a_container(tmp_path: Path) -> None:
+def test_process_task_supports_the_docker_container_api(tmp_path: Path) -> None:
     async def script(bench: Bench) -> None:
         await is_open(await bench.running(sh("sleep 1000000 & wait")))
 
     drive(tmp_path, script)
 
 
-def test_a_command_beside_a_task_ends_with_it(tmp_path: Path) -> None:
+def test_exec_command_is_killed_when_its_task_exits(tmp_path: Path) -> None:
     async def script(bench: Bench) -> None:
         task = await bench.running(sh("sleep 1000000 & wait"))
         beside = await task.run(Command(argv=("sleep", "1000")))

@@ -1,4 +1,4 @@
-"""Published ports of process tasks, reached by real requests, and the node's network behind them."""
+"""Tests of the published ports of process tasks and the node's bridge network, with real connections."""
 
 from __future__ import annotations
 
@@ -26,19 +26,19 @@ pytestmark = pytest.mark.needs("root", "net")
 
 @pytest.fixture
 def relayed(monkeypatch: pytest.MonkeyPatch) -> None:
-    """A host without nftables."""
+    """Simulate a host without nftables, so that published ports use the userspace relay."""
     monkeypatch.setattr(publishing, "open_nft", lambda: None)
 
 
 @pytest.fixture(params=["rules", "relay"])
 def either_way(request: pytest.FixtureRequest) -> None:
-    """What a published port promises holds with nftables and without."""
+    """Run the test twice: with nftables and with the userspace relay."""
     if request.param == "relay":
         request.getfixturevalue("relayed")
 
 
 def a_server(published: int, host_ip: str = "", target: int = 80, mode: PublishMode = PublishMode.INGRESS) -> TaskContext:
-    """A web server on port 80 of its own that serves its working directory."""
+    """Return a task that runs an HTTP server on port `target` and publishes it."""
     port = Port(target=target, published=published, host_ip=host_ip, mode=mode)
     return a_task("python3", "-m", "http.server", str(target), ports=(port,))
 
@@ -55,7 +55,7 @@ def answers(port: int, host: str = "127.0.0.1") -> bool:
 
 
 def address_of_this_host() -> str:
-    """An address other machines would use; none has to be reachable for this."""
+    """Return the host's outbound IP address, or 127.0.0.1 if it has no route. No packet is sent."""
     with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as probe:
         try:
             probe.connect(("192.0.2.1", 9))
@@ -65,7 +65,7 @@ def address_of_this_host() -> str:
 
 
 @pytest.mark.usefixtures("either_way")
-def test_a_published_port_leads_to_the_tasks_own_port(tmp_path: Path) -> None:
+def test_published_port_forwards_to_the_target_port_of_the_task(tmp_path: Path) -> None:
     port = free_port()
 
     async def script(bench: Bench) -> None:
@@ -81,7 +81,7 @@ def test_a_published_port_leads_to_the_tasks_own_port(tmp_path: Path) -> None:
 
 
 @pytest.mark.usefixtures("relayed")
-def test_without_nftables_localhost_may_also_be_an_ipv6_address(tmp_path: Path) -> None:
+def test_port_relay_accepts_connections_on_ipv6_loopback(tmp_path: Path) -> None:
     port = free_port()
 
     async def script(bench: Bench) -> None:
@@ -92,7 +92,7 @@ def test_without_nftables_localhost_may_also_be_an_ipv6_address(tmp_path: Path) 
     drive(tmp_path, script)
 
 
-def test_a_port_of_an_ipv6_address_is_published_with_nftables_too(tmp_path: Path) -> None:
+def test_port_can_be_published_on_an_ipv6_address_when_nftables_is_available(tmp_path: Path) -> None:
     port = free_port()
 
     async def script(bench: Bench) -> None:
@@ -104,7 +104,7 @@ def test_a_port_of_an_ipv6_address_is_published_with_nftables_too(tmp_path: Path
 
 
 @pytest.mark.parametrize("nftables", [False, True])
-def test_a_relayed_port_survives_the_daemon_also_when_nftables_have_come(
+def test_relayed_port_survives_a_daemon_restart_even_if_nftables_becomes_available(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, nftables: bool
 ) -> None:
     port = free_port()
@@ -132,7 +132,7 @@ def test_a_relayed_port_survives_the_daemon_also_when_nftables_have_come(
 
 
 @pytest.mark.usefixtures("either_way")
-def test_two_tasks_may_listen_on_the_same_port_of_their_own(tmp_path: Path) -> None:
+def test_two_tasks_can_use_the_same_target_port(tmp_path: Path) -> None:
     first, second = free_port(), free_port()
 
     async def script(bench: Bench) -> None:
@@ -144,7 +144,7 @@ def test_two_tasks_may_listen_on_the_same_port_of_their_own(tmp_path: Path) -> N
 
 
 @pytest.mark.usefixtures("either_way")
-def test_a_port_of_a_host_address_is_published_there_only(tmp_path: Path) -> None:
+def test_port_with_host_ip_is_published_only_on_that_address(tmp_path: Path) -> None:
     port = free_port()
 
     async def script(bench: Bench) -> None:
@@ -157,7 +157,7 @@ def test_a_port_of_a_host_address_is_published_there_only(tmp_path: Path) -> Non
 
 
 @pytest.mark.usefixtures("either_way")
-def test_a_task_reaches_another_task_through_the_host(tmp_path: Path) -> None:
+def test_task_reaches_the_published_port_of_another_task_through_the_host_address(tmp_path: Path) -> None:
     port = free_port()
 
     async def script(bench: Bench) -> None:
@@ -171,7 +171,7 @@ def test_a_task_reaches_another_task_through_the_host(tmp_path: Path) -> None:
 
 
 @pytest.mark.usefixtures("either_way")
-def test_a_task_can_not_reach_the_hosts_loopback(tmp_path: Path) -> None:
+def test_task_cannot_connect_to_the_loopback_address_of_the_host(tmp_path: Path) -> None:
     with socket.socket() as listener:
         listener.bind(("127.0.0.1", 0))
         listener.listen()
@@ -187,7 +187,7 @@ def test_a_task_can_not_reach_the_hosts_loopback(tmp_path: Path) -> None:
 
 
 @pytest.mark.usefixtures("either_way")
-def test_udp_is_published_too(tmp_path: Path) -> None:
+def test_published_udp_port_forwards_datagrams_to_the_task(tmp_path: Path) -> None:
     port = free_port()
     echo = "import socket; s = socket.socket(type=socket.SOCK_DGRAM); s.bind(('', 53)); print('up', flush=True)\n"
     echo += "while True:\n    data, who = s.recvfrom(99)\n    s.sendto(data, who)\n"
@@ -204,7 +204,7 @@ def test_udp_is_published_too(tmp_path: Path) -> None:
 
 
 @pytest.mark.usefixtures("either_way")
-def test_a_port_that_the_host_listens_on_is_a_fault_that_names_it(tmp_path: Path) -> None:
+def test_port_in_use_error_names_the_process_that_holds_the_port(tmp_path: Path) -> None:
     with socket.socket() as listener:
         listener.bind(("0.0.0.0", 0))
         listener.listen()
@@ -223,7 +223,7 @@ def test_a_port_that_the_host_listens_on_is_a_fault_that_names_it(tmp_path: Path
 
 
 @pytest.mark.usefixtures("either_way")
-def test_an_address_that_is_not_this_hosts_is_a_fault_that_says_so(tmp_path: Path) -> None:
+def test_start_fails_if_host_ip_is_not_a_local_address(tmp_path: Path) -> None:
     async def script(bench: Bench) -> None:
         task = bench.controller(a_server(free_port(), host_ip="203.0.113.7"))
         await task.prepare()
@@ -234,8 +234,8 @@ def test_an_address_that_is_not_this_hosts_is_a_fault_that_says_so(tmp_path: Pat
 
 
 @pytest.mark.usefixtures("either_way")
-def test_a_port_is_free_again_as_soon_as_its_task_has_stopped(tmp_path: Path) -> None:
-    """A stop-first update prepares the successor while its predecessor still has the port; in host mode they don't share it."""
+def test_published_port_is_released_as_soon_as_its_task_stops(tmp_path: Path) -> None:
+    """A stop-first update prepares the new task while the old task still holds the port, which host mode doesn't share."""
     port = free_port()
 
     async def script(bench: Bench) -> None:
@@ -251,7 +251,7 @@ def test_a_port_is_free_again_as_soon_as_its_task_has_stopped(tmp_path: Path) ->
     drive(tmp_path, script)
 
 
-def test_what_somebody_changes_of_the_nodes_network_is_put_right(tmp_path: Path) -> None:
+def test_executor_repairs_external_changes_to_the_bridge_and_its_nftables_rules(tmp_path: Path) -> None:
     port = free_port()
 
     async def script(bench: Bench) -> None:
@@ -274,7 +274,7 @@ def test_what_somebody_changes_of_the_nodes_network_is_put_right(tmp_path: Path)
 
 
 def with_another_machine(*arguments: str) -> None:
-    """In a network namespace that stands for the host, or other tests would feel it."""
+    """Run other_machine.py in a new network namespace, so that its firewall changes don't affect other tests."""
     inner = Path(__file__).with_name("other_machine.py")
     command = ["unshare", "--net", sys.executable, str(inner), *arguments]
     done = subprocess.run(command, capture_output=True, text=True, check=False, timeout=110)
@@ -283,18 +283,18 @@ def with_another_machine(*arguments: str) -> None:
 
 @pytest.mark.skipif(not shutil.which("iptables", path="/usr/sbin:/sbin:/usr/bin"), reason="no iptables")
 @pytest.mark.parametrize("host", [(), ("bare",)])
-def test_a_host_that_drops_what_it_forwards_lets_our_bridge_through(tmp_path: Path, host: tuple[str, ...]) -> None:
-    """Docker sets this policy."""
+def test_published_port_is_reachable_when_the_forward_policy_is_drop(tmp_path: Path, host: tuple[str, ...]) -> None:
+    """Docker sets the FORWARD policy to DROP."""
     with_another_machine("in", str(tmp_path), *host)
 
 
 @pytest.mark.parametrize("host", [(), ("bare",)])
-def test_a_task_reaches_other_machines_under_its_hosts_address(tmp_path: Path, host: tuple[str, ...]) -> None:
+def test_outbound_traffic_of_a_task_is_masqueraded_as_the_host_address(tmp_path: Path, host: tuple[str, ...]) -> None:
     with_another_machine("out", str(tmp_path), *host)
 
 
-def test_a_bridge_that_has_taken_the_name_of_ours_stays(tmp_path: Path) -> None:
-    """Two daemons of one host: what the first has lost, it doesn't take from the second."""
+def test_daemon_leaves_alone_the_bridge_of_another_daemon_that_reused_its_bridge_name(tmp_path: Path) -> None:
+    """With two daemons on one host, the first must not take over or delete the second's bridge after losing its own."""
     owners = [tmp_path / "one", tmp_path / "two"]
     for owner in owners:
         owner.mkdir()
@@ -303,7 +303,7 @@ def test_a_bridge_that_has_taken_the_name_of_ours_stays(tmp_path: Path) -> None:
         one.allocate("sdone")
         (bridge,) = traces(owners[0])["links"]
         subprocess.run(("ip", "link", "delete", bridge), check=True)
-        two.allocate("sdtwo")  # its bridge has that name now
+        two.allocate("sdtwo")  # reuses the name of the deleted bridge
         theirs = traces(owners[1])
         assert one.mend()
         assert traces(owners[1]) == theirs

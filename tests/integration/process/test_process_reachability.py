@@ -1,4 +1,4 @@
-"""Who reaches whom: process tasks on networks that they share, and through the node's own."""
+"""Tests of network isolation between process tasks, on overlay networks and on the node's bridge."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ TASKS = {
     "alone": {},
     "old": {"front": ""},
 }
-"""Their networks and addresses. An old one has no address there, as those that earlier versions have started."""
+"""Overlay addresses of each task, by network. The task `old` has no address, like a task started by an older release."""
 
 SERVER = """
 import socket
@@ -42,7 +42,7 @@ while True:
 
 
 def a_server(addresses: dict[str, str]) -> TaskContext:
-    """On internal networks, so that nothing which is meant for another network leaves the host."""
+    """Return a server task on internal networks, so that packets for other networks don't leave the host."""
     made = joined(a_task("python3", "-c", SERVER), {name: address or "10.9.0.9" for name, address in addresses.items()})
     made = replace(made, networks={name: NetworkSpec(name=name, internal=True) for name in addresses})
     if all(addresses.values()):
@@ -51,15 +51,16 @@ def a_server(addresses: dict[str, str]) -> TaskContext:
 
 
 def usable(interface: str, namespace: str = "/proc/self/ns/net") -> list[str]:
-    """The addresses of an interface; those of IPv6 can be used after a second or two."""
+    """Return the non-tentative addresses of an interface. IPv6 addresses stay tentative for a second or two."""
     command = ("nsenter", f"--net={namespace}", "ip", "-json", "address", "show", interface)
     said = subprocess.run(command, capture_output=True, text=True, check=True)
     return [one["local"] for one in json.loads(said.stdout)[0]["addr_info"] if "tentative" not in one]
 
 
 def reached(addresses: Iterable[str], interface: str, expected: set[str]) -> set[str]:
-    """Those of `addresses` at which somebody takes a connection: within half a second, or longer while `expected` ones are
-    missing."""
+    """Return the addresses that accept a TCP connection. Wait half a second, or longer while `expected` addresses are
+    missing.
+    """
     waiting: dict[socket.socket, str] = {}
     found = set()
     for address in addresses:
@@ -70,7 +71,7 @@ def reached(addresses: Iterable[str], interface: str, expected: set[str]) -> set
             waiting[client] = address
     began, is_over = time.monotonic(), False
     while waiting and not is_over:
-        is_over = time.monotonic() - began > (0.5 if expected <= found else SECONDS)  # and then it looks once more
+        is_over = time.monotonic() - began > (0.5 if expected <= found else SECONDS)  # poll once more after the deadline
         for client in select.select([], waiting, [], 0 if is_over else 0.05)[1]:
             address = waiting.pop(client)
             if client.getsockopt(socket.SOL_SOCKET, socket.SO_ERROR) == 0:
@@ -81,7 +82,7 @@ def reached(addresses: Iterable[str], interface: str, expected: set[str]) -> set
     return found
 
 
-def test_tasks_reach_each_other_on_networks_that_they_share_and_nowhere_else(tmp_path: Path) -> None:
+def test_tasks_can_connect_to_each_other_only_on_shared_networks(tmp_path: Path) -> None:
     async def script(bench: Bench) -> None:
         servers = {name: await bench.running(a_server(addresses)) for name, addresses in TASKS.items()}
         for server in servers.values():
@@ -113,7 +114,7 @@ def test_tasks_reach_each_other_on_networks_that_they_share_and_nowhere_else(tmp
         open_up = ("nsenter", f"--net={namespaces['one']}", "nft", "flush", "chain", "inet", "stackd", "gate")
         before = bench.executor.networks.mended
         await asyncio.to_thread(subprocess.run, open_up, check=True)
-        await until(lambda: bench.executor.networks.mended > before, "somebody has opened a task, and that is put right")
+        await until(lambda: bench.executor.networks.mended > before, "the flushed isolation filter is restored")
         assert await asyncio.to_thread(inside, namespaces["two"], lambda: reached(own["one"], "eth0", set())) == set()
 
     with no_traces(tmp_path):

@@ -1,4 +1,4 @@
-"""Several process tasks of a service behind one published port, asked by real clients."""
+"""Tests of several process tasks of a service sharing one published port, with real clients."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ pytestmark = pytest.mark.needs("root", "net")
 
 @pytest.fixture(params=["rules", "relay"])
 def either_way(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> None:
-    """What a published port promises holds with nftables and without."""
+    """Run the test twice: with nftables and with the userspace relay."""
     if request.param == "relay":
         monkeypatch.setattr(publishing, "open_nft", lambda: None)
 
@@ -53,7 +53,7 @@ GREETER = textwrap.dedent("""
 
 
 def a_greeter(name: str, port: int, protocol: str = "tcp", seconds: float = 0, **more: object) -> TaskContext:
-    """It says its name to each client, after a while."""
+    """Return a task that sends its name to each client after a delay of `seconds`."""
     ports = (Port(target=80, published=port, protocol=protocol),)
     return a_task("python3", "-c", GREETER, name, protocol, str(seconds), ports=ports, **more)
 
@@ -65,7 +65,7 @@ async def up(bench: Bench, context: TaskContext) -> ProcessController:
 
 
 def greeting(port: int) -> str:
-    """What a new connection hears."""
+    """Connect to `port` and return the name that the server sends."""
     with socket.create_connection(("127.0.0.1", port), 10) as client:
         return client.recv(99).decode()
 
@@ -75,7 +75,7 @@ def greeters(port: int, number: int = 40) -> set[str]:
 
 
 @pytest.mark.usefixtures("either_way")
-def test_all_tasks_of_a_service_answer_at_its_port_until_they_stop(tmp_path: Path) -> None:
+def test_published_port_is_balanced_across_the_running_tasks_of_a_service(tmp_path: Path) -> None:
     port = free_port()
 
     async def script(bench: Bench) -> None:
@@ -95,13 +95,13 @@ def test_all_tasks_of_a_service_answer_at_its_port_until_they_stop(tmp_path: Pat
 
 
 @pytest.mark.usefixtures("either_way")
-def test_connections_are_answered_before_the_task_is_told_to_stop(tmp_path: Path) -> None:
+def test_open_connections_are_drained_before_the_stop_signal_is_sent(tmp_path: Path) -> None:
     port = free_port()
 
     async def script(bench: Bench) -> None:
         task = await up(bench, a_greeter("a", port, seconds=0.4))
         asked = asyncio.create_task(asyncio.to_thread(greeting, port))
-        await until_logged(task, "asked")  # the client has to be there; the answer takes longer
+        await until_logged(task, "asked")  # the client is connected and the response is still pending
         await asyncio.gather(task.stop(), asked)
         assert asked.result() == "a"
 
@@ -109,7 +109,7 @@ def test_connections_are_answered_before_the_task_is_told_to_stop(tmp_path: Path
 
 
 @pytest.mark.usefixtures("either_way")
-def test_a_task_gets_clients_once_it_is_healthy(tmp_path: Path) -> None:
+def test_task_receives_connections_only_after_it_is_healthy(tmp_path: Path) -> None:
     port, signs = free_port(), tmp_path / "signs"
     signs.mkdir()
     check = Healthcheck(test=("CMD", "test", "-e", "/signs/healthy"), interval_ns=Duration(SECOND // 20), retries=1000)
@@ -129,7 +129,7 @@ def test_a_task_gets_clients_once_it_is_healthy(tmp_path: Path) -> None:
     drive(tmp_path / "state", script)
 
 
-def test_a_later_daemon_knows_who_takes_connections(tmp_path: Path) -> None:
+def test_restarted_daemon_does_not_route_connections_to_a_draining_task(tmp_path: Path) -> None:
     port = free_port()
 
     async def script(bench: Bench) -> None:
@@ -147,7 +147,7 @@ def test_a_later_daemon_knows_who_takes_connections(tmp_path: Path) -> None:
 
 
 @pytest.mark.usefixtures("either_way")
-def test_a_udp_client_keeps_its_task_and_gets_another_one_when_that_has_ended(tmp_path: Path) -> None:
+def test_udp_client_sticks_to_one_task_and_fails_over_when_it_stops(tmp_path: Path) -> None:
     port = free_port()
 
     async def script(bench: Bench) -> None:
@@ -175,7 +175,7 @@ def test_a_udp_client_keeps_its_task_and_gets_another_one_when_that_has_ended(tm
 
 
 @pytest.mark.usefixtures("either_way")
-def test_another_service_and_host_mode_get_no_part_of_a_port(tmp_path: Path) -> None:
+def test_host_mode_task_cannot_share_a_published_port(tmp_path: Path) -> None:
     port = free_port()
 
     async def script(bench: Bench) -> None:
@@ -191,7 +191,7 @@ def test_another_service_and_host_mode_get_no_part_of_a_port(tmp_path: Path) -> 
     drive(tmp_path, script)
 
 
-def test_a_task_without_clients_stops_at_once(tmp_path: Path) -> None:
+def test_task_without_open_connections_stops_without_waiting_for_the_drain_time(tmp_path: Path) -> None:
     port = free_port()
 
     async def script(bench: Bench) -> None:
@@ -206,8 +206,8 @@ def test_a_task_without_clients_stops_at_once(tmp_path: Path) -> None:
 
 @pytest.mark.usefixtures("either_way")
 @pytest.mark.parametrize("start_first", [True, False])
-def test_no_client_is_refused_while_tasks_are_replaced(tmp_path: Path, start_first: bool) -> None:
-    """Their program ends at once when it is told to."""
+def test_no_connection_is_refused_during_a_rolling_update(tmp_path: Path, start_first: bool) -> None:
+    """The server exits immediately on SIGTERM, so only connection draining protects its clients."""
     port, over = free_port(), threading.Event()
     heard: list[str] = []
 

@@ -1,4 +1,4 @@
-"""Runs cases_unprivileged.py as a normal user: as oneself, or, under root, as nobody."""
+"""Runs cases_unprivileged.py without privileges: as the current user, or as `nobody` if the current user is root."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ def directory() -> Iterator[Path]:
         shutil.rmtree(made)
 
 
-def test_the_process_executor_works_for_a_normal_user(directory: Path) -> None:
+def test_process_executor_works_for_an_unprivileged_user(directory: Path) -> None:
     uid = NOBODY if os.geteuid() == 0 else os.geteuid()
     program = program_for(uid)
     done = run_cases(directory, [program.python], program, **as_user(uid))
@@ -38,11 +38,11 @@ def test_the_process_executor_works_for_a_normal_user(directory: Path) -> None:
 
 
 @pytest.mark.needs("root")
-def test_root_without_the_right_to_make_namespaces_is_a_normal_user(directory: Path) -> None:
-    """As in a container that was started without any privileges."""
+def test_root_without_cap_sys_admin_is_treated_as_an_unprivileged_user(directory: Path) -> None:
+    """Simulates root in an unprivileged container."""
     limited = ["setpriv", "--bounding-set=-sys_admin", sys.executable]
     own = Program(sys.executable, ROOT, ":".join(map(str, (ROOT, *filter(None, sys.path)))))
-    done = run_cases(directory, limited, own, "-k", "plain_process or later_daemon or ends_with_it or claim")
+    done = run_cases(directory, limited, own, "-k", "plain_process or adopts or descendants or advertise")
     assert done.returncode == 0, done.stdout + done.stderr
     assert "passed" in done.stdout
 
@@ -50,7 +50,7 @@ def test_root_without_the_right_to_make_namespaces_is_a_normal_user(directory: P
 def run_cases(
     directory: Path, python: list[str], program: Program, *chosen: str, **person: Any
 ) -> subprocess.CompletedProcess[str]:
-    """Run cases_unprivileged.py; its files go below `directory`."""
+    """Run cases_unprivileged.py with pytest, keeping its temporary files under `directory`."""
     command = [
         *python,
         "-m",

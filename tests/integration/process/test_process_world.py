@@ -1,4 +1,4 @@
-"""What a process task sees and may do: its file tree, users, rights, files, volumes and limits."""
+"""Tests of process task isolation: root filesystem, users, capabilities, configs, secrets, volumes and resource limits."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ from tests.support.images.rootfs import busybox_archive
 pytestmark = pytest.mark.needs("root", "net")
 
 
-def test_a_task_has_namespaces_of_its_own(tmp_path: Path) -> None:
+def test_process_task_runs_in_its_own_namespaces(tmp_path: Path) -> None:
     async def script(bench: Bench) -> None:
         inside = "for n in mnt uts ipc net pid; do readlink /proc/self/ns/$n; done; hostname; ls /proc | grep -c '^[0-9]'"
         _, output = await bench.ended(sh(inside, hostname="box"))
@@ -34,7 +34,7 @@ def test_a_task_has_namespaces_of_its_own(tmp_path: Path) -> None:
     drive(tmp_path, script)
 
 
-def test_what_a_task_writes_reaches_neither_the_host_nor_another_task(tmp_path: Path) -> None:
+def test_files_written_by_a_task_are_invisible_to_the_host_and_other_tasks(tmp_path: Path) -> None:
     async def script(bench: Bench) -> None:
         await bench.ended(sh("echo x > /etc/of-the-task; echo y > /tmp/of-the-task; rm /etc/passwd"))
         assert not Path("/etc/of-the-task").exists()
@@ -48,8 +48,8 @@ def test_what_a_task_writes_reaches_neither_the_host_nor_another_task(tmp_path: 
     drive(tmp_path, script)
 
 
-def test_a_mount_of_the_host_below_one_that_tasks_do_not_get_is_left_out(tmp_path: Path) -> None:
-    chroot = Path(tempfile.mkdtemp(dir="/var/tmp"))  # not below /tmp, of which tasks see nothing anyway
+def test_host_mount_nested_in_a_skipped_mount_is_skipped_too(tmp_path: Path) -> None:
+    chroot = Path(tempfile.mkdtemp(dir="/var/tmp"))  # not under /tmp, which is always hidden from tasks
     below = chroot / "fs" / "cgroup"
 
     async def script(bench: Bench) -> None:
@@ -65,7 +65,7 @@ def test_a_mount_of_the_host_below_one_that_tasks_do_not_get_is_left_out(tmp_pat
         chroot.rmdir()
 
 
-def test_the_data_directory_and_the_hosts_temporary_files_are_hidden(tmp_path: Path) -> None:
+def test_data_directory_and_host_tmp_are_hidden_from_tasks(tmp_path: Path) -> None:
     (tmp_path / "key").write_text("secret")
 
     async def script(bench: Bench) -> None:
@@ -75,8 +75,8 @@ def test_the_data_directory_and_the_hosts_temporary_files_are_hidden(tmp_path: P
     drive(tmp_path, script)
 
 
-def test_a_data_directory_outside_of_tmp_is_hidden_too() -> None:
-    """Where the daemon's directory lies on the file system that the tasks' overlay is made of."""
+def test_data_directory_outside_tmp_is_hidden_from_tasks() -> None:
+    """Here the data directory is on the filesystem that serves as the lower layer of the task's overlay."""
     place = Path(tempfile.mkdtemp(prefix="stackd-test-", dir="/var/lib"))
     try:
         (place / "key").write_text("secret")
@@ -94,7 +94,7 @@ def test_a_data_directory_outside_of_tmp_is_hidden_too() -> None:
         shutil.rmtree(place)
 
 
-def test_homes_and_keys_of_the_host_are_seen_only_by_services_that_name_them(tmp_path: Path) -> None:
+def test_host_home_directories_and_password_hashes_are_hidden_by_default(tmp_path: Path) -> None:
     home = Path(tempfile.mkdtemp(prefix="stackd-test-", dir="/home"))
     home.chmod(0o755)
     try:
@@ -115,8 +115,8 @@ def test_homes_and_keys_of_the_host_are_seen_only_by_services_that_name_them(tmp
         shutil.rmtree(home)
 
 
-def test_where_the_disk_can_not_hold_an_overlay_memory_does(tmp_path: Path) -> None:
-    """On an overlay no other one can be stacked: so it is for a daemon inside a container."""
+def test_overlay_upper_directory_falls_back_to_tmpfs_if_the_disk_is_unsuitable(tmp_path: Path) -> None:
+    """An overlay cannot hold the upper directory of another overlay, which affects a daemon inside a container."""
     for name in ("lower", "upper", "work", "merged"):
         (tmp_path / name).mkdir()
     layers = ",".join(f"{name}dir={tmp_path / name}" for name in ("lower", "upper", "work"))
@@ -131,10 +131,10 @@ def test_where_the_disk_can_not_hold_an_overlay_memory_does(tmp_path: Path) -> N
 
         drive(tmp_path / "merged/state", script)
     finally:
-        subprocess.run(["umount", "--lazy", str(tmp_path / "merged")], check=True)  # what has ended may not have let go yet
+        subprocess.run(["umount", "--lazy", str(tmp_path / "merged")], check=True)  # exited tasks may still hold the mount
 
 
-def test_a_file_system_mounted_on_the_host_is_seen_and_not_written(tmp_path: Path) -> None:
+def test_task_sees_a_host_mount_but_its_writes_do_not_reach_the_host(tmp_path: Path) -> None:
     place = Path(tempfile.mkdtemp(prefix="stackd-test données ", dir="/srv"))
     subprocess.run(["mount", "-t", "tmpfs", "tmpfs", str(place)], check=True)
     try:
@@ -151,7 +151,7 @@ def test_a_file_system_mounted_on_the_host_is_seen_and_not_written(tmp_path: Pat
         place.rmdir()
 
 
-def test_a_task_that_is_root_keeps_few_rights(tmp_path: Path) -> None:
+def test_root_in_a_task_has_only_the_default_capabilities(tmp_path: Path) -> None:
     async def script(bench: Bench) -> None:
         _, output = await bench.ended(
             sh("grep -E 'Cap(Prm|Eff|Bnd)|NoNewPrivs' /proc/self/status; mount -t tmpfs x /mnt; id -u")
@@ -164,11 +164,11 @@ def test_a_task_that_is_root_keeps_few_rights(tmp_path: Path) -> None:
     drive(tmp_path, script)
 
 
-def test_the_kernels_own_files_can_not_be_written(tmp_path: Path) -> None:
+def test_task_cannot_write_to_proc_and_sys_or_create_devices(tmp_path: Path) -> None:
     async def script(bench: Bench) -> None:
         writes = "echo h > /proc/sysrq-trigger; echo 1 > /proc/sys/kernel/sysrq; echo 0 > /sys/kernel/mm/ksm/run"
         _, output = await bench.ended(sh(f"{writes}; mknod /dev/disk b 8 0; umount /proc/sys"))
-        assert len(output.splitlines()) == 5  # a complaint each
+        assert len(output.splitlines()) == 5  # one error per command
 
     drive(tmp_path, script)
 
@@ -176,7 +176,7 @@ def test_the_kernels_own_files_can_not_be_written(tmp_path: Path) -> None:
 @pytest.mark.parametrize(
     ("user", "told"), [("nobody", "65534 65534"), ("1234:77", "1234 77"), ("nobody:daemon", "65534 1"), ("0", "0 0")]
 )
-def test_the_user_of_the_spec_runs_the_task(tmp_path: Path, user: str, told: str) -> None:
+def test_task_runs_as_the_user_in_its_spec(tmp_path: Path, user: str, told: str) -> None:
     async def script(bench: Bench) -> None:
         _, output = await bench.ended(sh("echo $(id -u) $(id -g); grep CapEff /proc/self/status", user=user))
         first, capabilities = output.splitlines()
@@ -186,7 +186,7 @@ def test_the_user_of_the_spec_runs_the_task(tmp_path: Path, user: str, told: str
     drive(tmp_path, script)
 
 
-def test_any_user_may_listen_on_any_port_of_the_tasks_own_network(tmp_path: Path) -> None:
+def test_non_root_task_can_bind_privileged_ports_in_its_network_namespace(tmp_path: Path) -> None:
     listen = "perl -MIO::Socket::INET -e 'IO::Socket::INET->new(LocalPort => 80, Listen => 1) or die $!; print qq(listens\\n)'"
     ping = "cat /proc/sys/net/ipv4/ping_group_range"
 
@@ -200,7 +200,7 @@ def test_any_user_may_listen_on_any_port_of_the_tasks_own_network(tmp_path: Path
     drive(tmp_path, script)
 
 
-def test_environment_and_working_directory_are_those_of_the_spec(tmp_path: Path) -> None:
+def test_task_uses_the_environment_and_working_directory_from_its_spec(tmp_path: Path) -> None:
     async def script(bench: Bench) -> None:
         context = sh("echo $COLOUR $HOME $HOSTNAME; pwd", env=("COLOUR=red=ish",), working_dir="/srv/new/place", hostname="box")
         _, output = await bench.ended(context)
@@ -210,7 +210,9 @@ def test_environment_and_working_directory_are_those_of_the_spec(tmp_path: Path)
     drive(tmp_path, script)
 
 
-def test_nothing_of_the_daemons_environment_leaks_into_a_task(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_task_inherits_no_environment_variables_or_descriptors_from_the_daemon(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setenv("PASSWORD_OF_THE_DAEMON", "x")
 
     async def script(bench: Bench) -> None:
@@ -221,7 +223,7 @@ def test_nothing_of_the_daemons_environment_leaks_into_a_task(tmp_path: Path, mo
     drive(tmp_path, script)
 
 
-def test_configs_and_secrets_are_read_only_files_with_owner_and_mode(tmp_path: Path) -> None:
+def test_configs_and_secrets_are_read_only_files_with_the_configured_owner_and_mode(tmp_path: Path) -> None:
     configs = (FileRef(source="motd", target="/etc/app/motd", digest=BlobDigest("c"), mode=0o444),)
     secrets = (FileRef(source="key", target="key", uid="1234", gid="77", mode=0o400, digest=BlobDigest("s")),)
 
@@ -246,7 +248,7 @@ def test_configs_and_secrets_are_read_only_files_with_owner_and_mode(tmp_path: P
     drive(tmp_path, script)
 
 
-def test_a_content_that_has_not_arrived_is_waited_for(tmp_path: Path) -> None:
+def test_prepare_is_retried_later_if_a_config_has_not_arrived(tmp_path: Path) -> None:
     async def script(bench: Bench) -> None:
         with pytest.raises(TaskFault) as fault:
             await bench.controller(sh("true", configs=(FileRef(source="motd", target="/m", digest=BlobDigest("c")),))).prepare()
@@ -255,8 +257,8 @@ def test_a_content_that_has_not_arrived_is_waited_for(tmp_path: Path) -> None:
     drive(tmp_path, script)
 
 
-def test_a_target_that_is_a_link_to_the_hosts_files_stays_inside_the_task(tmp_path: Path) -> None:
-    """/var/run is an absolute link to /run on most hosts: followed from outside it would lead to the host's own."""
+def test_config_target_behind_an_absolute_symlink_is_resolved_inside_the_task(tmp_path: Path) -> None:
+    """On most hosts /var/run is an absolute symlink to /run. Resolved outside the task, it would point to the host's /run."""
     configs = (FileRef(source="c", target="/var/run/of-the-task/config", digest=BlobDigest("c")),)
 
     async def script(bench: Bench) -> None:
@@ -267,7 +269,7 @@ def test_a_target_that_is_a_link_to_the_hosts_files_stays_inside_the_task(tmp_pa
     drive(tmp_path, script)
 
 
-def test_volumes_of_every_kind(tmp_path: Path) -> None:
+def test_task_mounts_binds_named_volumes_anonymous_volumes_and_tmpfs(tmp_path: Path) -> None:
     shared = tmp_path / "shared"
     shared.mkdir()
     (shared / "given").write_text("given\n")
@@ -295,7 +297,7 @@ def test_volumes_of_every_kind(tmp_path: Path) -> None:
     assert (tmp_path / "state/volumes/shop_db/_data/mark").exists()
 
 
-def test_a_bind_source_that_does_not_exist_is_a_fault(tmp_path: Path) -> None:
+def test_prepare_fails_if_a_bind_source_does_not_exist(tmp_path: Path) -> None:
     mounts = (Mount(type=MountType.BIND, source="/no/such/place", target="/data"),)
 
     async def script(bench: Bench) -> None:
@@ -305,7 +307,7 @@ def test_a_bind_source_that_does_not_exist_is_a_fault(tmp_path: Path) -> None:
     drive(tmp_path, script)
 
 
-def test_a_registered_root_stands_for_its_image_and_fills_new_volumes(tmp_path: Path) -> None:
+def test_registered_root_directory_is_used_as_the_image_and_populates_new_volumes(tmp_path: Path) -> None:
     root = tmp_path / "roots/example:1"
     root.mkdir(parents=True)
     with tarfile.open(fileobj=io.BytesIO(busybox_archive())) as archive:
@@ -325,7 +327,7 @@ def test_a_registered_root_stands_for_its_image_and_fills_new_volumes(tmp_path: 
     drive(tmp_path, script)
 
 
-def test_the_memory_limit_ends_a_task_that_wants_more_and_says_so(tmp_path: Path) -> None:
+def test_task_that_exceeds_its_memory_limit_is_reported_as_oom_killed(tmp_path: Path) -> None:
     async def script(bench: Bench) -> None:
         eat = "python3 -c 'x = bytearray(200_000_000)'"
         ended, _ = await bench.ended(sh(f"exec {eat}", limits=Resources(memory_bytes=50_000_000)))
@@ -335,7 +337,7 @@ def test_the_memory_limit_ends_a_task_that_wants_more_and_says_so(tmp_path: Path
     drive(tmp_path, script)
 
 
-def test_limits_are_in_force_for_the_whole_task(tmp_path: Path) -> None:
+def test_resource_limits_apply_to_all_processes_of_a_task(tmp_path: Path) -> None:
     limits = Resources(nano_cpus=500_000_000, memory_bytes=64 << 20, pids=20)
 
     async def script(bench: Bench) -> None:
@@ -349,7 +351,7 @@ def test_limits_are_in_force_for_the_whole_task(tmp_path: Path) -> None:
     drive(tmp_path, script)
 
 
-def test_a_task_sees_its_limits_where_programs_look_for_them(tmp_path: Path) -> None:
+def test_task_can_read_its_limits_from_a_read_only_cgroup_mount(tmp_path: Path) -> None:
     look = """
         cat /sys/fs/cgroup/memory.max /sys/fs/cgroup/memory/memory.limit_in_bytes 2> /dev/null
         grep -E '(^0|memory)' /proc/self/cgroup
@@ -366,10 +368,10 @@ def test_a_task_sees_its_limits_where_programs_look_for_them(tmp_path: Path) -> 
     drive(tmp_path, script)
 
 
-def test_limits_that_can_not_be_enforced_are_refused(tmp_path: Path) -> None:
+def test_resource_limits_are_rejected_on_a_host_without_cgroups(tmp_path: Path) -> None:
     async def script(bench: Bench) -> None:
         executor = ProcessExecutor(tmp_path / "other", cgroup_root=tmp_path / "none")
-        with pytest.raises(TaskFault, match="can't be enforced on this host"):
+        with pytest.raises(TaskFault, match="cannot enforce resource limits on this host"):
             await executor.controller(sh("true", limits=Resources(pids=3))).prepare()
 
     drive(tmp_path, script)

@@ -1,4 +1,4 @@
-"""Deploys the fragments of tests/support/contracts/key_table.py and looks at their effects; for the tests of both executors."""
+"""Helpers that deploy the settings in key_table.py and observe their effects. Used by the tests of both executors."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ MARK = "@@"
 
 
 def groups(keys: Sequence[Key], executor: str, api: tuple[int, int] = (0, 0)) -> dict[str, list[Key]]:
-    """What is deployed together, by name; a key that is refused is not in them."""
+    """Return the keys that the executor accepts, by the name of the group in which they are deployed together."""
     together: dict[str, list[Key]] = defaultdict(list)
     for key in keys:
         if not isinstance(effect_of(key, executor, api), Refused):
@@ -40,7 +40,7 @@ def refused(keys: Sequence[Key], executor: str, api: tuple[int, int] = (0, 0)) -
 
 
 def effect_of(key: Key, executor: str, api: tuple[int, int]) -> Any:
-    """The effect with an engine of this API."""
+    """Return the expected effect of a key for the given executor and Docker API version."""
     effect = key.effect(executor)
     if isinstance(effect, Since):
         return effect.then if api >= effect.api else effect.before
@@ -48,7 +48,7 @@ def effect_of(key: Key, executor: str, api: tuple[int, int]) -> Any:
 
 
 def a_task_of(keys: Sequence[Key], executor: str) -> TaskContext:
-    """One task with the fragments of all `keys`, that runs their probes and then stays."""
+    """Return a task that combines the settings of all `keys`, runs their probe commands and then sleeps."""
     container: dict[str, Any] = {"image": IMAGE, "entrypoint": ("/bin/sh", "-c")}
     task: dict[str, Any] = {}
     network: dict[str, Any] = {}
@@ -62,10 +62,11 @@ def a_task_of(keys: Sequence[Key], executor: str) -> TaskContext:
     context = a_context(command, files=CONTENTS, task=task, **container)
     generic = (GenericResource(kind="gpu", names=("gpu-7",)),)
     if executor == "docker":
-        network = {"driver": "bridge"} | network  # the engine makes these; on others containers are as processes are
+        # Docker creates bridge networks; on other networks, containers behave like process tasks
+        network = {"driver": "bridge"} | network
     spec = NetworkSpec(name="shop_front", **network)
     v6 = "fd00:117::9/64" if spec.ipv6 else ""
-    given = Attachment(network=NetworkId("front"), v4="10.117.3.9/24", v6=v6)  # as managers do it
+    given = Attachment(network=NetworkId("front"), v4="10.117.3.9/24", v6=v6)  # as a manager would allocate it
     attachments = (given,) if any(one.network == spec.name for one in context.spec.networks) else ()
     return TaskContext(
         msgspec.structs.replace(context.assignment, generic=generic, attachments=attachments),
@@ -81,7 +82,7 @@ def _script(commands: Sequence[str]) -> str:
 
 
 async def outputs(controller: Controller, count: int) -> list[str]:
-    """What each probe of a running task wrote; waits for the last one."""
+    """Wait until a task has run all its probe commands, and return the output of each."""
     async with asyncio.timeout(SECONDS):
         while True:
             lines = [line.line.decode() async for block in controller.logs(follow=False, tail=-1, since=0) for line in block]  # type: ignore[arg-type]
@@ -100,7 +101,7 @@ async def outputs(controller: Controller, count: int) -> list[str]:
 
 
 async def fault_of(controller: Controller) -> str:
-    """The code with which a task is refused; "" if it isn't."""
+    """Prepare and start a task, and return the error code with which it is rejected, or ""."""
     try:
         await controller.prepare()
         await controller.start()
@@ -112,7 +113,10 @@ async def fault_of(controller: Controller) -> str:
 
 
 def at(value: Any, path: str) -> Any:
-    """What stands at a path of nested mappings and lists. A part `=X` is the item whose key (a pattern) or target is X."""
+    """Return the value at a dotted path in nested mappings and lists.
+
+    A segment `=X` selects the mapping item whose key matches the glob X, or the list item whose `Target` is X.
+    """
     while path:
         if isinstance(value, Mapping) and path in value:
             return value[path]
@@ -130,13 +134,13 @@ def at(value: Any, path: str) -> Any:
 
 
 def fields(plan: Any) -> Mapping[str, Any]:
-    """A monitor's plan as nested mappings."""
+    """Convert a monitor plan to nested dicts."""
     return asdict(plan)
 
 
 @contextmanager
 def shared_directory(path: Path) -> Iterator[Path]:
-    """A directory with a file `given`, on a mount of its own that is shared: mounts below it can be propagated."""
+    """Create a directory that contains a file `given`, as a shared mount so that mount propagation can be tested."""
     path.mkdir()
     subprocess.run(["mount", "--bind", path, path], check=True)
     try:

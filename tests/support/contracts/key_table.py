@@ -1,7 +1,7 @@
-"""Every setting that a task can have, and how its effect is seen on each executor: the table behind docs/executors.md.
+"""Table of every task setting and its observable effect on each executor. The table in docs/executors.md is generated from it.
 
-Pure data. `tests/integration/keys` deploys the fragments, all of one `group` in one task, and looks at what the table says;
-`tests/unit/agent/executor/test_key_table.py` sees to it that no field of the records is missing, and that the page says the same.
+`tests/integration/keys` deploys the settings, one task per `group`, and checks their effects.
+`tests/unit/agent/executor/test_key_table.py` checks that every spec field is covered and that the documentation matches.
 """
 
 from __future__ import annotations
@@ -34,7 +34,7 @@ from stackd.spec.stack import (
 
 @dataclass(frozen=True)
 class Probe:
-    """A command run inside the task, and what its output is."""
+    """A shell command to run inside the task, and its expected output."""
 
     command: str
     output: str
@@ -43,7 +43,7 @@ class Probe:
 
 @dataclass(frozen=True)
 class Inspect:
-    """What `docker inspect` shows of the container at a path, dots between its parts."""
+    """The expected value at a dotted path in the container's `docker inspect` output."""
 
     path: str
     value: Any
@@ -51,7 +51,7 @@ class Inspect:
 
 @dataclass(frozen=True)
 class Network:
-    """What `docker network inspect` shows of the task's network `shop_front`."""
+    """The expected value at a dotted path in `docker network inspect` for the task's network `shop_front`."""
 
     path: str
     value: Any
@@ -59,7 +59,7 @@ class Network:
 
 @dataclass(frozen=True)
 class Planned:
-    """What the task's monitor is told in this field of its plan."""
+    """The expected value of a field in the task's monitor plan."""
 
     name: str
     value: Any
@@ -68,7 +68,7 @@ class Planned:
 
 @dataclass(frozen=True)
 class Limit:
-    """A file of the task's control group, by its name in version 1 and in version 2, and what it holds."""
+    """A file in the task's cgroup and its expected content, for cgroup v1 and v2."""
 
     file: str
     file_v2: str
@@ -78,7 +78,7 @@ class Limit:
 
 @dataclass(frozen=True)
 class Refused:
-    """The task is rejected with this code."""
+    """The expected rejection of a task, with its error code."""
 
     code: str
     why: str
@@ -86,7 +86,7 @@ class Refused:
 
 @dataclass(frozen=True)
 class Since:
-    """Another effect depending on the version of the engine's API."""
+    """An effect that depends on the Docker Engine API version."""
 
     api: tuple[int, int]
     then: Inspect
@@ -95,14 +95,14 @@ class Since:
 
 @dataclass(frozen=True)
 class AsDocker:
-    """The same effect as on Docker, which can't be seen from outside."""
+    """An effect that is the same as on Docker but cannot be observed from outside."""
 
     said: str
 
 
 @dataclass(frozen=True)
 class Note:
-    """No effect that an executor brings about: who does, or why there is none."""
+    """A remark for a setting without a testable effect in the executor: which component applies it, or why it has no effect."""
 
     said: str
 
@@ -112,8 +112,10 @@ Effect = Probe | Inspect | Network | Planned | Limit | Refused | Since | AsDocke
 
 @dataclass(frozen=True)
 class Key:
-    """One setting: the field of a record that holds it, how a stack file says it, and a value that shows its effect.
-    Fragments of one group are deployed together; each refused one is deployed alone."""
+    """A task setting: its spec field, its stack file key, a sample value and the expected effect on each executor.
+
+    Settings in the same group are deployed in one task. A setting that is rejected is deployed alone.
+    """
 
     field: str
     written: str
@@ -132,18 +134,18 @@ def both(effect: Effect) -> dict[str, Effect]:
     return {"docker": effect, "process": effect}
 
 
-ENGINE = both(Note("the cluster's affair, whatever runs the task"))
+ENGINE = both(Note("handled by the managers, regardless of the executor"))
 BIT = "b=$(grep CapBnd /proc/self/status | cut -f2); echo $((0x$b >> {bit} & 1))"
 TEMPLATED = b'{{.Service.Name}} {{env "COLOUR"}} {{secret "key"}}'
-NO_IMAGES = "there are no images"
-WINDOWS = "only on Windows"
+NO_IMAGES = "images are not supported"
+WINDOWS = "Windows only"
 
 CONTENTS: Mapping[str, bytes] = {"d-motd": b"hello\n", "d-key": b"hunter2\n", "d-templated": TEMPLATED}
 """Contents of the configs and secrets, by digest."""
 
 
 def keys(host: Path, architecture: str = "amd64") -> tuple[Key, ...]:
-    """The table. `host` is a directory with a file `given`, on a mount that is shared."""
+    """Return the table of settings. `host` is a directory on a shared mount that contains a file `given`."""
     return (
         *_program(),
         *_identity(),
@@ -157,7 +159,7 @@ def keys(host: Path, architecture: str = "amd64") -> tuple[Key, ...]:
 
 
 def _program() -> tuple[Key, ...]:
-    timing = AsDocker("when the monitor checks; counted as Docker does")
+    timing = AsDocker("health check timing, applied as in Docker")
     check = Healthcheck(
         test=("CMD-SHELL", "echo yes > /dev/shm/checked"),
         interval_ns=Duration(SECOND // 10),
@@ -165,22 +167,26 @@ def _program() -> tuple[Key, ...]:
         retries=3,
         start_period_ns=Duration(SECOND),
     )
-    checked = Probe("until test -s /dev/shm/checked; do sleep 0.05; done; cat /dev/shm/checked", "yes", "checked in the task")
+    checked = Probe(
+        "until test -s /dev/shm/checked; do sleep 0.05; done; cat /dev/shm/checked",
+        "yes",
+        "the health check runs inside the task",
+    )
     eager = Healthcheck(test=("CMD", "true"), start_interval_ns=Duration(SECOND // 5))
     return (
         Key(
             "ContainerSpec.image",
             "image",
             Inspect("Config.Image", "busybox:1"),
-            Note("with `x-stackd.executor: container`; else the [node's files](#files-of-the-node)"),
+            Note("used with `x-stackd.executor: container`; otherwise the task runs on the [node's files](#files-of-the-node)"),
         ),
         Key(
             "ContainerSpec.entrypoint",
             "entrypoint",
             Inspect("Config.Entrypoint", ["/bin/sh", "-c"]),
-            Planned("argv.0", "/bin/sh", "first words of what runs"),
+            Planned("argv.0", "/bin/sh", "the first arguments of the command line"),
         ),
-        Key("ContainerSpec.command", "command", **both(Probe("echo $0", "word-of-the-command", "what runs"))),
+        Key("ContainerSpec.command", "command", **both(Probe("echo $0", "word-of-the-command", "the command to run"))),
         Key(
             "ContainerSpec.env",
             "environment",
@@ -190,14 +196,14 @@ def _program() -> tuple[Key, ...]:
         Key(
             "ContainerSpec.working_dir",
             "working_dir",
-            **both(Probe("pwd", "/srv/place", "current directory, made if missing")),
+            **both(Probe("pwd", "/srv/place", "working directory, created if missing")),
             container={"working_dir": "/srv/place"},
         ),
         Key(
             "ContainerSpec.stop_signal",
             "stop_signal",
             Inspect("Config.StopSignal", "SIGUSR1"),
-            Planned("stop_signal", 10, "the signal sent first"),
+            Planned("stop_signal", 10, "the signal that asks the task to stop"),
             container={"stop_signal": "SIGUSR1"},
         ),
         Key(
@@ -237,7 +243,7 @@ def _program() -> tuple[Key, ...]:
             Since(
                 (1, 44),
                 Inspect("Config.Healthcheck.StartInterval", SECOND // 5),
-                Refused("agent.docker.unsupported", "the API lacks it"),
+                Refused("agent.docker.unsupported", "the Docker API version is too old"),
             ),
             timing,
             container={"healthcheck": eager},
@@ -246,16 +252,14 @@ def _program() -> tuple[Key, ...]:
         Key(
             "ContainerSpec.tty",
             "tty",
-            **both(Probe("test -t 0 && test -t 1 && echo terminal", "terminal", "a terminal of its own")),
+            **both(Probe("test -t 0 && test -t 1 && echo terminal", "terminal", "allocates a pseudoterminal")),
             container={"tty": True},
             group="terminal",
         ),
         Key(
             "ContainerSpec.stdin_open",
             "stdin_open",
-            **both(
-                Probe("sh -c 'timeout 0.2 cat' 2>/dev/null && echo ended || echo open", "open", "an input that doesn't end")
-            ),
+            **both(Probe("sh -c 'timeout 0.2 cat' 2>/dev/null && echo ended || echo open", "open", "keeps stdin open")),
             container={"stdin_open": True},
             group="input",
         ),
@@ -263,7 +267,7 @@ def _program() -> tuple[Key, ...]:
             "ContainerSpec.init",
             "init",
             Inspect("HostConfig.Init", False),
-            Refused("agent.process.unsupported", "`false`, because there always is one"),
+            Refused("agent.process.unsupported", "`false`, because tasks always have an init process"),
             container={"init": False},
         ),
     )
@@ -281,7 +285,7 @@ def _identity() -> tuple[Key, ...]:
         Key(
             "ContainerSpec.groups",
             "group_add",
-            **both(Probe("id -G", "77 4321", "further groups")),
+            **both(Probe("id -G", "77 4321", "supplementary groups")),
             container={"groups": ("4321",)},
             group="user",
         ),
@@ -299,13 +303,15 @@ def _identity() -> tuple[Key, ...]:
 def _rights(architecture: str) -> tuple[Key, ...]:
     device = Device(source="/dev/null", target="/dev/mine")
     writable = Probe(
-        "test -w /proc/sys/kernel/hostname && echo open", "open", "all capabilities, the host's devices, the kernel's files"
+        "test -w /proc/sys/kernel/hostname && echo open",
+        "open",
+        "all capabilities, the host's devices, and writable /proc and /sys",
     )
     return (
         Key(
             "ContainerSpec.read_only",
             "read_only",
-            **both(Probe("touch /new /tmp/new 2>/dev/null || echo refused", "refused", "nothing but volumes can be written")),
+            **both(Probe("touch /new /tmp/new 2>/dev/null || echo refused", "refused", "only volumes are writable")),
             container={"read_only": True},
             group="read-only",
         ),
@@ -351,14 +357,14 @@ def _rights(architecture: str) -> tuple[Key, ...]:
             "Device.permissions",
             "devices (permissions)",
             Inspect("HostConfig.Devices.0.CgroupPermissions", "r"),
-            Refused("agent.process.unsupported", "other than `rwm`"),
+            Refused("agent.process.unsupported", "any value other than `rwm`"),
             container={"devices": (Device(source="/dev/zero", target="/dev/other", permissions="r"),)},
             group="device",
         ),
         Key(
             "ContainerSpec.sysctls",
             "sysctls",
-            **both(Probe("cat /proc/sys/net/ipv4/ip_unprivileged_port_start", "99", "the kernel's settings of its namespaces")),
+            **both(Probe("cat /proc/sys/net/ipv4/ip_unprivileged_port_start", "99", "namespaced kernel parameters")),
             container={"sysctls": (("net.ipv4.ip_unprivileged_port_start", "99"),)},
         ),
         Key(
@@ -379,7 +385,7 @@ def _rights(architecture: str) -> tuple[Key, ...]:
         Key(
             "ContainerSpec.oom_score_adj",
             "oom_score_adj",
-            **both(Probe("cat /proc/self/oom_score_adj", "77", "the kernel's preference")),
+            **both(Probe("cat /proc/self/oom_score_adj", "77", "OOM killer score adjustment")),
             container={"oom_score_adj": 77},
         ),
         Key(
@@ -397,7 +403,7 @@ def _rights(architecture: str) -> tuple[Key, ...]:
             "ContainerSpec.runtime",
             "runtime",
             Inspect("HostConfig.Runtime", "runc"),
-            Refused("agent.process.unsupported", "there are no runtimes"),
+            Refused("agent.process.unsupported", "needs Docker Engine"),
             container={"runtime": "runc"},
             group="runtime",
         ),
@@ -405,14 +411,14 @@ def _rights(architecture: str) -> tuple[Key, ...]:
             "ContainerSpec.platform",
             "platform",
             Inspect("Platform", "linux"),
-            Note("has to be the node's, else refused"),
+            Note("must match the node's platform"),
             container={"platform": f"linux/{architecture}"},
         ),
         Key(
             "ContainerSpec.pull_policy",
             "pull_policy",
-            Refused("agent.docker.image", "`never`, if the node doesn't have the image"),
-            Note("`always` is for images only"),
+            Refused("agent.docker.image", "`never`, if the image is not on the node"),
+            Note("`always` is only valid for tasks that run an image"),
             container={"image": "absent:1", "pull_policy": "never"},
             group="pull",
         ),
@@ -466,17 +472,21 @@ def _mounts(host: Path) -> tuple[Key, ...]:
     inner = Mount(type=MountType.VOLUME, source="shop_plain", target="/m/inner", subpath="inside")
     image = Mount(type=MountType.IMAGE, source="busybox:1", target="/m/image")
     given = Probe("cat /m/bind/given", "given", "mounted")
-    unsupported = Refused("agent.process.unsupported", "binds, local volumes and tmpfs only")
-    driver = Refused("agent.process.volume_driver", "plain local volumes only")
+    unsupported = Refused("agent.process.unsupported", "only bind mounts, local volumes and tmpfs are supported")
+    driver = Refused("agent.process.volume_driver", "only the local driver without options is supported")
     return (
         Key("ContainerSpec.mounts", "volumes", **both(given), container={"mounts": (bind,)}),
         Key("Mount.type", "volumes: bind", **both(given)),
         Key(
             "Mount.type",
             "volumes: volume",
-            **both(Probe("touch /m/volume/x && echo written", "written", "a volume of the node")),
+            **both(Probe("touch /m/volume/x && echo written", "written", "a local volume on the node")),
         ),
-        Key("Mount.type", "volumes: tmpfs", **both(Probe("grep -c ' /m/memory tmpfs' /proc/mounts", "1", "in memory"))),
+        Key(
+            "Mount.type",
+            "volumes: tmpfs",
+            **both(Probe("grep -c ' /m/memory tmpfs' /proc/mounts", "1", "an in-memory filesystem")),
+        ),
         Key(
             "Mount.type",
             "volumes: npipe",
@@ -488,7 +498,7 @@ def _mounts(host: Path) -> tuple[Key, ...]:
         Key(
             "Mount.type",
             "volumes: cluster",
-            Refused("agent.docker.unsupported", "Docker has them in swarm mode only"),
+            Refused("agent.docker.unsupported", "Docker supports cluster volumes only in Swarm mode"),
             unsupported,
             container={"mounts": (Mount(type=MountType.CLUSTER, source="x", target="/m/x"),)},
             group="cluster",
@@ -497,38 +507,40 @@ def _mounts(host: Path) -> tuple[Key, ...]:
             "Mount.type",
             "volumes: image",
             Since(
-                (1, 48), Inspect("HostConfig.Mounts.0.Type", "image"), Refused("agent.docker.unsupported", "the API lacks it")
+                (1, 48),
+                Inspect("HostConfig.Mounts.0.Type", "image"),
+                Refused("agent.docker.unsupported", "the Docker API version is too old"),
             ),
             unsupported,
             container={"mounts": (image,)},
             group="image",
         ),
         Key("Mount.source", "volumes.source", **both(given)),
-        Key("Mount.target", "volumes.target", **both(Probe("ls -d /m/bind", "/m/bind", "where it is mounted"))),
+        Key("Mount.target", "volumes.target", **both(Probe("ls -d /m/bind", "/m/bind", "the mount point"))),
         Key(
             "Mount.read_only",
             "volumes.read_only",
-            **both(Probe("touch /m/fixed/x 2>/dev/null || echo refused", "refused", "can't be written")),
+            **both(Probe("touch /m/fixed/x 2>/dev/null || echo refused", "refused", "the mount is read-only")),
             container={"mounts": (fixed,)},
         ),
         Key(
             "Mount.content",
             "volumes: ./FOLDER in git",
-            **both(Probe("cat /m/brought/given", "given", "fetched from a manager, mounted")),
+            **both(Probe("cat /m/brought/given", "given", "downloaded from a manager and mounted")),
             container={"mounts": (brought,)},
         ),
         Key(
             "Mount.labels",
             "volumes: volume labels",
             Inspect("HostConfig.Mounts.=/m/volume.VolumeOptions.Labels", {"a": "b"}),
-            AsDocker("beside the volume's data"),
+            AsDocker("stored next to the volume's data"),
             container={"mounts": (named,)},
         ),
         Key(
             "Mount.no_copy",
             "volumes.volume.nocopy",
             Inspect("HostConfig.Mounts.=/m/plain.VolumeOptions.NoCopy", True),
-            AsDocker("containers fill new volumes from their image"),
+            AsDocker("disables populating a new volume from the image"),
             container={"mounts": (plain,)},
         ),
         Key(
@@ -537,24 +549,28 @@ def _mounts(host: Path) -> tuple[Key, ...]:
             **both(Probe("grep ' /m/memory ' /proc/mounts | grep -o 'size=[0-9]*k'", "size=1024k", "size of the tmpfs")),
             container={"mounts": (memory,)},
         ),
-        Key("Mount.tmpfs_mode", "volumes.tmpfs.mode", **both(Probe("stat -c %a /m/memory", "750", "mode of its root"))),
+        Key(
+            "Mount.tmpfs_mode",
+            "volumes.tmpfs.mode",
+            **both(Probe("stat -c %a /m/memory", "750", "file mode of the tmpfs root")),
+        ),
         Key(
             "Mount.propagation",
             "volumes.bind.propagation",
-            **both(Probe("grep -c ' /m/slave .* master:' /proc/self/mountinfo", "1", "propagation of mounts")),
+            **both(Probe("grep -c ' /m/slave .* master:' /proc/self/mountinfo", "1", "mount propagation")),
             container={"mounts": (slave,)},
         ),
         Key(
             "Mount.consistency",
             "volumes.consistency",
             Inspect("HostConfig.Mounts.=/m/cached.Consistency", "cached"),
-            AsDocker("means nothing on Linux"),
+            AsDocker("has no effect on Linux"),
             container={"mounts": (cached,)},
         ),
         Key(
             "Mount.create_host_path",
             "volumes.bind.create_host_path",
-            **both(Probe("test -d /m/made && echo made", "made", "made if missing")),
+            **both(Probe("test -d /m/made && echo made", "made", "the bind source is created if missing")),
             container={"mounts": (made,)},
         ),
         Key(
@@ -579,9 +595,9 @@ def _mounts(host: Path) -> tuple[Key, ...]:
             Since(
                 (1, 45),
                 Inspect("HostConfig.Mounts.=/m/inner.VolumeOptions.Subpath", "inside"),
-                Refused("agent.docker.unsupported", "the API lacks it"),
+                Refused("agent.docker.unsupported", "the Docker API version is too old"),
             ),
-            Probe("ls -d /m/inner && ls /m/inner", "/m/inner\nmark", "a folder of the volume"),
+            Probe("ls -d /m/inner && ls /m/inner", "/m/inner\nmark", "a subdirectory of the volume"),
             container={"mounts": (inner,)},
             group="subpath",
         ),
@@ -605,8 +621,8 @@ def _files() -> tuple[Key, ...]:
             **both(Probe("cat /run/secrets/key", "hunter2", "a read-only file in memory")),
             container={"secrets": (key,)},
         ),
-        Key("FileRef.source", "configs.source", **both(Probe("cat /etc/motd", "hello", "which one"))),
-        Key("FileRef.target", "configs.target", **both(Probe("ls /etc/motd", "/etc/motd", "where the file is"))),
+        Key("FileRef.source", "configs.source", **both(Probe("cat /etc/motd", "hello", "the config to mount"))),
+        Key("FileRef.target", "configs.target", **both(Probe("ls /etc/motd", "/etc/motd", "path of the file in the task"))),
         Key("FileRef.uid", "configs.uid", **both(Probe("stat -c %u /etc/motd", "12", "owner"))),
         Key("FileRef.gid", "configs.gid", **both(Probe("stat -c %g /etc/motd", "34", "group"))),
         Key("FileRef.mode", "configs.mode", **both(Probe("stat -c %a /etc/motd", "440", "mode"))),
@@ -614,7 +630,7 @@ def _files() -> tuple[Key, ...]:
         Key(
             "FileRef.template",
             "template_driver",
-            **both(Probe("cat /etc/filled", "shop_web red hunter2", "filled in on the node")),
+            **both(Probe("cat /etc/filled", "shop_web red hunter2", "the template is rendered on the node")),
         ),
     )
 
@@ -651,14 +667,14 @@ def _names() -> tuple[Key, ...]:
 def _task() -> tuple[Key, ...]:
     limits = Resources(nano_cpus=500_000_000, memory_bytes=64 << 20, pids=50)
     reserved = Resources(nano_cpus=100, memory_bytes=32 << 20, generic=(GenericResource(kind="gpu", amount=1),))
-    given = Probe("echo $DOCKER_RESOURCE_GPU", "gpu-7", "the resources given, in the environment")
-    scheduler = AsDocker("the scheduler's affair")
+    given = Probe("echo $DOCKER_RESOURCE_GPU", "gpu-7", "assigned resources are passed as environment variables")
+    scheduler = AsDocker("used by the scheduler")
     logged = LogDriver(name="json-file", options=(("max-file", "2"), ("max-size", "5m")))
     port = Port(target=80, published=18_080, protocol="tcp", host_ip="127.87.65.43", mode=PublishMode.HOST)
     binding = {"HostIp": "127.87.65.43", "HostPort": "18080"}
     forwarded = Planned("ports.0.number", 18_080, "forwarded from the node")
     return (
-        Key("TaskSpec.container", "services", **both(Note("the rest of this table"))),
+        Key("TaskSpec.container", "services", **both(Note("see the other rows of this table"))),
         Key(
             "TaskSpec.limits",
             "deploy.resources.limits",
@@ -696,12 +712,20 @@ def _task() -> tuple[Key, ...]:
         Key("TaskSpec.restart", "deploy.restart_policy", **ENGINE),
         Key("TaskSpec.placement", "deploy.placement", **ENGINE),
         Key("TaskSpec.force", "(forced updates)", **ENGINE),
-        Key("TaskSpec.drain_time_ns", "x-stackd.drain_time", **both(Note("how long open connections put off the stop signal"))),
-        Key("TaskSpec.fence", "x-stackd.fence", **both(Note("ended when the node is cut off for longer than its lease"))),
+        Key(
+            "TaskSpec.drain_time_ns",
+            "x-stackd.drain_time",
+            **both(Note("maximum time that open connections delay the stop signal")),
+        ),
+        Key(
+            "TaskSpec.fence",
+            "x-stackd.fence",
+            **both(Note("the task is stopped when the node is disconnected for longer than its lease")),
+        ),
         Key(
             "TaskSpec.executor",
             "x-stackd.executor",
-            **both(Refused("agent.executor.other", "where another one is asked for")),
+            **both(Refused("agent.executor.other", "if it names a different executor")),
             task={"executor": "other"},
             group="executor",
         ),
@@ -728,16 +752,18 @@ def _task() -> tuple[Key, ...]:
             "Port.protocol",
             "ports.protocol",
             Inspect("HostConfig.PortBindings.80/tcp", [binding]),
-            Planned("ports.0.protocol", "tcp", "which of both"),
+            Planned("ports.0.protocol", "tcp", "TCP or UDP"),
         ),
         Key(
             "Port.host_ip",
             "ports.host_ip",
             Inspect("HostConfig.PortBindings.80/tcp", [binding]),
-            Planned("ports.0.host_ip", "127.87.65.43", "on this address only"),
+            Planned("ports.0.host_ip", "127.87.65.43", "the port is published only on this address"),
         ),
         Key(
-            "Port.mode", "ports.mode", **both(Note("`ingress`: shared by the service's tasks on the node; `host`: one task's"))
+            "Port.mode",
+            "ports.mode",
+            **both(Note("`ingress`: shared by the service's tasks on the node; `host`: exclusive to one task")),
         ),
         Key(
             "TaskSpec.log",
@@ -750,7 +776,7 @@ def _task() -> tuple[Key, ...]:
             "LogDriver.name",
             "logging.driver",
             Inspect("HostConfig.LogConfig.Type", "syslog"),
-            Refused("agent.process.log_driver", "json-file, local and none only"),
+            Refused("agent.process.log_driver", "drivers other than json-file, local and none"),
             task={"log": LogDriver(name="syslog", options=(("syslog-address", "udp://127.0.0.1:9"),))},
             group="log",
         ),
@@ -768,7 +794,7 @@ def _networks() -> tuple[Key, ...]:
     task = {"networks": (front,)}
     fixed = NetworkAttachment(network="shop_front", addresses=("10.117.3.9",))
     options = NetworkAttachment(network="shop_front", driver_options=(("a", "b"),))
-    refused = Refused("agent.process.network", "in a service")
+    refused = Refused("agent.process.network", "on a service's network attachment")
     given = Probe("ip -o -4 address show eth1 | awk '{print $4}'", "10.117.3.9/24", "the address of `eth1`")
     here = {"task": task, "group": "network"}
     alone = NetworkSpec(
@@ -780,20 +806,20 @@ def _networks() -> tuple[Key, ...]:
             "TaskSpec.networks",
             "networks",
             Inspect("NetworkSettings.Networks.=stackd-*-shop_front.NetworkID", ...),
-            Probe("ls /sys/class/net | xargs", "eth0 eth1 lo", "an interface for each, beside `eth0`"),
+            Probe("ls /sys/class/net | xargs", "eth0 eth1 lo", "one interface per network, in addition to `eth0`"),
             **here,
         ),
         Key(
             "NetworkAttachment.network",
             "networks",
             Inspect("NetworkSettings.Networks.=stackd-*-shop_front.NetworkID", ...),
-            AsDocker("who is found by name"),
+            AsDocker("determines which tasks resolve each other by name"),
             **here,
         ),
         Key(
             "NetworkAttachment.aliases",
             "networks.aliases",
-            **both(Note("names of the service")),
+            **both(Note("additional DNS names of the service")),
             **here,
         ),
         Key(
@@ -817,7 +843,7 @@ def _networks() -> tuple[Key, ...]:
             "NetworkSpec.name",
             "networks.name",
             Network("Labels.stackd.network", "shop_front"),
-            AsDocker("who is found by name"),
+            AsDocker("determines which tasks resolve each other by name"),
             **here,
         ),
         Key(
@@ -831,7 +857,7 @@ def _networks() -> tuple[Key, ...]:
             "NetworkSpec.driver_options",
             "networks.driver_opts",
             Network("Options", {"com.docker.network.driver.mtu": "1400"}),
-            Note("at the top level, those of a bridge have no effect"),
+            Note("bridge options on a top-level network have no effect"),
             network={"driver_options": (("com.docker.network.driver.mtu", "1400"), ("encrypted", "true"))},
             **here,
         ),
@@ -839,7 +865,7 @@ def _networks() -> tuple[Key, ...]:
             "NetworkSpec.internal",
             "networks.internal",
             Network("Internal", True),
-            AsDocker("no route out"),
+            AsDocker("no default route"),
             network={"internal": True},
             task=task,
             group="internal",
@@ -849,7 +875,7 @@ def _networks() -> tuple[Key, ...]:
             "NetworkSpec.ipv6",
             "networks.enable_ipv6",
             Network("EnableIPv6", True),
-            Probe("ip -o -6 address show eth1 scope global | awk '{print $4}'", "fd00:117::9/64", "a second address of `eth1`"),
+            Probe("ip -o -6 address show eth1 scope global | awk '{print $4}'", "fd00:117::9/64", "an IPv6 address on `eth1`"),
             network={"ipv6": True},
             task=task,
             group="ipv6",
@@ -871,7 +897,7 @@ def _networks() -> tuple[Key, ...]:
                 f"Pool.{name}",
                 f"networks.ipam.config.{name}",
                 Network(f"IPAM.Config.0.{told}", pool[name]),
-                given if name == "subnet" else AsDocker("managers see to it when they give out addresses"),
+                given if name == "subnet" else AsDocker("applied by the managers when they allocate addresses"),
                 network={"pools": alone.pools},
                 task=task,
                 group="pools",
@@ -890,7 +916,7 @@ def _networks() -> tuple[Key, ...]:
 
 
 def page(table: tuple[Key, ...]) -> str:
-    """What docs/executors.md says of the table: the keys that don't do the same on both, those that are alike on one line."""
+    """Render the Markdown table for docs/executors.md: the keys that differ between the executors, grouped by behaviour."""
     alike: dict[tuple[str, str], list[str]] = {}
     for written in dict.fromkeys(key.written for key in table):
         rows = [key for key in table if key.written == written]
@@ -906,7 +932,7 @@ def _told(effect: Effect) -> str:
         case Refused():
             return f"refused: {effect.why}"
         case Since():
-            return f"from API {effect.api[0]}.{effect.api[1]} on"
+            return f"API {effect.api[0]}.{effect.api[1]} or later"
         case Note():
             return effect.said
         case _:
@@ -914,5 +940,5 @@ def _told(effect: Effect) -> str:
 
 
 def _codes(keys: list[str]) -> str:
-    """The keys, without those that lie below another one of them."""
+    """Format keys as a list of code spans, omitting any key whose parent is also listed."""
     return ", ".join(f"`{key}`" for key in keys if key.rpartition(".")[0] not in keys)

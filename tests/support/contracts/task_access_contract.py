@@ -1,4 +1,4 @@
-"""What people do with a running task beside running commands in it, and the contract that tasks of every executor keep."""
+"""Contract test for the Docker container API on a running task (archive, top, stats, kill, wait), shared by all executors."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from stackd.api.agent.task_request import HEAD, AnswerHead, read_head, read_requ
 
 
 async def said(running: Running, given: bytes = b"") -> tuple[AnswerHead, bytes]:
-    """A whole answer."""
+    """Send `given` as the request body, and return the complete response head and body."""
 
     async def feed() -> None:
         await running.write(given)
@@ -41,7 +41,10 @@ def an_archive(**files: bytes) -> bytes:
 
 
 async def is_open(task: Controller) -> None:
-    """Holds for a task that runs `sleep`, or a shell that waits for one, as root on a root of its own. Ends it."""
+    """Check that a task supports the container API, and kill it.
+
+    The task must run `sleep`, directly or from a shell, as root in its own root filesystem.
+    """
 
     async def ask(text: str, given: bytes = b"") -> tuple[int, bytes]:
         head, body = await said(await task.answer(read_request(text)), given)
@@ -56,7 +59,7 @@ async def is_open(task: Controller) -> None:
 
     ended = asyncio.create_task(ask("POST wait"))
 
-    # files
+    # Copying files
     assert await ask("PUT archive?path=/tmp&noOverwriteDirNonDir=true", an_archive(new=b"x" * 300_000)) == (200, b"")
     assert await run("wc -c < /tmp/new; ln -s ../../../.. /tmp/up") == b"300000\n"
     status, body = await ask("GET archive?path=/tmp/up/tmp/new")
@@ -66,9 +69,9 @@ async def is_open(task: Controller) -> None:
     assert (await ask("HEAD archive?path=/tmp"))[0] == 200
     for text in ("GET archive?path=/no", "PUT archive?path=/no"):
         assert (await ask(text, an_archive(new=b"")))[0] == 404, text
-    assert (await ask("PUT archive?path=/tmp/new", an_archive(new=b"")))[0] in (400, 500)  # the second by older engines
+    assert (await ask("PUT archive?path=/tmp/new", an_archive(new=b"")))[0] in (400, 500)  # older Docker Engines return 500
 
-    # what runs, and what it uses
+    # Processes and stats
     top = json.loads((await ask("GET top?ps_args=-eo+pid,args"))[1])
     assert any("sleep" in row[1] for row in top["Processes"])
     assert len(top["Processes"]) < 5
@@ -76,11 +79,11 @@ async def is_open(task: Controller) -> None:
     assert figures["memory_stats"]["usage"] > 0
     assert figures["pids_stats"]["current"] > 0
 
-    # a command that is left alone
+    # Detached exec
     assert await run("sleep 0.3; tty > /tmp/done", detached=True, terminal=True) == b""
     await _until(lambda: run("cat /tmp/done"), b"/dev/")
 
-    # its end
+    # Kill and wait
     assert (await ask("POST kill?signal=KILL"))[0] == 204
     status, body = await ended
     assert (status, json.loads(body)["StatusCode"]) == (200, 137)

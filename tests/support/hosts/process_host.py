@@ -1,4 +1,4 @@
-"""A process executor on a directory of its own, with builders for the tasks it runs; for the tests of the process executor."""
+"""Test harness for the process executor: an executor on a temporary state directory, and builders for its tasks."""
 
 from __future__ import annotations
 
@@ -29,10 +29,10 @@ from stackd.net.overlay import apply as kernel
 from stackd.spec.stack import ContainerSpec, NetworkAttachment, NetworkSpec, Port, Resources, TaskSpec
 
 SECONDS = 30.0
-"""For whatever is waited for: some hundred times what it takes on a quiet machine."""
+"""Timeout for all waits, several hundred times what they take on an idle machine."""
 
 PATIENCE = Duration(20 * SECOND)
-"""What tasks are given to end, and to finish what they do for their clients, where a test isn't about that."""
+"""Default stop grace period and drain time of test tasks. It is long so that it doesn't affect unrelated tests."""
 
 _numbers = itertools.count(time.time_ns())
 
@@ -45,7 +45,7 @@ def a_task(
     id: str = "",
     **container: Any,
 ) -> TaskContext:
-    """A task that runs `command`; `files` are contents by digest, `container` further fields of its spec."""
+    """Return a task that runs `command`. `files` maps digests to contents, and `container` sets ContainerSpec fields."""
     number = next(_numbers)
     digits = "0123456789abcdefghijklmnopqrstuvwxyz"
     name = ""
@@ -75,12 +75,12 @@ def a_task(
 
 
 def sh(script: str, **more: Any) -> TaskContext:
-    """A task that runs a shell script."""
+    """Return a task that runs a shell script."""
     return a_task("/bin/sh", "-c", script, **more)
 
 
 def joined(context: TaskContext, addresses: dict[str, str]) -> TaskContext:
-    """The task with an address on each of these networks of the cluster, whose ids are like their names."""
+    """Return the task attached to overlay networks with the given addresses. Each network's ID equals its name."""
     attachments = tuple(Attachment(network=NetworkId(name), v4=f"{address}/24") for name, address in addresses.items())
     networks = tuple(NetworkAttachment(network=name) for name in addresses)
     return TaskContext(
@@ -92,7 +92,7 @@ def joined(context: TaskContext, addresses: dict[str, str]) -> TaskContext:
 
 
 class Bench:
-    """An executor and the controllers made on it. After `a_later_daemon` that is the later one."""
+    """A process executor under test and the controllers created on it. `restart_daemon` replaces the executor."""
 
     def __init__(self, state_dir: Path) -> None:
         self.state_dir = state_dir
@@ -101,7 +101,7 @@ class Bench:
         self.controllers: list[ProcessController] = []
 
     async def a_later_daemon(self) -> ProcessExecutor:
-        """Another one on the same directory, after the first has ended: that one keeps no networks any more."""
+        """Simulate a daemon restart: close the executor and start a new one on the same state directory."""
         await self.executor.close()
         self.executor = ProcessExecutor(self.state_dir)
         self.executors.append(self.executor)
@@ -109,7 +109,9 @@ class Bench:
         return self.executor
 
     async def clear(self) -> None:
-        """Remove every task and close every executor, whatever goes wrong with one of them. The latest one has the networks."""
+        """Remove all tasks through the current executor, which owns the networks, and close all executors even if a removal
+        fails.
+        """
         faults = []
         for made in self.controllers:
             try:
@@ -117,9 +119,9 @@ class Bench:
             except Exception as fault:
                 faults.append(fault)
         for executor in self.executors:
-            await executor.close()  # or its network goes on to be mended, beside those of other tests
+            await executor.close()  # otherwise it keeps repairing its network during other tests
         if faults:
-            raise ExceptionGroup("tasks are left", faults)
+            raise ExceptionGroup("failed to remove some tasks", faults)
 
     def controller(self, context: TaskContext) -> ProcessController:
         made = self.executor.controller(context)
@@ -134,14 +136,14 @@ class Bench:
         return made
 
     async def ended(self, context: TaskContext) -> tuple[Exit, str]:
-        """Run a task to its end: how it ended, and what it wrote."""
+        """Run a task to completion and return its exit status and output."""
         made = await self.running(context)
         ended = await made.wait()
         return ended, await output_of(made)
 
 
 def drive(state_dir: Path, script: Callable[[Bench], Awaitable[None]]) -> None:
-    """Run `script` on a new executor; afterwards every task is gone, also if it failed."""
+    """Run `script` against a new executor, and remove all tasks afterwards even if it fails."""
 
     async def main() -> None:
         bench = Bench(state_dir)
@@ -164,29 +166,29 @@ async def output_of(controller: ProcessController) -> str:
 
 
 async def until(true: Callable[[], object], what: str, seconds: float = SECONDS) -> None:
-    """Wait for a predicate, at most `seconds`."""
+    """Wait until a predicate is true, and fail after `seconds`."""
     deadline = time.monotonic() + seconds
     while not true():
-        assert time.monotonic() < deadline, f"not within {seconds} s: {what}"
+        assert time.monotonic() < deadline, f"timed out after {seconds} s waiting until {what}"
         await asyncio.sleep(0.02)
 
 
 async def until_logged(controller: ProcessController, text: str, seconds: float = SECONDS) -> str:
     deadline = time.monotonic() + seconds
     while text not in (output := await output_of(controller)):
-        assert time.monotonic() < deadline, f"{text!r} not within {seconds} s in {output!r}"
+        assert time.monotonic() < deadline, f"{text!r} was not logged within {seconds} s; output: {output!r}"
         await asyncio.sleep(0.02)
     return output
 
 
 def traces(state_dir: Path) -> dict[str, list[str]]:
-    """What a state directory has left on the host outside of itself, to be compared before and after."""
+    """Return the host resources (links, rules, mounts, processes, cgroups, namespaces) that belong to a state directory."""
     links = json.loads(_said("ip", "-j", "-d", "link"))
     ours = [link["ifname"] for link in links if str(state_dir) in link.get("ifalias", "")]
     rules = [line for line in _said("nft", "list", "tables").splitlines() if line.split()[-1] in ours]
     mounts = [line for line in Path("/proc/self/mountinfo").read_text().splitlines() if str(state_dir) in line]
     commands = (_content(path).decode(errors="replace") for path in Path("/proc").glob("[0-9]*/cmdline"))
-    zygote = f"{state_dir}/tasks/---"  # it lives as long as the executor
+    zygote = f"{state_dir}/tasks/---"  # the zygote runs for as long as the executor
     processes = [command for command in commands if str(state_dir) in command and zygote not in command]
     digest = hashlib.sha256(os.fsencode(state_dir.resolve())).hexdigest()[:12]
     networks = [str(path) for path in kernel.NAMESPACES.glob(f"{digest}/*")]
@@ -196,12 +198,12 @@ def traces(state_dir: Path) -> dict[str, list[str]]:
 
 @contextmanager
 def no_traces(state_dir: Path) -> Iterator[None]:
-    """Within it a test may do what it likes; afterwards the host is as before."""
+    """Assert that the enclosed block leaks no host resources or task directories."""
     before = traces(state_dir)
     yield
     deadline = time.monotonic() + SECONDS
     while (after := traces(state_dir)) != before and time.monotonic() < deadline:
-        time.sleep(0.05)  # the kernel takes namespaces down in the background
+        time.sleep(0.05)  # the kernel tears down namespaces asynchronously
     assert after == before, after
     assert not list((state_dir / "tasks").iterdir())
 

@@ -1,4 +1,4 @@
-"""The monitor's parts that need no kernel, and that it stays small."""
+"""Unit tests of the monitor's components that need no privileges, and of its import footprint."""
 
 from __future__ import annotations
 
@@ -43,8 +43,8 @@ def loaded_with(module: str) -> list[str]:
     return done.stdout.split()
 
 
-def test_a_monitor_imports_nothing_that_costs_memory() -> None:
-    """One runs per task. (`re` alone costs a megabyte.)"""
+def test_monitor_imports_no_memory_heavy_modules() -> None:
+    """There is one monitor per task, and `re` alone costs a megabyte."""
     loaded = loaded_with("stackd.agent.executor.monitor.supervisor")
     assert not set(HEAVY) & set(loaded)
     ours = {name for name in loaded if name.startswith("stackd.")}
@@ -52,8 +52,8 @@ def test_a_monitor_imports_nothing_that_costs_memory() -> None:
     assert {name for name in ours if not name.startswith("stackd.agent.executor.monitor")} == parents
 
 
-def test_a_relay_imports_nothing_that_costs_memory() -> None:
-    """It runs in the monitor."""
+def test_port_relay_imports_no_memory_heavy_modules() -> None:
+    """The relay runs inside the monitor process."""
     assert not set(HEAVY) & set(loaded_with("stackd.net.relay.relay"))
 
 
@@ -67,7 +67,7 @@ def texts(path: Path) -> list[bytes]:
     return [line.split(b" ", 2)[2] for line in path.read_bytes().splitlines()]
 
 
-def test_output_in_pieces_becomes_whole_lines(log_directory: Path) -> None:
+def test_log_file_joins_partial_writes_into_whole_lines(log_directory: Path) -> None:
     log = LogFile(1000, 3)
     log.write("o", b"one\ntw")
     log.write("e", b"error\n")
@@ -77,7 +77,7 @@ def test_output_in_pieces_becomes_whole_lines(log_directory: Path) -> None:
     assert texts(log_directory / "log")[-1] == b"rest"
 
 
-def test_a_full_file_is_rotated_and_the_oldest_dropped(log_directory: Path) -> None:
+def test_log_file_rotates_when_full_and_drops_the_oldest_file(log_directory: Path) -> None:
     log = LogFile(100, 3)
     for number in range(20):
         log.write("o", b"%010d\n" % number)
@@ -86,7 +86,7 @@ def test_a_full_file_is_rotated_and_the_oldest_dropped(log_directory: Path) -> N
     assert kept == list(range(20 - len(kept), 20))
 
 
-def test_with_one_file_rotation_starts_it_anew(log_directory: Path) -> None:
+def test_log_rotation_with_a_single_file_starts_an_empty_file(log_directory: Path) -> None:
     log = LogFile(100, 1)
     for number in range(20):
         log.write("o", b"%010d\n" % number)
@@ -94,7 +94,7 @@ def test_with_one_file_rotation_starts_it_anew(log_directory: Path) -> None:
     assert (log_directory / "log").stat().st_size <= 100
 
 
-def test_lines_lost_on_a_full_disk_are_counted_once_there_is_room(log_directory: Path) -> None:
+def test_log_file_reports_lines_lost_to_a_full_disk_once_space_is_available(log_directory: Path) -> None:
     log = LogFile(1000, 3)
     descriptor = log._descriptor
     log._descriptor = os.open("/dev/full", os.O_WRONLY)
@@ -106,10 +106,10 @@ def test_lines_lost_on_a_full_disk_are_counted_once_there_is_room(log_directory:
     assert texts(log_directory / "log") == [b"(3 lines of output lost: no room on disk)", b"d"]
 
 
-def test_a_log_that_can_not_be_rotated_goes_on_once_there_is_room(log_directory: Path) -> None:
+def test_log_file_recovers_after_a_failed_rotation(log_directory: Path) -> None:
     log = LogFile(100, 3)
     log.write("o", b"%050d\n" % 1)
-    (log_directory / "log.new").mkdir()  # so that there is nowhere to write a new one
+    (log_directory / "log.new").mkdir()  # makes creating the new log file fail
     log.write("o", b"%050d\n" % 2)
     (log_directory / "log.new").rmdir()
     log.write("o", b"3\n")
@@ -137,20 +137,22 @@ def accounts(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     ],
 )
 @pytest.mark.usefixtures("accounts")
-def test_users_are_those_of_the_tasks_own_files(user: str, uid: int, gid: int, groups: list[int], home: str) -> None:
+def test_users_are_resolved_from_the_passwd_and_group_files_of_the_task(
+    user: str, uid: int, gid: int, groups: list[int], home: str
+) -> None:
     person = users.resolve(user)
     assert (person.uid, person.gid, person.groups, person.home) == (uid, gid, groups, home)
 
 
 @pytest.mark.usefixtures("accounts")
-def test_unknown_users_and_groups_are_told_in_dockers_words() -> None:
+def test_unknown_user_or_group_raises_the_same_message_as_docker() -> None:
     with pytest.raises(LookupError, match="unable to find user carl: no matching entries in passwd file"):
         users.resolve("carl")
     with pytest.raises(LookupError, match="unable to find group tools"):
         users.resolve("anna:tools")
 
 
-def test_an_exit_record_is_read_back(tmp_path: Path) -> None:
+def test_task_directory_parses_the_exit_record_of_an_oom_kill(tmp_path: Path) -> None:
     (tmp_path / "exit").write_text("code=137\noom=1\nat=5\nerror=\n")
     ended = TaskDirectory(tmp_path).exit()
     assert ended is not None
@@ -158,23 +160,21 @@ def test_an_exit_record_is_read_back(tmp_path: Path) -> None:
     assert ended.error == "task: non-zero exit (137): killed by the kernel: out of memory"
 
 
-def test_a_damaged_exit_record_is_an_end_of_unknown_kind(tmp_path: Path) -> None:
+def test_corrupt_exit_record_is_reported_as_damaged(tmp_path: Path) -> None:
     (tmp_path / "exit").write_text("code=")
     ended = TaskDirectory(tmp_path).exit()
     assert ended is not None
     assert ended.error.endswith("the task's exit record is corrupt")
 
 
-def test_a_task_whose_monitor_vanished_is_recorded_once(tmp_path: Path) -> None:
+def test_exit_status_of_a_task_with_a_dead_monitor_is_persisted(tmp_path: Path) -> None:
     directory = TaskDirectory(tmp_path)
     assert directory.exit() is None
     assert directory.write_lost(Instant(7)) == directory.exit()
 
 
-def test_a_kernel_without_volatile_overlays_still_keeps_what_is_written_on_disk(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    """Before Linux 5.10 the option is an error, and memory would be filled instead."""
+def test_overlay_stays_on_disk_if_the_kernel_lacks_the_volatile_option(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Before Linux 5.10 the option fails with EINVAL, which must not trigger the fallback to tmpfs."""
     mounted = []
 
     def old_kernel(source: str, target: str, kind: str, flags: int = 0, options: str = "") -> None:
@@ -192,7 +192,7 @@ def test_a_kernel_without_volatile_overlays_still_keeps_what_is_written_on_disk(
     assert "upperdir=upper/0," in options
 
 
-def test_a_mount_point_is_read_as_the_kernel_writes_it() -> None:
+def test_mountinfo_parser_decodes_escaped_paths_and_propagation_tags() -> None:
     line = "36 35 98:0 /top /mnt/mes\\040données\\134 ro,noatime shared:1 master:2 - ext4 /dev/root rw\n"
     mount = Mounted(line.encode())
     assert (mount.path, mount.root, mount.kind) == ("/mnt/mes données\\", "/top", "ext4")
@@ -200,14 +200,14 @@ def test_a_mount_point_is_read_as_the_kernel_writes_it() -> None:
 
 
 class Watched:
-    """What a monitor's loop would watch."""
+    """Fake monitor event loop that records the registered read handlers."""
 
     def __init__(self) -> None:
         self.handlers: dict[int, Callable[[], None]] = {}
         self.names = Names(self.handlers.__setitem__, lambda descriptor: self.handlers.pop(descriptor, None))
 
 
-def test_sockets_for_names_are_used_only_while_no_daemon_has_them() -> None:
+def test_monitor_serves_dns_only_while_no_daemon_is_connected() -> None:
     monitor = Watched()
     questions, stream = socket.socket(socket.AF_INET, socket.SOCK_DGRAM), socket.socket()
     first, ours = socket.socketpair()
@@ -226,7 +226,7 @@ def test_sockets_for_names_are_used_only_while_no_daemon_has_them() -> None:
         one.close()
 
 
-def test_a_daemon_that_goes_while_it_is_answered_harms_nobody() -> None:
+def test_monitor_tolerates_a_daemon_that_disconnects_while_borrowing_dns_sockets() -> None:
     monitor = Watched()
     daemon, ours = socket.socketpair()
     daemon.close()

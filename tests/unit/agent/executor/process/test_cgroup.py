@@ -1,4 +1,4 @@
-"""Both forms of control groups keep one contract, on trees made of plain files. The integration ring runs the real ones."""
+"""Contract tests of the cgroup v1 and v2 drivers on fake hierarchies of plain files. Integration tests use real cgroups."""
 
 from __future__ import annotations
 
@@ -20,7 +20,9 @@ HOME, TASK = "stackd-test", "task1"
 
 @dataclass(frozen=True)
 class Tree:
-    """A tree as the kernel shows it, with the files of one group to be; `files` are those that hold the limits."""
+    """A fake cgroup hierarchy with the files of one task cgroup. `memory`, `cpu` and `pids` are the paths of the limit
+    files.
+    """
 
     root: Path
     memory: str
@@ -88,7 +90,7 @@ def groups(tree: Tree) -> Groups:
     return found
 
 
-def test_every_limit_is_written_where_the_kernel_reads_it(tree: Tree, groups: Groups) -> None:
+def test_cgroup_create_writes_the_memory_cpu_and_pids_limits(tree: Tree, groups: Groups) -> None:
     group = groups.create(TASK, ALL)
     assert tree.content(tree.memory) == str(64 << 20)
     assert tree.content(tree.cpu).split()[0] == "150000"
@@ -97,7 +99,7 @@ def test_every_limit_is_written_where_the_kernel_reads_it(tree: Tree, groups: Gr
     assert group.oom_counter == tree.counter
 
 
-def test_a_limit_that_is_not_asked_for_is_not_written(tree: Tree, groups: Groups) -> None:
+def test_cgroup_create_skips_limits_that_are_not_set(tree: Tree, groups: Groups) -> None:
     group = groups.create(TASK, Resources(pids=7))
     assert tree.content(tree.memory) == ""
     assert tree.content(tree.cpu) == ""
@@ -105,30 +107,30 @@ def test_a_limit_that_is_not_asked_for_is_not_written(tree: Tree, groups: Groups
     assert group.oom_counter == ""
 
 
-def test_a_tiny_share_of_a_cpu_is_raised_to_what_the_kernel_takes(tree: Tree, groups: Groups) -> None:
+def test_tiny_cpu_limit_is_raised_to_the_minimum_cfs_quota(tree: Tree, groups: Groups) -> None:
     groups.create(TASK, Resources(nano_cpus=1))
     assert tree.content(tree.cpu).split()[0] == "1000"
 
 
-def test_groups_are_listed_by_name(groups: Groups) -> None:
+def test_cgroup_driver_lists_task_cgroups_by_name(groups: Groups) -> None:
     assert groups.names() == (TASK,)
 
 
-def test_a_group_that_is_busy_stays_and_says_so(groups: Groups) -> None:
-    """A directory with files can't be removed here, as one with processes can't there."""
+def test_removing_a_busy_cgroup_returns_false(groups: Groups) -> None:
+    """A non-empty directory stands in for a cgroup with processes: rmdir fails on both."""
     assert groups.remove(TASK) is False
 
 
-def test_removing_and_killing_what_is_not_there_is_fine(groups: Groups) -> None:
+def test_removing_or_killing_a_missing_cgroup_succeeds(groups: Groups) -> None:
     groups.kill("unknown")
     assert groups.remove("unknown") is True
 
 
-def test_nothing_is_lacking_where_every_controller_is_present(groups: Groups) -> None:
+def test_all_limits_are_supported_when_every_cgroup_controller_is_present(groups: Groups) -> None:
     assert groups.lacking(ALL) == ""
 
 
-def test_what_the_host_can_not_limit_is_named(tmp_path: Path) -> None:
+def test_cgroup_driver_names_the_limits_whose_controllers_are_missing(tmp_path: Path) -> None:
     v2(tmp_path)
     (tmp_path / "cgroup.controllers").write_text("cpu\n")
     groups = detect(HOME, tmp_path)
@@ -137,7 +139,7 @@ def test_what_the_host_can_not_limit_is_named(tmp_path: Path) -> None:
     assert groups.lacking(Resources(nano_cpus=1)) == ""
 
 
-def test_v2_hands_exactly_the_controllers_it_needs_down_to_its_children(tmp_path: Path) -> None:
+def test_cgroup_v2_enables_only_the_required_controllers_in_subtree_control(tmp_path: Path) -> None:
     v2(tmp_path)
     groups = detect(HOME, tmp_path)
     assert groups is not None
@@ -146,13 +148,13 @@ def test_v2_hands_exactly_the_controllers_it_needs_down_to_its_children(tmp_path
         assert (above / "cgroup.subtree_control").read_text() == "+memory"
 
 
-def test_a_host_without_groups_has_none(tmp_path: Path) -> None:
+def test_detect_returns_none_on_a_host_without_cgroups(tmp_path: Path) -> None:
     assert detect(HOME, tmp_path) is None
 
 
 @pytest.fixture
 def unit(tmp_path: Path) -> Path:
-    """The group of a systemd unit, with one for the daemon in it. What tells that is beside them in `own`."""
+    """Create the cgroup of a systemd unit with a `daemon` subgroup, and a file `own` that stands in for /proc/self/cgroup."""
     v2(tmp_path)
     shutil.rmtree(tmp_path / HOME)
     unit = tmp_path / "system.slice/stackd.service"
@@ -163,7 +165,7 @@ def unit(tmp_path: Path) -> Path:
     return unit
 
 
-def test_groups_are_made_in_what_systemd_has_delegated(tmp_path: Path, unit: Path) -> None:
+def test_task_cgroups_are_created_under_the_cgroup_delegated_by_systemd(tmp_path: Path, unit: Path) -> None:
     os.setxattr(unit, "user.delegate", b"1")
     (unit / HOME / TASK).mkdir(parents=True)
     groups = detect(HOME, tmp_path, tmp_path / "own")
@@ -171,7 +173,7 @@ def test_groups_are_made_in_what_systemd_has_delegated(tmp_path: Path, unit: Pat
     assert groups.names() == (TASK,)
 
 
-def test_groups_that_are_elsewhere_already_stay_there(tmp_path: Path, unit: Path) -> None:
+def test_existing_parent_cgroup_at_the_root_is_preferred_to_the_delegated_cgroup(tmp_path: Path, unit: Path) -> None:
     os.setxattr(unit, "user.delegate", b"1")
     (tmp_path / HOME / "old").mkdir(parents=True)
     groups = detect(HOME, tmp_path, tmp_path / "own")
@@ -180,7 +182,7 @@ def test_groups_that_are_elsewhere_already_stay_there(tmp_path: Path, unit: Path
 
 
 @pytest.mark.parametrize("own", ["0::/system.slice/stackd.service\n", "0::/\n", "4:memory:/x\n"])
-def test_a_group_that_the_daemon_itself_is_in_is_not_divided(tmp_path: Path, unit: Path, own: str) -> None:
+def test_cgroup_that_contains_the_daemon_is_not_subdivided(tmp_path: Path, unit: Path, own: str) -> None:
     os.setxattr(unit, "user.delegate", b"1")
     (tmp_path / "own").write_text(own)
     groups = detect(HOME, tmp_path, tmp_path / "own")
@@ -189,8 +191,8 @@ def test_a_group_that_the_daemon_itself_is_in_is_not_divided(tmp_path: Path, uni
     assert groups.names() == ("here",)
 
 
-def test_in_a_container_processes_move_out_of_the_way(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """There the root is no real one: as long as processes are in it, it hands nothing down."""
+def test_processes_are_moved_out_of_the_root_cgroup_of_a_container(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """A container's root cgroup is an ordinary cgroup, so it cannot enable controllers while it contains processes."""
     v2(tmp_path)
     procs = tmp_path / "cgroup.procs"
     procs.write_text("1\n22\n")

@@ -1,4 +1,4 @@
-"""What a task that is a process answers to Docker's calls about a container."""
+"""Tests of the Docker container API endpoints for process tasks."""
 
 from __future__ import annotations
 
@@ -38,13 +38,13 @@ def answer(text: str, task: Subject, given: bytes = b"") -> tuple[AnswerHead, by
     return asyncio.run(said(answer_of(read_request(text), task), given))
 
 
-def test_what_it_writes_comes_in_frames_unless_it_has_a_terminal() -> None:
+def test_attach_multiplexes_output_unless_the_task_has_a_tty() -> None:
     assert answer("POST attach?stream=1&stderr=1", a_task())[1] == b"\x02\0\0\0\0\0\0\x03oh\n"
     assert answer("POST attach?stream=1&stdout=1", a_task())[1] == b""
     assert answer("POST attach?stream=1&stdout=1", a_task(terminal=True))[1] == b"oh\r\n"
 
 
-def test_its_processes_and_what_they_use_are_told() -> None:
+def test_top_and_stats_report_the_processes_and_resource_usage_of_a_task() -> None:
     child = subprocess.Popen(["sleep", "60"])
     try:
         assert {os.getpid(), child.pid} <= set(processes_of(os.getpid()))
@@ -66,19 +66,19 @@ def test_its_processes_and_what_they_use_are_told() -> None:
     ("text", "status", "words"),
     [
         ("GET top?ps_args=--nonsense", 400, "ps: "),
-        ("GET top?ps_args=-eo+args", 400, "no column PID"),
+        ("GET top?ps_args=-eo+args", 400, "no PID column"),
         ("POST kill?signal=SIGNOTHING", 400, "invalid signal"),
-        ("POST resize?h=1&w=1", 501, "no such thing"),
+        ("POST resize?h=1&w=1", 501, "not supported for process tasks"),
         ("POST wait", 200, '"StatusCode":4'),
     ],
 )
-def test_refusals_have_a_status_and_words(text: str, status: int, words: str) -> None:
+def test_container_api_returns_the_expected_status_and_message(text: str, status: int, words: str) -> None:
     head, body = answer(text, a_task())
     assert (head.status, words in body.decode()) == (status, True), body
 
 
 @pytest.mark.needs("root")
-def test_files_are_those_below_its_root_whatever_links_say(tmp_path: Path) -> None:
+def test_archive_requests_cannot_escape_the_task_root_through_symlinks(tmp_path: Path) -> None:
     root = tmp_path / "root"
     (root / "data").mkdir(parents=True)
     (root / "data/page").write_text("hello")
@@ -100,8 +100,8 @@ def test_files_are_those_below_its_root_whatever_links_say(tmp_path: Path) -> No
 
 
 @pytest.mark.needs("root")
-def test_nothing_is_loaded_from_the_files_of_a_task(tmp_path: Path) -> None:
-    """They may hold what looks like a part of Python."""
+def test_archive_helper_imports_no_modules_from_the_task_filesystem(tmp_path: Path) -> None:
+    """A task's filesystem may contain malicious files at the paths of Python's standard library."""
     trap = "open('/trapped', 'w').close()\n"
     for folder in {Path(place) for place in sys.path if place} | {Path(os.__file__).parent}:
         inside = tmp_path / folder.relative_to("/")

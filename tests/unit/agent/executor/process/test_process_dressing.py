@@ -1,4 +1,4 @@
-"""What runs where both a service and its image say something."""
+"""Tests of merging a service's container spec with its image's configuration."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ def with_image(**container: object) -> ContainerSpec:
     return dressed(ContainerSpec(image="app:1", **container), IMAGE)
 
 
-def test_an_image_runs_as_it_says_where_the_service_says_nothing() -> None:
+def test_image_defaults_apply_when_the_service_sets_nothing() -> None:
     assert with_image() == ContainerSpec(
         image="app:1",
         entrypoint=("/entry",),
@@ -37,29 +37,29 @@ def test_an_image_runs_as_it_says_where_the_service_says_nothing() -> None:
     )
 
 
-def test_a_command_replaces_the_images_and_keeps_its_entrypoint() -> None:
+def test_service_command_overrides_the_image_cmd_and_keeps_its_entrypoint() -> None:
     found = with_image(command=("other",))
     assert (found.entrypoint, found.command) == (("/entry",), ("other",))
 
 
-def test_an_entrypoint_takes_the_images_command_away() -> None:
+def test_service_entrypoint_discards_the_image_cmd() -> None:
     found = with_image(entrypoint=("/own",))
     assert (found.entrypoint, found.command) == (("/own",), None)
     assert with_image(entrypoint=("/own",), command=("x",)).command == ("x",)
 
 
-def test_what_the_service_says_of_itself_counts() -> None:
+def test_service_user_env_workdir_and_stop_signal_override_the_image() -> None:
     found = with_image(user="0", working_dir="/own", stop_signal="SIGINT", env=("COLOUR=blue", "PATH"))
     assert (found.user, found.working_dir, found.stop_signal) == ("0", "/own", "SIGINT")
     assert found.env == ("PATH=/opt/bin", "COLOUR=red", "COLOUR=blue", "PATH")
 
 
-def test_a_mount_of_the_service_takes_the_place_of_the_images_volume() -> None:
+def test_service_mount_replaces_the_image_volume_at_the_same_path() -> None:
     own = Mount(type=MountType.TMPFS, target="/data")
     assert [mount.target for mount in with_image(mounts=(own,)).mounts] == ["/data", "/logs"]
 
 
-def test_times_of_a_health_check_may_come_from_either() -> None:
+def test_health_check_fields_are_merged_from_the_service_and_the_image() -> None:
     slower = with_image(healthcheck=Healthcheck(test=(), interval_ns=Duration(9 * SECOND))).healthcheck
     assert slower == Healthcheck(test=("CMD", "ask"), interval_ns=Duration(9 * SECOND), retries=7)
     off = with_image(healthcheck=Healthcheck(test=("NONE",))).healthcheck

@@ -1,4 +1,4 @@
-"""Which homes a task on the host's own tree sees: those that its service names."""
+"""Tests of masking home directories and password hashes for tasks that run on the host's root filesystem."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ PATH = "/usr/local/bin:/usr/bin:/bin"
 
 @pytest.fixture
 def host(tmp_path: Path) -> Path:
-    """Homes of root, ann and bob; ann's program runs on a Python of bob's."""
+    """Create home directories for root, ann and bob. Ann's virtualenv links to a Python in bob's home."""
     for folder in (
         "root/.ssh",
         "root/.pyenv/shims",
@@ -33,7 +33,7 @@ def host(tmp_path: Path) -> Path:
 
 
 def seen(host: Path, *, path: str = PATH, **container: Any) -> set[str]:
-    """What is shown, relative to the host's root. `@` in words stands for that root."""
+    """Return the visible paths, relative to the fake host root. `@` in an argument is replaced with that root."""
     words = {key: _placed(value, host) for key, value in container.items()}
     words.setdefault("command", ("serve",))
     homes = Homes(str(host / "root"), str(host / "home"))
@@ -46,7 +46,7 @@ def _placed(value: Any, host: Path) -> Any:
     return value.replace("@", str(host)) if isinstance(value, str) else tuple(one.replace("@", str(host)) for one in value)
 
 
-def test_a_service_that_names_no_home_sees_none(host: Path) -> None:
+def test_home_directories_are_hidden_from_a_service_that_refers_to_none(host: Path) -> None:
     assert seen(host) == set()
     assert seen(host, command=("sh", "-c", "curl http://x/home/ann; cd ./home/ann; ls @/srv")) == set()
 
@@ -62,33 +62,33 @@ def test_a_service_that_names_no_home_sees_none(host: Path) -> None:
         {"working_dir": "@/srv/app"},
     ],
 )
-def test_a_home_is_seen_by_a_service_that_names_it(host: Path, words: dict[str, Any]) -> None:
+def test_home_directory_is_visible_to_a_service_that_refers_to_it(host: Path, words: dict[str, Any]) -> None:
     assert seen(host, **words) == {"home/ann"}
 
 
-def test_a_health_check_counts_as_well(host: Path) -> None:
+def test_home_directory_named_in_the_health_check_is_visible(host: Path) -> None:
     check = Healthcheck(test=("CMD-SHELL", f"test -f {host}/home/ann/up"))
     homes = Homes(str(host / "root"), str(host / "home"))
     assert homes.seen_by(ContainerSpec(image="x", healthcheck=check), PATH)[1] == (str(host / "home/ann"),)
 
 
 @pytest.mark.parametrize("program", ["@/home/ann/app/.venv/bin/python", ".venv/bin/python"])
-def test_a_program_also_has_the_folder_that_it_is_linked_to(host: Path, program: str) -> None:
+def test_symlinked_program_makes_its_target_directory_in_another_home_visible(host: Path, program: str) -> None:
     assert seen(host, command=(program, "app.py"), working_dir="@/home/ann/app") == {"home/ann", "home/bob/pythons"}
 
 
-def test_words_that_a_shell_has_yet_to_replace_mean_every_home(host: Path) -> None:
+def test_glob_in_a_home_path_makes_all_home_directories_visible(host: Path) -> None:
     assert seen(host, command=("sh", "-c", "tar c @/home/*/mail")) == {"home"}
     assert seen(host, command=("tar", "c", "@/home")) == {"home"}
 
 
-def test_of_a_home_on_the_path_only_the_folder_with_the_programs_is_seen(host: Path) -> None:
+def test_path_entry_in_a_home_directory_exposes_only_its_top_level_subdirectory(host: Path) -> None:
     assert seen(host, path=f"@/root/.pyenv/shims:{PATH}") == {"root/.pyenv"}
     (host / "srv/python").symlink_to(host / "home/bob/pythons/3/bin/python3")
     assert seen(host, path=f"@/srv:{PATH}") == {"home/bob/pythons", "home/ann/app"}
 
 
-def test_a_user_sees_its_own_home(host: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_home_directory_of_the_task_user_is_visible(host: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     (host / "passwd").write_text(f"root:x:0:0::{host}/root:/bin/sh\nann:x:1000:1000::{host}/home/ann:/bin/sh\n")
     rows = privacy.users._rows
     monkeypatch.setattr(privacy.users, "_rows", lambda path: rows(str(host / "passwd")))
@@ -100,7 +100,7 @@ def test_a_user_sees_its_own_home(host: Path, monkeypatch: pytest.MonkeyPatch) -
     assert seen(host, command=("sh", "-c", "cat notes~ a~b")) == set()
 
 
-def test_hashes_of_passwords_are_left_out_and_users_stay(tmp_path: Path) -> None:
+def test_masked_shadow_file_keeps_accounts_but_drops_password_hashes(tmp_path: Path) -> None:
     shadow = tmp_path / "shadow"
     shadow.write_text(
         "root:$y$j9T$abc:19000:0:99999:7:::\nann:!$6$x$y:1::::::\ndaemon:*:1::::::\nnew:!:1::::::\nopen::1::::::\n"

@@ -1,4 +1,4 @@
-"""From the words of a stack file to what the kernel is told of a process task."""
+"""Tests of a process task's capabilities, ulimits, sysctls, seccomp filter, resolv.conf and hosts file."""
 
 from __future__ import annotations
 
@@ -34,12 +34,12 @@ def names(**container: Any) -> set[str]:
     return {name for number, name in enumerate(CAPABILITIES) if bits >> number & 1}
 
 
-def test_root_keeps_dockers_capabilities_but_for_making_devices() -> None:
+def test_default_capabilities_match_docker_except_mknod() -> None:
     assert names() == set(DEFAULT_CAPABILITIES)
     assert rights().capabilities == 0xA00425FB
 
 
-def test_capabilities_are_added_and_dropped_as_docker_does() -> None:
+def test_cap_add_and_cap_drop_follow_docker_rules() -> None:
     assert names(cap_add=("cap_net_admin",)) == {*DEFAULT_CAPABILITIES, "NET_ADMIN"}
     assert names(cap_drop=("CAP_CHOWN",)) == set(DEFAULT_CAPABILITIES) - {"CHOWN"}
     assert names(cap_drop=("ALL",), cap_add=("CAP_KILL",)) == {"KILL"}
@@ -48,7 +48,7 @@ def test_capabilities_are_added_and_dropped_as_docker_does() -> None:
     assert names(privileged=True, cap_drop=("ALL",)) == set(CAPABILITIES)
 
 
-def test_new_privileges_are_off_unless_the_task_is_privileged_or_says_so() -> None:
+def test_no_new_privileges_is_set_unless_the_task_is_privileged_or_opts_out() -> None:
     assert rights().no_new_privileges
     assert rights(security_options=("no-new-privileges:true", "seccomp=unconfined")).no_new_privileges
     assert not rights(security_options=("no-new-privileges=false",)).no_new_privileges
@@ -64,18 +64,18 @@ def test_new_privileges_are_off_unless_the_task_is_privileged_or_says_so() -> No
         ({"ulimits": (Ulimit(name="dreams", soft=1, hard=1),)}, "agent.process.ulimit"),
     ],
 )
-def test_a_word_that_the_kernel_does_not_know_is_refused(container: dict[str, Any], code: str) -> None:
+def test_unknown_capability_security_option_or_ulimit_is_rejected(container: dict[str, Any], code: str) -> None:
     with pytest.raises(TaskFault) as fault:
         rights(**container)
     assert fault.value.code == code
 
 
-def test_ulimits_are_named_as_docker_names_them() -> None:
+def test_docker_ulimit_names_map_to_rlimit_numbers() -> None:
     limits = tuple(Ulimit(name=name, soft=1, hard=-1) for name in ("nofile", "core", "memlock", "locks", "rtprio"))
     assert [number for number, _, _ in rights(ulimits=limits).limits] == [7, 4, 8, 10, 14]
 
 
-def test_only_settings_that_a_namespace_has_for_itself_are_set() -> None:
+def test_only_namespaced_sysctls_are_allowed() -> None:
     own = (("net.core.somaxconn", "1"), ("kernel.shmmax", "2"), ("fs.mqueue.msg_max", "3"))
     files = sysctls_of(own, host_network=False)
     assert [path for path, _ in files] == [f"/proc/sys/{name.replace('.', '/')}" for name, _ in own]
@@ -85,13 +85,13 @@ def test_only_settings_that_a_namespace_has_for_itself_are_set() -> None:
         assert fault.value.code == "agent.process.sysctl"
 
 
-def test_a_setting_never_leads_out_of_the_kernels_directory() -> None:
+def test_sysctl_name_cannot_escape_proc_sys() -> None:
     for name in ("net./../../../etc/passwd", "net..x"):
         with pytest.raises(TaskFault):
             sysctls_of(((name, "1"),), host_network=False)
 
 
-def test_what_a_spec_says_of_resolvers_replaces_what_the_host_says() -> None:
+def test_dns_settings_in_the_spec_override_the_host_resolv_conf() -> None:
     host = "domain lan\nsearch lan\nnameserver 1.1.1.1\noptions rotate\n"
     assert resolver((), (), (), host).splitlines() == host.splitlines()
     own = resolver(("10.0.0.1",), ("a", "b"), ("ndots:2",), host)
@@ -104,7 +104,7 @@ def test_what_a_spec_says_of_resolvers_replaces_what_the_host_says() -> None:
     ]
 
 
-def test_who_asks_us_takes_names_without_a_dot_as_they_are() -> None:
+def test_resolv_conf_for_embedded_dns_defaults_to_ndots_zero() -> None:
     host = "nameserver 10.0.0.9\nsearch example.org\noptions edns0\n"
     assert own_resolver("127.0.0.11", (), (), host).splitlines() == [
         "nameserver 127.0.0.11",
@@ -114,7 +114,7 @@ def test_who_asks_us_takes_names_without_a_dot_as_they_are() -> None:
     assert "options ndots:2" in own_resolver("127.0.0.11", ("a",), ("ndots:2",), host).splitlines()
 
 
-def test_a_resolver_on_the_hosts_loopback_is_of_use_in_the_hosts_network_only(tmp_path: Path) -> None:
+def test_loopback_nameserver_of_the_host_is_used_only_with_host_networking(tmp_path: Path) -> None:
     (tmp_path / "resolv.conf").write_text("nameserver 127.0.0.53\n")
     (tmp_path / "behind").write_text("nameserver 9.9.9.9\n")
     told = {
@@ -124,12 +124,12 @@ def test_a_resolver_on_the_hosts_loopback_is_of_use_in_the_hosts_network_only(tm
     assert told == {True: "nameserver 127.0.0.53\n", False: "nameserver 9.9.9.9\n"}
 
 
-def test_a_hosts_file_begins_with_the_task_itself() -> None:
+def test_hosts_file_lists_the_task_before_extra_hosts() -> None:
     text = own_hosts("box", "10.0.0.2", ("10.1.1.1 db",))
     assert text.splitlines()[2:] == ["10.0.0.2\tbox", "10.1.1.1\tdb"]
 
 
-def test_a_shrinking_hosts_file_keeps_nothing_of_the_longer_one(tmp_path: Path) -> None:
+def test_hosts_file_is_truncated_when_an_entry_is_removed(tmp_path: Path) -> None:
     neighbours = Neighbours()
     for number in (1, 2):
         member = Member("shop", f"10.0.0.{number}", {"front": (f"name-{number}",)}, tmp_path / str(number), "own\n")
@@ -141,8 +141,8 @@ def test_a_shrinking_hosts_file_keeps_nothing_of_the_longer_one(tmp_path: Path) 
     neighbours.withdraw(TaskId("2"))
 
 
-def test_a_name_that_two_stacks_have_means_ones_own(tmp_path: Path) -> None:
-    """Staging must never write into production's database, also while its own is away."""
+def test_service_name_used_by_two_stacks_resolves_within_the_same_stack(tmp_path: Path) -> None:
+    """Staging must never connect to the production database, even while its own database is down."""
     neighbours = Neighbours()
     addresses = {"one-app": "10.0.0.1", "one-db": "10.0.0.2", "two-app": "10.0.0.3", "two-db": "10.0.0.4"}
 
@@ -158,7 +158,7 @@ def test_a_name_that_two_stacks_have_means_ones_own(tmp_path: Path) -> None:
 
     for task in ("one-app", "one-db", "two-app"):
         enter(task)
-    assert found("two-app", "db") == ["10.0.0.2"]  # whose else
+    assert found("two-app", "db") == ["10.0.0.2"]  # the only `db` so far
     enter("two-db")
     assert (found("one-app", "db"), found("two-app", "db")) == (["10.0.0.2"], ["10.0.0.4"])
     assert found("two-app", "one_db") == ["10.0.0.2"]
@@ -169,7 +169,7 @@ def test_a_name_that_two_stacks_have_means_ones_own(tmp_path: Path) -> None:
 
 
 @pytest.mark.needs("root")
-def test_a_hosts_file_that_found_no_room_is_written_when_the_change_is_repeated(tmp_path: Path) -> None:
+def test_hosts_file_update_that_failed_on_a_full_disk_succeeds_when_retried(tmp_path: Path) -> None:
     disk = tmp_path / "disk"
     disk.mkdir()
     subprocess.run(["mount", "-t", "tmpfs", "-o", "size=64k", "tmpfs", disk], check=True)
@@ -196,7 +196,7 @@ def confined(*, has_image: bool = True, **container: Any) -> bool:
     return is_confined(ContainerSpec(image="x", **container), has_image=has_image)
 
 
-def test_system_calls_are_limited_for_images_and_for_who_asks_for_it() -> None:
+def test_seccomp_is_the_default_for_images_and_opt_in_for_other_tasks() -> None:
     assert confined()
     assert not confined(privileged=True)
     assert not confined(security_options=("seccomp:unconfined",))
@@ -204,7 +204,7 @@ def test_system_calls_are_limited_for_images_and_for_who_asks_for_it() -> None:
     assert confined(has_image=False, security_options=("seccomp=builtin",))
 
 
-def test_who_may_mount_may_call_mount() -> None:
+def test_seccomp_filter_changes_when_cap_sys_admin_is_added() -> None:
     usual, more = capabilities_of(ContainerSpec(image="x")), capabilities_of(ContainerSpec(image="x", cap_add=("SYS_ADMIN",)))
     assert more - usual == {"SYS_ADMIN"}
     programs = program_for(usual), program_for(more)

@@ -1,4 +1,4 @@
-"""From a task's spec to a monitor's plan."""
+"""Tests of translating a task spec into a monitor plan."""
 
 from __future__ import annotations
 
@@ -38,26 +38,26 @@ def plan(context: TaskContext, place: Place = PLACE) -> Plan:
     return make_plan(context, NODE, place)
 
 
-def test_entrypoint_and_command_make_the_argument_vector() -> None:
+def test_plan_argv_is_the_entrypoint_followed_by_the_command() -> None:
     assert plan(a_task("b", "c", entrypoint=("a",))).argv == ("a", "b", "c")
 
 
-def test_the_host_as_image_also_offers_the_daemons_own_path(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_task_on_the_host_root_inherits_the_path_of_the_daemon(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("PATH", "/opt/python/bin:/usr/bin")
     assert f"PATH={DEFAULT_PATH}:/opt/python/bin" in plan(a_task("a")).env
     assert f"PATH={DEFAULT_PATH}" in plan(a_task("a"), replace(PLACE, lower="/state/roots/x")).env
     assert "PATH=/mine" in plan(a_task("a", env=("PATH=/mine",))).env
 
 
-def test_a_task_on_the_hosts_root_starts_in_an_empty_place() -> None:
-    """A server that serves its working directory must not serve the host."""
+def test_task_on_the_host_root_starts_in_an_empty_working_directory() -> None:
+    """A file server that serves its working directory must not expose the host's files."""
     assert plan(a_task("a")).working_dir == "/tmp"
     assert plan(a_task("a"), replace(PLACE, lower="/state/roots/x")).working_dir == "/"
     assert plan(a_task("a"), PLAIN).working_dir == "/state/tasks/t/home"
     assert plan(a_task("a", working_dir="/srv")).working_dir == "/srv"
 
 
-def test_the_hostname_is_the_specs_or_the_beginning_of_the_tasks_id() -> None:
+def test_hostname_defaults_to_the_short_task_id() -> None:
     context = a_task("a")
     assert plan(context).hostname == context.id[:12]
     named = plan(a_task("a", hostname="box"))
@@ -66,7 +66,7 @@ def test_the_hostname_is_the_specs_or_the_beginning_of_the_tasks_id() -> None:
     assert "10.213.0.2\tbox\n" in hosts_of(a_task("a", hostname="box"), NODE, PLACE)
 
 
-def test_relative_targets_lie_where_docker_puts_them() -> None:
+def test_relative_config_and_secret_targets_use_the_docker_default_directories() -> None:
     config = FileRef(source="c", target="motd", digest=BlobDigest("c"))
     secret = FileRef(source="s", target="key", uid="7", gid="8", mode=0o400, digest=BlobDigest("s"))
     files = plan(a_task("a", configs=(config,), secrets=(secret,), files={"c": b"1", "s": b"2"})).files
@@ -76,7 +76,7 @@ def test_relative_targets_lie_where_docker_puts_them() -> None:
     ]
 
 
-def test_volumes_become_sources_on_the_host(tmp_path: Path) -> None:
+def test_plan_resolves_mounts_to_source_paths_on_the_host(tmp_path: Path) -> None:
     mounts = (
         Mount(type=MountType.BIND, source=str(tmp_path), target="/a", read_only=True),
         Mount(type=MountType.VOLUME, source="shop_db", target="/b"),
@@ -93,8 +93,8 @@ def test_volumes_become_sources_on_the_host(tmp_path: Path) -> None:
     assert (made[0].read_only, made[3].size_bytes) == (True, 5)
 
 
-def test_only_volumes_of_an_image_are_filled_from_it() -> None:
-    """The host's own files under a target are no image's content."""
+def test_new_volume_is_populated_from_an_image_but_not_from_the_host_root() -> None:
+    """The host's files at the mount target are not image content and must not be copied."""
     named = Mount(type=MountType.VOLUME, source="v", target="/etc")
     (_, mount) = plan(a_task("a", mounts=(named,))).mounts
     assert mount.fill is False
@@ -103,43 +103,43 @@ def test_only_volumes_of_an_image_are_filled_from_it() -> None:
 
 
 @pytest.mark.parametrize("name", ["../etc", ".hidden", "a/b"])
-def test_a_volume_name_never_leads_out_of_the_volumes(name: str) -> None:
+def test_volume_name_cannot_escape_the_volumes_directory(name: str) -> None:
     with pytest.raises(TaskFault, match="invalid volume name"):
         plan(a_task("a", mounts=(Mount(type=MountType.VOLUME, source=name, target="/v"),)))
 
 
-def test_a_volume_of_a_foreign_driver_is_refused() -> None:
+def test_volume_with_a_non_local_driver_is_rejected() -> None:
     mount = Mount(type=MountType.VOLUME, source="v", target="/v", driver="nfs")
     with pytest.raises(TaskFault) as fault:
         plan(a_task("a", mounts=(mount,)))
     assert fault.value.code == "agent.process.volume_driver"
 
 
-def test_a_port_without_a_published_number_is_refused() -> None:
+def test_port_without_a_published_number_is_rejected() -> None:
     with pytest.raises(TaskFault) as fault:
         plan(a_task("a", ports=(Port(target=80),)))
     assert fault.value.code == "agent.process.port_unset"
 
 
-def test_health_checks_become_a_command() -> None:
+def test_health_check_test_is_translated_to_a_probe_command() -> None:
     assert plan(a_task("a", healthcheck=Healthcheck(test=("CMD", "x", "y")))).probe == ("x", "y")
     assert plan(a_task("a", healthcheck=Healthcheck(test=("CMD-SHELL", "x | y")))).probe == ("/bin/sh", "-c", "x | y")
     assert plan(a_task("a", healthcheck=Healthcheck(test=("NONE",)))).probe == ()
 
 
 @pytest.mark.parametrize(("name", "number"), [("", 15), ("SIGUSR1", 10), ("usr1", 10), ("9", 9), ("INT", signal.SIGINT)])
-def test_stop_signals_by_name_and_number(name: str, number: int) -> None:
+def test_stop_signal_is_parsed_from_a_name_or_a_number(name: str, number: int) -> None:
     assert stop_signal(name) == number
-    assert type(stop_signal(name)) is int  # a plan carries plain values only
+    assert type(stop_signal(name)) is int  # marshal cannot encode enums
 
 
 @pytest.mark.parametrize("name", ["SIGFOO", "0", "99", "TERM "])
-def test_an_unknown_stop_signal_is_a_fault(name: str) -> None:
+def test_unknown_stop_signal_is_rejected(name: str) -> None:
     with pytest.raises(TaskFault, match="invalid signal"):
         stop_signal(name)
 
 
-def test_an_encoded_plan_holds_nothing_but_plain_values() -> None:
+def test_encoded_plan_can_be_unmarshalled_and_its_repr_hides_secrets() -> None:
     context = a_task("a", secrets=(FileRef(source="s", target="k", digest=BlobDigest("s")),), files={"s": b"\0\xff"})
     size, _, body = encode_plan(plan(context)).partition(b"\n")
     assert int(size) == len(body)
@@ -148,7 +148,7 @@ def test_an_encoded_plan_holds_nothing_but_plain_values() -> None:
     assert "\\xff" not in repr(plan(context))
 
 
-def test_an_image_that_is_a_path_gives_no_other_root_than_the_hosts_own(tmp_path: Path) -> None:
+def test_image_name_that_is_a_path_cannot_select_a_root_outside_the_roots_directory(tmp_path: Path) -> None:
     host = ProcessHost(tmp_path, tmp_path, isolated=True, groups=None)
     (host.roots / "team" / "app").mkdir(parents=True)
     (tmp_path / "tls").mkdir()

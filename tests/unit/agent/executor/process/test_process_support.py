@@ -1,4 +1,4 @@
-"""What the process executor refuses, and with which words."""
+"""Tests of the settings that the process executor rejects, and of its error messages."""
 
 from __future__ import annotations
 
@@ -44,24 +44,24 @@ def fault_of(context: TaskContext, *, isolated: bool = True) -> TaskFault:
     ("container", "words"),
     [
         ({"runtime": "runsc"}, "runtime runsc"),
-        ({"isolation": "hyperv"}, "for Windows"),
-        ({"credentials": CredentialSpec(file="c")}, "for Windows"),
-        ({"init": False}, "every process task has an init"),
-        ({"pull_policy": "always"}, "nothing to pull"),
+        ({"isolation": "hyperv"}, "only supported on Windows"),
+        ({"credentials": CredentialSpec(file="c")}, "only supported on Windows"),
+        ({"init": False}, "always run under an init process"),
+        ({"pull_policy": "always"}, "pull_policy always does not apply"),
         ({"platform": "linux/amd64"}, "this node is linux/arm64"),
         ({"platform": "windows"}, "this node is linux/arm64"),
-        ({"devices": (Device(source="/dev/null", target="/dev/x", permissions="r"),)}, "permissions have to be rwm"),
-        ({"mounts": (Mount(type=MountType.IMAGE, source="i", target="/i"),)}, "binds, local volumes and tmpfs"),
+        ({"devices": (Device(source="/dev/null", target="/dev/x", permissions="r"),)}, "permissions must be rwm"),
+        ({"mounts": (Mount(type=MountType.IMAGE, source="i", target="/i"),)}, "bind mounts, local volumes and tmpfs"),
         ({"mounts": (Mount(type=MountType.TMPFS, target="/i", subpath="a"),)}, "can't have a subpath"),
     ],
 )
-def test_what_means_nothing_without_an_engine_is_refused(container: dict[str, Any], words: str) -> None:
+def test_process_executor_rejects_unsupported_container_settings(container: dict[str, Any], words: str) -> None:
     fault = fault_of(a_task("x", **container))
     assert fault.code == "agent.process.unsupported"
     assert words in fault.message
 
 
-def test_what_is_true_already_is_accepted() -> None:
+def test_process_executor_accepts_settings_that_match_its_defaults() -> None:
     for container in ({"init": True}, {"pull_policy": "never"}, {"platform": "linux/arm64/v8"}, {"isolation": "default"}):
         check_supported(a_task("x", **container), NODE, isolated=True)
 
@@ -77,16 +77,16 @@ def test_what_is_true_already_is_accepted() -> None:
         on("front", driver_options=(("a", "b"),)),
     ],
 )
-def test_a_network_that_is_more_than_a_bridge_is_refused(context: TaskContext) -> None:
+def test_process_executor_rejects_network_settings_that_its_bridge_cannot_provide(context: TaskContext) -> None:
     assert fault_of(context).code == "agent.process.network"
 
 
-def test_other_log_drivers_and_options_are_refused() -> None:
+def test_process_executor_rejects_unsupported_log_drivers_and_options() -> None:
     assert fault_of(with_log("syslog")).code == "agent.process.log_driver"
     assert fault_of(with_log("json-file", tag="x")).code == "agent.process.log_driver"
 
 
-def test_the_log_is_as_large_as_the_spec_says() -> None:
+def test_log_size_and_file_count_follow_the_log_options() -> None:
     def size(context: TaskContext) -> tuple[int, int]:
         plan = make_plan(context, NODE, PLACE)
         return plan.log_bytes, plan.log_files
@@ -96,23 +96,23 @@ def test_the_log_is_as_large_as_the_spec_says() -> None:
     assert size(with_log("local", max_size="100kb")) == (100 << 10, 3)
     assert size(with_log("none"))[1] == 0
     for wrong in ({"max_size": "large"}, {"max_file": "0"}):
-        with pytest.raises(TaskFault, match="max-size has to be like 10m"):
+        with pytest.raises(TaskFault, match="max-size must be a size such as 10m"):
             size(with_log("json-file", **wrong))
 
 
-def test_a_mount_is_only_shared_where_the_host_shares_it(tmp_path: Path) -> None:
+def test_shared_propagation_requires_a_shared_mount_on_the_host(tmp_path: Path) -> None:
     mount = Mount(type=MountType.BIND, source=str(tmp_path), target="/m", propagation="rshared")
     if not any("shared:" in line.partition(" - ")[0] for line in Path("/proc/self/mountinfo").read_text().splitlines()):
         assert fault_of(a_task("x", mounts=(mount,))).code == "agent.process.propagation"
     check_supported(a_task("x", mounts=(msgspec.structs.replace(mount, propagation="rprivate"),)), NODE, isolated=True)
 
 
-def test_a_source_that_is_to_be_made_need_not_be_there() -> None:
+def test_bind_source_may_be_missing_with_create_host_path() -> None:
     mount = Mount(type=MountType.BIND, source="/no/such/place", target="/m", create_host_path=True)
     check_supported(a_task("x", mounts=(mount,)), NODE, isolated=True)
 
 
-def test_a_folder_of_a_volume_never_leads_out_of_it() -> None:
+def test_volume_subpath_cannot_escape_the_volume() -> None:
     mount = Mount(type=MountType.VOLUME, source="v", target="/m", subpath="a/../../b")
     with pytest.raises(TaskFault, match="invalid subpath"):
         make_plan(a_task("x", mounts=(mount,)), NODE, PLACE)
@@ -121,21 +121,21 @@ def test_a_folder_of_a_volume_never_leads_out_of_it() -> None:
 @pytest.mark.parametrize(
     "container", [{"read_only": True}, {"cap_add": ("CHOWN",)}, {"dns_servers": ("1.1.1.1",)}, {"oom_score_adj": -1}]
 )
-def test_without_root_what_takes_a_world_of_its_own_is_refused(container: dict[str, Any]) -> None:
+def test_settings_that_need_namespaces_are_rejected_without_root(container: dict[str, Any]) -> None:
     assert fault_of(a_task("x", **container), isolated=False).code == "agent.process.needs_root"
 
 
-def test_without_root_a_task_shares_the_hosts_network_whatever_network_it_names() -> None:
+def test_unprivileged_task_accepts_a_named_network_but_not_the_none_network() -> None:
     check_supported(on("front"), NODE, isolated=False)
     assert fault_of(on("none"), isolated=False).code == "agent.process.needs_root"
 
 
-def test_in_the_hosts_network_a_port_is_published_by_listening_on_it() -> None:
+def test_host_networking_requires_equal_published_and_target_ports() -> None:
     check_supported(on("host", ports=(Port(target=80, published=80),)), NODE, isolated=True)
     assert fault_of(on("host", ports=(Port(target=80, published=81),))).code == "agent.process.port_map"
 
 
-def test_another_executors_task_is_refused() -> None:
+def test_process_executor_rejects_a_task_meant_for_another_executor() -> None:
     context = a_task("x")
     other = replace(context, spec=msgspec.structs.replace(context.spec, executor="docker"))
     with pytest.raises(TaskFault) as fault:

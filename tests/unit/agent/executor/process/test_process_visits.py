@@ -1,4 +1,4 @@
-"""A command beside a task that is a process: who it is and where it starts come from the task."""
+"""Tests of exec in a process task, where the command inherits the task's environment and working directory."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ from stackd.spec.stack import ContainerSpec, TaskSpec
 
 
 class RunningTask(ProcessController):
-    """Its process is the test itself."""
+    """Controller stub that reports the test process as the task's process."""
 
     number = os.getpid()
 
@@ -46,25 +46,25 @@ def said(task: RunningTask, command: Command) -> tuple[list[tuple[str, bytes]], 
     return asyncio.run(main())
 
 
-def test_a_command_has_the_tasks_environment_and_starts_in_its_directory(tmp_path: Path) -> None:
+def test_exec_command_uses_the_environment_and_working_directory_of_the_task(tmp_path: Path) -> None:
     command = Command(argv=("/bin/sh", "-c", 'echo "$A $PWD"; exit 3'), env=("A=1", "PATH=/bin:/usr/bin"))
     assert said(a_task(tmp_path), command) == ([("stdout", f"1 {tmp_path}/home\n".encode())], 3)
 
 
-def test_a_program_that_isnt_there_is_told_with_the_code_of_shells(tmp_path: Path) -> None:
+def test_exec_of_a_missing_program_fails_with_exit_code_127(tmp_path: Path) -> None:
     with pytest.raises(CommandFailed) as failed:
         said(a_task(tmp_path), Command(argv=("no-such-program",)))
     assert failed.value.exit_code == 127
 
 
-def test_nothing_runs_beside_a_task_that_has_ended(tmp_path: Path) -> None:
+def test_exec_fails_if_the_task_is_not_running(tmp_path: Path) -> None:
     task = a_task(tmp_path)
     task.number = 0
-    with pytest.raises(TaskFault, match="doesn't run"):
+    with pytest.raises(TaskFault, match="is not running"):
         said(task, Command(argv=("ls",)))
 
 
-def test_the_last_words_on_a_terminal_outlive_it() -> None:
+def test_terminal_output_can_still_be_read_after_the_pty_is_closed() -> None:
     async def main() -> bytes:
         ours, theirs = os.openpty()
         reader, transport = await _reader(ours)
