@@ -36,7 +36,7 @@ def node() -> Iterator[RunningNode]:
 @pytest.mark.needs("root", "net")
 @pytest.mark.parametrize(
     ("text", "reason", "way_out"),
-    [(NO_COMMAND, "shop_web.1 rejected: ", "give it a `command`"), (NO_NODE, "no suitable node", "constraint")],
+    [(NO_COMMAND, "shop_web.1 rejected: ", "set `command`"), (NO_NODE, "no suitable node", "constraint")],
 )
 def test_apply_ends_when_its_task_cannot_run(node: RunningNode, tmp_path: Path, text: str, reason: str, way_out: str) -> None:
     path = tmp_path / "stack.yaml"

@@ -61,4 +61,4 @@ def test_a_plan_says_where_a_service_runs_on_the_nodes_files(process_node: Runni
     file.write_text("name: hello\nservices: {web: {image: nginx}}\n")
     refused = process_node.cli("apply", "-f", file, "--timeout", "20s")
     assert refused.code != 0
-    assert "doesn't say what it runs" in refused.err
+    assert "but has no command" in refused.err
