@@ -1,1 +1,4 @@
-"""A whole cluster in one process in virtual time: the real writer, engine, dispatcher and agents on fake hosts and wires."""
+"""Deterministic simulation of a whole cluster in one process, in virtual time.
+
+The real writer, engine, dispatcher and agents run on fake hosts and simulated connections.
+"""

@@ -1,4 +1,7 @@
-"""`python -m stackd.simulation --seed 1 --count 1000`: the corners and random histories, what fails, and what was covered."""
+"""Run the scripted scenarios and random simulation runs, and report failures and coverage.
+
+Example: `python -m stackd.simulation --seed 1 --count 1000`.
+"""
 
 from __future__ import annotations
 
@@ -13,11 +16,11 @@ from stackd.simulation.history import Outcome
 from stackd.simulation.soak import everything_wanted, outcomes, summed
 
 REPORT_SEEDS = 100
-"""A line of progress is printed after so many seeds."""
+"""Number of seeds between two progress lines."""
 
 
 def main() -> int:
-    """Returns 1 if a seed failed."""
+    """Run the simulation, and return exit status 1 if a seed or scenario failed."""
     options = _options()
     seeds = range(options.seed, options.seed + options.count)
     began = time.monotonic()
@@ -26,14 +29,16 @@ def main() -> int:
         played.append(outcome)
         if outcome.error:
             again = "--count 0" if outcome.corner else f"--seed {outcome.seed} --count 1"
-            print(f"FAILED {outcome.corner} {outcome.error}\n       again: python -m stackd.simulation {again}", flush=True)
+            print(
+                f"FAILED {outcome.corner} {outcome.error}\n       to reproduce: python -m stackd.simulation {again}", flush=True
+            )
         if (seen := len(_histories(played))) % REPORT_SEEDS == 0 and seen:
             print(f"{seen} seeds, {_failed(played)} failed, {time.monotonic() - began:.0f} s", flush=True)
     counts, wanted = summed(played), everything_wanted()
     if options.table:
         print("\n".join(table(counts, wanted)))
     absent = missing(counts, wanted)
-    print(f"never seen: {len(absent)} of {len(wanted)}", *absent, sep="\n  ")
+    print(f"not covered: {len(absent)} of {len(wanted)}", *absent, sep="\n  ")
     print(_summary(played, seeds, time.monotonic() - began))
     return 1 if _failed(played) else 0
 
@@ -41,9 +46,9 @@ def main() -> int:
 def _options() -> argparse.Namespace:
     parser = argparse.ArgumentParser(prog="python -m stackd.simulation", description=__doc__)
     parser.add_argument("--seed", type=int, default=1, help="the first seed")
-    parser.add_argument("--count", type=int, default=1000, help="how many")
+    parser.add_argument("--count", type=int, default=1000, help="number of seeds to run")
     parser.add_argument("--processes", type=int, default=os.cpu_count() or 1)
-    parser.add_argument("--table", action="store_true", help="print how often everything happened")
+    parser.add_argument("--table", action="store_true", help="print the coverage table")
     return parser.parse_args()
 
 

@@ -1,8 +1,8 @@
-"""Counts which branches of the engine's decisions are taken, by name and not by line.
+"""Branch coverage of engine modules, recorded by branch name instead of line number.
 
-The functions of a module get counting bodies, in place: whoever has imported them runs these from then on. Each branch of
-an `if` or `match` is named after its function and its condition, so the names survive an edit elsewhere. Meant for
-histories and their table of coverage; nothing else is run with it.
+A module's functions are instrumented in place, so code that has already imported them also runs the counting versions. Each
+`if` or `match` branch is named after its function and condition, so names survive unrelated edits. Only the simulator's
+coverage table uses this instrumentation.
 """
 
 from __future__ import annotations
@@ -16,14 +16,14 @@ _COUNTS = "_branch_counts"
 
 
 class Branches:
-    """The branches of some modules. `counts` says how often each was taken, `names` which there are."""
+    """Branch counters for instrumented modules. `names` lists all branches; `counts` records how often each was taken."""
 
     def __init__(self) -> None:
         self.counts: Counter[str] = Counter()
         self.names: list[str] = []
 
     def follow(self, module: ModuleType) -> None:
-        """Count the branches of `module` from now on."""
+        """Instrument `module` so that its branches are counted from now on."""
         tree = ast.parse(inspect.getsource(module))
         marker = _Marker(module.__name__.rpartition(".")[2])
         marked = ast.fix_missing_locations(marker.visit(tree))
@@ -36,7 +36,7 @@ class Branches:
 
 
 class _Marker(ast.NodeTransformer):
-    """Puts a count at the start of each branch."""
+    """AST transformer that inserts a counter increment at the start of each branch."""
 
     def __init__(self, module: str) -> None:
         self.names: list[str] = []
@@ -71,7 +71,7 @@ class _Marker(ast.NodeTransformer):
 
 
 def _is_impossible(case: ast.match_case) -> bool:
-    """Whether the case only tells the type checker that there are no others."""
+    """Return True if the `match` case is only an `assert_never` exhaustiveness check."""
     return "assert_never" in ast.unparse(case.body[-1])
 
 
@@ -84,7 +84,7 @@ def _codes_in(code: CodeType) -> list[CodeType]:
 
 
 def _functions_of(module: ModuleType) -> list[FunctionType]:
-    """The functions and methods that the module itself defines."""
+    """Return the functions and methods that `module` defines, excluding imported ones."""
     found: list[FunctionType] = []
     for value in vars(module).values():
         if getattr(value, "__module__", None) != module.__name__:

@@ -1,7 +1,7 @@
-"""Watches a history entry by entry: is each state right, and was the step to it?
+"""Checks the cluster state and each state transition after every log entry of a simulation run.
 
-Looking at everything after each entry would cost more than the history itself. So the rules see the rows that an entry
-touched, with everything else there to be looked up; every few entries, and at the end, they see all of them.
+A full check after every entry would cost more than the run itself. The checks therefore iterate only over the rows that the
+entry changed, and can look up all others. A full check runs every few entries and at the end.
 """
 
 from __future__ import annotations
@@ -25,30 +25,30 @@ from stackd.engine.step import step
 from stackd.simulation.promises import Promises
 
 FULL_CHECK_ENTRIES = 4
-"""Every so many entries the rules see the whole state."""
+"""Number of log entries between two checks of the whole state."""
 
 _COUNTED_AS_A_WHOLE = ("nodes", "networks", "network_statuses", "endpoints", "guests")
 
 FULL_LOOK_ENTRIES = 16
-"""Every so many entries it is tried whether the engine, looking at everything, finds something that was left undone."""
+"""Number of log entries between two checks that a full reconcile pass finds no missed work."""
 
 Observer = Callable[[View, View, Changes], None]
-"""Told of each entry: the state before, the state after, and the difference."""
+"""Callback for each log entry. Receives the previous state, the new state and the changes."""
 
 
 class _Rows(dict[str, Any]):
-    """One table of the past."""
+    """One table of the previous state."""
 
     def values(self) -> Any:
         return iter(tuple(super().values()))
 
 
 _UNUSED = Ledger()
-"""Nobody asks what the tasks of the past took up."""
+"""Placeholder ledger: no check reads the resource usage of the previous state."""
 
 
 class _Past(View):
-    """The state before the entry that is being looked at, kept up by hand: cheaper than a fork for each entry."""
+    """The state before the current log entry. It is updated incrementally, which is cheaper than a fork for each entry."""
 
     def __init__(self, start: View) -> None:
         self._moved: dict[str, dict[str, None]] = {}
@@ -66,7 +66,7 @@ class _Past(View):
         return tuple(self._moved.get(bucket, ()))
 
     def follow(self, changes: Changes, present: View) -> None:
-        """Take over what an entry changed."""
+        """Apply the changes of one log entry to this view."""
         for row in changes.puts:
             self._put(row)
         for table, key in changes.deletes:
@@ -87,7 +87,7 @@ class _Past(View):
 
 
 class _Touched:
-    """A table of which only some rows are gone through; all of them can be looked up."""
+    """A table that iterates over selected rows only, but can look up any row."""
 
     def __init__(self, rows: Any, keys: Iterable[str]) -> None:
         self._rows = rows
@@ -107,7 +107,7 @@ class _Touched:
 
 
 class _Narrow(View):
-    """A view in which only these tasks and services are gone through, and nothing that is compared with a count of all."""
+    """A view that iterates only over the given tasks and services, and skips tables that are checked against totals."""
 
     def __init__(self, view: View, tasks: Iterable[str], services: Iterable[str]) -> None:
         self.__dict__.update({name: getattr(view, name) for name in TABLE_OF.values()})
@@ -129,8 +129,10 @@ class _Narrow(View):
 
 
 class Checker:
-    """Follows one store after the other through the whole history: whichever manager applies an entry first is looked at.
-    `findings` are what was wrong; `observers` are told of each entry."""
+    """Checks each log entry of a simulation run once, on the first manager that applies it.
+
+    `findings` lists the violations. `observers` are called for each entry.
+    """
 
     def __init__(self, start: View) -> None:
         self.findings: list[str] = []
@@ -141,7 +143,7 @@ class Checker:
         self._index = start.index
 
     def look(self, present: Tables, changes: Changes) -> None:
-        """An entry was applied to `present`."""
+        """Check a log entry that was just applied to `present`."""
         if changes.index <= self._index:
             return
         self._index = changes.index
@@ -163,7 +165,10 @@ class Checker:
         return found + self._look_for_left_undone(present, changes.index)
 
     def _look_for_left_undone(self, present: Tables, index: int) -> list[str]:
-        """What is left undone has to be so after the next entry, too: a decision may leave a rest to the one that follows."""
+        """Return the work that the engine has missed for two log entries in a row.
+
+        One entry is not enough, because a decision may defer work to the next decision.
+        """
         if index % FULL_LOOK_ENTRIES and not self._is_suspicious:
             return []
         found = left_undone(present)
@@ -172,8 +177,11 @@ class Checker:
 
 
 def left_undone(view: Tables) -> list[str]:
-    """What the engine would still do at this very moment, if it looked at everything. Each decision is complete, so nothing,
-    except that it may find other words for why something waits, and content to collect."""
+    """Return the changes that a full reconcile pass would still make now.
+
+    Each decision must be complete, so there should be none. Reworded waiting messages and garbage collection of content are
+    allowed.
+    """
     if any(service.frozen for service in view.services.values()):
         return []
     everything = Wake(services=tuple(service.id for service in view.services.values()))
@@ -198,18 +206,21 @@ def _is_more_than_words(view: View, row: Row) -> bool:
 
 
 def _without_words(row: Rollout) -> Rollout:
-    """An update without its message and without how far it has looked."""
+    """Return the rollout without its message and scan position."""
     return msgspec.structs.replace(row, message="", cursor=BEYOND_ALL, sweep=False)
 
 
 def _has_passed_by(before: Rollout, row: Rollout) -> bool:
-    """Whether the update no longer looked at a slot that waits for its turn. That it looks at more than it has to is no
-    mistake: a task that finds its node after the update was looked at may have become one that can stay."""
+    """Return True if the rollout's cursor had skipped a slot that still needs an update.
+
+    Scanning more slots than necessary is not an error: a task that is scheduled after the rollout was reconciled may no longer
+    need to be replaced.
+    """
     return not before.sweep and (row.sweep or row.cursor < before.cursor)
 
 
 def _touched(past: View, present: View, changes: Changes) -> tuple[dict[str, None], dict[str, None]]:
-    """The tasks an entry says something about, and the services these belong to or that it names."""
+    """Return the tasks that a log entry changes, and the services that it changes or that own those tasks."""
     tasks: dict[str, None] = {}
     services: dict[str, None] = {}
     for row in changes.puts:
@@ -236,7 +247,7 @@ def _services_of(past: View, present: View, tasks: Iterable[str]) -> Iterator[Se
 
 
 def differing(one: View, other: View) -> list[str]:
-    """The tables in which two states differ."""
+    """Return the names of the tables that differ between two states."""
     return [name for name in TABLE_OF.values() if _content(one, name) != _content(other, name)]
 
 

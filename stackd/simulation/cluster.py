@@ -1,8 +1,8 @@
-"""A whole cluster from one seed: managers on the model of consensus, and agents on fake hosts over simulated wires.
+"""A simulated cluster built from one seed: managers on a consensus model, and agents on fake hosts.
 
-Everything that decides or acts is the real code: writers, engine, stores, dispatchers, intake, agents, workers. Only what
-they stand on is simulated: time, disks, network, containers. After each applied entry the state is checked, and so is the
-step to it; what is found is kept with its time and fails the run. Processes are killed, not asked to end.
+Writers, the engine, stores, dispatchers, status intake, agents and task runners are the real code. Only time, disks, the
+network and containers are simulated. The state and the transition are checked after each applied log entry; a violation is
+recorded with its time and fails the run. Processes are killed, never shut down gracefully.
 """
 
 from __future__ import annotations
@@ -35,31 +35,34 @@ from stackd.simulation.fences import Fences
 from stackd.simulation.host import FakeHost
 from stackd.simulation.manager import SimulatedManager
 from stackd.simulation.node import SimulatedNode
-from stackd.simulation.settled import unsettled
+from stackd.simulation.settled import find_convergence_gaps
 from stackd.spec.stack import StackSpec
 
 T = TypeVar("T")
 
 PACE = Pace(commit_seconds=0.001, lag_seconds=(0.0, 0.3), snapshot_entries=60)
-"""Snapshots are frequent, so that a restart usually finds one and a log after it."""
+"""Consensus timing. Snapshots are frequent, so that a restart usually loads a snapshot and then replays a log."""
 
 ANSWER_SECONDS = 30.0
-"""A command that isn't answered within this went to a manager that died."""
+"""Timeout after which a command is assumed to have gone to a crashed manager."""
 
 ASK_AGAIN_SECONDS = 0.5
-"""Pause before a command is repeated that found no manager, or not the leader."""
+"""Delay before retrying a command that did not reach the leader."""
 
 ASTRAY = 0.1
-"""Share of the commands that first go to any manager and not to the one that leads."""
+"""Fraction of commands that are sent to a random manager instead of the leader."""
 
 
 class Violation(AssertionError):
-    """The cluster did what it must never do. Names the seed that leads there."""
+    """The simulated cluster violated an invariant. The message includes the seed that reproduces the violation."""
 
 
 class SimulatedCluster:
-    """Use as `async with SimulatedCluster(seed).running() as cluster`, in virtual time. `decided` counts the reasons of all
-    decisions."""
+    """Simulated managers and nodes, with invariant checkers attached.
+
+    Use as `async with SimulatedCluster(seed).running() as cluster`, in virtual time. `decided` counts the engine's decisions by
+    reason.
+    """
 
     def __init__(self, seed: int, *, nodes: int = 3, managers: int = 1, pace: Pace = PACE) -> None:
         self.seed = seed
@@ -79,7 +82,7 @@ class SimulatedCluster:
         self._group: asyncio.TaskGroup | None = None
 
     def chance(self, purpose: str) -> random.Random:
-        """Randomness of its own for each purpose, so that one more draw here changes nothing there."""
+        """Return a separate random generator for `purpose`, so that an extra draw doesn't affect other generators."""
         return random.Random(f"{self.seed}/{purpose}")
 
     def _make_node(self, hostname: str, node_id: NodeId) -> SimulatedNode:
@@ -94,9 +97,11 @@ class SimulatedCluster:
 
     @asynccontextmanager
     async def running(self, *, late: int = 0, upgraded_within: float = 0.0) -> AsyncIterator[SimulatedCluster]:
-        """The cluster at work within the block, with all nodes there but the `late` last ones; all of it is killed at the
-        end. Some manager can't read what this version writes, until some moment within `upgraded_within` seconds. Raises
-        Violation if any check failed."""
+        """Run the cluster for the duration of the block, then kill all its processes.
+
+        The last `late` nodes are not started. The feature level is raised at a random time within `upgraded_within` seconds, as
+        after a rolling upgrade. Raises Violation if any check failed.
+        """
         async with asyncio.TaskGroup() as group:
             self._group = group
             for manager in self.managers:
@@ -127,68 +132,68 @@ class SimulatedCluster:
             except StackdError:
                 await asyncio.sleep(ASK_AGAIN_SECONDS)
 
-    # -- the managers' lives
+    # Starting and killing managers
 
     @property
     def leader(self) -> SimulatedManager:
-        """The manager that leads; raises Unavailable while there is none."""
+        """Return the current leader. Raises Unavailable if there is none."""
         for manager in self.managers:
             if manager.leads and manager.name == self.log.leader:
                 return manager
-        raise Unavailable("simulation.leader.none", "no manager leads")
+        raise Unavailable("simulation.leader.none", "the cluster has no leader")
 
     @property
     def view(self) -> View:
-        """The state as the leader has it; raises Unavailable while there is none."""
+        """Return the leader's view of the cluster state. Raises Unavailable if there is no leader."""
         return self.leader.writer.view
 
     async def start_manager(self, manager: SimulatedManager | None = None) -> None:
-        """A new life of a manager (the first, if none is named), from what the one before left on disk."""
+        """Start a manager (by default the first) from the state on its disk."""
         manager = manager or self.managers[0]
         manager.process = self._spawn(manager.run(self.checker.look, self._note), manager.name)
         while not manager.is_running:
             await asyncio.sleep(0)
 
     async def kill_manager(self, manager: SimulatedManager | None = None) -> None:
-        """As kill -9 does (to the leader, if none is named): agents see their connections break."""
+        """Kill a manager (by default the leader) as SIGKILL would. Agents see their connections break."""
         manager = manager or self.leader
         manager.vanish()
         await _kill(manager.process)
         manager.process = None
 
     def depose_manager(self) -> None:
-        """Let another manager be elected; one that is alone wins at once, in a new term."""
+        """Force a leader election. A single manager is re-elected immediately, in a new Raft term."""
         self.log.depose()
 
     def _note(self, decision: Decision) -> None:
         self.decided.update(decision.reasons.values())
 
-    # -- the agents' lives
+    # Starting and killing agents
 
     def start_agent(self, node: SimulatedNode) -> None:
-        """A new life of a node's agent, from what the host has; the first makes the node join."""
+        """Start a node's agent from the state on its host. The first start joins the node to the cluster."""
         node.joined = True
         node.process = self._spawn(node.agent().run(), f"agent {node.host.hostname}")
 
     async def kill_agent(self, node: SimulatedNode) -> None:
-        """As kill -9 does; the host's containers go on."""
+        """Kill a node's agent as SIGKILL would. The host's containers keep running."""
         process, node.process = node.process, None
         await _kill(process)
         if node.wire:
             node.wire.cut()
 
-    # -- commands
+    # Commands
 
     async def submit(self, command: Input) -> Reply:
-        """A command to the leader; waits for one, and asks again after an error."""
+        """Submit a command to the leader, retrying until it replies."""
         return await self._ask(lambda writer: writer.submit(command))
 
     async def submit_all(self, commands: Sequence[Input]) -> tuple[Reply, ...]:
-        """Commands that are decided in one step."""
+        """Submit commands as one batch, which the engine decides in a single step."""
         return await self._ask(lambda writer: writer.submit_all(commands))
 
     async def deploy(self, *stacks: StackSpec, label: str = "", prune: tuple[str, ...] = (), reverts: bool = False) -> Reply:
-        """Deploy stacks, the way a source does."""
+        """Deploy stacks in the same way as a source sync."""
         prepared = prepare([(stack, Owner()) for stack in stacks], self.key)
         command = DeployRevision(
             label=label or f"at {asyncio.get_running_loop().time():.3f}",
@@ -211,10 +216,10 @@ class SimulatedCluster:
     def _whom_to_ask(self) -> SimulatedManager:
         return self._clients.choice(self.managers) if self._clients.random() < ASTRAY else self.leader
 
-    # -- what must hold
+    # Invariants
 
     def require_no_violations(self) -> None:
-        """Raises Violation if anything that must always hold didn't."""
+        """Raise Violation if any checker has recorded an invariant violation."""
         found = [
             *self.checker.findings,
             *self.fences.findings,
@@ -226,7 +231,7 @@ class SimulatedCluster:
             raise Violation(f"seed {self.seed}: " + "; ".join(found[:10]))
 
     def require_equal_states(self) -> None:
-        """Managers that have applied the same entries have the same state, and it is right. Raises Violation."""
+        """Raise Violation unless each manager's state is valid, and identical on managers at the same log index."""
         seen: dict[int, tuple[str, View]] = {}
         for manager in self.managers:
             if manager.is_running:
@@ -237,8 +242,10 @@ class SimulatedCluster:
         self.require_no_violations()
 
     def require_nothing_left(self) -> None:
-        """After all stacks were removed nothing of them is on record or on a host, but what kept revisions deployed. Raises
-        Violation."""
+        """Raise Violation if anything of the removed stacks remains in the store or on a host.
+
+        Specs and blobs that retained revisions refer to may remain.
+        """
         view = self.view
         tables = ("stacks", "services", "tasks", "statuses", "rollouts", "endpoints", "network_statuses")
         left = [f"{len(getattr(view, name))} {name}" for name in tables if len(getattr(view, name, ()))]
@@ -261,13 +268,13 @@ class SimulatedCluster:
         ]
 
     async def settle_nodes(self) -> None:
-        """Wait until every node that has joined is on record. Raises Violation if that takes longer than it may."""
+        """Wait until every joined node is in the store. Raises Violation on timeout."""
         try:
             async with asyncio.timeout(2 * ANSWER_SECONDS):
                 while not self._all_known():
                     await asyncio.sleep(0.25)
         except TimeoutError:
-            raise Violation(f"seed {self.seed}: not every node that has joined is on record") from None
+            raise Violation(f"seed {self.seed}: timed out waiting for all joined nodes to appear in the store") from None
 
     def _all_known(self) -> bool:
         try:
@@ -276,19 +283,19 @@ class SimulatedCluster:
             return False
 
     async def settle(self, seconds: float = 600.0) -> None:
-        """Wait until everything is as wanted. Raises Violation, saying what isn't, if that takes longer."""
+        """Wait until the cluster converges. On timeout, raise Violation with the remaining differences."""
         try:
             async with asyncio.timeout(seconds):
                 while self.unsettled():
                     await asyncio.sleep(0.25)
         except TimeoutError:
             self.require_no_violations()
-            raise Violation(f"seed {self.seed}: not settled: " + "; ".join(self.unsettled()[:10])) from None
+            raise Violation(f"seed {self.seed}: cluster did not converge: " + "; ".join(self.unsettled()[:10])) from None
 
     def unsettled(self) -> list[str]:
-        """What isn't as wanted, on record or on the hosts; nothing is well."""
+        """Return the differences from the desired state, in the store and on the hosts. An empty list means converged."""
         try:
-            return unsettled(self.view, {node.id: node.host for node in self.nodes if node.joined})
+            return find_convergence_gaps(self.view, {node.id: node.host for node in self.nodes if node.joined})
         except Unavailable as error:
             return [error.message]
 
@@ -299,7 +306,7 @@ class SimulatedCluster:
 
 
 async def _kill(process: asyncio.Task[None] | None) -> None:
-    """End a process without giving it a say."""
+    """Cancel the asyncio task of a simulated process, without a graceful shutdown."""
     if process is not None:
         process.cancel()
         await asyncio.wait((process,))

@@ -1,9 +1,9 @@
-"""`python -m stackd.simulation.commits --seed 1`: commits to one source while everything breaks.
+"""Simulate a stream of git commits to one source under fault injection.
 
-Some commits can't run, some have a file that can't be read, some take others back, some wait for an approval of which not all
-come, and some nobody looks at. After the last one
-the cluster has to be exactly that commit, and what its history says of each has to be true. That is judged by the commits
-and by the tasks that run, and not by what the engine makes of them.
+Example: `python -m stackd.simulation.commits --seed 1`. Some commits cannot run, contain an invalid file, revert earlier
+commits, need an approval that may never come, or are never polled. At the end the cluster must run exactly the last commit, and
+the revision history must be correct for every commit. Both are checked against the commits and the running tasks, independently
+of the engine.
 """
 
 from __future__ import annotations
@@ -43,15 +43,15 @@ REPLICAS = 2
 COMMITS = 200
 COMMITS_PER_FAULT = 5
 PAUSE_SECONDS = 8.0
-"""The mean time between two commits: some rollouts end in it, and some don't."""
+"""Mean time between two commits. Some rollouts finish within this time, and others don't."""
 
 MANUAL_SHARE = 0.15
-"""Of the stacks whose changes wait for an approval; in each commit others."""
+"""Fraction of stacks that require manual approval, chosen again for each commit."""
 
 APPROVED_SHARE = 0.5
 
 UNSEEN_SHARE = 0.1
-"""Of the commits after which nobody looks before the next."""
+"""Fraction of commits that are not polled before the next commit is made."""
 
 GOOD = ("img:v1", "img:v2", "img:v3", "img:starts-in-3s", "img:stops-in-8s")
 BAD = ("img:missing", "img:fails-at-start", "img:exits-1-after-1s")
@@ -79,8 +79,12 @@ services:
 
 @dataclass
 class Commit:
-    """`images` are those of its stacks. `is_broken`: a file can't be read. Changes of the stacks that are `manual` wait for an
-    approval. `answered`: the cluster was told of it; then it was `deployed`, but for what was `left`, or has left nothing."""
+    """A simulated git commit and its expected outcome.
+
+    `images` maps each stack to its image. `is_broken` means that a file is invalid. Changes to the `manual` stacks need
+    approval. `answered` means that a sync of the commit has finished; `deployed` means that the sync deployed it, except for
+    the stacks in `left`.
+    """
 
     label: str
     subject: str
@@ -94,7 +98,7 @@ class Commit:
 
 
 class _CommitFiles(DictFiles):
-    """The files of a commit, all in its root."""
+    """The files of a commit, all in the repository root."""
 
     packer = None
 
@@ -123,7 +127,7 @@ class _CommitTree:
 
 @dataclass
 class Judged:
-    """What a revision was when it came and when it was over."""
+    """The commit label of a revision and, once the revision has finished, its result."""
 
     label: str
     result: RevisionState | None = None
@@ -131,8 +135,11 @@ class Judged:
 
 @dataclass
 class CommitHistory:
-    """Makes commits, has the leader look at them (it is the `Origin` of what is read), and judges what comes of each. With
-    `reverts` those that fail give way, and nothing waits for an approval."""
+    """A simulated git repository that makes commits, has the leader sync them, and checks the results.
+
+    It also acts as the source's `Origin`. With `reverts`, failed commits are reverted automatically and no stack needs
+    approval.
+    """
 
     cluster: SimulatedCluster
     reverts: bool = False
@@ -144,10 +151,10 @@ class CommitHistory:
         self._reader = StackReader({})
         self._revisions: dict[str, Judged] = {}
         self._asked: dict[str, str] = {}
-        """The images that the cluster was asked for, by stack."""
+        """The images that the cluster should have deployed, by stack."""
         self.cluster.checker.observers.append(self._judge)
 
-    # What people do.
+    # User actions.
 
     async def keep_committing(self, number: int) -> None:
         for _ in range(number):
@@ -161,7 +168,7 @@ class CommitHistory:
             await asyncio.sleep(self._chance.expovariate(1 / PAUSE_SECONDS))
 
     async def finish(self) -> None:
-        """The last commit can run."""
+        """Make and sync a final commit in which every stack works."""
         images = {name: image if image in GOOD else GOOD[0] for name, image in self._latest_images().items()}
         self._add("the last one", images or {STACKS[0]: GOOD[0]}, may_wait=False)
         await self.look()
@@ -206,7 +213,7 @@ class CommitHistory:
         await self.cluster.submit(PutSource(source=source, principal=SYSTEM))
 
     async def look(self) -> None:
-        """Have the leader look, whoever that is by then, until it has said what comes of it."""
+        """Sync the latest commit on the current leader, retrying until it is accepted or rejected."""
         commit = self.commits[-1]
         while not commit.answered:
             try:
@@ -214,7 +221,7 @@ class CommitHistory:
                     proposals = Proposals(self.cluster.leader.writer, self.cluster.key)
                     await SourceRunner(NAME, self, proposals, VirtualClock()).sync_now(approve_prune=True)
                 if commit.is_broken:
-                    self._find(f"{commit.label} was taken although a file of it can't be read")
+                    self._find(f"commit {commit.label} was accepted although it contains an invalid file")
                 self._expect(commit, commit.manual)
             except SpecErrors:
                 if not commit.is_broken:
@@ -224,10 +231,10 @@ class CommitHistory:
                 await asyncio.sleep(ASK_AGAIN_SECONDS)
 
     async def _approve(self) -> None:
-        """Let the present commit go ahead with all its stacks."""
+        """Approve the latest commit for all its stacks, and sync it."""
         commit = self.commits[-1]
         command = ApproveSource(name=NAME, commit=commit.label, principal=SYSTEM)
-        while isinstance(await self.cluster.submit(command), Rejected):  # what waits couldn't be stored
+        while isinstance(await self.cluster.submit(command), Rejected):  # the pending approval was not stored
             commit.answered = False
             await self.look()
         commit.answered = False
@@ -236,19 +243,19 @@ class CommitHistory:
         await self.look()
 
     def _expect(self, commit: Commit, manual: frozenset[str]) -> None:
-        """What has to come of a commit that the cluster was told of."""
+        """Record the expected outcome of a commit that the cluster has synced."""
         commit.answered = True
         changed = {name for name in STACKS if commit.images.get(name) != self._asked.get(name)}
         commit.left = manual & changed
         if changed and changed == commit.left and not commit.deployed:
-            self.counts["waits as a whole"] += 1
+            self.counts["fully awaiting approval"] += 1
             return
-        self.counts["waits in part"] += bool(commit.left)
+        self.counts["partly awaiting approval"] += bool(commit.left)
         commit.deployed = True
         kept = {name: self._asked[name] for name in commit.left if name in self._asked}
         self._asked = {name: image for name, image in commit.images.items() if name not in commit.left} | kept
 
-    # What is read.
+    # The Origin interface.
 
     async def snapshot(self) -> SourceSnapshot:
         commit = self.commits[-1]
@@ -274,7 +281,7 @@ class CommitHistory:
     async def close(self) -> None:
         pass
 
-    # What has to be true.
+    # Invariants.
 
     def _find(self, what: str) -> None:
         self.cluster.checker.findings.append(what)
@@ -283,7 +290,7 @@ class CommitHistory:
         for row in changes.puts:
             if not isinstance(row, Revision) or row.source != NAME:
                 continue
-            self.counts["gave way"] += bool(row.back_from) and row.id not in self._revisions
+            self.counts["reverted automatically"] += bool(row.back_from) and row.id not in self._revisions
             known = self._revisions.setdefault(row.id, Judged(row.label))
             if row.finished_at and known.result is None:
                 known.result = row.state
@@ -295,7 +302,7 @@ class CommitHistory:
         return next(commit for commit in self.commits if commit.label == label)
 
     def _untrue(self, view: View, revision: Revision) -> Iterator[str]:
-        """What contradicts the result of a revision at the moment at which it is found."""
+        """Yield the facts that contradict a revision's result at the time the result is recorded."""
         images = self._named(revision.label).images
         services = [row for key in revision.services if (row := view.services.get(key)) is not None and not row.removing]
         own = [row for row in services if row.revision == revision.id]
@@ -304,18 +311,18 @@ class CommitHistory:
                 for service in own:
                     running = self._running(view, service.name)
                     if images[service.stack] in BAD or running[images[service.stack]] < REPLICAS:
-                        yield f"of {service.name} there run {dict(running)}"
+                        yield f"the running tasks of {service.name} are {dict(running)}"
             case RevisionState.SUPERSEDED:
                 if own and all(not row.override for row in own):
-                    yield f"{own[0].name} is still as it has made it"
+                    yield f"service {own[0].name} still belongs to this revision"
             case RevisionState.FAILED | RevisionState.ROLLED_BACK:
                 if not revision.evidence:
-                    yield f"nothing shows why: {revision.message}"
+                    yield f"no evidence of the failure was recorded: {revision.message}"
             case other:
-                yield f"{other} is no result"
+                yield f"{other} is not a final state"
 
     def _untold(self, shown: Sequence[RevisionView]) -> Iterator[str]:
-        """What the history doesn't say, or says wrongly, of commits of which nothing was deployed."""
+        """Yield the commits that the revision history omits, or wrongly shows as skipped or refused."""
         told = {one.commit for one in shown}
         for commit in self.commits[-PASSED_KEPT:]:
             if commit.label not in told:
@@ -327,28 +334,28 @@ class CommitHistory:
 
     @staticmethod
     def _running(view: View, service: str) -> Counter[str]:
-        """How many tasks of a service run, by image."""
+        """Return the number of running tasks of a service, by image."""
         row = view.service_named(service)
         tasks = view.tasks_of_service(row.id) if row is not None else ()
         specs = [view.specs.get(task.spec) for task in tasks if view.status_of(task.id).state is TaskState.RUNNING]
         return Counter(row.spec.container.image for row in specs if row is not None)
 
     def judge_the_end(self) -> None:
-        """Whether the cluster is the last commit and nothing else, and its history has each commit that it was told of."""
+        """Check that the cluster runs exactly the last commit, and that the revision history lists every synced commit."""
         view, last = self.cluster.view, self.commits[-1]
         runs = {name: self._running(view, name) for name in sorted(row.name for row in view.services.values())}
         wanted = {f"{name}_web": Counter({image: REPLICAS}) for name, image in sorted(last.images.items())}
         if runs != wanted:
-            self._find(f"there run {runs}, but the last commit says {wanted}")
+            self._find(f"the cluster runs {runs}, but the last commit specifies {wanted}")
         if (containers := sum(one.running for node in self.cluster.nodes for one in node.host.containers.values())) != (
             REPLICAS * len(wanted)
         ):
-            self._find(f"{containers} containers run")
+            self._find(f"unexpected number of running containers: {containers}")
         told = [one.label for one in self._revisions.values()]
         taken = [commit.label for commit in self.commits if commit.deployed]
         if list(dict.fromkeys(told)) != taken:
             odd = set(told) ^ set(taken)
-            self._find(f"the history isn't that of the commits: {[self._named(label).subject for label in odd] or 'order'}")
+            self._find(f"revisions don't match the commits: {[self._named(label).subject for label in odd] or 'order'}")
         for what in self._untold(history(view, NAME, passed=True)):
             self._find(what)
         for shown in history(view, NAME):
@@ -358,7 +365,7 @@ class CommitHistory:
 
 
 async def commit_history(seed: int, commits: int = COMMITS, *, reverts: bool = False) -> Counter[str]:
-    """Play one; what happened how often. Raises Violation if anything was wrong."""
+    """Run the commit simulation for one seed, and return its event counts. Raises Violation if a check fails."""
     cluster = SimulatedCluster(seed, nodes=3, managers=3)
     async with cluster.running():
         repository, trouble = CommitHistory(cluster, reverts), Faults(cluster)
@@ -376,24 +383,24 @@ async def commit_history(seed: int, commits: int = COMMITS, *, reverts: bool = F
 
 
 def main() -> int:
-    """Returns 1 if a seed failed."""
+    """Run the commit simulation, and return exit status 1 if a seed failed."""
     parser = argparse.ArgumentParser(prog="python -m stackd.simulation.commits", description=__doc__)
     parser.add_argument("--seed", type=int, default=1, help="the first seed")
-    parser.add_argument("--count", type=int, default=10, help="how many")
-    parser.add_argument("--commits", type=int, default=COMMITS, help="of each")
-    parser.add_argument("--reverts", action="store_true", help="commits that fail give way to the last good one")
+    parser.add_argument("--count", type=int, default=10, help="number of seeds to run")
+    parser.add_argument("--commits", type=int, default=COMMITS, help="number of commits per seed")
+    parser.add_argument("--reverts", action="store_true", help="automatically revert failed commits to the last good commit")
     options = parser.parse_args()
-    logging.disable(logging.CRITICAL)  # each fault would be a line
+    logging.disable(logging.CRITICAL)  # every injected fault would be logged
     total: Counter[str] = Counter()
     failed = 0
     for seed in range(options.seed, options.seed + options.count):
         try:
             total += run(commit_history(seed, options.commits, reverts=options.reverts), grain=0.25)
-            print(f"seed {seed}: the last commit runs, and the history is true", flush=True)
+            print(f"seed {seed}: the last commit is running, and the revision history is correct", flush=True)
         except* Violation as errors:
             failed += 1
             print(f"FAILED {errors.exceptions[0]}", flush=True)
-    print(f"{options.count} histories of {options.commits} commits, {failed} failed")
+    print(f"{options.count} runs of {options.commits} commits, {failed} failed")
     print(*(f"  {name}: {count}" for name, count in sorted(total.items())), sep="\n")
     return 1 if failed else 0
 

@@ -1,7 +1,7 @@
-"""What happened in a set of histories, and what should have happened and didn't.
+"""Coverage of simulation runs: the events that occurred, and the required events that did not.
 
-A history that never drains a node proves nothing about draining. So each kind of thing that a history is there for is
-named here, counted, and missed when it is missing.
+A run that never drains a node proves nothing about draining. This module therefore names and counts each required kind of
+event, and reports those that never occurred.
 """
 
 from __future__ import annotations
@@ -21,10 +21,10 @@ from stackd.engine.state.values import RolloutState
 from stackd.engine.state.view import View
 
 Counts = Counter[tuple[str, str]]
-"""How often something happened: its group and its name."""
+"""Coverage counts, keyed by group and event name."""
 
 Moves = Counter[tuple[TaskState, TaskState]]
-"""How often tasks went from state to state."""
+"""Counts of task state transitions, keyed by old and new state."""
 
 _LADDER = (
     TaskState.ASSIGNED,
@@ -34,17 +34,17 @@ _LADDER = (
     TaskState.STARTING,
     TaskState.RUNNING,
 )
-"""The states an agent takes a task through."""
+"""The task states that an agent goes through, in order."""
 
-_HANDED_ON = ("fence", "the slot goes on elsewhere")
-_FOUND_AGAIN = ("data", "the slot starts with it")
-_GIVEN_UP = ("data", "the slot starts without it, as it may")
+_HANDED_ON = ("fence", "slot moves to another host")
+_FOUND_AGAIN = ("data", "slot starts with its data")
+_GIVEN_UP = ("data", "slot is allowed to start without its data")
 
 _REFUSALS = {one.code: re.escape(one.explain(2)).replace(re.escape("2 nodes"), r"\d+ nodes?") for one in FILTERS}
 
 
 class Recorder:
-    """Observes one history entry by entry (see `Checker`)."""
+    """Records the coverage of one simulation run, as an observer of `Checker`."""
 
     def __init__(self) -> None:
         self.counts: Counts = Counter()
@@ -64,15 +64,17 @@ class Recorder:
                     pass
 
     def add_moves(self, moves: Moves) -> None:
-        """The moves on a host, as its agent made them; reports of them are merged on their way."""
+        """Add the task state transitions that an agent made. They are counted on the host because status reports are
+        coalesced.
+        """
         self.counts.update({("task", _move(before, after)): count for (before, after), count in moves.items()})
 
     def add_handed_on(self, slots: int) -> None:
-        """Fenced slots that went on on another host than before."""
+        """Add the number of fenced slots that moved to another host."""
         self.counts.update({_HANDED_ON: slots} if slots else {})
 
     def add_data(self, found_again: int, given_up: int) -> None:
-        """Slots that started with their own data, and those that were allowed to start without."""
+        """Add the number of slots that started with their own data, and the number that were allowed to start without it."""
         self.counts.update({_FOUND_AGAIN: found_again} if found_again else {})
         self.counts.update({_GIVEN_UP: given_up} if given_up else {})
 
@@ -89,7 +91,7 @@ class Recorder:
 
 
 def required() -> set[tuple[str, str]]:
-    """What a large enough set of histories has to show, but for changes, faults and branches, which name themselves."""
+    """Return the events that a large set of runs must cover, other than changes, faults and branches."""
     return {
         *(("task", move) for move in _task_moves()),
         *(("agent", step.value) for step in Step if step is not Step.NOTHING),
@@ -102,13 +104,13 @@ def required() -> set[tuple[str, str]]:
 
 
 def _task_moves() -> Iterator[str]:
-    """Each step up the ladder, and each end from each state that has it."""
+    """Yield each forward task state transition, and each possible transition to a terminal state."""
     yield _move(TaskState.NEW, TaskState.PENDING)
     yield _move(TaskState.NEW, TaskState.ASSIGNED)
     for lower, upper in pairwise(_LADDER):
         yield _move(lower, upper)
     for state in (TaskState.PENDING, *_LADDER):
-        if state is not TaskState.ACCEPTED:  # what is accepted is being prepared in the same instant
+        if state is not TaskState.ACCEPTED:  # an accepted task moves to PREPARING in the same instant
             yield _move(state, TaskState.SHUTDOWN)
     yield _move(TaskState.PENDING, TaskState.ASSIGNED)
     yield _move(TaskState.PREPARING, TaskState.REJECTED)
@@ -118,7 +120,7 @@ def _task_moves() -> Iterator[str]:
 
 
 def _rollout_moves() -> Iterator[str]:
-    """What may become of an update, within itself: to go back is another one, and so is a new submission."""
+    """Yield the state transitions within one rollout. A rollback or a new submission starts a new rollout."""
     yield _arrow(RolloutState.UPDATING, RolloutState.PAUSED)
     yield _arrow(RolloutState.UPDATING, RolloutState.COMPLETED)
     yield _arrow(RolloutState.PAUSED, RolloutState.COMPLETED)
@@ -135,11 +137,11 @@ def _arrow(before: RolloutState, after: RolloutState) -> str:
 
 
 def table(counts: Counts, wanted: Iterable[tuple[str, str]]) -> list[str]:
-    """The counts as lines, by group; what is wanted and hasn't happened stands there with a 0 and a mark."""
+    """Format the coverage counts as lines, by group. Required events that never occurred are marked with "!"."""
     rows = sorted({*counts, *wanted})
     return [f"{counts[row]:>9}{'  ' if counts[row] else ' !'}{row[0]:<8}{row[1]}" for row in rows]
 
 
 def missing(counts: Counts, wanted: Iterable[tuple[str, str]]) -> list[str]:
-    """What should have happened and didn't."""
+    """Return the required events that never occurred."""
     return [f"{group}: {name}" for group, name in sorted(set(wanted) - set(counts))]

@@ -1,8 +1,8 @@
-"""Whether a slot ever runs without the data that it has written: seen where it runs, not read from records.
+"""Checks that a slot never runs without the volume data that it wrote. It observes the hosts, not the store.
 
-Whatever has run for a while in a slot with a volume has committed a row to it. When the slot next starts, on whichever host,
-its last row has to be there, unless people or the service itself have said that it may start without. And no two tasks of one
-slot ever have one volume at once.
+A task with a volume commits a row after it has run for a short time. When the slot next starts, on any host, its last row must
+be present, unless the user or the service's settings allow a start without it. Two tasks of one slot must never use the same
+volume at once.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ from stackd.engine.state.view import TABLE_OF, View
 from stackd.simulation.host import Container, FakeHost
 
 WRITTEN_SECONDS = 1.0
-"""A task that has run for so long has committed something, and the managers can have heard of it."""
+"""Time after which a running task has committed a row, and the managers can have received its status."""
 
 
 class _Place(NamedTuple):
@@ -27,8 +27,11 @@ class _Place(NamedTuple):
 
 
 class Data:
-    """Watches `hosts`. `findings` are sentences, `found_again` counts starts with the slot's own data, `given_up` those that
-    were approved to go without."""
+    """Checks the volume data on `hosts`.
+
+    `findings` lists the violations. `found_again` counts starts with the slot's own data, and `given_up` counts approved starts
+    without it.
+    """
 
     def __init__(self, hosts: list[FakeHost]) -> None:
         self.findings: list[str] = []
@@ -38,13 +41,13 @@ class Data:
         self._on: dict[FakeHost, dict[_Place, int]] = defaultdict(dict)
         self._running: dict[tuple[str, _Place], Container] = {}
         self._left_behind: dict[tuple[str, _Place], frozenset[str]] = {}
-        """Where tasks may go on writing, or even begin to, on a host that nobody reaches, to what was given up: these."""
+        """Tasks that may still start or write to a released volume on an unreachable host, by host and slot volume."""
         self._is_kept = False
         for host in hosts:
             host.watchers.append(self._look)
 
     def observe(self, past: View, _present: View, changes: Changes) -> None:
-        """Take note of what was approved, and of the moment from which on the cluster keeps account of data."""
+        """Record released volumes, and whether the cluster's feature level supports volume tracking yet."""
         for row in changes.puts:
             if isinstance(row, Cluster):
                 self._is_kept = row.feature_level >= Volume.needs_level
@@ -71,7 +74,7 @@ class Data:
                 self.findings.append(f"{at} with row {present} of {volume}, where row {wanted} was committed")
             other = self._running.get((host.hostname, place))
             if other is not None and other.running and other is not container:
-                self.findings.append(f"{at}, where {other.task_id} still has {volume}")
+                self.findings.append(f"{at}, where {other.task_id} still uses {volume}")
             self.found_again += wanted is not None
             self._running[host.hostname, place] = container
             self._left_behind.pop((host.hostname, place), None)

@@ -1,4 +1,4 @@
-"""Whether tasks leave a node whose engine is dead: seen from the host, not from what its agent says of it."""
+"""Checks that tasks are evicted from a node whose Docker Engine is down. It observes the host, not the agent's reports."""
 
 from __future__ import annotations
 
@@ -15,12 +15,14 @@ from stackd.engine.state.view import View
 from stackd.simulation.host import FakeHost
 
 LEFT_SECONDS = 60.0
-"""By then tasks have been told to leave, whatever else goes on. Alone a dead engine takes 15 s; a new leader waits 30 s for a
-node that it doesn't hear, and finds out that its agent is there at the end of that."""
+"""Deadline for evicting tasks after a Docker Engine failure, whatever other faults occur.
+
+The failure alone takes 15 s to detect. A new leader waits 30 s for a silent node, and only then finds that its agent is alive.
+"""
 
 
 class Engines:
-    """Watches `hosts`; `findings` are sentences."""
+    """Checks task eviction after Docker Engine failures on `hosts`. `findings` lists the violations."""
 
     def __init__(self, hosts: Mapping[NodeId, FakeHost]) -> None:
         self.findings: list[str] = []
@@ -29,7 +31,7 @@ class Engines:
         self._others_since: dict[NodeId, float] = {}
 
     def wait_anew(self) -> None:
-        """The leader has room for its log again: until now it could tell no task to leave."""
+        """Restart the eviction deadline. The leader could not evict tasks while its Raft log was full."""
         self._led_since = asyncio.get_running_loop().time()
 
     def observe(self, _past: View, present: View, changes: Changes) -> None:
@@ -43,7 +45,9 @@ class Engines:
             since = max(host.engine_dead_since, self._led_since, self._others_since.get(node_id, 0.0))
             if not host.engine_up and now - since > LEFT_SECONDS:
                 for task in _staying(present, node_id):
-                    self.findings.append(f"{now:.1f} s: {task.id} stays on {host.hostname}, whose engine died at {since:.1f} s")
+                    self.findings.append(
+                        f"{now:.1f} s: {task.id} stays on {host.hostname}, whose Docker Engine failed at {since:.1f} s"
+                    )
 
 
 def _has_others(view: View, node_id: NodeId) -> bool:
@@ -58,7 +62,7 @@ def _has_others(view: View, node_id: NodeId) -> bool:
 
 
 def _staying(view: View, node_id: NodeId) -> Iterator[Task]:
-    """What nobody has told to leave, and nothing ties to the node."""
+    """Yield the tasks that could move off the node but have not been evicted."""
     for task in view.tasks_of_node(node_id):
         service, spec = view.services.get(task.service_id), view.specs.get(task.spec)
         is_free = service is not None and not service.frozen and spec is not None and not spec.spec.fence

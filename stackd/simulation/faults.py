@@ -1,7 +1,6 @@
-"""What goes wrong in a simulated cluster, one fault at a time or many at once, from the cluster's seed.
+"""Fault injection for a simulated cluster. Faults are drawn from the cluster's seed and may overlap.
 
-Nearly every fault is healed again by itself after a random while, and `heal` ends all that are left: then the cluster has no
-excuse any more.
+Nearly every fault ends by itself after a random time. `heal` ends the remaining ones, after which the cluster must converge.
 """
 
 from __future__ import annotations
@@ -21,19 +20,19 @@ from stackd.spec.stack import Resources
 
 SHORTEST_SECONDS = 0.1
 LONGEST_SECONDS = 40.0
-"""A fault lasts between these: from less than a heartbeat to longer than the grace after which a node is down."""
+"""Maximum duration of a fault. Durations range from less than a heartbeat to more than the node-down grace period."""
 
 DRIFT = seconds(3)
-"""How far a host's clock may be off."""
+"""Maximum offset of a host's clock."""
 
 JUMP = seconds(300)
-"""How far a manager's clock is set off at most, so far that everything would be due at once."""
+"""Maximum jump of a manager's clock. It is large enough to make all timers due at once."""
 
 Fault = Callable[[], Awaitable[None]]
 
 
 class Faults:
-    """Breaks things in `cluster`. `counts` says how often each kind of fault happened."""
+    """Injects faults into `cluster`. `counts` records how often each kind of fault occurred."""
 
     def __init__(self, cluster: SimulatedCluster) -> None:
         self.counts: Counter[str] = Counter()
@@ -70,13 +69,13 @@ class Faults:
         return tuple(self._kinds)
 
     async def one(self) -> None:
-        """A random fault, from its beginning to its end."""
+        """Inject one random fault, and wait until it ends."""
         kind = self._chance.choice(self.kinds)
         self.counts[kind] += 1
         await self._kinds[kind]()
 
     async def keep_coming(self, count: int, within_seconds: float) -> None:
-        """`count` faults, beginning at random times within the span; returns when all are over."""
+        """Inject `count` faults at random times within `within_seconds`, and wait until all have ended."""
         starts = sorted(self._chance.uniform(0, within_seconds) for _ in range(count))
         begun = 0.0
         async with asyncio.TaskGroup() as group:
@@ -90,7 +89,7 @@ class Faults:
         self._healed.set()
 
     async def _last(self) -> None:
-        """The duration of a fault."""
+        """Wait for the random duration of a fault, or until all faults are healed."""
         try:
             async with asyncio.timeout(self._chance.uniform(SHORTEST_SECONDS, LONGEST_SECONDS)):
                 await self._healed.wait()
@@ -146,7 +145,7 @@ class Faults:
         host.engine_up = True
 
     async def _kill_engine(self) -> None:
-        """Nobody brings the engine back before everything is healed."""
+        """Stop a host's Docker Engine until all faults are healed."""
         host = self._victim().host
         host.engine_up = False
         await self._healed.wait()
@@ -158,7 +157,7 @@ class Faults:
             host.end(self._chance.choice(running), self._chance.choice([0, 1, 137]))
 
     async def _change_host(self) -> None:
-        """A host loses most of its processors, or its place, for a while."""
+        """Temporarily take away most of a host's CPUs, change its zone, or remove its executors."""
         host = self._victim().host
         usual = self._usual.setdefault(host.hostname, host.description)
         changes = ({"resources": Resources(nano_cpus=1_000_000_000)}, {"engine_labels": (("zone", "c"),)}, {"executors": ()})
@@ -183,7 +182,7 @@ class Faults:
         manager = self._chance.choice(self._cluster.managers)
         manager.clock.drift = Duration(self._chance.randint(-JUMP, JUMP))
 
-    # Of the managers one at a time is in trouble: without a majority nothing could be looked at.
+    # Only one manager fault runs at a time: without a quorum there would be no state to check.
 
     async def _crash_leader(self) -> None:
         await self._restart(leader=True)
@@ -224,7 +223,7 @@ class Faults:
                 self._cluster.engines.wait_anew()
 
     def _manager(self, *, leader: bool) -> SimulatedManager | None:
-        """The leader or any follower, if there is one."""
+        """Return the leader or a random follower, or None if there is no such manager."""
         present = self._cluster.log.leader
         fitting = [manager for manager in self._cluster.managers if (manager.name == present) == leader]
         return self._chance.choice(fitting) if fitting else None

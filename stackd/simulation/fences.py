@@ -1,8 +1,7 @@
-"""Whether a fenced slot has ever run on two hosts at once: seen where it runs, not read from records.
+"""Checks that a fenced slot never runs on two hosts at once. It observes the hosts, not the store.
 
-The engine decides when a lost task has certainly stopped, and the checks of its decisions ask the engine. Here it isn't
-asked. Processes begin and end on their hosts in virtual time, and whenever one begins in a slot that is to be fenced,
-none may be running there on another host.
+The engine decides when a lost task has certainly stopped, and the decision checks rely on that same logic. This check is
+independent of it: whenever a process starts in a fenced slot, no process of that slot may be running on another host.
 """
 
 from __future__ import annotations
@@ -17,12 +16,14 @@ from stackd.simulation.host import Container, FakeHost, FencedSlot
 from stackd.spec.stack import ServiceSettings, UpdateOrder
 
 EXCUSED_SECONDS = 15.0
-"""A host without its agent or its engine can't stop anything, and once both are back it needs this long: for the pause before
-a stop is tried again, and for the slowest image to stop."""
+"""Time that a host gets to stop a fenced task after its agent and Docker Engine are both back.
+
+A host cannot stop anything without both. The time covers the delay before a stop is retried, and the slowest image's stop.
+"""
 
 
 class Fences:
-    """Watches `hosts`. `findings` are sentences, `handed_on` counts slots that went on on another host than before."""
+    """Checks fencing on `hosts`. `findings` lists the violations; `handed_on` counts slots that moved to another host."""
 
     def __init__(self, hosts: list[FakeHost]) -> None:
         self.findings: list[str] = []
@@ -33,7 +34,7 @@ class Fences:
             host.watchers.append(self._look)
 
     def observe(self, _past: View, _present: View, changes: Changes) -> None:
-        """Take note of services that ask for an overlap (see `Checker`): with start-first two run at once on purpose."""
+        """Record services that use start-first order, where two tasks of a slot overlap on purpose (see `Checker`)."""
         for row in changes.puts:
             if isinstance(row, Service) and _asks_for_overlap(row.settings):
                 self._overlapping.add(row.id)

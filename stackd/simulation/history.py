@@ -1,4 +1,4 @@
-"""One random history from one seed, from the first node to the moment in which everything is as wanted; or a corner."""
+"""Runs one random simulation from a seed, or one scripted scenario, from cluster start to convergence."""
 
 from __future__ import annotations
 
@@ -28,30 +28,35 @@ from stackd.simulation.workload import Workload
 CHANGES = 500
 FAULTS = 20
 SPAN_SECONDS = 60.0
-"""How long things are changed and break, about, in virtual time."""
+"""Approximate duration of the phase with changes and faults, in virtual time."""
 
 COLLECTABLE_SECONDS = 660.0
-"""After this long in cluster time, content that nothing refers to is no longer spared."""
+"""Cluster time after which unreferenced content may be garbage-collected."""
 
 SETTLED_SECONDS = 600.0
 NODE_SECONDS = 20.0
-"""How long it may take, in virtual time, until all is as wanted: so much, and for each node what an update may take there
-that goes from one to the next, when tasks are slow to stop."""
+"""Extra convergence time per node, in virtual time, added to `SETTLED_SECONDS`.
+
+It allows for an update that goes from node to node with tasks that are slow to stop.
+"""
 
 LARGE_EVERY = 50
 MANY_NODES = 50
-"""One seed in so many has a cluster with so many nodes, and costs several times as much as the others."""
+"""Size of the large cluster that one in `LARGE_EVERY` seeds uses. Such a seed costs several times as much as the others."""
 
 BRANCHES_OF = (update, rollout, advance, reap)
-"""The modules of the engine whose every branch should be taken."""
+"""Engine modules in which every branch must be covered."""
 
 branches = Branches()
 
 
 @dataclass(frozen=True, slots=True)
 class Shape:
-    """What kind of cluster a seed has. `late` nodes join in the middle. `grain` is the loop's: coarse ones put much into one
-    decision, fine ones little. With `teardown` everything is removed in the end, late enough for content to be collected."""
+    """Parameters of a simulation run, derived from its seed.
+
+    `late` nodes join during the run. `grain` is the timer granularity: a coarser one batches more inputs into each decision.
+    With `teardown`, all stacks are removed at the end, late enough for their content to be garbage-collected.
+    """
 
     nodes: int
     late: int
@@ -73,8 +78,10 @@ class Shape:
 
 @dataclass(slots=True)
 class Outcome:
-    """What became of a seed; `error` is "" if all went well. `changes` and `faults` are those that happened. A corner has its
-    name and no changes or faults."""
+    """Result of a simulation run or scenario. `error` is empty on success.
+
+    `changes` and `faults` count those that occurred. A scenario has its name in `corner`, and no changes or faults.
+    """
 
     seed: int
     corner: str = ""
@@ -87,7 +94,7 @@ class Outcome:
 
 
 async def history(seed: int, *, changes: int = CHANGES, faults: int = FAULTS) -> Outcome:
-    """Raises Violation if anything went wrong."""
+    """Simulate random changes and faults for `seed`, and return the result. Raises Violation if a check fails."""
     shape = Shape.of(seed)
     pace = Pace(commit_seconds=0.001, lag_seconds=(0.0, 0.3), snapshot_entries=60)
     recorder = Recorder()
@@ -132,7 +139,7 @@ def _counted(recorder: Recorder, cluster: SimulatedCluster) -> Counts:
 
 
 async def corner(name: str) -> Outcome:
-    """Play the corner of this name. Raises Violation if anything went wrong, or it doesn't come to what it is there for."""
+    """Run the named scenario. Raises Violation if a check fails or the scenario doesn't reach its intended state."""
     recorder = Recorder()
     cluster = SimulatedCluster(SEED, nodes=NODES)
     cluster.checker.observers.append(recorder.observe)
@@ -142,17 +149,17 @@ async def corner(name: str) -> Outcome:
 
 
 def play(seed: int) -> Outcome:
-    """A history in virtual time; never raises for what went wrong in it."""
+    """Run the simulation for `seed` in virtual time. Failures are reported in the result, not raised."""
     return _play(history(seed), Outcome(seed), Shape.of(seed).grain)
 
 
 def play_corner(name: str) -> Outcome:
-    """A corner in virtual time; never raises for what went wrong in it."""
+    """Run the named scenario in virtual time. Failures are reported in the result, not raised."""
     return _play(corner(name), Outcome(SEED, corner=name), GRAIN)
 
 
 def _play(what: Coroutine[Any, Any, Outcome], failed: Outcome, grain: float) -> Outcome:
-    """`failed` is what becomes of it if anything goes wrong."""
+    """Run the coroutine in virtual time and return its result, or `failed` with the error if it raises."""
     branches.counts.clear()
     began = time.process_time()
     try:
@@ -167,15 +174,17 @@ def _play(what: Coroutine[Any, Any, Outcome], failed: Outcome, grain: float) -> 
 
 
 def _first(error: BaseException) -> str:
-    """What went wrong, out of the groups that it is wrapped in."""
+    """Describe the first exception inside any nested exception groups."""
     while isinstance(error, BaseExceptionGroup):
         error = error.exceptions[0]
     return f"{type(error).__name__}: {error}"
 
 
 def prepare_process() -> None:
-    """Once in each process that plays histories: count branches, and keep the garbage collector out of the way, since a
-    history leaves little behind and is soon over."""
+    """Set up a simulation worker process: count branches and disable automatic garbage collection.
+
+    Call this once per process. A run is short and leaves little garbage.
+    """
     for module in BRANCHES_OF:
         branches.follow(module)
     gc.freeze()
@@ -183,7 +192,7 @@ def prepare_process() -> None:
 
 
 def wanted() -> set[tuple[str, str]]:
-    """Everything that has to be in the table of coverage, in a process that counts branches."""
+    """Return every event that the coverage table must contain. The process must already be counting branches."""
     cluster = SimulatedCluster(0)
     return {
         *required(),

@@ -1,11 +1,11 @@
-"""A simulated container host: what outlives its agent, and what the images on it do.
+"""A simulated container host: the state that survives an agent restart, and the behaviour of fake images.
 
-An image's name says how its containers behave, so that a stack file alone tells a scenario:
+An image's name determines how its containers behave, so a stack file alone can describe a scenario:
 
     img:missing               can't be pulled
-    img:fails-at-start        the start is a fault
-    img:exits-1-after-2s      runs for two seconds, then ends with code 1
-    img:starts-in-30s         its process runs at once, and is healthy after so long (an image with a healthcheck)
+    img:fails-at-start        fails to start
+    img:exits-1-after-2s      runs for two seconds, then exits with code 1
+    img:starts-in-30s         starts at once, and passes its health check after 30 seconds
     img:pulls-in-60s          slow to prepare
     img:stops-in-8s           slow to stop
     anything else             runs until it is stopped
@@ -38,7 +38,10 @@ _SLOW = re.compile(r":(pulls|starts|stops)-in-(\d+)s")
 
 @dataclass(frozen=True, slots=True)
 class Behaviour:
-    """What an image's containers do. Seconds of None mean the host's own random delay; `exits_after` None is never."""
+    """Behaviour of a fake image's containers.
+
+    A duration of None means a random delay chosen by the host. If `exits_after` is None, the container never exits.
+    """
 
     missing: bool = False
     fails_at_start: bool = False
@@ -50,7 +53,7 @@ class Behaviour:
 
 
 def behaviour_of(image: str) -> Behaviour:
-    """The behaviour that an image's name describes."""
+    """Parse a fake image's name into its behaviour."""
     slow = {kind: float(amount) for kind, amount in _SLOW.findall(image)}
     exits = _EXITS.search(image)
     return Behaviour(
@@ -73,8 +76,11 @@ class FencedSlot(NamedTuple):
 
 @dataclass
 class Container:
-    """One task on the host. `exit_code` None while it hasn't ended; it is healthy from `healthy_at` on, in the loop's time.
-    `fenced` is its slot if its service asks to be fenced. `slot` is its name in words, `volumes` what it keeps data in."""
+    """The simulated container of one task.
+
+    `exit_code` is None until it exits. It is healthy from `healthy_at`, in event loop time. `fenced` is its slot if the service
+    uses fencing. `slot` is the slot's display name, and `volumes` are the volumes that it mounts.
+    """
 
     task_id: TaskId
     fenced: FencedSlot | None = None
@@ -90,8 +96,10 @@ class Container:
 
 
 class MemoryTaskStates:
-    """The agent's files on a simulated host's disk. `full` makes every write fail. `moves` counts how tasks went from state to
-    state."""
+    """In-memory replacement for the agent's state files.
+
+    `full` makes writes fail with ENOSPC. `moves` counts task state transitions.
+    """
 
     def __init__(self) -> None:
         self.moves: Counter[tuple[TaskState, TaskState]] = Counter()
@@ -111,7 +119,7 @@ class MemoryTaskStates:
             raise OSError(errno.ENOSPC, "no space left on device")
         task_id, state = task.assignment.id, task.status.state
         before = self._states.get(task_id)
-        if before is None:  # the manager has handed it over: what is accepted was assigned
+        if before is None:  # a new task: the manager assigned it before the agent accepted it
             before = TaskState.ASSIGNED if state is TaskState.ACCEPTED else state
         if state is not before:
             self.moves[before, state] += 1
@@ -152,13 +160,15 @@ class MemoryTaskStates:
 
 
 CAPACITY = Resources(nano_cpus=8_000_000_000, memory_bytes=16 * 1024**3)
-"""What a simulated host has, if nothing else is said."""
+"""Default resources of a simulated host."""
 
 
 class FakeHost:
-    """The containers of one node, its engine and its disk. `starts` counts how often each task was started, ever: never
-    twice. `description` is what its agent finds when it looks. With `registry_up` False no image can be pulled here.
-    `watchers` are told of each container that begins to run."""
+    """The containers, Docker Engine and disk of one simulated node.
+
+    `starts` counts the starts of each task, which must never exceed one. `description` is what the agent reports about the
+    node. If `registry_up` is False, image pulls fail. `watchers` are called for each container that starts.
+    """
 
     def __init__(self, hostname: str, entropy: random.Random) -> None:
         self.hostname = hostname
@@ -185,7 +195,7 @@ class FakeHost:
 
     @property
     def engine_dead_since(self) -> float:
-        """In the loop's time; 0 while it is there."""
+        """Return the event loop time at which the Docker Engine failed, or 0 while it is up."""
         return self._engine_dead_since
 
     @property
@@ -200,27 +210,27 @@ class FakeHost:
         self._in_hand_since = asyncio.get_running_loop().time()
 
     def attend(self, is_attended: bool) -> None:
-        """An agent has begun to look after the host, or has ended."""
+        """Record that an agent has started or stopped on this host."""
         self._is_attended = is_attended
         self._in_hand_since = asyncio.get_running_loop().time()
 
     @property
     def in_hand_seconds(self) -> float:
-        """How long the agent and the engine have both been there, without a break: only together can they end a container."""
+        """Return how long the agent and the Docker Engine have both been up. Stopping a container needs both."""
         return asyncio.get_running_loop().time() - self._in_hand_since if self._is_attended and self._engine_up else 0.0
 
     def delay(self, wanted: float | None, low: float, high: float) -> float:
-        """How long something takes: as the image says, else as the day goes."""
+        """Return the delay that the image specifies, or else a random delay between `low` and `high`."""
         return self._entropy.uniform(low, high) if wanted is None else wanted
 
     def create(
         self, task_id: TaskId, fenced: FencedSlot | None = None, slot: str = "", volumes: tuple[str, ...] = ()
     ) -> Container:
-        """The task's container, made if it isn't there."""
+        """Return the task's container, creating it if necessary."""
         return self.containers.setdefault(task_id, Container(task_id, fenced, slot, volumes))
 
     def start(self, container: Container, behaviour: Behaviour) -> None:
-        """Run the container's process, once more if it has ended."""
+        """Start the container's process, or restart it if it has exited."""
         loop = asyncio.get_running_loop()
         self._pids += 1
         self.starts[container.task_id] += 1
@@ -237,7 +247,7 @@ class FakeHost:
             self.end(container, exit_code)
 
     def end(self, container: Container, exit_code: int) -> None:
-        """The container's process has ended."""
+        """Mark the container's process as exited with `exit_code`."""
         if container.running:
             container.running, container.exit_code, container.pid = False, exit_code, 0
             container.ended.set()
@@ -248,6 +258,6 @@ class FakeHost:
             container.ended.set()
 
     def reboot(self) -> None:
-        """Every process on the host is killed; what was created stays."""
+        """Kill every process on the host. The containers themselves remain."""
         for container in self.containers.values():
             self.end(container, 137)

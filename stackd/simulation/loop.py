@@ -1,9 +1,8 @@
-"""An asyncio loop in virtual time: sleeping costs nothing, and one seed gives one history.
+"""An asyncio event loop in virtual time: sleeps return instantly, and runs are deterministic.
 
-Time moves only when nothing is ready to run, and then straight to the next timer; timers of one instant fire in the order
-in which they were set. With a grain, timers fire on its multiples only: then much happens in the same instant. There are no
-sockets and no threads here. A program in which everything waits and no timer is set will never go on, so that is an error at
-once instead of a hanging test.
+Time advances only when nothing is ready to run, and then jumps to the next timer. Timers that are due at the same instant fire
+in the order in which they were set. With a granularity (`grain`), timers fire only at its multiples, so many events coincide.
+There are no sockets or threads. If every task is blocked and no timer is set, the loop raises Deadlock instead of hanging.
 """
 
 from __future__ import annotations
@@ -24,15 +23,15 @@ Ts = TypeVarTuple("Ts")
 _NO_DRIFT = Duration(0)
 
 EPOCH = Instant(1_767_225_600 * SECOND)
-"""Where simulated wall clocks start: the first second of 2026."""
+"""Start time of simulated wall clocks: the first second of 2026."""
 
 
 class Deadlock(Exception):
-    """Everything waits and no timer is set."""
+    """Every asyncio task is blocked and no timer is set."""
 
 
 class _InstantSelector(selectors.DefaultSelector):
-    """Never waits: tells the loop how far its time has to jump."""
+    """A selector that advances virtual time instead of blocking."""
 
     def __init__(self) -> None:
         super().__init__()
@@ -40,13 +39,13 @@ class _InstantSelector(selectors.DefaultSelector):
 
     def select(self, timeout: float | None = None) -> list[Any]:
         if timeout is None:
-            raise Deadlock("every task waits and no timer is set")
+            raise Deadlock("deadlock: every task is blocked and no timer is set")
         self.now += max(0.0, timeout)
         return []
 
 
 class VirtualLoop(asyncio.SelectorEventLoop):
-    """The loop; its time starts at 0. `grain` is in seconds, 0 for none."""
+    """Event loop whose virtual time starts at 0. `grain` is the timer granularity in seconds, or 0 for exact timers."""
 
     def __init__(self, grain: float = 0.0) -> None:
         self._instants = _InstantSelector()
@@ -64,7 +63,7 @@ class VirtualLoop(asyncio.SelectorEventLoop):
 
 
 class VirtualClock:
-    """A host's clock in virtual time. `drift` is how far its time of day is off, `boots` how often the host was started."""
+    """A host's clock in virtual time. `drift` is its wall-clock offset, and `boots` counts the host's boots."""
 
     def __init__(self, drift: Duration = _NO_DRIFT) -> None:
         self.drift = drift
@@ -82,6 +81,6 @@ class VirtualClock:
 
 
 def run(main: Coroutine[Any, Any, T], *, grain: float = 0.0) -> T:
-    """Run `main` in virtual time to its end."""
+    """Run the coroutine `main` to completion in virtual time."""
     with asyncio.Runner(loop_factory=partial(VirtualLoop, grain)) as runner:
         return runner.run(main)

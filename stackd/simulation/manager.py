@@ -1,4 +1,4 @@
-"""One manager of a simulated cluster, and its lives: real writer, store, leader's role and dispatcher on modelled consensus."""
+"""A simulated manager: the real writer, store, leader role and dispatcher on a model of consensus."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ OnDecision = Callable[[Decision], None]
 
 
 class SimulatedManager:
-    """`run` is one life. What it leaves behind is its member's disk in the ensemble, nothing else."""
+    """A manager that can be killed and restarted by calling `run` again. Only its disk in the ensemble survives."""
 
     def __init__(self, name: str, ensemble: Ensemble, chance: random.Random, key: RootKey) -> None:
         self.name = name
@@ -48,18 +48,18 @@ class SimulatedManager:
 
     @property
     def leads(self) -> bool:
-        """Whether it believes that it leads; it may be cut off and not know better."""
+        """Return True if this manager believes it is the leader. A partitioned manager may be wrong."""
         return self._member is not None and self._member.leads
 
     @property
     def writer(self) -> Writer:
-        """Raises Unavailable while the manager is down."""
+        """Return the manager's writer. Raises Unavailable while the manager is down."""
         if self._writer is None:
             raise Unavailable("simulation.manager.down", f"{self.name} is down")
         return self._writer
 
     async def run(self, on_applied: OnApplied, on_decision: OnDecision) -> None:
-        """Start from the disk and work until cancelled."""
+        """Restore the manager's state from its disk, and run until cancelled."""
         member = self._ensemble.member(self.name)
         snapshot = await member.start()
         store = Store() if snapshot is None else Store.restore(snapshot)
@@ -83,10 +83,10 @@ class SimulatedManager:
                 group.create_task(role.run(), name=f"role of {self.name}")
         except ExceptionGroup:
             if self._member is member:
-                raise  # else it has vanished: nobody hears the last words of a process that was killed
+                raise  # otherwise the manager was killed, and errors of a killed process are ignored
 
     def vanish(self) -> None:
-        """What everybody else sees of a kill: the member is gone and the connections break. `process` is to be killed."""
+        """Crash the manager's consensus member and cut its connections. The caller must then cancel `process`."""
         if self._member is not None:
             self._member.crash()
         for wire in self._wires:
@@ -95,7 +95,7 @@ class SimulatedManager:
         self._member = self._writer = self._role = self._group = None
 
     def accept(self, wire: Wire, node: Node) -> Stream[FromManager, FromAgent]:
-        """Serve a node over `wire`; returns the agent's end. Raises Unavailable while the manager is down."""
+        """Serve a node over `wire`, and return the agent's end of the stream. Raises Unavailable while the manager is down."""
         if self._group is None or self._role is None:
             raise Unavailable("simulation.manager.down", f"{self.name} is down")
         self._wires = [one for one in self._wires if one.is_open]

@@ -1,4 +1,4 @@
-"""One host of a simulated cluster with the lives of its agent, which finds its way to whichever manager leads."""
+"""A simulated node: a fake host and a restartable agent that follows redirects to the leader."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ from stackd.simulation.wire import Latency, Wire
 
 
 class _Listening:
-    """The agent's end of a stream, remembering where the leader is said to be."""
+    """The agent's end of a stream. It records the leader that a `Goodbye` message names."""
 
     def __init__(self, stream: Stream[FromManager, FromAgent], node: SimulatedNode) -> None:
         self._stream = stream
@@ -43,8 +43,11 @@ class _Listening:
 
 @dataclass(slots=True)
 class SimulatedNode:
-    """`joined` once its agent has lived. `reachable` False keeps the agent from connecting anew. `leader` is the manager it
-    was told to ask next."""
+    """A fake host with its agent process and its connection to a manager.
+
+    `joined` is set once the agent has started. If `reachable` is False, new connections fail. `leader` is the manager that the
+    agent was redirected to.
+    """
 
     id: NodeId
     host: FakeHost
@@ -60,17 +63,17 @@ class SimulatedNode:
     leader: str = ""
 
     def agent(self) -> Agent:
-        """A new life of the agent, from what the host has."""
+        """Create a new agent from the state on the host."""
         executor = FakeExecutor(self.host, self.clock)
         return Agent(self.id, executor, self._connect, self.host.states, self.clock, self.chance)
 
     def reboot(self) -> None:
-        """The host goes down, after its agent, and comes up again."""
+        """Reboot the host. Its agent must already have been killed."""
         self.host.reboot()
         self.clock.boots += 1
 
     def cut_off(self, is_cut_off: bool) -> None:
-        """Whether the node reaches no manager; its connection breaks."""
+        """Partition the node from all managers and cut its connection, or end the partition."""
         self.reachable = not is_cut_off
         if is_cut_off and self.wire:
             self.wire.cut()

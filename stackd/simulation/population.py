@@ -1,6 +1,6 @@
-"""Random services and stacks, and how people change them, for the simulator's workload.
+"""Generates random services, stacks and edits for the simulator's workload.
 
-Nearly every setting that the engine decides on is among them. `in_its_last_version` takes back what can't work.
+It covers nearly every setting that affects the engine's decisions. `make_runnable` removes settings that can't converge.
 """
 
 from __future__ import annotations
@@ -44,11 +44,11 @@ LAST_IMAGE = "img:last"
 GOOD_RUNS = ("img:exits-0-after-2s", "img:exits-0-after-5s")
 BAD_RUNS = ("img:missing", "img:exits-1-after-2s", "img:fails-at-start")
 LAST_RUN = "img:exits-0-after-1s"
-"""What jobs run: it has to end."""
+"""Final image for jobs. Job images must exit."""
 
 CONSTRAINTS = ("node.labels.disk == ssd", "node.labels.disk != ssd", "engine.labels.zone == a")
 IMPOSSIBLE = "node.labels.disk == tape"
-"""No node has this; the loader lets it pass, since a node might come that has."""
+"""A constraint that no node satisfies. The loader accepts it, because a matching node could join later."""
 
 JOBS = (ServiceMode.REPLICATED_JOB, ServiceMode.GLOBAL_JOB)
 MODES = (ServiceMode.REPLICATED,) * 8 + (ServiceMode.GLOBAL,) * 2 + JOBS
@@ -59,15 +59,15 @@ DEMANDS: tuple[dict[str, Any], ...] = (
     {"platform": "linux/arm64"},
     {"mounts": (Mount(type=MountType.CLUSTER, target="/data", source="data"),)},
 )
-"""What only some nodes have, or none."""
+"""Task requirements that few nodes, or none, can meet."""
 
 VOLUME_SHARE = 0.25
-"""Of the replicated services: about as many real ones keep data on their node."""
+"""Fraction of replicated services that have a local volume, about the same as in real clusters."""
 
 SUBNET = "10.9.{}.0/24"
 
 FENCED_SHARE = 0.5
-"""Of the services that are updated stop-first: with start-first two tasks of a slot run at once on purpose."""
+"""Fraction of stop-first services that are fenced. With start-first, two tasks of a slot overlap on purpose."""
 
 _RESTARTS = (RestartCondition.ANY,) * 6 + (RestartCondition.ON_FAILURE,) * 3 + (RestartCondition.NONE,)
 _CONDITIONS_OF_SERVICES = (DependencyCondition.STARTED, DependencyCondition.HEALTHY)
@@ -76,7 +76,10 @@ REPLICAS_MAX = 4
 
 
 def furnish(nodes: Sequence[SimulatedNode]) -> None:
-    """Make the nodes differ: disks, zones, every other one leads a port to several tasks, and the last one can't map ports."""
+    """Give the nodes different disks, zones and features.
+
+    Every second node supports shared ports, and the last node can't map ports.
+    """
     for number, node in enumerate(nodes):
         shares = ("ports-shared",) if number % 2 else ()
         node.labels = (("disk", "ssd" if number % 2 else "hdd"),)
@@ -89,7 +92,7 @@ def furnish(nodes: Sequence[SimulatedNode]) -> None:
 
 
 class Population:
-    """A source of services for a cluster of `nodes` nodes."""
+    """Generates random services for a cluster of `nodes` nodes."""
 
     def __init__(self, chance: random.Random, nodes: int) -> None:
         self._chance = chance
@@ -97,7 +100,7 @@ class Population:
         self._ports = 30_000
 
     def stack(self, name: str) -> StackSpec:
-        """A whole stack; sometimes with a network, sometimes one of its services has a config and a secret."""
+        """Return a random stack, which may have a network, and a service with a config and a secret."""
         services = [self.service(f"s{n}") for n in range(self._chance.randint(1, 2))]
         if self._chance.random() < 0.3:
             services[-1] = self._dependent(services[-1], services[0])
@@ -115,7 +118,7 @@ class Population:
         return a_stack(name, *services, service, config=config, config_name=conf, secrets={key: secret})
 
     def _dependent(self, service: ServiceSpec, other: ServiceSpec) -> ServiceSpec:
-        """The service, waiting for the other one."""
+        """Return `service` with a `depends_on` entry for `other`."""
         if service.name == other.name:
             return service
         is_job = other.settings.mode in JOBS
@@ -152,14 +155,14 @@ class Population:
         return self._demanding(service)
 
     def _with_data(self, service: ServiceSpec) -> ServiceSpec:
-        """The service with a volume of its own, or one that it may share."""
+        """Return the service with a volume that is either its own or shared with other services."""
         volume = Mount(type=MountType.VOLUME, target="/data", source=self._chance.choice(["shared", f"of_{service.name}"]))
         container = msgspec.structs.replace(service.task.container, mounts=(volume,))
         lost = self._chance.choice((WhenLost.WAIT, WhenLost.WAIT, WhenLost.EMPTY))
         return _with_settings(_with_task(service, container=container), when_lost=lost)
 
     def _demanding(self, service: ServiceSpec) -> ServiceSpec:
-        """Now and then the service asks for what few nodes have."""
+        """Return the service, occasionally with a requirement that few nodes meet."""
         if self._chance.random() > 0.1:
             return service
         demand = self._chance.choice(DEMANDS)
@@ -169,7 +172,7 @@ class Population:
         return _with_task(service, container=container, **of_task)
 
     def edited(self, service: ServiceSpec) -> ServiceSpec:
-        """The service with one thing changed."""
+        """Return the service with one random setting changed."""
         edits: tuple[Callable[[ServiceSpec], ServiceSpec], ...] = (
             lambda one: with_image(one, self.image(one.settings.mode)),
             lambda one: with_image(one, self.image(one.settings.mode)),
@@ -200,7 +203,7 @@ class Population:
         )
 
     def reservations(self) -> Resources:
-        """Nothing, something, or nearly a whole node."""
+        """Return random resource reservations: none, small, or nearly a whole node."""
         cpus, gpus = self._chance.choice([(0, 0), (0, 0), (0, 0), (1, 0), (7, 0), (0, 1)])
         generic = (GenericResource(kind="gpu", amount=gpus),) if gpus else ()
         return Resources(nano_cpus=cpus * 1_000_000_000, generic=generic)
@@ -211,7 +214,7 @@ class Population:
 
 
 def in_its_last_version(service: ServiceSpec, nodes: int) -> ServiceSpec:
-    """The service as it can work on `nodes` healthy nodes: the one that can't map ports has no part in those."""
+    """Return a version of the service that can converge on `nodes` healthy nodes, one of which can't map ports."""
     container = msgspec.structs.replace(service.task.container, platform="", mounts=())
     service = _with_task(service, container=container, placement=Placement(), reservations=Resources(), executor="", log=None)
     if service.task.ports:

@@ -1,6 +1,6 @@
-"""What must hold over time, and can't be seen in one state or in one step of the engine: watched over a whole history.
+"""Temporal invariants, which span a whole simulation run and can't be checked on a single state or engine step.
 
-Everything here is counted anew from the records, by other means than the engine's own. Each finding is a sentence.
+They are recomputed from the stored records, independently of the engine's own logic.
 """
 
 from __future__ import annotations
@@ -18,16 +18,16 @@ from stackd.engine.state.view import View
 from stackd.spec.stack import RestartCondition, ServiceMode
 
 EVICTION_SECONDS = 20
-"""A task has to be told to leave a node that is drained or down within this: it takes one decision, and a leader to make it."""
+"""Deadline for evicting a task from a drained or down node. Eviction needs a leader and one decision."""
 
 _Attempts = tuple[ServiceId, int, int, SpecDigest, int]
-"""What a restart policy counts: the attempts of a slot under one spec of one submission."""
+"""Key by which a restart policy counts attempts: one slot, with one spec, in one rollout."""
 
 _ENDED_BY_ITSELF = (TaskState.FAILED, TaskState.REJECTED, TaskState.COMPLETE)
 
 
 class Promises:
-    """An observer of a history (see `Checker`) that hands what it finds to `report`."""
+    """An observer of `Checker` that passes violations of temporal invariants to `report`."""
 
     def __init__(self, report: Callable[[str], None]) -> None:
         self._report = report
@@ -59,32 +59,31 @@ class Promises:
             self._report(finding)
 
     def _late_evictions(self, view: View) -> Iterator[str]:
-        """Tasks that should have been told to leave their node."""
+        """Yield a violation for each task whose eviction from its node is overdue."""
         leaving = {task.id: task for node in view.nodes.values() if (tasks := _has_to_leave(view, node.id)) for task in tasks}
         self._overdue = {task_id: self._overdue.get(task_id, view.now) for task_id in leaving}
         for task_id, since in self._overdue.items():
             if view.now - since > EVICTION_SECONDS * SECOND:
-                yield f"task {task_id} should have left node {leaving[task_id].node_id} long ago"
+                yield f"task {task_id} should have left node {leaving[task_id].node_id} before the eviction deadline"
 
     def _count_failure(self, past: View, task: Task) -> None:
-        """A task has ended by itself; one that was told to stop hasn't."""
+        """Count a task's exit as a failed attempt, unless the task was asked to stop."""
         service = past.services.get(task.service_id)
         if service is not None and task.desired <= TaskState.COMPLETE:
             self._failures.setdefault(_attempts_of(service, task), set()).add(task.id)
 
     def _begin_anew(self, past: View, view: View, task: Task) -> None:
-        """A slot that was empty, because its node and with it all record of it was removed, is filled as for the first time."""
+        """Reset the failure count of a slot that was empty because its node, and so its task history, was removed."""
         service = view.services.get(task.service_id)
         if service is not None and not any(one.slot == task.slot for one in past.tasks_of_service(service.id)):
             self._failures.pop(_attempts_of(service, task), None)
 
     def _forget_failures(self, service: Service) -> None:
-        """The service has another spec, be it one that it had before: its tries are counted anew."""
+        """Reset the failure counts of a service whose spec has changed, even to an earlier spec."""
         self._failures = {attempts: failed for attempts, failed in self._failures.items() if attempts[0] != service.id}
 
     def _too_many_attempts(self, view: View, task: Task) -> Iterator[str]:
-        """A slot of a replicated service is not tried more often than its restart policy says, from one submission to the
-        next."""
+        """Yield a violation if a replicated service's slot is restarted more often in one rollout than its policy allows."""
         service, spec = view.services.get(task.service_id), view.specs.get(task.spec)
         if service is None or spec is None or service.settings.mode is not ServiceMode.REPLICATED:
             return
@@ -102,7 +101,7 @@ def _attempts_of(service: Service, task: Task) -> _Attempts:
 
 
 def _has_to_leave(view: View, node_id: str) -> list[Task]:
-    """The tasks of a node that loses all of them, if it is one."""
+    """Return the tasks that must be evicted from a node, if the node is drained or down."""
     node, status = view.nodes.get(node_id), view.node_statuses.get(node_id)
     if node is None or status is None:
         return []
@@ -112,7 +111,7 @@ def _has_to_leave(view: View, node_id: str) -> list[Task]:
 
 
 def _is_kept(view: View, status: NodeStatus, task: Task) -> bool:
-    """Whether a task that must never run twice may still run where only the agent is there."""
+    """Return True if the task is fenced and may still be running on a down node whose agent is still connected."""
     row = view.specs.get(task.spec)
     return status.state is NodeState.DOWN and bool(status.trouble) and row is not None and row.spec.fence
 
@@ -130,13 +129,13 @@ def _broken_by_task(past: View, present: View, task: Task) -> Iterator[str]:
         return
     if before.desired is TaskState.READY and task.desired is TaskState.RUNNING and before.gate is not None:
         if before.gate.not_before > present.now:
-            yield f"task {task.id} was let go before its delay was over"
+            yield f"task {task.id} was started before its delay was over"
         if _still_waited_for(present, before):
-            yield f"task {task.id} was let go before the task it follows had stopped"
+            yield f"task {task.id} was started before its predecessor had stopped"
 
 
 def _still_waited_for(view: View, task: Task) -> bool:
-    """Whether the predecessor that the task's gate names may still run."""
+    """Return True if the predecessor named in the task's start gate may still be running."""
     gate = task.gate
     predecessor = view.tasks.get(gate.after) if gate is not None and gate.after else None
     if gate is None or predecessor is None:
@@ -150,13 +149,13 @@ def _broken_by_rollout(before: Rollout | None, after: Rollout) -> Iterator[str]:
     if before is None or before.generation != after.generation:
         return
     if not set(before.failed) <= set(after.failed):
-        yield f"the update of service {after.service_id} has forgotten failures"
+        yield f"the update of service {after.service_id} has lost recorded failures"
     if before.completed_at and before.state is not after.state:
         yield f"the update of service {after.service_id} went from {before.state} to {after.state}"
 
 
 def _broken_by_revision(before: Revision | None, view: View, after: Revision) -> Iterator[str]:
-    """A revision has converged only when everything it deployed, and that is still its own, runs."""
+    """Yield a violation if a revision is marked as converged while a service that it still owns lacks running replicas."""
     if after.state is not RevisionState.CONVERGED or (before is not None and before.state is after.state):
         return
     for service_id in after.services:
@@ -170,7 +169,7 @@ def _broken_by_revision(before: Revision | None, view: View, after: Revision) ->
 
 
 def _runs_as_wanted(view: View, service: Service, task: Task) -> bool:
-    """Whether the task runs, and has for as long as an update would be watched."""
+    """Return True if the task has been running for at least the update's monitor period."""
     status = view.status_of(task.id)
     watched = service.settings.update.monitor_ns
     has_stood = watched < MILLISECOND or view.now - status.running_at >= watched
@@ -178,7 +177,7 @@ def _runs_as_wanted(view: View, service: Service, task: Task) -> bool:
 
 
 def _may_be_finished(view: View, service: Service) -> bool:
-    """Whether tasks that have ended may count as done: the restart policy says that nothing follows."""
+    """Return True if the service has exited tasks that may count as done, because its restart policy won't replace them."""
     spec = view.specs.get(service.spec)
     ended = any(is_terminal(view.status_of(task.id).state) for task in view.tasks_of_service(service.id))
     if not ended or spec is None:

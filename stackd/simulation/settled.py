@@ -1,6 +1,6 @@
-"""Whether a simulated cluster is as wanted: on record, on its hosts, and both the same.
+"""Convergence check for a simulated cluster: the store and the hosts must both match the desired state.
 
-Reads only. Each finding is a sentence; no findings means that nothing more is going to happen by itself.
+The check is read-only. No findings means that the cluster has reached a steady state.
 """
 
 from __future__ import annotations
@@ -15,8 +15,8 @@ from stackd.engine.state.view import View
 from stackd.simulation.host import FakeHost
 
 
-def unsettled(view: View, hosts: Mapping[NodeId, FakeHost]) -> list[str]:
-    """What isn't as wanted yet."""
+def find_convergence_gaps(view: View, hosts: Mapping[NodeId, FakeHost]) -> list[str]:
+    """Return a description of each remaining difference from the desired state."""
     findings = list(_unconverged(view))
     for node_id, host in hosts.items():
         findings += _absent(view, node_id, host)
@@ -42,7 +42,7 @@ def _absent(view: View, node_id: NodeId, host: FakeHost) -> Iterator[str]:
 
 
 def _strays(view: View, node_id: NodeId, host: FakeHost) -> Iterator[str]:
-    """What is on a host and shouldn't be."""
+    """Yield the containers on a host that should have been stopped or removed."""
     for task_id, container in host.containers.items():
         task = view.tasks.get(task_id)
         if task is None:
@@ -52,7 +52,7 @@ def _strays(view: View, node_id: NodeId, host: FakeHost) -> Iterator[str]:
 
 
 def _missing(view: View, node_id: NodeId, host: FakeHost) -> Iterator[str]:
-    """What is on record as running and isn't there."""
+    """Yield the tasks that the store shows as running but that have no running container."""
     for task in view.tasks_of_node(node_id):
         container = host.containers.get(task.id)
         if view.status_of(task.id).state == TaskState.RUNNING and not (container and container.running):

@@ -1,4 +1,4 @@
-"""Plays the corners and many seeds in several processes."""
+"""Runs the scripted scenarios and many seeds in a process pool."""
 
 from __future__ import annotations
 
@@ -13,10 +13,10 @@ from stackd.simulation.coverage import Counts
 from stackd.simulation.history import Outcome, play, play_corner, prepare_process, wanted
 
 CHUNK = 4
-"""Seeds handed to a process at once."""
+"""Number of seeds sent to a worker process at once."""
 
 _QUIET_DUE_TO_FAULTS = logging.CRITICAL
-"""Histories are full of faults, and each would be a line in the log."""
+"""Log level that is disabled in workers, because every injected fault would be logged."""
 
 
 def _begin() -> None:
@@ -25,7 +25,7 @@ def _begin() -> None:
 
 
 def outcomes(seeds: Iterable[int], processes: int) -> Iterator[Outcome]:
-    """What became of each corner, and of each seed in their order."""
+    """Yield the result of each scenario, then the result of each seed, in order."""
     context = multiprocessing.get_context("spawn")
     with ProcessPoolExecutor(processes, context, initializer=_begin) as pool:
         yield from pool.map(play_corner, CORNERS, chunksize=CHUNK)
@@ -33,14 +33,17 @@ def outcomes(seeds: Iterable[int], processes: int) -> Iterator[Outcome]:
 
 
 def everything_wanted() -> set[tuple[str, str]]:
-    """What has to happen in a large set of histories; asked in a process of its own, since branches change the engine."""
+    """Return the events that a large set of runs must cover.
+
+    They are computed in a separate process, because branch counting modifies the engine's code.
+    """
     context = multiprocessing.get_context("spawn")
     with ProcessPoolExecutor(1, context, initializer=_begin) as pool:
         return pool.submit(wanted).result()
 
 
 def summed(played: Iterable[Outcome]) -> Counts:
-    """How often everything happened in all of them."""
+    """Return the sum of the coverage counts of all results."""
     total: Counts = Counter()
     for outcome in played:
         total.update(outcome.counts)

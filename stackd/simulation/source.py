@@ -1,6 +1,6 @@
-"""A source of a simulated cluster, and the people who commit to it, point the cluster elsewhere and approve removals.
+"""A simulated git source, with users who commit to it, change its URL and approve pruning.
 
-What follows from a commit is decided by the real `gitops`. Whether a stack may go is judged here, by who has said what.
+The real `gitops` package handles each commit. This module independently checks that every stack removal was authorized.
 """
 
 from __future__ import annotations
@@ -31,15 +31,16 @@ PLACES = ("here", "there")
 STACK_NAMES = ("infra", "proxy", "cron", "logs")
 
 KINDS = {"commit": 6, "lost stack": 3, "moved": 2, "approval": 1}
-"""What people do with a source, and how often."""
+"""Kinds of user actions on the source, with their relative weights."""
 
 PAUSE_SECONDS = 5.0
-"""The mean time between two of these."""
+"""Mean time between two user actions on the source."""
 
 
 class FollowedSource:
-    """One source with two places that it may lead to; also the `Origin` of what is read there. `counts` says how often each
-    kind of thing was done."""
+    """A source that switches between two repository URLs, and acts as its own `Origin`. `counts` records the actions by
+    kind.
+    """
 
     def __init__(self, cluster: SimulatedCluster) -> None:
         self.counts: Counter[str] = Counter()
@@ -52,7 +53,7 @@ class FollowedSource:
         cluster.checker.observers.append(self._judge)
 
     async def keep_changing(self, seconds: float) -> None:
-        """Go on for so long, once every manager can read where a source leads."""
+        """Change the source at random for `seconds`, starting once the cluster's feature level supports it."""
         time = asyncio.get_running_loop().time
         end = time() + seconds
         while not self._is_upgraded():
@@ -65,7 +66,7 @@ class FollowedSource:
             await asyncio.sleep(self._chance.expovariate(1 / PAUSE_SECONDS))
 
     async def finish(self) -> None:
-        """The last word: what the present place has, in a version that works, and nothing else."""
+        """Commit a working version of every stack in the current repository, and prune the source's other stacks."""
         self._tree.update(dict.fromkeys(self._tree or STACK_NAMES[:1], LAST_IMAGE))
         await self._look(approve=True)
 
@@ -89,7 +90,7 @@ class FollowedSource:
 
     @property
     def _tree(self) -> dict[str, str]:
-        """The images of the stacks at the present place."""
+        """Return the image of each stack in the current repository."""
         return self._trees[self._place]
 
     async def _follow(self) -> None:
@@ -97,7 +98,7 @@ class FollowedSource:
         await self._cluster.submit(PutSource(source=source, principal=SYSTEM))
 
     async def _look(self, *, approve: bool) -> None:
-        """Have the leader look, whoever that is by then; as after each restart, it knows nothing of looks before."""
+        """Sync the source on the current leader. The runner is new each time, as after a restart."""
         self._is_approved = approve
         while True:
             try:
@@ -114,7 +115,7 @@ class FollowedSource:
         self._is_approved = False
         self._came_from.update(dict.fromkeys(self._tree, self._place))
 
-    # What is read.
+    # The Origin interface.
 
     async def snapshot(self) -> SourceSnapshot:
         stacks = (a_stack(name, a_service(image=image, monitor_seconds=1.0)) for name, image in sorted(self._tree.items()))
@@ -127,15 +128,15 @@ class FollowedSource:
     async def close(self) -> None:
         pass
 
-    # What may go.
+    # Invariants.
 
     def _judge(self, past: View, _present: View, changes: Changes) -> None:
-        """Whether each stack of the source that is gone was let go: by the place that it came from, or by a person."""
+        """Check that each removed stack was deleted from its original repository, or that a user approved the removal."""
         gone = [stack for table, key in changes.deletes if table == "stacks" and (stack := past.stacks.get(key))]
         for name in (stack.name for stack in gone if stack.owner.source == NAME):
             is_deleted = self._came_from.get(name) == self._place and name not in self._tree
             if not (is_deleted or self._is_approved or _was_removed_by_hand(name, changes.puts)):
-                self._cluster.checker.findings.append(f"stack {name} is gone, and nobody has said so")
+                self._cluster.checker.findings.append(f"stack {name} was removed without a commit or an approval")
 
 
 def _was_removed_by_hand(name: str, rows: Any) -> bool:

@@ -1,4 +1,4 @@
-"""Stacks for simulated clusters, in few words: the images' names say what happens (see `host.py`)."""
+"""Builders of services and stacks for simulated clusters. Image names determine container behaviour (see `host.py`)."""
 
 from __future__ import annotations
 
@@ -55,9 +55,11 @@ def a_service(
     completed: str = "",
     healthy: str = "",
 ) -> ServiceSpec:
-    """One service. `completed` and `healthy` are services that have to be so before it begins or changes. `config` is the
-    content of a config it mounts, under its `config_name` in the cluster, `secret` the name
-    of a secret of its stack. `everywhere` is short for the global mode."""
+    """Build a service spec for a simulation.
+
+    `completed` and `healthy` name services that must reach that condition before this one starts or updates. `config` is the
+    content of a mounted config called `config_name`. `secret` names a secret of the stack. `everywhere` selects global mode.
+    """
     mode = ServiceMode.GLOBAL if everywhere else mode
     configs = (FileRef(source=config_name, target="/conf", digest=blob_digest(config)),) if config else ()
     secrets = (FileRef(source=secret, target="/run/secrets/s"),) if secret else ()
@@ -94,7 +96,7 @@ def a_stack(
     config_name: str = "conf",
     secrets: dict[str, bytes] | None = None,
 ) -> StackSpec:
-    """A stack of these services."""
+    """Build a stack spec from the given services."""
     configs = (ConfigSpec(name=config_name, digest=blob_digest(config), data=config),) if config else ()
     return StackSpec(
         name=name,

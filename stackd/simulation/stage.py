@@ -1,4 +1,4 @@
-"""A simulated cluster with one stack, `shop`, whose service `web` things happen to: what a corner does there and waits for."""
+"""Actions and queries for scripted scenarios, which operate on the service `web` of the stack `shop`."""
 
 from __future__ import annotations
 
@@ -18,34 +18,34 @@ from stackd.simulation.stacks import a_stack
 from stackd.spec.stack import ServiceSpec
 
 LOOK_SECONDS = 0.1
-"""How often something that is waited for is looked at."""
+"""Interval at which a scenario polls a condition."""
 
 
 class Stage:
-    """Acts on `cluster` and looks at it. Tasks are those of the service, in the order of their slots."""
+    """Drives `cluster` in a scripted scenario. Task lists contain the tasks of `shop_web`, ordered by slot."""
 
     def __init__(self, cluster: SimulatedCluster) -> None:
         self.cluster = cluster
 
-    # What people do.
+    # User actions.
 
     async def deploy(self, *services: ServiceSpec) -> None:
-        """Deploy the stack and wait until it runs."""
+        """Deploy the stack and wait until the cluster converges."""
         await self.begin(*services)
         await self.cluster.settle()
 
     async def begin(self, *services: ServiceSpec, reverts: bool = False) -> None:
-        """Deploy the stack; with `reverts` it gives way if it fails."""
+        """Deploy the stack without waiting. With `reverts`, a failed deployment is reverted automatically."""
         await self.cluster.deploy(a_stack("shop", *services), reverts=reverts)
 
     async def set_node(self, task: Task, availability: Availability) -> None:
-        """Change the task's node."""
+        """Set the availability of the task's node."""
         await self.cluster.submit(UpdateNode(id=task.node_id, availability=availability, principal=SYSTEM))
 
-    # What happens on the hosts.
+    # Host events.
 
     def crash(self, task: Task) -> None:
-        """The task's process ends by itself."""
+        """Make the task's process exit with status 1."""
         host = self.node_of(task).host
         host.end(host.containers[task.id], 1)
 
@@ -53,16 +53,16 @@ class Stage:
         return next(node for node in self.cluster.nodes if node.id == task.node_id)
 
     def node_beside(self, task: Task) -> SimulatedNode:
-        """A node that is not the task's."""
+        """Return a node other than the task's node."""
         return next(node for node in self.cluster.nodes if node.id != task.node_id)
 
-    # What is on record.
+    # Queries of the store.
 
     @property
     def service(self) -> Service:
         found = self.cluster.view.service_named("shop_web")
         if found is None:
-            raise Violation("shop_web is not there")
+            raise Violation("service shop_web does not exist")
         return found
 
     @property
@@ -74,12 +74,12 @@ class Stage:
         return self.cluster.view.status_of(task.id).state
 
     def are(self, state: TaskState) -> list[Task]:
-        """The tasks that are observed in this state."""
+        """Return the tasks whose observed state is `state`."""
         return [task for task in self.tasks if self.state_of(task) is state]
 
     @property
     def running(self) -> list[Task]:
-        """The tasks of the service's present spec that run and should."""
+        """Return the tasks of the current spec whose observed and desired states are both RUNNING."""
         spec = self.service.spec
         return [task for task in self.are(TaskState.RUNNING) if task.spec == spec and task.desired is TaskState.RUNNING]
 
@@ -89,19 +89,19 @@ class Stage:
         return found.state if found else None
 
     async def until(self, predicate: Callable[[], object], what: str, within_seconds: float = 300.0) -> None:
-        """Raises Violation if it doesn't come to that."""
+        """Wait until `predicate` is true. Raises Violation on timeout."""
         try:
             async with asyncio.timeout(within_seconds):
                 while not predicate():
                     await asyncio.sleep(LOOK_SECONDS)
         except TimeoutError:
-            raise Violation(f"it has not come to it that {what}") from None
+            raise Violation(f"timed out waiting until {what}") from None
 
     async def until_update_is(self, state: RolloutState) -> None:
         await self.until(lambda: self.rollout is state, f"the update is {state}")
 
 
-# Services that differ in one thing.
+# Helpers that change one setting of a service.
 
 
 def with_image(service: ServiceSpec, image: str) -> ServiceSpec:
@@ -113,11 +113,11 @@ def with_task(service: ServiceSpec, **fields: object) -> ServiceSpec:
 
 
 def with_deadline(service: ServiceSpec, progress_seconds: float) -> ServiceSpec:
-    """The service, with updates that fail when they don't get on for so long."""
+    """Return the service with an update progress deadline of `progress_seconds`."""
     update = msgspec.structs.replace(service.settings.update, progress_deadline_ns=seconds(progress_seconds))
     return msgspec.structs.replace(service, settings=msgspec.structs.replace(service.settings, update=update))
 
 
 def moved(service: ServiceSpec) -> ServiceSpec:
-    """The service, with tasks that leave a drained node only when others run."""
+    """Return the service with start-first draining: a task leaves a drained node only once its replacement runs."""
     return msgspec.structs.replace(service, settings=msgspec.structs.replace(service.settings, drain_start_first=True))

@@ -1,7 +1,7 @@
-"""Simulated connections: a `Stream` with latency that can stall, and that can be cut without either side being told why.
+"""Simulated connections: a `Stream` with latency that can be stalled, or cut without notice to either side.
 
-It passes the same contract tests as the other forms. Messages arrive whole and in order or not at all: a lost message is
-a cut connection, as it is with TCP.
+It passes the same contract tests as the other `Stream` implementations. As with TCP, messages arrive whole and in order, and a
+message is lost only if the connection is cut.
 """
 
 from __future__ import annotations
@@ -14,11 +14,11 @@ from typing import Any
 from stackd.api.rpc.stream import QUEUE_LIMIT, StreamClosed
 
 Latency = Callable[[], float]
-"""Seconds that the next message is under way."""
+"""Function that returns the latency of the next message, in seconds."""
 
 
 class _Lane:
-    """One direction. `closed` lets what is under way arrive, `cut` doesn't."""
+    """One direction of a connection. `close` still delivers messages in flight; `cut` drops them."""
 
     def __init__(self, latency: Latency) -> None:
         self._latency = latency
@@ -62,7 +62,7 @@ class _Lane:
         self._arrive()
 
     def _arrive(self) -> None:
-        """Hand over what has been under way for long enough."""
+        """Deliver the messages whose latency has elapsed."""
         now = asyncio.get_running_loop().time()
         while self._under_way and not self.stalled and self._under_way[0][0] <= now:
             self._arrived.append(self._under_way.popleft()[1])
@@ -81,7 +81,7 @@ class _Lane:
 
 
 class _End:
-    """One end of a wire, as a `Stream`."""
+    """One end of a simulated connection, as a `Stream`."""
 
     def __init__(self, incoming: _Lane, outgoing: _Lane) -> None:
         self._incoming = incoming
@@ -111,11 +111,11 @@ class Wire:
         return not self._lanes[0].closed
 
     def cut(self) -> None:
-        """Both ends see the stream end; what was under way is lost."""
+        """Close both ends of the connection, and drop the messages in flight."""
         for lane in self._lanes:
             lane.cut()
 
     def stall(self, stalled: bool = True) -> None:
-        """Nothing arrives, and nobody is told, until it is resumed or given up."""
+        """Silently suspend message delivery, or resume it if `stalled` is False."""
         for lane in self._lanes:
             lane.stall(stalled)

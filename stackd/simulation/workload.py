@@ -1,10 +1,10 @@
-"""What people do to a simulated cluster: random deploys, edits, scales, drains and removals, from the cluster's seed.
+"""Random user actions on a simulated cluster: deploys, edits, scaling, drains and removals, drawn from its seed.
 
-They come in bursts, several to a decision or one by one, and many while the burst before is still being rolled out. Some
-are wrong on purpose (images that don't exist or don't stay up, constraints that no node satisfies). `finish` ends with a
-version of everything that works, so that a cluster without faults has to converge.
+Changes come in bursts, batched or one by one, often while the previous burst is still rolling out. Some are broken on purpose
+(missing or crashing images, unsatisfiable constraints). `finish` deploys a working version of everything, so a cluster without
+faults must converge.
 
-Only what was carried out and changed something counts as a change.
+A command counts as a change only if it was applied and modified the state.
 """
 
 from __future__ import annotations
@@ -41,8 +41,7 @@ from stackd.spec.stack import ServiceSpec, StackSpec
 STACK_NAMES = ("shop", "blog", "mail", "wiki")
 
 BURSTS = (1, 2, 4, 240)
-"""How many changes come at once, at most. Small bursts leave time for each change to be carried out or to fail; large ones
-turn everything over at once."""
+"""Choices for the maximum burst size. Small bursts give each change time to finish or fail; large ones change everything."""
 
 CALM_SECONDS = 2.5
 """The mean pause between two bursts."""
@@ -50,19 +49,19 @@ CALM_SECONDS = 2.5
 LAST_WORD = "last word"
 
 SINGLY = 0.2
-"""Share of the bursts whose changes are decided one by one."""
+"""Fraction of bursts whose changes are submitted one by one instead of as a batch."""
 
 
 @dataclass(frozen=True, slots=True)
 class Change:
-    """One thing that somebody wants, and what is said to the manager for it; the last input is the command."""
+    """One user action and the inputs that are submitted to the manager for it. The last input is the command."""
 
     kind: str
     inputs: tuple[Input, ...]
 
 
 class Workload:
-    """Changes to `cluster`. `counts` says how often each kind changed something."""
+    """Applies random changes to `cluster`. `counts` records the effective changes by kind."""
 
     def __init__(self, cluster: SimulatedCluster) -> None:
         self.counts: Counter[str] = Counter()
@@ -89,7 +88,7 @@ class Workload:
         return tuple(self._kinds)
 
     async def run(self, changes: int) -> None:
-        """Go on until this many changes were made."""
+        """Submit random changes until `changes` of them have taken effect."""
         while self.counts.total() < changes:
             burst = self._burst()
             if self._chance.random() < SINGLY:
@@ -101,7 +100,7 @@ class Workload:
             await asyncio.sleep(self._chance.expovariate(1 / CALM_SECONDS))
 
     async def finish(self) -> None:
-        """The last word: every node there and active, every stack in a version that works, and no other stacks."""
+        """Join and activate all nodes, deploy a working version of each stack, and remove the other stacks."""
         while self._join() is not None:
             pass
         await self._cluster.settle_nodes()
@@ -116,7 +115,7 @@ class Workload:
         await self._remove(applied - set(self._stacks))
 
     async def remove_everything(self) -> None:
-        """Every stack goes."""
+        """Remove all stacks from the cluster."""
         await self._remove({stack.name for stack in self._cluster.view.stacks.values()})
 
     async def _remove(self, stacks: set[str]) -> None:
@@ -137,16 +136,16 @@ class Workload:
             if isinstance(reply, Applied) and reply.changed:
                 self.counts[change.kind] += 1
             elif change.kind == LAST_WORD and isinstance(reply, Rejected):
-                raise Violation(f"seed {self._cluster.seed}: the last word was refused: {reply.message}")
+                raise Violation(f"seed {self._cluster.seed}: the final deployment was rejected: {reply.message}")
 
-    # The kinds of changes. None if there is nothing to change.
+    # Change generators. Each returns None if there is nothing to change.
 
     def _deploy(self) -> Change:
         name = self._chance.choice(STACK_NAMES)
         return self._put("deploy", self._population.stack(name))
 
     def _edit(self) -> Change | None:
-        """One service of a stack changes in its file, and the stack is deployed again."""
+        """Edit one service in a stack's file, and redeploy the stack."""
         if (stack := self._any_stack()) is None:
             return None
         edited = self._chance.randrange(len(stack.services))
@@ -155,7 +154,7 @@ class Workload:
         return self._put("edit", msgspec.structs.replace(stack, services=tuple(services)))
 
     def _set_spec(self) -> Change | None:
-        """One service is changed by hand."""
+        """Update one service directly, without redeploying its stack."""
         if (found := self._any_service()) is None:
             return None
         stack, service = found
@@ -186,13 +185,13 @@ class Workload:
         return Change("remove stack", (RemoveStack(name=stack.name, principal=SYSTEM),))
 
     def _availability(self) -> Change:
-        """Half of the time a node is taken back into service, so that most nodes are."""
+        """Change a random node's availability. Half of the changes activate it, so that most nodes stay active."""
         node = self._chance.choice(self._cluster.nodes)
         choices = (Availability.ACTIVE, Availability.ACTIVE, Availability.PAUSE, Availability.DRAIN)
         return Change("availability", (_availability(node.id, self._chance.choice(choices)),))
 
     def _join(self) -> Change | None:
-        """A new node comes. That needs no command: its agent says so."""
+        """Join a new node by starting its agent. This needs no command."""
         waiting = [node for node in self._cluster.nodes if not node.joined]
         if not waiting:
             return None
@@ -201,11 +200,11 @@ class Workload:
         return Change("join", ())
 
     def _remove_node(self) -> Change:
-        """A node is put out; its agent is still there and joins again."""
+        """Force the removal of a random node. Its agent keeps running and rejoins."""
         node = self._chance.choice(self._cluster.nodes)
         return Change("remove node", (RemoveNode(id=node.id, principal=SYSTEM, force=True),))
 
-    # How they are put.
+    # Helpers.
 
     def _put(self, kind: str, stack: StackSpec) -> Change:
         self._stacks[stack.name] = stack

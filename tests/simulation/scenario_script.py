@@ -1,6 +1,6 @@
-"""Scenario scripts: what somebody does to a simulated cluster, and what is seen then, in files that a person can read.
+"""Runner for scenario scripts: text files with commands for a simulated cluster and their expected output.
 
-A file is a list of blocks. A block has a command, sometimes lines that belong to it, `----`, and what came of it:
+A file is a list of blocks. A block has a command, optional input lines, `----`, and the output:
 
     deploy shop
     redis image=redis:3.0.7 replicas=3
@@ -12,8 +12,8 @@ A file is a list of blocks. A block has a command, sometimes lines that belong t
       5.1  redis.1b on host-2: ready
       ...
 
-Times are virtual seconds since the script began. The tasks of a slot are lettered in the order in which they were made.
-A line that begins with # is a comment. The commands are the methods of `Script` that begin with `do_`.
+Times are virtual seconds since the start of the script. The tasks of a slot are lettered in order of creation. A line that
+begins with # is a comment. The commands are the `do_` methods of `Script`.
 """
 
 from __future__ import annotations
@@ -50,7 +50,7 @@ from stackd.spec.stack import FailureAction, RestartCondition, ServiceMode, Serv
 SEED = 1
 
 _TOLD = (TaskState.READY, TaskState.RUNNING)
-"""States on the way to running that are worth a line; every end is."""
+"""Non-terminal task states that appear in the output. Terminal states always appear."""
 
 _TOLD_OF_WISHES = {TaskState.SHUTDOWN: "stop", TaskState.REMOVE: "stop and go"}
 
@@ -70,12 +70,12 @@ _SETTINGS: dict[str, Callable[[str], Any]] = {
     "completed": str,
     "healthy": str,
 }
-"""What may be said of a service: the arguments of `a_service`."""
+"""Service settings that a script may use, with their parsers. They are arguments of `a_service`."""
 
 
 @dataclass(slots=True)
 class Block:
-    """One command of a file with what goes with it. `comment` are the lines before it."""
+    """One command of a script, with its input lines, its expected output and the `comment` lines before it."""
 
     comment: list[str]
     command: str
@@ -87,7 +87,7 @@ class Block:
 
 
 def blocks_of(text: str) -> Iterator[Block]:
-    """The blocks of a file, in order."""
+    """Parse a script, and yield its blocks in order."""
     for paragraph in text.strip().split("\n\n"):
         lines = paragraph.split("\n")
         comment = [line for line in lines if line.startswith("#")]
@@ -99,7 +99,7 @@ def blocks_of(text: str) -> Iterator[Block]:
 
 
 def played(path: Path) -> str:
-    """The file as it would be with what really comes of its commands."""
+    """Run a script, and return its text with the actual output of each command."""
     blocks = list(blocks_of(path.read_text()))
     return "\n\n".join(block.text(output) for block, output in zip(blocks, run(_outputs(blocks)), strict=True)) + "\n"
 
@@ -113,7 +113,7 @@ async def _outputs(blocks: list[Block]) -> list[list[str]]:
 
 
 class Script:
-    """One scenario being played."""
+    """Runs the commands of one scenario script and records the cluster's changes."""
 
     def __init__(self, cluster: SimulatedCluster) -> None:
         self._cluster = cluster
@@ -152,7 +152,7 @@ class Script:
         return await self._submit(RemoveStack(name=stack, principal=SYSTEM))
 
     async def do_set(self, host: str, availability: str) -> list[str]:
-        """A node becomes active, paused or drained."""
+        """Set a node's availability to active, pause or drain."""
         node = next(node for node in self._cluster.nodes if node.host.hostname == host)
         command = UpdateNode(id=node.id, availability=Availability(availability), principal=SYSTEM)
         return await self._submit(command)
@@ -172,19 +172,19 @@ class Script:
         return self._told()
 
     async def do_settle(self) -> list[str]:
-        """Until everything is as wanted."""
+        """Wait until the cluster converges."""
         await self._cluster.settle()
         return [*self._told(), f"settled at {_now():.1f}"]
 
     async def do_until(self, service: str, *words: str) -> list[str]:
-        """Until the service's update says so."""
+        """Wait until the service's rollout reaches the given state."""
         async with asyncio.timeout(600):
             while self._rollout(service) != " ".join(words):
                 await asyncio.sleep(0.05)
         return self._told()
 
     async def do_show(self, service: str) -> list[str]:
-        """The tasks of a service that should run, and its update."""
+        """List a service's current tasks and the state of its rollout."""
         view = self._cluster.view
         found = view.service_named(service)
         if found is None:
@@ -205,7 +205,7 @@ class Script:
         rollout = self._cluster.view.rollouts.get(found.id) if found else None
         return str(rollout.state) if rollout else ""
 
-    # What is seen.
+    # Output.
 
     def _told(self) -> list[str]:
         told, self._seen = self._seen, []
@@ -251,7 +251,7 @@ class Script:
         return f" on {self._hosts[task.node_id]}" if task.node_id else ""
 
     def _name(self, view: View, task: Task) -> str:
-        """`redis.1b`: the second task of the first slot."""
+        """Return a task's display name. For example, `redis.1b` is the second task of slot 1."""
         if task.id not in self._names:
             service = view.services.get(task.service_id)
             slot = f"{service.name if service else '?'}.{task.slot or self._hosts.get(task.node_id, '')}"

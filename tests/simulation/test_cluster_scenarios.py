@@ -1,4 +1,4 @@
-"""Scenarios on a simulated cluster: what a person does, what goes wrong, and what must have come of it."""
+"""End-to-end scenarios on a simulated cluster: user actions, faults and their expected results."""
 
 from __future__ import annotations
 
@@ -45,7 +45,7 @@ def service(cluster: SimulatedCluster, name: str) -> Service:
 
 
 def running(cluster: SimulatedCluster, name: str) -> list[Task]:
-    """The tasks of a service that really run, on record and on their hosts."""
+    """Return the tasks of a service that are running both in the store and on their hosts."""
     view = cluster.view
     tasks = [task for task in view.tasks_of_service(service(cluster, name).id) if runs(cluster, task)]
     return sorted(tasks, key=lambda task: task.slot)
@@ -74,7 +74,7 @@ def containers(cluster: SimulatedCluster) -> int:
 
 
 class Lowest:
-    """The lowest number of running tasks of a service while the block lasts."""
+    """Context manager that tracks the minimum number of running tasks of a service."""
 
     def __init__(self, cluster: SimulatedCluster, name: str) -> None:
         self.value = 10**6
@@ -94,7 +94,7 @@ class Lowest:
             await asyncio.sleep(0.01)
 
 
-def test_a_deployed_stack_runs_everywhere_it_should() -> None:
+def test_deploy_spreads_replicas_evenly_and_runs_global_services_on_every_node() -> None:
     async def scenario(cluster: SimulatedCluster) -> None:
         stack = a_stack("shop", a_service(replicas=5), a_service("agent", everywhere=True))
         reply = await cluster.deploy(stack)
@@ -109,7 +109,7 @@ def test_a_deployed_stack_runs_everywhere_it_should() -> None:
     play(scenario)
 
 
-def test_deploying_the_same_again_changes_nothing() -> None:
+def test_redeploying_an_unchanged_stack_writes_nothing() -> None:
     async def scenario(cluster: SimulatedCluster) -> None:
         stack = a_stack("shop", a_service(replicas=2))
         await cluster.deploy(stack)
@@ -124,7 +124,7 @@ def test_deploying_the_same_again_changes_nothing() -> None:
     play(scenario)
 
 
-def test_an_edit_rolls_one_slot_at_a_time() -> None:
+def test_rolling_update_replaces_one_slot_at_a_time() -> None:
     async def scenario(cluster: SimulatedCluster) -> None:
         await cluster.deploy(a_stack("shop", a_service(replicas=4)))
         await cluster.settle()
@@ -138,7 +138,7 @@ def test_an_edit_rolls_one_slot_at_a_time() -> None:
     play(scenario)
 
 
-def test_start_first_never_runs_fewer_than_wanted() -> None:
+def test_start_first_update_never_drops_below_the_replica_count() -> None:
     async def scenario(cluster: SimulatedCluster) -> None:
         await cluster.deploy(a_stack("shop", a_service(replicas=3, order=UpdateOrder.START_FIRST)))
         await cluster.settle()
@@ -165,7 +165,7 @@ def test_an_unknown_image_pauses_the_update_without_any_downtime() -> None:
     play(scenario)
 
 
-def test_a_version_that_crashes_pauses_the_update_and_the_next_good_one_goes_on() -> None:
+def test_crashing_image_pauses_the_update_until_a_good_image_is_deployed() -> None:
     async def scenario(cluster: SimulatedCluster) -> None:
         await cluster.deploy(a_stack("shop", a_service(replicas=3)))
         await cluster.settle()
@@ -193,7 +193,7 @@ def test_a_failed_update_rolls_back_to_the_previous_spec(bad: str) -> None:
     play(scenario)
 
 
-def test_a_person_can_roll_back() -> None:
+def test_manual_rollback_restores_the_previous_image() -> None:
     async def scenario(cluster: SimulatedCluster) -> None:
         for image in ("img:v1", "img:v2"):
             await cluster.deploy(a_stack("shop", a_service(image=image, replicas=2)))
@@ -205,7 +205,7 @@ def test_a_person_can_roll_back() -> None:
     play(scenario)
 
 
-def test_scaling_touches_no_task_that_stays() -> None:
+def test_scaling_does_not_replace_the_remaining_tasks() -> None:
     async def scenario(cluster: SimulatedCluster) -> None:
         await cluster.deploy(a_stack("shop", a_service(replicas=5)))
         await cluster.settle()
@@ -220,7 +220,7 @@ def test_scaling_touches_no_task_that_stays() -> None:
     play(scenario)
 
 
-def test_a_removed_stack_leaves_nothing() -> None:
+def test_removing_a_stack_deletes_its_tasks_containers_and_agent_state() -> None:
     async def scenario(cluster: SimulatedCluster) -> None:
         await cluster.deploy(a_stack("shop", a_service(replicas=4, image="img:stops-in-8s")))
         await cluster.settle()
@@ -250,7 +250,7 @@ def test_a_crashed_task_is_replaced_in_its_slot() -> None:
     play(scenario)
 
 
-def test_tasks_go_on_while_their_agent_is_dead_for_a_moment() -> None:
+def test_tasks_keep_running_through_a_brief_agent_outage() -> None:
     async def scenario(cluster: SimulatedCluster) -> None:
         await cluster.deploy(a_stack("shop", a_service(replicas=3)))
         await cluster.settle()
@@ -264,7 +264,7 @@ def test_tasks_go_on_while_their_agent_is_dead_for_a_moment() -> None:
     play(scenario)
 
 
-def test_the_only_node_is_killed_and_comes_back_with_the_daemon() -> None:
+def test_single_node_restart_keeps_running_tasks_and_records_missed_exits() -> None:
     async def scenario(cluster: SimulatedCluster) -> None:
         (node,) = cluster.nodes
         await cluster.deploy(
@@ -285,7 +285,7 @@ def test_the_only_node_is_killed_and_comes_back_with_the_daemon() -> None:
     play(scenario, nodes=1)
 
 
-def test_a_manager_that_dies_in_the_middle_of_an_update_finishes_it_in_its_next_life() -> None:
+def test_manager_killed_during_an_update_finishes_it_after_restart() -> None:
     async def scenario(cluster: SimulatedCluster) -> None:
         await cluster.deploy(a_stack("shop", a_service(replicas=6)))
         await cluster.settle()
@@ -300,7 +300,7 @@ def test_a_manager_that_dies_in_the_middle_of_an_update_finishes_it_in_its_next_
     play(scenario)
 
 
-def test_a_lost_node_is_replaced_and_stops_its_old_tasks_when_it_returns() -> None:
+def test_lost_node_has_its_tasks_rescheduled_and_stops_them_when_it_returns() -> None:
     async def scenario(cluster: SimulatedCluster) -> None:
         await cluster.deploy(a_stack("shop", a_service(replicas=3)))
         await cluster.settle()
@@ -318,7 +318,7 @@ def test_a_lost_node_is_replaced_and_stops_its_old_tasks_when_it_returns() -> No
     play(scenario)
 
 
-def test_a_drained_node_is_emptied_and_gets_nothing_new() -> None:
+def test_draining_a_node_moves_all_its_tasks_to_other_nodes() -> None:
     async def scenario(cluster: SimulatedCluster) -> None:
         await cluster.deploy(a_stack("shop", a_service(replicas=6)))
         await cluster.settle()
@@ -331,7 +331,7 @@ def test_a_drained_node_is_emptied_and_gets_nothing_new() -> None:
     play(scenario)
 
 
-def test_an_engine_that_is_away_loses_nothing() -> None:
+def test_docker_engine_outage_on_all_nodes_replaces_no_tasks() -> None:
     async def scenario(cluster: SimulatedCluster) -> None:
         await cluster.deploy(a_stack("shop", a_service(replicas=3)))
         await cluster.settle()
@@ -347,7 +347,7 @@ def test_an_engine_that_is_away_loses_nothing() -> None:
     play(scenario)
 
 
-def test_a_full_log_keeps_the_old_state_and_goes_on_when_there_is_room() -> None:
+def test_full_raft_log_blocks_a_deploy_until_space_is_available() -> None:
     async def scenario(cluster: SimulatedCluster) -> None:
         await cluster.deploy(a_stack("shop", a_service(replicas=2)))
         await cluster.settle()
@@ -365,7 +365,7 @@ def test_a_full_log_keeps_the_old_state_and_goes_on_when_there_is_room() -> None
     play(scenario)
 
 
-def test_secrets_and_configs_reach_tasks_again_after_every_kind_of_restart() -> None:
+def test_secrets_and_configs_reach_tasks_after_agent_and_manager_restarts() -> None:
     async def scenario(cluster: SimulatedCluster) -> None:
         async def shop(content: bytes) -> None:
             web = a_service(replicas=3, config=content, secret="key")
@@ -386,7 +386,7 @@ def test_secrets_and_configs_reach_tasks_again_after_every_kind_of_restart() -> 
     play(scenario)
 
 
-def test_an_hour_costs_milliseconds_and_a_seed_gives_one_history() -> None:
+def test_one_simulated_hour_produces_the_same_events_for_the_same_seed() -> None:
     def history() -> list[str]:
         said: list[str] = []
 

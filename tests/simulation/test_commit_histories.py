@@ -1,6 +1,6 @@
-"""Commits to one source while everything breaks: the cluster is the last one, and its history is true.
+"""Commits to one source under fault injection: the last commit runs, and the revision history is correct.
 
-`make commits` plays longer ones; a failure names its seed: `python -m stackd.simulation.commits --seed 1 --count 1`.
+`make commits` runs longer simulations. To reproduce a seed: `python -m stackd.simulation.commits --seed 1 --count 1`.
 """
 
 from __future__ import annotations
@@ -14,15 +14,15 @@ SHORT = 60
 
 
 @pytest.mark.parametrize("seed", [1, 2], ids=lambda seed: f"seed-{seed}")
-def test_the_last_commit_is_what_runs_and_the_history_tells_the_truth_of_each(seed: int) -> None:
+def test_last_commit_runs_and_revision_history_is_correct_under_faults(seed: int) -> None:
     counts = run(commit_history(seed, SHORT), grain=0.25)
     assert all(counts[kind] for kind in ("good", "bad", "half-broken", "reverted")), counts
     assert sum(counts[kind] for kind in KINDS) == SHORT
-    assert all(counts[kind] for kind in ("waits as a whole", "waits in part", "approved")), counts
+    assert all(counts[kind] for kind in ("fully awaiting approval", "partly awaiting approval", "approved")), counts
     assert counts["faults"] >= SHORT // 5
     assert all(counts[f"result {result}"] for result in ("converged", "superseded")), counts
 
 
-def test_commits_that_fail_give_way_and_the_last_one_runs_all_the_same() -> None:
+def test_failed_commits_are_reverted_automatically_and_the_last_commit_runs() -> None:
     counts = run(commit_history(1, SHORT, reverts=True), grain=0.25)
-    assert counts["gave way"], counts
+    assert counts["reverted automatically"], counts

@@ -1,4 +1,4 @@
-"""Several managers: who leads changes, what the cluster does doesn't."""
+"""Simulated clusters with several managers: leader changes don't affect the outcome."""
 
 from __future__ import annotations
 
@@ -18,14 +18,14 @@ from stackd.simulation.stacks import a_service, a_stack
 
 
 def what_runs(cluster: SimulatedCluster) -> list[tuple[int, str]]:
-    """Slot and image of every task that runs."""
+    """Return the slot and image of every running task."""
     view = cluster.view
     running = [task for task in view.tasks.values() if view.status_of(task.id).state is TaskState.RUNNING]
     return sorted((task.slot, row.spec.container.image) for task in running if (row := view.specs.get(task.spec)))
 
 
 async def updated(seed: int, kill_after: float | None) -> list[tuple[int, str]]:
-    """What runs after an update in which the leader was killed."""
+    """Run an update, kill the leader after `kill_after` seconds unless it is None, and return the running tasks."""
     async with SimulatedCluster(seed, managers=3).running() as cluster:
         await cluster.deploy(a_stack("shop", a_service(replicas=5)))
         await cluster.settle()
@@ -37,14 +37,14 @@ async def updated(seed: int, kill_after: float | None) -> list[tuple[int, str]]:
         return what_runs(cluster)
 
 
-def test_killing_the_leader_at_any_point_ends_in_the_same_tasks_as_no_kill() -> None:
+def test_update_result_is_the_same_whenever_the_leader_is_killed() -> None:
     expected = run(updated(1, None))
     assert expected == [(slot, "img:v2") for slot in range(1, 5)]
     for hundredths in range(0, 300, 20):
         assert run(updated(1, hundredths / 100)) == expected
 
 
-def test_a_manager_that_does_not_lead_decides_nothing() -> None:
+def test_follower_and_partitioned_leader_make_no_decisions() -> None:
     async def story() -> None:
         async with SimulatedCluster(1, managers=3).running() as cluster:
             await cluster.deploy(a_stack("shop", a_service(image="img:exits-1-after-2s", replicas=3)))
@@ -57,7 +57,7 @@ def test_a_manager_that_does_not_lead_decides_nothing() -> None:
             assert cluster.leader is not former
             before = former.writer.view.index
             await asyncio.sleep(60)
-            assert former.writer.view.index == before, "nothing is decided without a majority"
+            assert former.writer.view.index == before, "no entry is committed without a quorum"
             assert cluster.view.index > before
             cluster.log.join(former.name)
             async with asyncio.timeout(1):
@@ -67,7 +67,7 @@ def test_a_manager_that_does_not_lead_decides_nothing() -> None:
     run(story())
 
 
-def test_no_node_goes_down_when_leaders_change() -> None:
+def test_leader_changes_do_not_mark_nodes_as_down() -> None:
     async def story() -> None:
         async with SimulatedCluster(1, nodes=5, managers=3).running() as cluster:
             for _ in range(4):
@@ -79,7 +79,7 @@ def test_no_node_goes_down_when_leaders_change() -> None:
     run(story())
 
 
-def test_ten_minutes_without_managers_change_nothing() -> None:
+def test_tasks_are_unaffected_by_ten_minutes_without_managers() -> None:
     async def story() -> None:
         async with SimulatedCluster(1, managers=3).running() as cluster:
             await cluster.deploy(a_stack("shop", a_service(replicas=4)))
@@ -99,10 +99,10 @@ def test_ten_minutes_without_managers_change_nothing() -> None:
 
 
 async def span(cluster: SimulatedCluster, meanwhile: Callable[[], Awaitable[None]]) -> float:
-    """How fast cluster time goes, of time itself, while something happens and for ten seconds after."""
+    """Return the ratio of elapsed cluster time to real time, during `meanwhile` and ten seconds after it."""
     await cluster.deploy(a_stack("shop", a_service(replicas=1)))
     before, began = cluster.view.now, asyncio.get_running_loop().time()
-    await asyncio.sleep(1)  # the others have heard of it
+    await asyncio.sleep(1)  # let the followers apply the entry
     await meanwhile()
     await asyncio.sleep(10)
     await cluster.deploy(a_stack("shop", a_service(replicas=2)))
@@ -110,7 +110,7 @@ async def span(cluster: SimulatedCluster, meanwhile: Callable[[], Awaitable[None
 
 
 @pytest.mark.parametrize("drift", [HOUR, Duration(-HOUR)])
-def test_a_new_leader_whose_clock_is_far_off_goes_on_with_the_time_of_the_one_before(drift: Duration) -> None:
+def test_new_leader_with_a_skewed_clock_continues_the_previous_cluster_time(drift: Duration) -> None:
     async def story() -> None:
         async with SimulatedCluster(1, managers=3).running() as cluster:
             for manager in cluster.managers:
@@ -120,7 +120,7 @@ def test_a_new_leader_whose_clock_is_far_off_goes_on_with_the_time_of_the_one_be
     run(story())
 
 
-def test_a_manager_that_was_restarted_with_a_clock_far_ahead_goes_on_with_the_time_that_it_finds() -> None:
+def test_manager_restarted_with_its_clock_ahead_continues_the_stored_cluster_time() -> None:
     async def story() -> None:
         async with SimulatedCluster(1, managers=3).running() as cluster:
             restarted = next(manager for manager in cluster.managers if not manager.leads)
@@ -139,7 +139,7 @@ def test_a_manager_that_was_restarted_with_a_clock_far_ahead_goes_on_with_the_ti
     run(story())
 
 
-def test_after_all_managers_were_off_the_clock_is_right_at_once() -> None:
+def test_cluster_time_catches_up_at_once_after_all_managers_were_down() -> None:
     async def story() -> None:
         async with SimulatedCluster(1, managers=3).running() as cluster:
             await cluster.settle()
@@ -154,7 +154,7 @@ def test_after_all_managers_were_off_the_clock_is_right_at_once() -> None:
     run(story())
 
 
-def test_what_was_removed_while_its_agent_was_away_goes_when_it_is_back() -> None:
+def test_restarted_agent_removes_the_containers_of_a_stack_removed_while_it_was_down() -> None:
     async def story() -> None:
         async with SimulatedCluster(1).running() as cluster:
             await cluster.deploy(a_stack("shop", a_service(replicas=3)))
@@ -172,7 +172,7 @@ def test_what_was_removed_while_its_agent_was_away_goes_when_it_is_back() -> Non
     run(story())
 
 
-def test_a_command_whose_outcome_is_unknown_may_be_given_again() -> None:
+def test_command_can_be_retried_after_the_leader_is_partitioned() -> None:
     async def story() -> None:
         async with SimulatedCluster(1, managers=3).running() as cluster:
             await cluster.deploy(a_stack("shop", a_service(replicas=1)))

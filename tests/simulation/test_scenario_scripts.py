@@ -1,5 +1,7 @@
-"""The scenarios in `scenarios/*.txt` come out as they are written. `REWRITE=1 pytest ...` writes what came out instead, to be
-read and committed like any other change."""
+"""The scripts in `scenarios/*.txt` produce their recorded output.
+
+`REWRITE=1 pytest ...` records the actual output instead. Review and commit it like any other change.
+"""
 
 from __future__ import annotations
 
@@ -14,7 +16,7 @@ SCENARIOS = sorted((Path(__file__).parent / "scenarios").glob("*.txt"))
 
 
 @pytest.mark.parametrize("path", SCENARIOS, ids=lambda path: path.stem)
-def test_a_scenario_comes_out_as_written(path: Path) -> None:
+def test_scenario_script_produces_its_recorded_output(path: Path) -> None:
     came_out = played(path)
     if os.environ.get("REWRITE"):
         path.write_text(came_out)

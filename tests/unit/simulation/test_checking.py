@@ -1,4 +1,4 @@
-"""The simulator's own eyes: what it must not miss, and what it counts."""
+"""Tests of the simulator's invariant checks and coverage counters."""
 
 from __future__ import annotations
 
@@ -44,14 +44,14 @@ class Till:
 
 
 class Watched:
-    """A copy of a cluster's state with a checker on it, to which entries come that no engine would write."""
+    """A copy of a cluster's store with a checker attached, for applying invalid entries that the engine would never write."""
 
     def __init__(self, cluster: SimulatedCluster) -> None:
         self.store: Store = cluster.leader.writer.store.fork()
         self.checker = Checker(self.store.view)
 
     def put(self, *rows: Row, seconds: int = 0) -> list[str]:
-        """What has been found by the time these rows are put, so much later."""
+        """Apply the rows `seconds` after the last entry, and return all violations found so far."""
         now = Instant(self.store.view.now + seconds * SECOND)
         changes = self.store.apply(self.store.index + 1, encode_transaction(Transaction(now=now, puts=rows)))
         self.checker.look(self.store.view, changes)
@@ -64,7 +64,7 @@ async def settled(cluster: SimulatedCluster, replicas: int = 2) -> list[Task]:
     return sorted(cluster.view.tasks.values(), key=lambda task: task.slot)
 
 
-def test_a_task_that_goes_back_is_found() -> None:
+def test_checker_detects_a_task_state_that_moves_backwards() -> None:
     async def story() -> None:
         async with SimulatedCluster(1).running() as cluster:
             task, _ = await settled(cluster)
@@ -77,7 +77,7 @@ def test_a_task_that_goes_back_is_found() -> None:
     run(story())
 
 
-def test_a_task_that_stays_on_a_drained_node_is_found_late_and_not_early() -> None:
+def test_checker_reports_a_task_on_a_drained_node_only_after_the_eviction_deadline() -> None:
     async def story() -> None:
         async with SimulatedCluster(1).running() as cluster:
             task, _ = await settled(cluster)
@@ -87,12 +87,12 @@ def test_a_task_that_stays_on_a_drained_node_is_found_late_and_not_early() -> No
             drained = msgspec.structs.replace(node, availability=Availability.DRAIN)
             for seconds, found in ((0, False), (10, False), (40, True)):
                 findings = watched.put(drained, seconds=seconds)
-                assert any("long ago" in finding for finding in findings) == found
+                assert any("before the eviction deadline" in finding for finding in findings) == found
 
     run(story())
 
 
-def test_an_update_that_forgets_its_failures_is_found() -> None:
+def test_checker_detects_a_rollout_that_loses_its_recorded_failures() -> None:
     async def story() -> None:
         async with SimulatedCluster(1).running() as cluster:
             task, _ = await settled(cluster)
@@ -101,12 +101,12 @@ def test_an_update_that_forgets_its_failures_is_found() -> None:
             failed: Rollout = msgspec.structs.replace(rollout, failed=(task.id,))
             watched = Watched(cluster)
             watched.put(failed)
-            assert any("has forgotten failures" in finding for finding in watched.put(rollout))
+            assert any("has lost recorded failures" in finding for finding in watched.put(rollout))
 
     run(story())
 
 
-def test_what_the_engine_would_still_do_is_found() -> None:
+def test_checker_detects_work_that_the_engine_has_missed() -> None:
     async def story() -> None:
         async with SimulatedCluster(1).running() as cluster:
             await settled(cluster)
@@ -119,7 +119,7 @@ def test_what_the_engine_would_still_do_is_found() -> None:
     run(story())
 
 
-def test_managers_that_differ_are_found() -> None:
+def test_checker_detects_managers_with_different_states() -> None:
     async def differ(cluster: SimulatedCluster) -> None:
         async with cluster.running():
             task, _ = await settled(cluster)
@@ -134,7 +134,7 @@ def test_managers_that_differ_are_found() -> None:
     assert failed.group_contains(Violation, match="differ in tasks")
 
 
-def test_what_happens_is_counted_and_what_does_not_is_missed() -> None:
+def test_coverage_counts_observed_events_and_lists_missing_ones() -> None:
     async def story() -> None:
         recorder = Recorder()
         cluster = SimulatedCluster(1)
@@ -166,7 +166,7 @@ def loaded(path: Path) -> ModuleType:
     return module
 
 
-def test_branches_are_counted_by_name_in_functions_that_others_have_imported(tmp_path: Path) -> None:
+def test_branch_coverage_counts_by_name_in_already_imported_functions(tmp_path: Path) -> None:
     path = tmp_path / "shop.py"
     path.write_text(SHOP)
     module = loaded(path)
@@ -183,13 +183,13 @@ def test_branches_are_counted_by_name_in_functions_that_others_have_imported(tmp
     assert set(branches.names) - set(branches.counts) == {"shop.price: age > 65", "shop.open: key is _"}
 
 
-def test_a_seed_gives_one_history() -> None:
+def test_simulation_is_deterministic_for_a_seed() -> None:
     once, again = (run(history(5, changes=60, faults=5)) for _ in range(2))
     assert once.entries == again.entries
     assert once.counts == again.counts
     assert once.changes >= 60
 
 
-def test_a_history_that_fails_says_so_and_names_its_seed(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("stackd.simulation.cluster.unsettled", lambda view, hosts: ["nothing is ever right"])
-    assert play(3).error == "Violation: seed 3: not settled: nothing is ever right"
+def test_failed_simulation_run_reports_its_seed(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("stackd.simulation.cluster.find_convergence_gaps", lambda view, hosts: ["nothing is ever right"])
+    assert play(3).error == "Violation: seed 3: cluster did not converge: nothing is ever right"

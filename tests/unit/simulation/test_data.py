@@ -1,4 +1,4 @@
-"""The watcher of volumes notices data that is missing, and two tasks on one volume."""
+"""The volume data checker detects lost data, and two tasks that use one volume."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ async def run_on(host: FakeHost, task: str, seconds: float = 5.0) -> None:
     await asyncio.sleep(seconds)
 
 
-def test_a_slot_that_finds_its_last_row_is_well() -> None:
+def test_volume_checker_accepts_a_slot_that_restarts_with_its_data() -> None:
     async def story() -> None:
         east, _, data = a_stage()
         for task in ("t1", "t2"):
@@ -39,7 +39,7 @@ def test_a_slot_that_finds_its_last_row_is_well() -> None:
     run(story())
 
 
-def test_a_slot_that_starts_elsewhere_has_lost_its_rows() -> None:
+def test_volume_checker_detects_a_slot_that_starts_on_a_host_without_its_data() -> None:
     async def story() -> None:
         east, west, data = a_stage()
         await run_on(east, "t1")
@@ -51,11 +51,11 @@ def test_a_slot_that_starts_elsewhere_has_lost_its_rows() -> None:
     run(story())
 
 
-def test_two_tasks_on_one_volume_are_found() -> None:
+def test_volume_checker_detects_two_tasks_on_one_volume() -> None:
     async def story() -> None:
         east, _, data = a_stage()
         await run_on(east, "t1")
         await run_on(east, "t2")
-        assert "where t1 still has shop_data" in data.findings[0]
+        assert "where t1 still uses shop_data" in data.findings[0]
 
     run(story())

@@ -1,4 +1,4 @@
-"""Simulated hosts: no kinder than real ones, and what is watched on them."""
+"""Fake hosts behave as strictly as real ones, and the fencing checker observes them correctly."""
 
 from __future__ import annotations
 
@@ -39,7 +39,7 @@ async def started(host: FakeHost, image: str = "img:v1") -> FakeController:
     return controller
 
 
-def test_what_has_ended_is_started_once_more_by_whoever_has_not_looked() -> None:
+def test_fake_controller_restarts_an_exited_container_unless_it_adopted_it() -> None:
     async def main() -> None:
         host = a_host()
         controller = await started(host)
@@ -56,7 +56,7 @@ def test_what_has_ended_is_started_once_more_by_whoever_has_not_looked() -> None
     scenario(main)
 
 
-def test_a_container_that_was_started_once_more_ends_with_its_own_process() -> None:
+def test_restarted_fake_container_ignores_the_exit_timer_of_its_previous_process() -> None:
     async def main() -> None:
         host = a_host()
         await started(host, "img:exits-3-after-10s")
@@ -71,7 +71,7 @@ def test_a_container_that_was_started_once_more_ends_with_its_own_process() -> N
     scenario(main)
 
 
-def test_an_image_with_a_healthcheck_runs_before_it_is_healthy_and_may_end_before() -> None:
+def test_fake_container_with_a_health_check_can_exit_before_it_is_healthy() -> None:
     async def main() -> None:
         host = a_host()
         starting = asyncio.ensure_future(started(host, "img:starts-in-30s"))
@@ -87,7 +87,7 @@ def test_an_image_with_a_healthcheck_runs_before_it_is_healthy_and_may_end_befor
 
 
 async def two_hosts() -> tuple[FakeHost, FakeHost, Fences]:
-    """Two hosts that have had their agents for long enough, on the first of which the slot runs."""
+    """Return two hosts whose agents are past the grace period, and their checker. The fenced slot runs on the first."""
     one, other = (FakeHost(name, random.Random(name)) for name in ("one", "other"))
     fences = Fences([one, other])
     for host in (one, other):
@@ -97,7 +97,7 @@ async def two_hosts() -> tuple[FakeHost, FakeHost, Fences]:
     return one, other, fences
 
 
-def test_a_fenced_slot_that_runs_on_two_hosts_at_once_is_found() -> None:
+def test_fencing_checker_detects_a_slot_running_on_two_hosts() -> None:
     async def main() -> None:
         _, other, fences = await two_hosts()
         other.start(other.create(TaskId("t2"), SLOT), Behaviour())
@@ -107,7 +107,7 @@ def test_a_fenced_slot_that_runs_on_two_hosts_at_once_is_found() -> None:
     scenario(main)
 
 
-def test_a_fenced_slot_may_go_on_elsewhere_once_it_has_ended() -> None:
+def test_fencing_checker_allows_a_slot_to_move_after_its_task_exits() -> None:
     async def main() -> None:
         one, other, fences = await two_hosts()
         one.end(one.containers[TaskId("t1")], 143)
@@ -118,7 +118,7 @@ def test_a_fenced_slot_may_go_on_elsewhere_once_it_has_ended() -> None:
     scenario(main)
 
 
-def test_a_host_without_its_agent_or_its_engine_is_excused_until_it_has_had_time_to_stop_what_it_runs() -> None:
+def test_fencing_checker_allows_a_grace_period_after_an_agent_or_docker_outage() -> None:
     async def main() -> None:
         one, other, fences = await two_hosts()
         one.attend(False)

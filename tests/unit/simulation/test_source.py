@@ -1,4 +1,4 @@
-"""The simulated source notices when one of its stacks goes without anybody's word."""
+"""The simulated source detects the removal of one of its stacks without a commit or an approval."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ BY_HAND = RemoveStack(name="infra", principal=SYSTEM, override=True)
 
 
 async def findings_after(command: DeployRevision | RemoveStack) -> list[str]:
-    """The source has one stack, and then the command comes from nowhere."""
+    """Deploy one stack from the source, submit `command` directly, and return the violations."""
     async with SimulatedCluster(1, nodes=1).running() as cluster:
         source = FollowedSource(cluster)
         await source.finish()
@@ -26,9 +26,9 @@ async def findings_after(command: DeployRevision | RemoveStack) -> list[str]:
         return found
 
 
-def test_a_stack_that_is_pruned_without_a_word_is_noticed() -> None:
-    assert run(findings_after(PRUNE)) == ["stack infra is gone, and nobody has said so"]
+def test_simulated_source_detects_an_unauthorized_prune() -> None:
+    assert run(findings_after(PRUNE)) == ["stack infra was removed without a commit or an approval"]
 
 
-def test_a_stack_that_somebody_removes_by_hand_may_go() -> None:
+def test_simulated_source_accepts_a_manual_stack_removal() -> None:
     assert run(findings_after(BY_HAND)) == []

@@ -1,4 +1,4 @@
-"""The virtual-time loop."""
+"""Tests of the virtual-time event loop."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from stackd.base.time import HOUR, seconds
 from stackd.simulation.loop import EPOCH, Deadlock, VirtualClock, run
 
 
-def test_days_of_sleep_cost_nothing_and_timers_fire_in_order() -> None:
+def test_virtual_loop_skips_long_sleeps_and_fires_timers_in_order() -> None:
     async def main() -> list[tuple[float, str]]:
         fired: list[tuple[float, str]] = []
 
@@ -30,7 +30,7 @@ def test_days_of_sleep_cost_nothing_and_timers_fire_in_order() -> None:
     assert time.process_time() - began < 1
 
 
-def test_the_clock_follows_the_loop_and_may_be_off() -> None:
+def test_virtual_clock_follows_the_loop_time_plus_its_drift() -> None:
     async def main() -> None:
         clock, fast = VirtualClock(), VirtualClock(drift=seconds(5))
         assert clock.now() == EPOCH
@@ -50,7 +50,7 @@ def test_timeouts_work_in_virtual_time() -> None:
     run(main())
 
 
-def test_a_program_that_can_never_go_on_is_an_error_at_once() -> None:
+def test_virtual_loop_raises_deadlock_when_all_tasks_are_blocked() -> None:
     async def main() -> None:
         await asyncio.Event().wait()
 

@@ -20,7 +20,7 @@ class TestWire(StreamContract):
         return closing(wire.agent_end, wire.manager_end)
 
 
-def test_messages_take_their_time_and_never_overtake_each_other() -> None:
+def test_wire_delays_messages_but_keeps_their_order() -> None:
     async def main() -> None:
         delays = iter([5.0, 1.0])
         wire = Wire(lambda: next(delays))
@@ -48,7 +48,7 @@ def test_a_stalled_wire_delivers_nothing_until_it_is_resumed() -> None:
     run(main())
 
 
-def test_a_cut_wire_loses_what_is_under_way() -> None:
+def test_cut_wire_drops_messages_in_flight() -> None:
     async def main() -> None:
         wire = Wire(lambda: 1.0)
         await wire.agent_end.send(Heartbeat())
