@@ -1,4 +1,4 @@
-"""The namespaces that other tests use as hosts: they reach each other, and cables can be pulled."""
+"""The network namespaces that other tests use as hosts can reach each other, and can be partitioned."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ def reaches(source: Host, target: Host, seconds: float = 0.3) -> bool:
     return subprocess.run(command, capture_output=True, check=False, timeout=10).returncode == 0
 
 
-def test_hosts_reach_each_other_until_a_cable_is_pulled() -> None:
+def test_namespace_hosts_reach_each_other_until_they_are_partitioned() -> None:
     with network_of_hosts(3) as network:
         one, two, three = network.hosts
         with subprocess.Popen([*two.enter, "python3", "-c", _LISTEN], stdout=subprocess.PIPE) as listener:

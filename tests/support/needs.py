@@ -1,4 +1,4 @@
-"""What a machine may have or lack: a test or a run that needs something says so by one of these names."""
+"""Named machine requirements that tests and benchmarks can declare, with a check for each."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from pathlib import Path
 
 CHROMIUM = shutil.which("chromium") or shutil.which("chromium-browser") or shutil.which("google-chrome")
 POSTGRES = next((path.parent for path in sorted(Path("/usr/lib/postgresql").glob("*/bin/initdb"), reverse=True)), None)
-"""The folder with the programs of Debian's server, which are not on the PATH."""
+"""Directory of Debian's PostgreSQL server binaries, which are not on the PATH."""
 
 
 def _search_path() -> str:
@@ -28,20 +28,20 @@ def _root() -> str | None:
 
 def _docker() -> str | None:
     if os.geteuid() != 0:
-        return "not root, so no dockerd of our own can be started"
+        return "root is required to start a private dockerd"
     return None if shutil.which("dockerd", path=_search_path()) else "no dockerd"
 
 
 def _net() -> str | None:
     if os.geteuid() != 0:
-        return "not root, so no network namespaces"
+        return "root is required for network namespaces"
     missing = [tool for tool in ("ip", "nsenter") if not shutil.which(tool, path=_search_path())]
     return f"missing: {', '.join(missing)}" if missing else None
 
 
 def _debootstrap() -> str | None:
     if sys.version_info[:2] != (3, 11):
-        return "packages for this Python don't fit the one of Debian 12"
+        return "packages for this Python version don't work with Debian 12's Python"
     return None if shutil.which("debootstrap", path=_search_path()) else "no debootstrap"
 
 
@@ -51,11 +51,11 @@ def _wireguard() -> str | None:
 
 
 def _s3() -> str | None:
-    """Debian's rclone serves other things."""
+    """Check that rclone can serve S3. Debian's build cannot."""
     if not shutil.which("rclone"):
         return "no rclone"
     done = subprocess.run(["rclone", "serve", "s3", "--help"], capture_output=True, text=True, check=False)
-    return None if "--auth-key" in done.stdout else "this rclone serves no S3"
+    return None if "--auth-key" in done.stdout else "this rclone cannot serve S3"
 
 
 def _postgres() -> str | None:
@@ -89,5 +89,5 @@ _CHECKS = {
 
 
 def lack_of(need: str) -> str | None:
-    """What is missing on this machine for `need`; None if nothing is."""
+    """Return the reason why this machine doesn't meet the requirement `need`, or None if it does."""
     return _CHECKS[need]()

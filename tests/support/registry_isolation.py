@@ -1,5 +1,4 @@
-"""Daemons of tests and benchmarks ask no registry what the tags of images stand for, unless a test says so: there are none but
-its own."""
+"""Keeps test and benchmark daemons from resolving image tags at a registry, unless a test opts in with its own registry."""
 
 from __future__ import annotations
 
@@ -7,5 +6,5 @@ import os
 
 
 def ask_none_but_own() -> None:
-    """For all daemons that this process starts."""
+    """Disable image tag resolution by default for all daemons that this process starts."""
     os.environ.setdefault("STACKD_RESOLVE_IMAGE", "never")

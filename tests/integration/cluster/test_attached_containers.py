@@ -1,4 +1,4 @@
-"""Containers that `docker run` has made join networks of the cluster, and reach tasks on other nodes."""
+"""Standalone `docker run` containers can attach to cluster networks and reach tasks on other nodes."""
 
 from __future__ import annotations
 
@@ -37,11 +37,11 @@ FETCH = "import sys, urllib.request as r; print(r.urlopen(sys.argv[1], timeout=3
 
 @pytest.fixture
 def cluster() -> Iterator[Cluster]:
-    """Three nodes; the first one is a worker with an engine in its own network."""
+    """Start three nodes. node1 is a worker with a Docker Engine in its network namespace."""
     with network_of_hosts(3) as network, private_dockerd(namespace=network.hosts[0].namespace, hostname="node1") as engine:
         engine.import_image(IMAGE, busybox_archive())
         with cluster_of(3, engines=[engine], network=network) as cluster:
-            cluster.nodes[:] = [*cluster.nodes[1:], cluster.nodes[0]]  # whoever is first founds the cluster
+            cluster.nodes[:] = [*cluster.nodes[1:], cluster.nodes[0]]  # the first node initializes the cluster
             cluster.form(managers=1)
             yield cluster
 
@@ -50,7 +50,7 @@ def run(engine: PrivateDockerd, name: str, command: str, *options: str) -> str:
     return engine.docker("run", "--detach", "--name", name, *options, IMAGE, "sh", "-c", command).strip()
 
 
-def test_a_container_joins_a_network_and_leaves_it(cluster: Cluster) -> None:
+def test_standalone_container_attaches_to_and_detaches_from_an_overlay_network(cluster: Cluster) -> None:
     manager, node = cluster[0], cluster[2]
     engine = node.engine
     assert engine is not None
@@ -67,7 +67,7 @@ def test_a_container_joins_a_network_and_leaves_it(cluster: Cluster) -> None:
     assert done.code == 0, f"{done.err}\n{node.report()}"
     address = json.loads(done.out)["addresses"][0].partition("/")[0]
 
-    # It reaches tasks elsewhere by name, and is found by them and from their nodes.
+    # The container reaches tasks on other nodes by name, and they can reach it.
     def asks(url: str) -> str:
         try:
             return engine.docker("exec", "shop", "timeout", "5", "wget", "-O-", url)
@@ -78,7 +78,9 @@ def test_a_container_joins_a_network_and_leaves_it(cluster: Cluster) -> None:
     assert "Directory listing" in asks("http://tasks.my_web/")
 
     def fetched(node: ClusterNode, url: str) -> str:
-        """What a task on the node gets; it may know the name, or the way, a little later than the container does."""
+        """Fetch `url` from a task on the node, or return "" on failure. DNS and routes may reach the task later than the
+        container.
+        """
         try:
             return inside(node, "my_web", "python3", "-c", FETCH, url).strip()
         except subprocess.SubprocessError:
@@ -88,17 +90,19 @@ def test_a_container_joins_a_network_and_leaves_it(cluster: Cluster) -> None:
         cluster.eventually(lambda one=one: fetched(one, "http://shop/") == "hello", f"a task on {one.name} reaches it")
     inspect = ("network", "inspect", "--verbose", "common")
     assert f"shop {address} on node1" in manager.cli(*inspect).out
-    cluster.eventually(lambda: manager.cli(*inspect).out.count("as it is to be") == 3, "all nodes have the network as it is")
+    cluster.eventually(
+        lambda: manager.cli(*inspect).out.count("as it is to be") == 3, "all nodes report the network as up to date"
+    )
 
-    # It keeps all that while its daemon is killed, and after a start of its own.
+    # Connectivity survives a daemon kill and a container restart.
     node.kill()
     assert "Directory listing" in asks("http://web/")
     node.start()
     engine.docker("restart", "--time", "0", "shop")
     cluster.eventually(lambda: "Directory listing" in asks("http://web/"), "the container is back")
-    cluster.eventually(lambda: fetched(cluster[0], f"http://{address}/") == "hello", "and is reached")
+    cluster.eventually(lambda: fetched(cluster[0], f"http://{address}/") == "hello", "tasks reach the restarted container")
 
-    # Who can't join hears why.
+    # A rejected attachment reports the reason.
     for container, network, reason in (
         ("shop", "closed", "only tasks may be on"),
         ("shop", "nothing", 'no network named "nothing"'),
@@ -111,12 +115,17 @@ def test_a_container_joins_a_network_and_leaves_it(cluster: Cluster) -> None:
     elsewhere = manager.cli("network", "attach", "common", "shop")
     assert "run this command on the container's node" in elsewhere.err
 
-    # Off the network it is as before, and one that is removed goes by itself.
+    # Detaching restores the container's configuration. A removed container is detached automatically.
     before = engine.docker("exec", "shop", "cat", "/etc/resolv.conf")
     assert "127.0.0.11" in before
     assert node.cli("network", "detach", "common", "shop").code == 0
-    cluster.eventually(lambda: "127.0.0.11" not in engine.docker("exec", "shop", "cat", "/etc/resolv.conf"), "names are back")
+    cluster.eventually(
+        lambda: "127.0.0.11" not in engine.docker("exec", "shop", "cat", "/etc/resolv.conf"),
+        "the container's resolv.conf is restored",
+    )
     cluster.eventually(lambda: address not in engine.docker("exec", "shop", "ip", "address"), "its address is gone")
     assert node.cli("network", "attach", "common", "shop").code == 0
     engine.docker("rm", "--force", "shop")
-    cluster.eventually(lambda: "shop" not in manager.cli("network", "inspect", "common").out, "the container is forgotten")
+    cluster.eventually(
+        lambda: "shop" not in manager.cli("network", "inspect", "common").out, "the removed container is detached"
+    )

@@ -1,4 +1,4 @@
-"""A deployer gets nothing of a host but what is allowed: not by a path, a link or a template, and with no executor."""
+"""The host policy limits a deployer's bind mounts, whether given by path, symlink or template, on both executors."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ IMAGE = "python:3-alpine"
 
 @pytest.fixture
 def cluster() -> Iterator[Cluster]:
-    """A manager whose tasks are containers, and a worker whose tasks are processes."""
+    """Start a manager with the Docker executor and a worker with the process executor."""
     with private_dockerd(hostname="node1") as engine:
         engine.import_image(IMAGE, busybox_archive())
         with cluster_of(2, engines=(engine,)) as cluster:
@@ -29,7 +29,7 @@ def cluster() -> Iterator[Cluster]:
 
 
 class Deployer:
-    """Somebody who calls from afar, and may use the folder `open`."""
+    """A remote user with the deployer role, who may bind-mount the directory `open`."""
 
     def __init__(self, cluster: Cluster) -> None:
         self.manager = cluster[0]
@@ -43,7 +43,7 @@ class Deployer:
             assert self.manager.cli(*command).code == 0
 
     def apply(self, name: str, source: Path | str) -> subprocess.CompletedProcess[str]:
-        """Deploy a service that binds `source` and runs on every node."""
+        """Deploy a global service that bind-mounts `source`."""
         file = self.manager.home / f"{name}.yaml"
         file.write_text(f"""\
 services:
@@ -61,13 +61,13 @@ services:
         return subprocess.run(command, capture_output=True, text=True, timeout=WAIT_SECONDS, check=False)
 
     def rejected_everywhere(self, name: str) -> dict[str, str]:
-        """Why the tasks of a service were rejected, by node, once both were."""
+        """Return the rejection error of a service's task by node, or {} until both nodes have rejected theirs."""
         tasks = self.manager.cli("service", "ps", f"{name}_job", "-o", "json").json()["items"]
         found = {task["node"]: task["error"] for task in tasks if task["state"] == "rejected"}
         return found if found.keys() == {"node1", "node2"} else {}
 
 
-def test_the_daemons_data_stays_out_of_reach(cluster: Cluster) -> None:
+def test_deployer_cannot_bind_mount_the_daemon_data_directory(cluster: Cluster) -> None:
     ann, data = Deployer(cluster), cluster[0].data
     (ann.open / "app").mkdir()
     (ann.open / "link").symlink_to(data)
@@ -78,7 +78,7 @@ def test_the_daemons_data_stays_out_of_reach(cluster: Cluster) -> None:
 
     for name, source in (("link", ann.open / "link"), ("template", f"{ann.open}/{{{{.Service.Labels.where}}}}")):
         assert ann.apply(name, source).returncode == 5
-        # The command ends with the first task that is rejected; the other node may still be at its own.
+        # The command exits at the first rejected task; the other node may not have rejected its task yet.
         rejections = cluster.eventually(lambda name=name: ann.rejected_everywhere(name), "both nodes reject it")
         assert all(f"which resolves to {data}" in error for error in rejections.values())
 

@@ -1,4 +1,4 @@
-"""A short piece of `make chaos`, and that what watches over it can tell when something is wrong."""
+"""A short `make chaos` run, and tests that the chaos checks detect violations."""
 
 from __future__ import annotations
 
@@ -33,15 +33,15 @@ SECONDS = 40.0
 
 @pytest.mark.needs("root", "net", "docker")
 @pytest.mark.timeout(400)
-def test_a_cluster_keeps_its_promises_through_whatever_happens(tmp_path: Path) -> None:
+def test_cluster_keeps_its_invariants_during_a_chaos_run(tmp_path: Path) -> None:
     figures = asyncio.run(run(3, SECONDS, tmp_path))
     print(json.dumps(figures))
-    assert int(str(figures["deploys-acknowledged"])) >= 5  # or next to nothing has been looked at
+    assert int(str(figures["deploys-acknowledged"])) >= 5  # otherwise the run has tested almost nothing
     assert int(str(figures["tasks_started"])) >= 15
 
 
 def shown(release: int, *, converged: bool = False, updated: int = 0) -> dict[str, Any]:
-    """What `service inspect -o json` says of a service with this release."""
+    """Return the `service inspect -o json` output of a service with the given release."""
     return {
         "service": {"converged": converged, "updated": updated},
         "spec": {"container": {"env": ["A=1", f"RELEASE={release}"]}},
@@ -52,7 +52,7 @@ def recorder_of(asked: Asked[int]) -> Recorder:
     return Recorder(releases={"red": asked})
 
 
-def test_a_task_that_was_started_twice_is_noticed(tmp_path: Path) -> None:
+def test_check_starts_detects_a_task_started_twice(tmp_path: Path) -> None:
     (tmp_path / "red").mkdir()
     (tmp_path / "red" / "task1").write_text("1 1 node1\n")
     assert check_starts(tmp_path) == 1
@@ -61,7 +61,7 @@ def test_a_task_that_was_started_twice_is_noticed(tmp_path: Path) -> None:
         check_starts(tmp_path)
 
 
-def test_a_bug_in_a_daemons_log_is_noticed(tmp_path: Path) -> None:
+def test_check_log_detects_a_traceback_in_the_daemon_log(tmp_path: Path) -> None:
     log = tmp_path / "daemon.log"
     log.write_text("level=WARNING no connection\n")
     check_log(log)
@@ -70,7 +70,7 @@ def test_a_bug_in_a_daemons_log_is_noticed(tmp_path: Path) -> None:
         check_log(log)
 
 
-def test_a_release_that_was_acknowledged_and_is_gone_is_noticed() -> None:
+def test_check_release_detects_a_lost_acknowledged_release() -> None:
     recorder = recorder_of(Asked(3, open={4, 5}))
     for release in (3, 4, 5):
         check_release(recorder, "red", shown(release))
@@ -79,7 +79,7 @@ def test_a_release_that_was_acknowledged_and_is_gone_is_noticed() -> None:
             check_release(recorder, "red", shown(release))
 
 
-def test_what_nobody_knows_of_is_settled_by_the_next_acknowledgement() -> None:
+def test_chaos_recorder_discards_unconfirmed_releases_after_an_acknowledgement() -> None:
     recorder = Recorder()
     recorder.next_release("red", goes_back=False)
     asked, release = recorder.next_release("red", goes_back=False)
@@ -88,19 +88,19 @@ def test_what_nobody_knows_of_is_settled_by_the_next_acknowledgement() -> None:
     assert asked.possible == {2}
 
 
-def test_an_update_that_may_be_rolled_back_may_show_what_was_before_until_it_is_completed() -> None:
+def test_check_release_allows_a_rolled_back_release_until_the_update_completes() -> None:
     asked = Asked(1, goes_back=True)
     asked.note_acknowledged(2)
     asked.note_acknowledged(3)
     recorder = recorder_of(asked)
     check_release(recorder, "red", shown(1))
-    check_release(recorder, "red", shown(2, converged=True))  # it has gone back
+    check_release(recorder, "red", shown(2, converged=True))  # the update was rolled back
     check_release(recorder, "red", shown(3, converged=True))
     with pytest.raises(Violation, match="acknowledged"):
         check_release(recorder, "red", shown(2))
 
 
-def test_a_release_that_can_not_run_and_is_said_to_is_noticed() -> None:
+def test_check_release_detects_a_broken_release_reported_as_running() -> None:
     recorder = recorder_of(Asked(1))
     recorder.failing.add(("red", 1))
     check_release(recorder, "red", shown(1))
@@ -109,39 +109,39 @@ def test_a_release_that_can_not_run_and_is_said_to_is_noticed() -> None:
             check_release(recorder, "red", lie)
 
 
-def test_what_nobody_has_asked_of_a_node_is_noticed() -> None:
+def test_chaos_check_detects_a_node_role_that_was_never_requested() -> None:
     check_asked("the role of node1", Asked("manager", open={"worker"}), "worker")
     with pytest.raises(Violation, match="the role of node1 is worker"):
         check_asked("the role of node1", Asked("manager"), "worker")
 
 
-def test_too_few_tasks_are_noticed_unless_they_had_to_leave_their_node() -> None:
+def test_chaos_check_detects_too_few_running_tasks_unless_they_were_evicted() -> None:
     started = {slot: Start(1, slot, "node1", at=10.0) for slot in ("1", "2", "3", "4")}
     check_floor(3, {"1", "2", "3"}, started, leaving={})
     with pytest.raises(Violation, match="2 slots run"):
         check_floor(3, {"1", "2"}, started, leaving={"node2": math.inf, "node1": 9.0})
     check_floor(3, {"1", "2"}, started, leaving={"node1": math.inf})
-    check_floor(3, {"1", "2"}, started, leaving={"node1": 11.0})  # told to stop then, stopped when its node hears of it
+    check_floor(3, {"1", "2"}, started, leaving={"node1": 11.0})  # evicted at 11.0; stops once its node learns of it
 
 
-def test_the_latest_start_of_a_slot_counts(tmp_path: Path) -> None:
+def test_latest_starts_returns_the_most_recent_start_of_each_slot(tmp_path: Path) -> None:
     for number, (task, node) in enumerate((("task1", "node1"), ("task2", "node2"))):
         (tmp_path / task).write_text(f"7 1 {node}\n")
         os.utime(tmp_path / task, (number, number))
-    (tmp_path / "task3").write_text("")  # about to be written
+    (tmp_path / "task3").write_text("")  # created but not written yet
     assert latest_starts(tmp_path) == {"1": Start(7, "1", "node2", at=1.0)}
 
 
-def test_releases_are_stack_files() -> None:
+def test_chaos_releases_are_valid_stack_files() -> None:
     for release in (STEADY, Release(on_failure="rollback"), Release(shell="no-such-shell", on_failure="pause")):
         text = release.text("red", 5, Path("/records"))
         assert 'RELEASE: "5"' in text
         load(text)
 
 
-def test_an_outcome_is_known_refused_or_unknown() -> None:
+def test_chaos_command_result_is_classified_as_acknowledged_refused_unknown_or_failed() -> None:
     assert Ended(0, "", "").is_acknowledged
     assert Ended(3, "", "error[node.demote.quorum]: ...").is_refused
-    assert not Ended(3, "", "error[daemon.not_a_manager]: ...").is_refused  # another node might do it
+    assert not Ended(3, "", "error[daemon.not_a_manager]: ...").is_refused  # another node might accept the command
     assert Ended(None, "", "").is_unknown
     assert [Ended(code, "", "").word for code in (0, 3, None, 1)] == ["acknowledged", "refused", "unknown", "failed"]

@@ -1,4 +1,4 @@
-"""What a service has written is there when it runs again, or it doesn't run; the ways out are commands that exist."""
+"""A service with a local volume restarts only where its data is, unless the user releases the volume."""
 
 from __future__ import annotations
 
@@ -32,7 +32,7 @@ def cluster() -> Iterator[Cluster]:
 
 
 def home_of(cluster: Cluster) -> ClusterNode:
-    (task,) = cluster.eventually(lambda: cluster[0].running_tasks("db_pg"), "its node has said that it runs")
+    (task,) = cluster.eventually(lambda: cluster[0].running_tasks("db_pg"), "the task is reported as running")
     return cluster.named(task.node)
 
 
@@ -40,21 +40,22 @@ def rows(cluster: Cluster) -> str:
     return cluster[0].cli("service", "logs", "db_pg").out
 
 
-def test_the_database_of_a_dead_node_waits_for_it_and_people_may_decide_otherwise(cluster: Cluster) -> None:
+def test_task_waits_for_the_down_node_with_its_volume_until_the_volume_is_released(cluster: Cluster) -> None:
     manager = cluster[0]
     (manager.home / "db.yaml").write_text(DATABASE)
     done = manager.cli("apply", "-f", manager.home / "db.yaml")
     assert done.code == 0, f"{done.err}\n{cluster.report()}"
     home = home_of(cluster)
     assert home.name in manager.cli("volume", "ls").out
-    home.clear()  # a power cut
+    home.clear()  # simulates a power failure
     manager.eventually(
-        lambda: "which is down" in manager.cli("service", "ps", "db_pg", "-o", "json").out, "the task waits, and says for what"
+        lambda: "which is down" in manager.cli("service", "ps", "db_pg", "-o", "json").out,
+        "the pending task names its down node",
     )
     page = manager.cli("service", "ps", "db_pg", "-o", "json").out
     assert f"its volume db_data is on {home.name}, which is down" in page
     home.start()
-    manager.eventually(lambda: "rows=2" in rows(cluster), "it goes on with its data")
+    manager.eventually(lambda: "rows=2" in rows(cluster), "the task restarts with its data")
     assert home_of(cluster) is home
 
     home.clear()
@@ -62,14 +63,16 @@ def test_the_database_of_a_dead_node_waits_for_it_and_people_may_decide_otherwis
         lambda: "which is down" in manager.cli("service", "ps", "db_pg", "-o", "json").out, "the task waits again"
     )
     assert manager.cli("volume", "release", "db_data").code == 0
-    manager.eventually(lambda: manager.running_tasks("db_pg"), "it runs on the other node, without its data")
+    manager.eventually(lambda: manager.running_tasks("db_pg"), "the task runs on the other node with an empty volume")
     other = home_of(cluster)
     assert other is not home
     home.start()
     manager.eventually(lambda: manager.nodes()[home.name].state == "ready", "the node is back")
     states = {one["node"]: one["state"] for one in manager.cli("volume", "ls", "-o", "json").json()["items"]}
     assert states == {home.name: "stale", other.name: "current"}
-    assert manager.cli("volume", "rm", "db_data", "--node", other.name).code != 0, "the data of a running service"
+    assert manager.cli("volume", "rm", "db_data", "--node", other.name).code != 0, (
+        "the volume of a running service must not be removed"
+    )
     assert manager.cli("volume", "rm", "db_data", "--node", home.name).code == 0
     manager.eventually(lambda: home.name not in manager.cli("volume", "ls").out, "the old copy is deleted")
     assert not list(home.data.glob("process/volumes/db_data*"))

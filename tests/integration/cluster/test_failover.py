@@ -1,4 +1,4 @@
-"""The leader dies in the middle of something: another manager goes on where it stood, and no task notices."""
+"""Leader failover: another manager resumes the operation in progress, and running tasks are unaffected."""
 
 from __future__ import annotations
 
@@ -31,9 +31,9 @@ pytestmark = [pytest.mark.needs("root", "net"), pytest.mark.timeout(240)]
 
 JOB = "work_job"
 WRITE_SECONDS = 2.0
-"""From the leader's death to the next write that is accepted."""
+"""Maximum time from killing the leader to the next accepted write."""
 ATTEMPTS = 4
-"""A busy machine takes longer now and then, but not each time."""
+"""Number of failover attempts. A busy machine is sometimes slow, but not every time."""
 
 
 @pytest.fixture(scope="module")
@@ -45,7 +45,7 @@ def started() -> Iterator[Cluster]:
 
 @pytest.fixture
 def cluster(started: Cluster) -> Iterator[Cluster]:
-    """Three managers and a worker, all well, with nothing deployed; so it is again afterwards."""
+    """Provide three healthy managers and a worker with nothing deployed, and restore that state afterwards."""
     yield started
     for node in started.nodes:
         if not node.is_running:
@@ -69,7 +69,7 @@ def deploy(cluster: Cluster, text: str) -> None:
 
 
 def kill_leader(cluster: Cluster) -> tuple[ClusterNode, ClusterNode]:
-    """The leader, which is no more, and a manager that lives."""
+    """Kill the leader, and return it together with a surviving manager."""
     leader = cluster.leader()
     leader.kill()
     return leader, next(node for node in cluster.nodes[:3] if node is not leader)
@@ -84,13 +84,13 @@ def pids(tasks: list[TaskView]) -> dict[str, int]:
 
 
 def scaled(manager: ClusterNode, replicas: int) -> bool:
-    """Scale the service; raises StackdError where that isn't accepted."""
+    """Scale the service. Raises StackdError if the request is rejected."""
     with manager.client() as client:
         client.call(SCALE, ScaleRequest(name=JOB, replicas=replicas))
     return True
 
 
-def test_writes_are_accepted_again_within_two_seconds_and_the_tasks_run_on(cluster: Cluster) -> None:
+def test_failover_accepts_writes_within_two_seconds_and_keeps_tasks_running(cluster: Cluster) -> None:
     deploy(cluster, workers(replicas=4))
     before = pids(cluster[0].running_tasks(JOB))
     took: list[float] = []
@@ -109,7 +109,7 @@ def test_writes_are_accepted_again_within_two_seconds_and_the_tasks_run_on(clust
     assert len(after) == 4 + len(took)
 
 
-def test_a_rolling_update_goes_on_where_it_stood(cluster: Cluster) -> None:
+def test_rolling_update_resumes_after_leader_failover(cluster: Cluster) -> None:
     deploy(cluster, workers("1", replicas=6, update="monitor: 100ms, delay: 1s, parallelism: 1"))
     with cluster[0].client() as client:
         client.call(UPDATE, UpdateRequest(name=JOB, env_add=("RELEASE=2",)))
@@ -119,10 +119,10 @@ def test_a_rolling_update_goes_on_where_it_stood(cluster: Cluster) -> None:
     leader.start()
     cluster.eventually(lambda: job(manager).converged and job(manager).updated == 6, "the update has ended")
     slots = [task.slot for task in manager.history(JOB)]
-    assert {slot: slots.count(slot) for slot in slots} == dict.fromkeys(range(1, 7), 2)  # each was replaced, and once
+    assert {slot: slots.count(slot) for slot in slots} == dict.fromkeys(range(1, 7), 2)  # each task was replaced exactly once
 
 
-def test_a_drain_goes_on(cluster: Cluster) -> None:
+def test_node_drain_completes_after_leader_failover(cluster: Cluster) -> None:
     deploy(cluster, workers(replicas=8))
     leader = cluster.leader()
     victim = next(node for node in cluster.nodes if node is not leader)
@@ -138,15 +138,17 @@ def test_a_drain_goes_on(cluster: Cluster) -> None:
     cluster.eventually(moved, "the node is drained")
 
 
-def test_a_restart_that_is_due_later_happens_when_it_is_due(cluster: Cluster) -> None:
+def test_restart_delay_is_preserved_across_leader_failover(cluster: Cluster) -> None:
     text = workers(replicas=2).replace("{delay: 100ms}", "{delay: 4s}")
     deploy(cluster, text)
     leader = cluster.leader()
     victim = next(task for task in leader.running_tasks(JOB) if task.node != leader.name)
-    cluster.eventually(lambda: "release" in leader.cli("service", "logs", victim.id).out, "the task heeds signals")
+    cluster.eventually(
+        lambda: "release" in leader.cli("service", "logs", victim.id).out, "the task has installed its signal handlers"
+    )
     killed = time.monotonic()
     cluster.named(victim.node).host_of.run("kill", "-USR1", str(victim.pid))
-    cluster.eventually(lambda: victim.id not in pids(leader.running_tasks(JOB)), "the end of the task is on record")
+    cluster.eventually(lambda: victim.id not in pids(leader.running_tasks(JOB)), "the task's exit is recorded")
     _, manager = kill_leader(cluster)
 
     def replaced() -> bool:

@@ -1,4 +1,4 @@
-"""Three managers follow private repositories on a host of its own, over ssh and https, and any of them can fetch."""
+"""Any of three managers can sync private repositories from a separate git server, over SSH and HTTPS."""
 
 from __future__ import annotations
 
@@ -35,11 +35,11 @@ services:
     stop_grace_period: 1s
     deploy: {mode: global, update_config: {parallelism: 0}}
 """
-"""Shows a file of the repository on each node."""
+"""Stack file of a global service that prints a file from the repository."""
 
 
 class Forge(NamedTuple):
-    """The host with the repositories. `home` has the keys."""
+    """The git server's host. `home` contains the repositories and keys."""
 
     host: Host
     home: Path
@@ -79,7 +79,7 @@ def others(cluster: Cluster, node: ClusterNode) -> list[ClusterNode]:
 
 
 def on_the_wall(cluster: Cluster) -> set[str]:
-    """What the running tasks of WALL show, once there is one on each node."""
+    """Return the output of the `wall_paper` tasks, or an empty set until one runs on every node."""
     leader = cluster.leader()
     tasks = leader.running_tasks("wall_paper")
     said = {line.split()[-1] for task in tasks for line in leader.cli("service", "logs", task.id).out.splitlines()}
@@ -87,7 +87,7 @@ def on_the_wall(cluster: Cluster) -> set[str]:
 
 
 def contents_of(node: ClusterNode) -> frozenset[str]:
-    """What a manager keeps for others."""
+    """Return the names of the files in a manager's content store."""
     return frozenset(path.name for path in (node.data / "content").glob("*"))
 
 
@@ -95,7 +95,7 @@ def shown(node: ClusterNode, name: str) -> dict[str, object]:
     return next(one for one in node.cli("source", "ls", "-o", "json").json()["items"] if one["name"] == name)
 
 
-def test_the_next_leader_fetches_with_the_same_key_and_goes_on_with_the_same_revision(cluster: Cluster, forge: Forge) -> None:
+def test_new_leader_syncs_with_the_same_ssh_key_and_keeps_the_current_revision(cluster: Cluster, forge: Forge) -> None:
     repository = Repository(forge.home / "ops")
     first = repository.commit({"shop.yaml": workers(name="shop"), "wall.yaml": WALL, "posters/motd": "one\n"})
     leader = cluster.leader()
@@ -112,7 +112,7 @@ def test_the_next_leader_fetches_with_the_same_key_and_goes_on_with_the_same_rev
     assert done.code == 0, done.err
     cluster.eventually(lambda: len(leader.running_tasks("shop_job")) == 3, "the first commit runs")
     cluster.eventually(lambda: on_the_wall(cluster) == {"one"}, "each node has the files")
-    # The leader's own tasks run elsewhere if it is away for long.
+    # Exclude the leader's own tasks: they are rescheduled if it stays down for long.
     before = {task.id for task in leader.running_tasks("shop_job") if task.node != leader.name}
     assert before
     cluster.eventually(lambda: shown(leader, "ops")["label"] == first, "the source shows the commit")
@@ -124,12 +124,12 @@ def test_the_next_leader_fetches_with_the_same_key_and_goes_on_with_the_same_rev
     leader.start()
     cluster.until_ready(3)
     now = {task.id for task in cluster.leader().running_tasks("shop_job")}
-    assert before <= now, "what runs already is left alone"
+    assert before <= now, "running tasks must not be replaced"
     cluster.eventually(lambda: on_the_wall(cluster) == {"two"}, "each node has the changed file")
-    cluster.eventually(lambda: len({contents_of(node) for node in cluster.nodes}) == 1, "the manager that was away has all")
+    cluster.eventually(lambda: len({contents_of(node) for node in cluster.nodes}) == 1, "the restarted manager has all content")
 
     allowed, key = forge.home / "deploy.pub", (forge.home / "deploy.pub").read_text()
-    allowed.write_text((forge.home / "stranger.pub").read_text())  # the server has another key from now on
+    allowed.write_text((forge.home / "stranger.pub").read_text())  # the server now accepts a different key
     assert "Permission denied" in follower.cli("sync", "ops").err
     assert follower.cli("source", "update", "ops", "--ssh-key", forge.home / "stranger").code == 0
     allowed.write_text(key)
@@ -137,12 +137,12 @@ def test_the_next_leader_fetches_with_the_same_key_and_goes_on_with_the_same_rev
 
     repository.git("reset", "--hard", first)
     forced = repository.commit({"wiki.yaml": workers(name="wiki", replicas=1)})
-    cluster.eventually(lambda: shown(cluster.leader(), "ops")["label"] == forced, "what the branch says now counts")
+    cluster.eventually(lambda: shown(cluster.leader(), "ops")["label"] == forced, "the force-pushed commit is deployed")
     stacks = {stack.name for stack in cluster.leader().status().stacks}
     assert stacks == {"shop", "wall", "wiki"}
 
 
-def test_a_token_opens_a_repository_behind_a_private_authority_and_is_seen_nowhere(cluster: Cluster, forge: Forge) -> None:
+def test_https_source_with_a_private_ca_uses_its_token_without_leaking_it(cluster: Cluster, forge: Forge) -> None:
     Repository(forge.home / "site").commit({"site.yaml": workers(name="site", replicas=1)})
     (forge.home / "token").write_text(f"{TOKEN}\n")
     leader = cluster.leader()
@@ -165,7 +165,7 @@ def test_a_token_opens_a_repository_behind_a_private_authority_and_is_seen_nowhe
 
 
 def files_of(node: ClusterNode) -> Iterator[tuple[Path, bytes]]:
-    """What the node keeps, but for its tasks. Files come and go meanwhile."""
+    """Yield the path and content of each file in the data directory, except task files. Files may vanish meanwhile."""
     for folder, folders, names in os.walk(node.data):
         if "process" in folders:
             folders.remove("process")
@@ -175,7 +175,7 @@ def files_of(node: ClusterNode) -> Iterator[tuple[Path, bytes]]:
                     yield path, path.read_bytes()
 
 
-def test_two_sources_that_want_one_stack_are_told_and_only_a_person_decides(cluster: Cluster, forge: Forge) -> None:
+def test_source_cannot_take_a_stack_from_another_source_without_adopt(cluster: Cluster, forge: Forge) -> None:
     Repository(forge.home / "rival").commit({"site.yaml": workers(name="site", replicas=2)})
     leader = cluster.leader()
     key = ("--ssh-key", forge.home / "deploy", "--known-hosts", forge.home / "known_hosts")
@@ -184,12 +184,12 @@ def test_two_sources_that_want_one_stack_are_told_and_only_a_person_decides(clus
     assert 'stack "site" belongs to source "site"' in refused.err
     assert len(leader.running_tasks("site_job")) == 1
     assert leader.cli("sync", "rival", "--adopt").code == 0
-    cluster.eventually(lambda: len(leader.running_tasks("site_job")) == 2, "it is the other one's now")
+    cluster.eventually(lambda: len(leader.running_tasks("site_job")) == 2, "the other source has adopted the stack")
     assert leader.cli("sync", "site").code != 0
     assert shown(leader, "rival")["stacks"] == ["site"]
 
 
-def test_going_back_holds_with_another_leader_until_a_push_that_a_follower_hears_of(cluster: Cluster, forge: Forge) -> None:
+def test_source_rollback_survives_failover_until_a_webhook_reports_a_new_commit(cluster: Cluster, forge: Forge) -> None:
     repository = Repository(forge.home / "cron")
     first = repository.commit({"cron.yaml": workers(name="cron", replicas=1)})
     (forge.home / "hook").write_text(SECRET)
@@ -209,10 +209,10 @@ def test_going_back_holds_with_another_leader_until_a_push_that_a_follower_hears
     assert f"until it has a newer commit than {second[:12]}" in back.err
     leader.kill()
     rest = others(cluster, leader)
-    cluster.eventually(lambda: cluster.leader(rest).cli("sync", "cron").code == 0, "the next leader has looked")
+    cluster.eventually(lambda: cluster.leader(rest).cli("sync", "cron").code == 0, "the new leader has synced")
     held = shown(cluster.leader(rest), "cron")
     assert (held["standing"], held["label"]) == ("held", first)
-    cluster.eventually(lambda: len(cluster.leader(rest).running_tasks("cron_job")) == 1, "one task runs, wherever it was")
+    cluster.eventually(lambda: len(cluster.leader(rest).running_tasks("cron_job")) == 1, "exactly one task runs")
     leader.start()
     cluster.until_ready(3)
 
@@ -222,7 +222,7 @@ def test_going_back_holds_with_another_leader_until_a_push_that_a_follower_hears
 
 
 def push(node: ClusterNode, source: str, secret: str) -> int:
-    """Tell a node of a push as GitHub does; the status of the answer."""
+    """Send a GitHub-style push webhook to a node, and return the HTTP status."""
     signature = hmac.new(secret.encode(), b"{}", hashlib.sha256).hexdigest()
     call = (
         "import http.client, sys; c = http.client.HTTPConnection('127.0.0.1', 8000, timeout=60);"

@@ -1,4 +1,4 @@
-"""Entry nodes of a cluster take requests for host names, wherever the tasks are."""
+"""Ingress nodes route HTTP requests by host name to tasks on any node."""
 
 from __future__ import annotations
 
@@ -47,7 +47,7 @@ ThreadingHTTPServer.request_queue_size = 100
 signal.signal(signal.SIGTERM, lambda *_: os._exit(0))
 ThreadingHTTPServer(("", 8000), Who).serve_forever()
 """
-"""Dies at once when it is told to stop, whatever it is doing."""
+"""An HTTP server that exits immediately on SIGTERM, even in the middle of a request."""
 
 
 def stack(release: str = "one", order: str = "start-first") -> str:
@@ -69,7 +69,7 @@ services:
 
 @pytest.fixture(scope="module")
 def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
-    """Three hosts; two of them are entry nodes, and the third runs tasks as containers."""
+    """Start three nodes: two ingress nodes, and one that uses the Docker executor."""
     home = tmp_path_factory.mktemp("names")
     with (
         network_of_hosts(3) as network,
@@ -99,7 +99,7 @@ def deploy(node: ClusterNode, text: str) -> None:
 
 
 def ask(cluster: Cluster, number: int, url: str, *options: str) -> str:
-    """What an entry node answers to a client on the third host."""
+    """Request `url` through an ingress node from the third host, and return curl's output."""
     host, address = url.partition("://")[2].partition("/")[0], cluster[number].host_of.address
     name = ["--resolve", f"{host}:80:{address}", "--resolve", f"{host}:443:{address}"]
     command = [*cluster[2].host_of.enter, "curl", "-s", "--max-time", "5", *name, *options, url]
@@ -115,7 +115,7 @@ def proxy_of(node: ClusterNode) -> Runtime:
 
 
 def owners() -> dict[str, Path]:
-    """The directories of all proxies, by whose they are."""
+    """Return the runtime directory of each ingress proxy, by owner."""
     return {path.read_text(): path.parent for path in PLACE.glob("*/owner")}
 
 
@@ -123,7 +123,7 @@ def nodes_behind(cluster: Cluster, entry: int) -> set[str]:
     return {ask(cluster, entry, "http://plain.test/").split()[0] for _ in range(12)}
 
 
-def test_requests_reach_tasks_on_all_nodes_and_tasks_see_the_client(cluster: Cluster) -> None:
+def test_ingress_reaches_tasks_on_all_nodes_and_forwards_the_client_address(cluster: Cluster) -> None:
     client, nodes = cluster[2].host_of.address, {node.name for node in cluster.nodes}
     for entry in (0, 1):
         cluster.eventually(lambda entry=entry: nodes_behind(cluster, entry) == nodes, "processes and a container take requests")
@@ -132,9 +132,9 @@ def test_requests_reach_tasks_on_all_nodes_and_tasks_see_the_client(cluster: Clu
     assert "No service has the name other.test" in ask(cluster, 0, "http://other.test/")
 
 
-def test_the_clusters_own_names_have_https_and_http_leads_there(cluster: Cluster) -> None:
+def test_ingress_serves_https_with_the_cluster_ca_and_redirects_http(cluster: Cluster) -> None:
     root = cluster[2].home / "root.pem"
-    cluster.eventually(lambda: cluster[0].cli("trust", "--print").code == 0, "the cluster has signed for a name")
+    cluster.eventually(lambda: cluster[0].cli("trust", "--print").code == 0, "the cluster CA has issued a certificate")
     root.write_text(said(cluster[0], "trust", "--print"))
     for entry in (0, 1):
         cluster.eventually(lambda entry=entry: ask(cluster, entry, "https://app.test/", "--cacert", str(root)), "https")
@@ -147,7 +147,7 @@ def test_the_clusters_own_names_have_https_and_http_leads_there(cluster: Cluster
 
 
 @pytest.mark.needs("chromium", "certutil")
-def test_a_browser_takes_the_certificate_once_it_trusts_the_cluster(cluster: Cluster, tmp_path: Path) -> None:
+def test_browser_accepts_the_ingress_certificate_after_trusting_the_cluster_ca(cluster: Cluster, tmp_path: Path) -> None:
     cluster.eventually(lambda: ask(cluster, 0, "https://app.test/", "-k"), "https")
     root, store = tmp_path / "names.pem", tmp_path / ".pki" / "nssdb"
     root.write_text(said(cluster[0], "trust", "--print"))
@@ -163,8 +163,8 @@ def test_a_browser_takes_the_certificate_once_it_trusts_the_cluster(cluster: Clu
         assert browser.run("performance.getEntriesByType('navigation')[0].nextHopProtocol") == "h2"
 
 
-def test_no_request_fails_while_a_service_is_updated(cluster: Cluster) -> None:
-    """Half of them on new connections; the other half on kept ones, of which POST can't be tried again."""
+def test_no_ingress_request_fails_during_a_rolling_update(cluster: Cluster) -> None:
+    """One client opens new connections. The other uses keep-alive connections, on which a POST can't be retried."""
     loads = [
         subprocess.Popen(
             [*cluster[2].host_of.enter, sys.executable, name_clients.__file__, place, "plain.test", "0", "8", way],
@@ -187,10 +187,10 @@ cd "$(dirname "$0")"
 [ "$1" = present ] && echo "$2 $3" >> zone
 while [ -e hold ]; do sleep 0.05; done
 """
-"""Writes a record for the name server of the test, and takes as long as that likes."""
+"""ACME DNS hook that writes a record for the test's DNS server, then blocks while the file `hold` exists."""
 
 
-def test_an_order_outlives_the_leader_that_is_killed_in_the_middle_of_it(cluster: Cluster, tmp_path: Path) -> None:
+def test_acme_order_completes_after_the_leader_is_killed_midway(cluster: Cluster, tmp_path: Path) -> None:
     leader, other = cluster[0], cluster[2].host_of
     hook, hold = tmp_path / "hook", tmp_path / "hold"
     hook.write_text(HOOK)
@@ -221,7 +221,7 @@ def name_of(node: ClusterNode, name: str) -> dict[str, Any]:
     return next(one for one in names if one["name"] == name)
 
 
-def test_the_proxy_outlives_the_daemon_and_is_found_and_mended(cluster: Cluster) -> None:
+def test_ingress_proxy_survives_a_daemon_restart_and_is_restarted_if_killed(cluster: Cluster) -> None:
     node = cluster[1]
     pid = proxy_of(node).info()["Pid"]
     node.kill()

@@ -1,5 +1,4 @@
-"""`service logs` brings together what a service writes on all nodes, whichever manager is asked; a node that is away costs a
-warning, and nothing of the others' lines."""
+"""`service logs` merges logs from all nodes on any manager. An unreachable node causes only a warning."""
 
 from __future__ import annotations
 
@@ -19,25 +18,24 @@ pytestmark = [pytest.mark.needs("root", "net"), pytest.mark.timeout(240)]
 JOB = "work_job"
 MANAGERS = 3
 AWAY_SECONDS = 9.0
-"""How much longer anybody waits for the lines of the nodes that are there. From ten seconds on a node that is away is known to
-be."""
+"""Maximum extra delay that an unreachable node may add to the logs. After ten seconds the node is known to be down."""
 
 
 @pytest.fixture(scope="module")
 def cluster() -> Iterator[Cluster]:
-    """Three managers and a worker, with a task of the service on each."""
+    """Start three managers and a worker, each running one task of the service."""
     with cluster_of(MANAGERS + 1) as cluster:
         cluster.form(MANAGERS)
         file = cluster[0].home / "stack.yaml"
         file.write_text(workers(replicas=MANAGERS + 1))
         done = cluster[0].cli("apply", "-f", file)
         assert done.code == 0, f"{done.err}\n{cluster.report()}"
-        cluster.eventually(lambda: logs(cluster[0]) == (everything(cluster), {}), "each task has said something")
+        cluster.eventually(lambda: logs(cluster[0]) == (everything(cluster), {}), "each task has logged a line")
         yield cluster
 
 
 def logs(manager: ClusterNode, *options: str) -> tuple[dict[str, list[str]], dict[str, str]]:
-    """What the command shows: the lines of each node, and what it warns of, by node."""
+    """Run `service logs`, and return the log lines and the warnings, both by node."""
     done = manager.cli("service", "logs", JOB, "-o", "json", *options)
     assert done.code == 0, f"{done.err}\n{manager.report()}"
     shown: list[dict[str, Any]] = [json.loads(line) for line in done.out.splitlines()]
@@ -53,19 +51,19 @@ def everything(cluster: Cluster) -> dict[str, list[str]]:
 
 
 def asked_together(cluster: Cluster) -> tuple[list[tuple[dict[str, list[str]], dict[str, str]]], float]:
-    """What all managers show when they are asked side by side, and how long that took."""
+    """Run `service logs` on all managers concurrently, and return the results and the elapsed time."""
     began = time.monotonic()
     with ThreadPoolExecutor() as pool:
         shown = list(pool.map(logs, cluster.nodes[:MANAGERS]))
     return shown, time.monotonic() - began
 
 
-def test_every_manager_shows_the_lines_of_all_nodes(cluster: Cluster) -> None:
+def test_service_logs_shows_lines_from_all_nodes_on_every_manager(cluster: Cluster) -> None:
     for manager in cluster.nodes[:MANAGERS]:
         assert logs(manager) == (everything(cluster), {})
 
 
-def test_a_node_that_is_cut_off_costs_a_warning_from_whichever_manager(cluster: Cluster) -> None:
+def test_service_logs_warns_about_an_unreachable_node_on_every_manager(cluster: Cluster) -> None:
     worker = cluster[MANAGERS]
     _, usual_seconds = asked_together(cluster)
     cluster.network.pull(worker.host_of)
@@ -79,7 +77,7 @@ def test_a_node_that_is_cut_off_costs_a_warning_from_whichever_manager(cluster: 
         cluster.network.plug(worker.host_of)
 
 
-def test_following_brings_the_lines_of_the_others_while_a_node_is_cut_off(cluster: Cluster) -> None:
+def test_service_logs_follow_streams_other_nodes_while_one_is_unreachable(cluster: Cluster) -> None:
     cluster.until_ready(MANAGERS)
     worker = cluster[MANAGERS]
     cluster.network.pull(worker.host_of)

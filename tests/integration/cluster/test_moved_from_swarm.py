@@ -1,4 +1,4 @@
-"""A stack moves from a swarm of several hosts to stackd on the same hosts, and back, while people use it."""
+"""Migration of a stack under load from a multi-host Docker Swarm to stackd on the same hosts, and back."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from tests.support.hosts.swarm_hosts import WEB, asking, moved_file, stack_file,
 pytestmark = [pytest.mark.needs("root", "net", "docker"), pytest.mark.timeout(300)]
 
 
-def test_a_stack_moves_under_load_and_back(tmp_path: Path) -> None:
+def test_stack_migrates_from_swarm_and_back_without_failed_requests(tmp_path: Path) -> None:
     file = tmp_path / "shop" / "stack.yaml"
     file.parent.mkdir()
     file.write_text(stack_file())
@@ -30,7 +30,7 @@ def test_a_stack_moves_under_load_and_back(tmp_path: Path) -> None:
             (task,) = nodes[0].running_tasks("shop_db")
             assert task.node == nodes[home].name
             read = ("exec", task.container_id, "cat", "/data/starts")
-            wait_until(lambda: len(hosts.engines[home].docker(*read).split()) == 2, 60, "it has the data")
+            wait_until(lambda: len(hosts.engines[home].docker(*read).split()) == 2, 60, "the migrated task has the volume data")
 
             hosts.do("release", "shop")
             assert hosts.running("shop_web") == [0, 1, 2]

@@ -1,4 +1,4 @@
-"""Networks and published ports of a cluster lead from node to node."""
+"""Overlay networks and the routing mesh carry traffic between nodes."""
 
 from __future__ import annotations
 
@@ -86,11 +86,11 @@ def as_seen_by(node: ClusterNode) -> dict[str, list[str]]:
 
 
 def knocked(client: ClusterNode, entrance: str) -> set[str]:
-    """Who answers at the published port there, and whom he sees."""
+    """Connect to the published port repeatedly, and return each responding node with the client address that it saw."""
     return set(client.host_of.run("python3", "-c", KNOCK, entrance).splitlines())
 
 
-def test_a_service_is_reached_from_every_node_wherever_its_tasks_are(cluster: Cluster) -> None:
+def test_service_is_reachable_from_every_node_by_overlay_and_routing_mesh(cluster: Cluster) -> None:
     first, everybody = cluster[0], ["node1", "node2", "node3"]
     file = Path(first.home / "stack.yaml")
     file.write_text(STACK)
@@ -100,7 +100,7 @@ def test_a_service_is_reached_from_every_node_wherever_its_tasks_are(cluster: Cl
     assert "can't reach each other" not in done.out + done.err
 
     def reached_from(node: ClusterNode) -> dict[str, list[str]] | None:
-        """What the node's client sees, once it reaches all tasks in both ways."""
+        """Return the view of the node's client task once it reaches all tasks over IPv4 and IPv6, else None."""
         view = as_seen_by(node)
         return view if view["v4"] == view["v6"] == everybody else None
 
@@ -110,11 +110,13 @@ def test_a_service_is_reached_from_every_node_wherever_its_tasks_are(cluster: Cl
     assert views[0] == views[1] == views[2]
     assert (len(views[0]["virtual"]), len(views[0]["tasks"])) == (2, 3)
 
-    # All nodes say that this is so, and what isn't.
+    # Every node reports that the network is up to date.
     inspect = ("network", "inspect", "--verbose", "my-network")
-    cluster.eventually(lambda: first.cli(*inspect).out.count("as it is to be") == 3, "all nodes say so")
+    cluster.eventually(
+        lambda: first.cli(*inspect).out.count("as it is to be") == 3, "all nodes report the network as up to date"
+    )
 
-    # The published port answers on every node, and leads to the tasks of all; those elsewhere see the client, too.
+    # The published port on any node reaches the tasks on all nodes. Remote tasks also see the client's address.
     client = cluster[2].host_of.address
     everybody_sees = {f"node1 {client}", f"node2 {client}", f"node3 {cluster[0].host_of.address}"}
     cluster.eventually(lambda: knocked(cluster[2], cluster[0].host_of.address) == everybody_sees, "all tasks answer")
@@ -123,5 +125,6 @@ def test_a_service_is_reached_from_every_node_wherever_its_tasks_are(cluster: Cl
     (task,) = first.running_tasks("my_web")
     for node in cluster.nodes:
         cluster.eventually(
-            lambda node=node: {text.split()[0] for text in knocked(node, "127.0.0.1")} == {task.node}, "the last one answers"
+            lambda node=node: {text.split()[0] for text in knocked(node, "127.0.0.1")} == {task.node},
+            "the remaining task responds",
         )

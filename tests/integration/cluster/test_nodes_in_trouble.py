@@ -1,4 +1,4 @@
-"""A node that can't do its work says so: others do it, and it is back when it is well."""
+"""An unhealthy node reports its condition, has its tasks rescheduled, and becomes ready again after recovery."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ pytestmark = [pytest.mark.needs("root", "net", "docker"), pytest.mark.timeout(30
 JOB = "work_job"
 IMAGE = "python:3-alpine"
 DOWN_SECONDS = 28.0
-"""From the death of an engine until its node counts as down, and its tasks are started elsewhere."""
+"""Maximum time from a Docker Engine failure until its node is marked as down and its tasks are rescheduled."""
 
 
 @pytest.fixture(scope="module")
@@ -38,7 +38,7 @@ def engine() -> Iterator[PrivateDockerd]:
 
 @pytest.fixture(scope="module")
 def cluster(engine: PrivateDockerd) -> Iterator[Cluster]:
-    """Three managers; the first has a Docker engine, and three tasks run, one on each."""
+    """Start three managers. The first uses the Docker executor."""
     with cluster_of(3, engines=[engine]) as cluster:
         cluster.form(3)
         yield cluster
@@ -53,45 +53,51 @@ def deploy(cluster: Cluster, release: str, replicas: int = 3) -> None:
 
 
 def where(cluster: Cluster) -> list[str]:
-    """The nodes on which tasks run that are to run."""
+    """Return the node of each task whose observed and desired states are both running."""
     return sorted(task.node for task in cluster[1].running_tasks(JOB) if task.desired_state == "running")
 
 
 def spread(cluster: Cluster, release: str) -> None:
-    """One task on each node, that of the engine included."""
+    """Deploy a release, and check that each node, including the Docker node, runs one task."""
     cluster.until_ready(3)
     deploy(cluster, release)
     assert where(cluster) == ["node1", "node2", "node3"]
 
 
-def test_an_engine_that_hangs_for_some_seconds_moves_nothing(cluster: Cluster, engine: PrivateDockerd) -> None:
+def test_brief_docker_engine_hang_does_not_reschedule_tasks(cluster: Cluster, engine: PrivateDockerd) -> None:
     spread(cluster, "1")
     before = {task.id for task in cluster[1].running_tasks(JOB)}
     engine.signal(signal.SIGSTOP)
     try:
-        view = cluster.eventually(lambda: (one := cluster[1].nodes()["node1"]).state != "ready" and one, "it says so")
+        view = cluster.eventually(
+            lambda: (one := cluster[1].nodes()["node1"]).state != "ready" and one, "the node reports the problem"
+        )
     finally:
-        engine.signal(signal.SIGCONT)  # at once: the tasks of an engine that hangs for long run elsewhere
+        engine.signal(signal.SIGCONT)  # resume immediately: a long hang would get the tasks rescheduled
     assert "Docker engine" in view.message
-    cluster.eventually(lambda: cluster[1].nodes()["node1"].state == "ready", "it isn't watched first", REST_FIRST_SECONDS - 1)
+    cluster.eventually(
+        lambda: cluster[1].nodes()["node1"].state == "ready",
+        "the node is ready again without a probation period",
+        REST_FIRST_SECONDS - 1,
+    )
     assert {task.id for task in cluster[1].running_tasks(JOB)} == before
 
 
-def test_an_engine_that_answers_and_runs_nothing_is_found_out(cluster: Cluster, engine: PrivateDockerd) -> None:
+def test_node_reports_a_docker_engine_whose_containerd_hangs(cluster: Cluster, engine: PrivateDockerd) -> None:
     spread(cluster, "containerd")
     containerd = int((engine.directory / "exec/containerd/containerd.pid").read_text())
     os.kill(containerd, signal.SIGSTOP)
     try:
-        cluster.eventually(lambda: "Docker engine" in cluster[1].nodes()["node1"].message, "it says so", 90)
+        cluster.eventually(lambda: "Docker engine" in cluster[1].nodes()["node1"].message, "the node reports the problem", 90)
         for command in (("node", "ls"), ("status",)):
             assert "Docker engine" in cluster[1].cli(*command).out
     finally:
         os.kill(containerd, signal.SIGCONT)
-    cluster.eventually(lambda: cluster[1].nodes()["node1"].state == "ready", "it is back", 90)
+    cluster.eventually(lambda: cluster[1].nodes()["node1"].state == "ready", "the node is ready again", 90)
 
 
 @pytest.mark.parametrize("how", [signal.SIGSTOP, signal.SIGKILL])
-def test_the_tasks_of_a_dead_engine_run_elsewhere_and_hold_up_nobody(
+def test_docker_engine_failure_reschedules_tasks_without_blocking_updates_or_drains(
     cluster: Cluster, engine: PrivateDockerd, how: signal.Signals
 ) -> None:
     spread(cluster, f"before {how.name}")
@@ -103,7 +109,9 @@ def test_the_tasks_of_a_dead_engine_run_elsewhere_and_hold_up_nobody(
     try:
         cluster.eventually(lambda: cluster[1].nodes()["node1"].state == "down", "its node is down")
         assert time.monotonic() - began <= DOWN_SECONDS
-        cluster.eventually(lambda: where(cluster) in (["node2", "node2", "node3"], ["node2", "node3", "node3"]), "they moved")
+        cluster.eventually(
+            lambda: where(cluster) in (["node2", "node2", "node3"], ["node2", "node3", "node3"]), "the tasks are rescheduled"
+        )
         deploy(cluster, f"during {how.name}")
         with cluster[1].client() as client:
             client.call(UPDATE_NODE, UpdateNodeRequest(name="node3", availability=Availability.DRAIN))
@@ -116,11 +124,11 @@ def test_the_tasks_of_a_dead_engine_run_elsewhere_and_hold_up_nobody(
             engine.signal(signal.SIGCONT)
         else:
             engine.start()
-    cluster.eventually(lambda: cluster[1].nodes()["node1"].state == "ready", "it is back once it has been well for a while", 90)
-    cluster.eventually(lambda: not engine.docker("ps", "--quiet").strip(), "what was left there is ended")
+    cluster.eventually(lambda: cluster[1].nodes()["node1"].state == "ready", "the node is ready after its probation period", 90)
+    cluster.eventually(lambda: not engine.docker("ps", "--quiet").strip(), "the node's old containers are stopped")
 
 
-def test_what_a_full_node_cannot_start_runs_elsewhere_and_what_runs_there_stays(tmp_path: Path) -> None:
+def test_node_with_a_full_disk_keeps_its_tasks_and_new_tasks_run_elsewhere(tmp_path: Path) -> None:
     with small_disk(tmp_path / "node3") as disk, cluster_of(3, home=tmp_path, started=False) as cluster:
         cluster.start()
         cluster.form(1)
@@ -138,16 +146,16 @@ def test_what_a_full_node_cannot_start_runs_elsewhere_and_what_runs_there_stays(
         assert [task.id for task in tasks if task.node == "node3"] == [there.id]
         assert len(tasks) == 9
         why = "node3 is disconnected: data directory is not writable"
-        cluster.eventually(lambda: why in manager.cli("status").out, "people are told why")
+        cluster.eventually(lambda: why in manager.cli("status").out, "`stackd status` shows the reason")
 
         filling.unlink()
-        cluster.eventually(lambda: manager.nodes()["node3"].state == "ready", "it is back")
+        cluster.eventually(lambda: manager.nodes()["node3"].state == "ready", "the node is ready again")
         assert "data directory" not in manager.cli("status").out
 
 
 @contextmanager
 def small_disk(place: Path) -> Iterator[Path]:
-    """A disk of 16 MiB at `place`."""
+    """Mount a 16 MiB tmpfs at the given path for the duration of the block."""
     place.mkdir()
     subprocess.run(["mount", "-t", "tmpfs", "-o", "size=16m", "small", str(place)], check=True)
     try:
@@ -157,7 +165,7 @@ def small_disk(place: Path) -> Iterator[Path]:
 
 
 def fill(file: Path) -> None:
-    """Leave no byte on the disk."""
+    """Write to `file` until its file system is full."""
     with file.open("wb", buffering=0) as filling, contextlib.suppress(OSError):
         while filling.write(bytes(4096)):
             pass

@@ -1,5 +1,7 @@
-"""A PostgreSQL server in a container, which is written to all the time, is backed up, restored, moved and outlives its node.
-Whether it is whole, it says itself. The other node runs it as a process."""
+"""Backup, restore, move and node loss for a containerized PostgreSQL server under constant writes.
+
+PostgreSQL's own checks verify the data. The second worker runs the server with the process executor.
+"""
 
 from __future__ import annotations
 
@@ -55,7 +57,7 @@ STACK = {
 
 @pytest.fixture
 def cluster() -> Iterator[Cluster]:
-    """A manager, a worker with an engine, and one without."""
+    """Start a manager, a worker with the Docker executor, and a worker with the process executor."""
     with private_dockerd(hostname="node2") as engine:
         engine.import_image(IMAGE, postgres_archive())
         with cluster_of(3, engines=(None, engine)) as cluster:
@@ -70,12 +72,12 @@ def typed(cluster: Cluster, *arguments: str | Path) -> str:
 
 
 def home_of(cluster: Cluster) -> ClusterNode:
-    (task,) = cluster.eventually(lambda: cluster[0].running_tasks("db_pg"), "its node has said that it runs")
+    (task,) = cluster.eventually(lambda: cluster[0].running_tasks("db_pg"), "the task is reported as running")
     return cluster.named(task.node)
 
 
 def asked(cluster: Cluster, query: str, database: str = "app") -> str:
-    """What the server answers, as soon as it does."""
+    """Run an SQL query, retrying until the server responds, and return its output."""
     words = ("exec", "db_pg", "psql", *CLIENT.split(), "-qAtX", "-c", query, database)
 
     done = cluster[0].cli(*words)
@@ -93,7 +95,7 @@ def asked(cluster: Cluster, query: str, database: str = "app") -> str:
 
 
 def rows(cluster: Cluster, database: str = "app") -> int:
-    """How many there are: all that were ever written, one after the other, with the right sums."""
+    """Return the row count, after checking that the rows have no gaps and have correct checksums."""
     answer = asked(
         cluster, "select count(*), coalesce(max(n), 0), count(*) filter (where sum = md5(n::text)) from rows", database
     )
@@ -103,20 +105,22 @@ def rows(cluster: Cluster, database: str = "app") -> int:
 
 
 def check(cluster: Cluster) -> int:
-    """Have the server compare its tables and indexes, page by page; returns the number of rows. It still works."""
+    """Verify tables and indexes with `pg_amcheck`, check that writes continue, and return the row count."""
     number = rows(cluster)
     typed(cluster, "exec", "db_pg", "pg_amcheck", *CLIENT.split(), "--install-missing", "--heapallindexed", "app")
-    cluster.eventually(lambda: rows(cluster) > number, "it is written to")
+    cluster.eventually(lambda: rows(cluster) > number, "new rows are written")
     return number
 
 
 def acknowledged(cluster: Cluster, task: str) -> list[int]:
-    """The rows of which the writer in one task has heard that they are written. Each writer goes on after the last row that it
-    finds. Tasks from before a restore have written rows that are gone, and rightly so."""
+    """Return the row numbers whose commit was acknowledged to the writer in one task.
+
+    Each writer continues after the last row that it finds. Rows written before a restore may be gone, which is correct.
+    """
     return [int(number) for number in re.findall(r"wrote (\d+)", typed(cluster, "service", "logs", task))]
 
 
-def test_a_server_in_a_container_is_backed_up_restored_moved_and_outlives_its_node(cluster: Cluster, tmp_path: Path) -> None:
+def test_postgres_data_survives_backup_restore_volume_move_and_node_loss(cluster: Cluster, tmp_path: Path) -> None:
     manager, container, process = cluster.nodes
     assert container.engine is not None
     typed(cluster, "node", "update", "--availability", "pause", process.name)
@@ -126,10 +130,10 @@ def test_a_server_in_a_container_is_backed_up_restored_moved_and_outlives_its_no
     typed(cluster, "node", "update", "--availability", "active", process.name)
     (manager.home / "nas.env").write_text("RESTIC_PASSWORD=x\n")
     add = ("backup", "target", "add", "nas", tmp_path / "nas", "--credentials", manager.home / "nas.env")
-    cluster.eventually(lambda: manager.cli(*add).code == 0, "every node has said that it has restic")
+    cluster.eventually(lambda: manager.cli(*add).code == 0, "every node reports that it has restic")
     assert home_of(cluster) is container
 
-    # A dump holds up nobody, and is whole.
+    # A backup with pg_dump doesn't pause the service, and is consistent.
     before = check(cluster)
     dump = f"pg_dump {CLIENT} -Fc -f /data/app.dump app"
     made = json.loads(typed(cluster, "volume", "backup", "db_data", "--before", dump, "-o", "json"))
@@ -142,27 +146,27 @@ def test_a_server_in_a_container_is_backed_up_restored_moved_and_outlives_its_no
     container.engine.docker(*load, data=found.read_bytes())
     assert before <= rows(cluster, "copy") <= rows(cluster)
 
-    # The server's own files, while it is paused.
+    # Back up the server's data files while it is paused.
     before = rows(cluster)
     made = json.loads(typed(cluster, "volume", "backup", "db_data", "-o", "json"))
     assert 0 < made["held_seconds"] < 30
     typed(cluster, "volume", "restore", "db_data")
     assert check(cluster) >= before
 
-    # To the other node, with every row that anybody knows of.
+    # Move the volume to the other node without losing an acknowledged row.
     (left,) = manager.running_tasks("db_pg")
     typed(cluster, "volume", "move", "db_data", "--to", process.name)
     assert home_of(cluster) is process
     check(cluster)
     (moved,) = manager.running_tasks("db_pg")
-    since = cluster.eventually(lambda: acknowledged(cluster, moved.id), "the new writer has said something")
+    since = cluster.eventually(lambda: acknowledged(cluster, moved.id), "the new writer has logged a row")
     assert min(since) > max(acknowledged(cluster, left.id))
 
-    # That node is lost.
+    # Lose that node, and restore the volume on the first worker.
     before = rows(cluster)
     typed(cluster, "volume", "backup", "db_data")
     process.clear()
     cluster.eventually(lambda: manager.nodes()[process.name].state == "down", "the node is down")
     typed(cluster, "volume", "restore", "db_data", "--to", container.name)
-    cluster.eventually(lambda: home_of(cluster) is container, "it runs on the other node")
+    cluster.eventually(lambda: home_of(cluster) is container, "the task runs on the other node")
     assert check(cluster) >= before

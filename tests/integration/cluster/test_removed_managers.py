@@ -1,4 +1,4 @@
-"""A manager that was removed while it was off comes back with its old disk, and is told so."""
+"""A manager that was removed while offline learns of its removal when it restarts with its old data directory."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from tests.support.hosts.cluster import cluster_of
 pytestmark = [pytest.mark.needs("root", "net"), pytest.mark.timeout(240)]
 
 
-def test_a_removed_manager_is_told_to_join_anew_and_can() -> None:
+def test_manager_removed_while_offline_reports_its_removal_and_can_rejoin() -> None:
     with cluster_of(3) as cluster:
         cluster.form(3)
         first = cluster.leader()
@@ -20,7 +20,7 @@ def test_a_removed_manager_is_told_to_join_anew_and_can() -> None:
             done = first.cli("node", *command, removed.name)
             assert done.code == 0, f"{done.err}\n{cluster.report()}"
         removed.start_soon()
-        cluster.eventually(lambda: "daemon.removed" in removed.cli("status").err, "it knows that it was removed")
+        cluster.eventually(lambda: "daemon.removed" in removed.cli("status").err, "the node reports its removal")
         said = removed.cli("cluster", "info")
         assert said.code != 0
         assert "stackd cluster join" in said.err

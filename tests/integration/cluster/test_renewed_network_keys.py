@@ -1,4 +1,4 @@
-"""Nodes of an encrypted network change their keys when they are asked to, and go on talking."""
+"""Nodes of an encrypted overlay network rotate their WireGuard keys on request, and stay connected."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ for address in sorted({found[4][0] for found in socket.getaddrinfo("tasks.web", 
 
 
 def answers(node: ClusterNode) -> list[str]:
-    """What the node's task hears from those on all nodes."""
+    """Request every `web` task from this node's task, and return the HTTP statuses."""
     return inside(node, "my_web", "python3", "-c", ASK).split()
 
 
@@ -38,7 +38,7 @@ def keys(cluster: Cluster) -> list[str]:
     return [(node.data / "process" / "wireguard").read_text() for node in cluster.nodes]
 
 
-def test_all_nodes_get_new_keys_and_reach_each_other() -> None:
+def test_network_renew_keys_rotates_all_keys_and_keeps_connectivity() -> None:
     with cluster_of(2) as cluster:
         cluster.form(managers=1)
         first, file = cluster[0], Path(cluster[0].home / "stack.yaml")

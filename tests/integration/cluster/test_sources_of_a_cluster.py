@@ -1,4 +1,4 @@
-"""Whichever manager leads, and whatever was once typed on one of them: nothing that runs is removed without a question."""
+"""Neither a leader change nor the `stackd up` arguments of a manager remove a running stack without approval."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ SHOP, BLOG = (workers(name=name, replicas=1) for name in ("shop", "blog"))
 
 @pytest.fixture(scope="module")
 def cluster() -> Iterator[Cluster]:
-    """Three managers that follow a repository, in which `other` lacks the shop that `now` has."""
+    """Start three managers that sync the repository path `now`. The path `other` lacks its `shop` stack."""
     with cluster_of(3) as cluster:
         cluster.form(3)
         repository = Repository(cluster[0].home / "infra")
@@ -32,7 +32,7 @@ def folder(cluster: Cluster, path: str) -> tuple[str, ...]:
 
 
 def start_with(cluster: Cluster, node: ClusterNode, *source: str) -> None:
-    """Start the manager again as `stackd up` with that source."""
+    """Restart the manager as `stackd up` with the given source arguments."""
     node.stop()
     node.command = ("up", *source)
     node.start()
@@ -45,11 +45,11 @@ def follower(cluster: Cluster) -> ClusterNode:
 
 
 def running(cluster: Cluster) -> dict[str, str]:
-    """The running tasks, by service."""
+    """Return the ID of each service's running task."""
     return {task.service: task.id for task in cluster.leader().running_tasks()}
 
 
-def test_another_source_typed_on_a_follower_counts_at_once_and_removes_nothing_unasked(cluster: Cluster) -> None:
+def test_source_changed_on_a_follower_applies_at_once_but_prunes_only_after_approval(cluster: Cluster) -> None:
     before = running(cluster)
     start_with(cluster, follower(cluster), *folder(cluster, "other"))
     cluster.eventually(lambda: cluster.leader().status().held_back == ("shop",), "the removal is held back")
@@ -62,8 +62,8 @@ def test_another_source_typed_on_a_follower_counts_at_once_and_removes_nothing_u
     leader.kill()
     others = [node for node in cluster.nodes if node is not leader]
     cluster.leader(others)
-    leader.start_soon()  # at once: the tasks of a node that is away for long run elsewhere
-    cluster.eventually(lambda: cluster.leader(others).cli("sync").code == 0, "the next leader has looked")
+    leader.start_soon()  # restart immediately: the tasks of a node that stays down would be rescheduled
+    cluster.eventually(lambda: cluster.leader(others).cli("sync").code == 0, "the new leader has synced")
     assert cluster.leader(others).status().held_back == ("shop",)
     leader.wait_started()
     cluster.until_ready(3)
@@ -71,15 +71,15 @@ def test_another_source_typed_on_a_follower_counts_at_once_and_removes_nothing_u
 
     done = follower(cluster).cli("sync", "--approve-prune")
     assert done.code == 0, done.err
-    cluster.eventually(lambda: running(cluster) == {"blog_job": before["blog_job"]}, "what was approved is gone")
+    cluster.eventually(lambda: running(cluster) == {"blog_job": before["blog_job"]}, "the approved stack is pruned")
     assert "held back" not in follower(cluster).cli("status").out
 
 
-def test_a_directory_is_read_by_nobody_but_the_manager_that_named_it(cluster: Cluster) -> None:
+def test_directory_source_is_read_only_by_the_manager_that_configured_it(cluster: Cluster) -> None:
     before, owner = running(cluster), follower(cluster)
     owner.write("wiki.yaml", workers(name="wiki", replicas=1))
     start_with(cluster, owner, str(owner.source))
-    cluster.eventually(lambda: cluster.leader().status().sources[0].standing == "error", "the leader knows of it")
+    cluster.eventually(lambda: cluster.leader().status().sources[0].standing == "error", "the leader reports the source error")
     done = cluster.leader().cli("sync")
     assert done.code == 1
     assert f"the directory {owner.source} belongs to {owner.name}, which doesn't lead" in done.err

@@ -1,4 +1,4 @@
-"""No request is lost while tasks are replaced on all nodes of a cluster, be they processes or containers."""
+"""No request fails while tasks are replaced across a cluster with both process and Docker executors."""
 
 from __future__ import annotations
 
@@ -9,8 +9,8 @@ from tests.support.hosts.cross_node_load import Askers, deploy, drain, lose_lead
 pytestmark = [pytest.mark.needs("root", "net", "docker"), pytest.mark.timeout(300)]
 
 
-def test_no_request_is_lost_while_tasks_are_replaced_on_all_nodes() -> None:
-    """An update, a node that is drained, and a leader that is killed and comes back while another update goes on."""
+def test_no_request_fails_while_tasks_are_replaced_on_all_nodes() -> None:
+    """Cover an update, a node drain, and a leader restart during a second update."""
     with mixed_cluster() as cluster:
         deploy(cluster[1], "1", "stop-first")
         asked = Askers(cluster)

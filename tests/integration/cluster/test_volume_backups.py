@@ -1,5 +1,4 @@
-"""What was backed up while a database was written to comes back whole, on the same node and on another one, and nobody who was
-held for it stays held."""
+"""A volume backed up under database writes restores intact on any node, and no task stays paused afterwards."""
 
 from __future__ import annotations
 
@@ -77,21 +76,21 @@ def cluster() -> Iterator[Cluster]:
 
 
 def home_of(cluster: Cluster) -> ClusterNode:
-    (task,) = cluster.eventually(lambda: cluster[0].running_tasks("db_pg"), "its node has said that it runs")
+    (task,) = cluster.eventually(lambda: cluster[0].running_tasks("db_pg"), "the task is reported as running")
     return cluster.named(task.node)
 
 
 def rows_found(cluster: Cluster) -> int:
-    """The highest number that the writer found when it was started on what came back."""
+    """Return the highest row number that the writer found when it started on the restored data."""
 
     def found() -> int:
         return max(map(int, re.findall(r"found=(\d+) ok", cluster[0].cli("service", "logs", "db_pg").out)), default=0)
 
-    return int(cluster.eventually(found, "it has started with rows"))
+    return int(cluster.eventually(found, "the writer has started with restored rows"))
 
 
 def rows_in(node: ClusterNode, volume: str = "db_data") -> int:
-    """The highest number in the database; all before it are there."""
+    """Return the database's row count, after checking its integrity and that no row is missing."""
     path = node.data / "process/volumes" / volume / "_data/app.db"
     with contextlib.closing(sqlite3.connect(path, timeout=10)) as database:
         assert database.execute("pragma integrity_check").fetchone() == ("ok",)
@@ -110,7 +109,7 @@ def last_state(manager: ClusterNode) -> str:
     return str(last["snapshot"]) if last else ""
 
 
-def test_a_database_is_backed_up_while_it_works_and_comes_back(cluster: Cluster, tmp_path: Path) -> None:
+def test_database_volume_is_backed_up_under_writes_then_restored_and_moved(cluster: Cluster, tmp_path: Path) -> None:
     manager = cluster[0]
     (manager.home / "db.yaml").write_text(json.dumps(DATABASE))
     done = manager.cli("apply", "-f", manager.home / "db.yaml")
@@ -119,12 +118,12 @@ def test_a_database_is_backed_up_while_it_works_and_comes_back(cluster: Cluster,
     home = home_of(cluster)
     (manager.home / "secrets.env").write_text("RESTIC_PASSWORD='a b'\n")
     add = ("backup", "target", "add", "nas", tmp_path / "nas", "--credentials", manager.home / "secrets.env")
-    cluster.eventually(lambda: manager.cli(*add).code == 0, "every node has said that it has restic")
+    cluster.eventually(lambda: manager.cli(*add).code == 0, "every node reports that it has restic")
     assert "a b" not in manager.cli("backup", "target", "ls", "-o", "json").out
 
     assert manager.cli("cluster", "update", "--backup-to", "nas", "--backup-schedule", "* * * * *").code == 0
 
-    # While it is written to; the agent is killed while it holds the service.
+    # Back up under writes, then kill the agent while a backup has the service paused.
     before = rows_in(home)
     made = manager.cli("volume", "backup", "db_data", "-o", "json")
     assert made.code == 0, f"{made.err}\n{cluster.report()}"
@@ -132,7 +131,7 @@ def test_a_database_is_backed_up_while_it_works_and_comes_back(cluster: Cluster,
     writes(cluster, home)
     (home.home / "slow").touch()
     with manager.cli_in_background("volume", "backup", "db_data") as backing_up:
-        cluster.eventually((home.data / "agent/paused").exists, "the service is held")
+        cluster.eventually((home.data / "agent/paused").exists, "the service is paused")
         home.kill()
         assert backing_up.wait(60) != 0
     (home.home / "slow").unlink()
@@ -143,19 +142,21 @@ def test_a_database_is_backed_up_while_it_works_and_comes_back(cluster: Cluster,
     assert kept["id"] == made.json()["snapshot"]
     assert "(failed since)" in next(line for line in manager.cli("volume", "ls").out.splitlines() if "db_data" in line)
 
-    # Back to it, on its node.
+    # Restore the snapshot on the same node.
     done = manager.cli("volume", "restore", "db_data", "-o", "json")
     assert done.code == 0, f"{done.err}\n{cluster.report()}"
     old = done.json()["kept"]
-    cluster.eventually(lambda: home_of(cluster) is home, "it runs again")
+    cluster.eventually(lambda: home_of(cluster) is home, "the task runs again")
     assert before < rows_found(cluster) < rows_in(home, old)
     writes(cluster, home)
 
-    # Not to the other node if its own was out of touch meanwhile: it went on there.
+    # A move fails if the source node was disconnected meanwhile, because the service kept writing there.
     (other,) = [node for node in cluster.nodes[1:] if node is not home]
     (other.home / "slow").touch()
     with manager.cli_in_background("volume", "move", "db_data", "--to", other.name) as moving:
-        cluster.eventually(lambda: list(other.data.glob("process/volumes/db_data.before-*")), "it is laid out there")
+        cluster.eventually(
+            lambda: list(other.data.glob("process/volumes/db_data.before-*")), "the volume is restored on the target node"
+        )
         home.kill()
         home.start()
         writes(cluster, home)
@@ -163,7 +164,7 @@ def test_a_database_is_backed_up_while_it_works_and_comes_back(cluster: Cluster,
         assert moving.wait(60) != 0
     assert home_of(cluster) is home
 
-    # To the other node, with all that was written until it stopped.
+    # Move the volume to the other node, with everything written until the task stopped.
     done = manager.cli("volume", "move", "db_data", "--to", other.name)
     assert done.code == 0, f"{done.err}\n{cluster.report()}"
     assert home_of(cluster) is other
@@ -171,31 +172,31 @@ def test_a_database_is_backed_up_while_it_works_and_comes_back(cluster: Cluster,
     writes(cluster, other)
     home, other = other, home
 
-    # The node is lost.
+    # Lose the node, and restore the volume on the other one.
     home.clear()
     cluster.eventually(lambda: manager.nodes()[home.name].state == "down", "the node is down")
     done = manager.cli("volume", "restore", "db_data", "--to", other.name)
     assert done.code == 0, f"{done.err}\n{cluster.report()}"
-    cluster.eventually(lambda: home_of(cluster) is other, "it runs on the other node")
+    cluster.eventually(lambda: home_of(cluster) is other, "the task runs on the other node")
     writes(cluster, other)
     assert "ok" in manager.cli("service", "logs", "db_pg").out
     assert manager.cli("volume", "restore", "db_data", "--as", "look").code == 0
     assert rows_in(other, "look") >= before
     assert manager.cli("volume", "rm", "look").code == 0
 
-    # What its own service has asked for, without anybody's doing.
+    # Scheduled backups that the service configures run automatically.
     def last_notes() -> list[dict[str, str]]:
         found = manager.cli("status", "-o", "json").json()["backups"]
         return [one for one in found if one["volume"] == "db_notes" and one["at"]]
 
     def made_of_notes() -> list[str]:
-        """Where its snapshots were made: of each new one and the one before, only the new one stays."""
+        """Return the node of each `db_notes` snapshot. The retention policy keeps only the latest."""
         found = manager.cli("volume", "snapshots", "db_notes", "-o", "json")
         assert found.code == 0, found.err
         return [one["node"] for one in found.json()["items"]]
 
-    cluster.eventually(last_notes, "the schedule is kept", 90)
-    cluster.eventually(lambda: made_of_notes() == [manager.name], "the last one stays")
+    cluster.eventually(last_notes, "the scheduled backup has run", 90)
+    cluster.eventually(lambda: made_of_notes() == [manager.name], "only the latest snapshot is kept")
     cluster.eventually(lambda: last_state(manager), "the state of the cluster is backed up, too", 90)
     words = (
         "restic",

@@ -1,5 +1,4 @@
-"""A cluster of three from the first command to the last, typed as a person types them; one node's tasks are containers of a
-real engine, the others' are processes."""
+"""The life cycle of a three-node cluster through the CLI. One node runs Docker containers; the others run processes."""
 
 from __future__ import annotations
 
@@ -22,7 +21,7 @@ IMAGE = "python:3-alpine"
 
 @pytest.fixture
 def cluster() -> Iterator[Cluster]:
-    """Three daemons that belong to no cluster yet; the first one has an engine."""
+    """Start three daemons that are not in a cluster yet. The first has a Docker Engine."""
     with private_dockerd(hostname="node1") as engine:
         engine.import_image(IMAGE, busybox_archive())
         with cluster_of(3, engines=(engine,)) as cluster:
@@ -30,7 +29,7 @@ def cluster() -> Iterator[Cluster]:
 
 
 def ran(node: ClusterNode, *arguments: str) -> str:
-    """What the command says that did its work."""
+    """Run a stackd command that must succeed, and return its output."""
     done = node.cli(*arguments)
     assert done.code == 0, f"stackd {' '.join(arguments)}: {done.err}\n{node.report()}"
     return done.out
@@ -43,7 +42,7 @@ def refused(node: ClusterNode, *arguments: str) -> str:
 
 
 def table(node: ClusterNode) -> dict[str, tuple[str, str, str]]:
-    """What `node ls` shows: status, availability and manager status by hostname."""
+    """Return the status, availability and manager status from `node ls`, by hostname."""
     lines = ran(node, "node", "ls").splitlines()
     columns = [lines[0].index(word) for word in ("HOSTNAME", "STATUS", "AVAILABILITY", "MANAGER STATUS")]
     rows = [[line[start:].split("  ")[0].strip() for start in columns] for line in lines[1:]]
@@ -62,7 +61,7 @@ def running_on(cluster: Cluster, manager: ClusterNode) -> Counter[str]:
     return Counter(task.node for task in manager.running_tasks(JOB))
 
 
-def test_from_init_to_leave(cluster: Cluster) -> None:
+def test_cluster_life_cycle_from_cluster_init_to_cluster_leave(cluster: Cluster) -> None:
     one, two, three = cluster.nodes
     assert "not in a cluster" in refused(one, "node", "ls")
     form(cluster)
@@ -82,9 +81,9 @@ def test_from_init_to_leave(cluster: Cluster) -> None:
     ran(one, "service", "scale", f"{JOB}=6")
     assert running_on(cluster, one) == {"node1": 2, "node2": 2, "node3": 2}
     assert len(one.containers()) == 2
-    one.eventually(lambda: "release 1" in ran(one, "service", "logs", JOB), "its words are seen")
+    one.eventually(lambda: "release 1" in ran(one, "service", "logs", JOB), "the task's output is in the logs")
 
-    # a rolling update leaves nothing of the old release
+    # a rolling update replaces every task of the old release
     stack.write_text(workers("2", replicas=6, update="parallelism: 2, monitor: 100ms"))
     ran(one, "apply", "-f", str(stack))
     tasks = one.running_tasks(JOB)
@@ -93,29 +92,31 @@ def test_from_init_to_leave(cluster: Cluster) -> None:
 
     # drain and activate
     ran(one, "node", "update", "--availability", "drain", "node1")
-    cluster.eventually(lambda: running_on(cluster, one) == {"node2": 3, "node3": 3}, "the engine's tasks are elsewhere")
-    one.eventually(lambda: not running_containers(one), "the engine has nothing to do")
+    cluster.eventually(lambda: running_on(cluster, one) == {"node2": 3, "node3": 3}, "the Docker node's tasks are rescheduled")
+    one.eventually(lambda: not running_containers(one), "no container is running")
     assert table(one)["node1"] == ("Ready", "Drain", "Leader")
     ran(one, "node", "update", "--availability", "active", "node1")
     ran(one, "service", "scale", f"{JOB}=9")
     assert running_on(cluster, one)["node1"] == 3
 
-    # promote: tasks don't notice
+    # promoting nodes doesn't affect tasks
     before = {task.id: task.pid for task in one.running_tasks(JOB)}
     ran(one, "node", "promote", "node2", "node3")
     cluster.until_ready(3)
-    cluster.eventually(lambda: managers_at(three) == ["Leader", "Reachable", "Reachable"], "the third manager says so, too")
+    cluster.eventually(
+        lambda: managers_at(three) == ["Leader", "Reachable", "Reachable"], "the third manager lists all managers"
+    )
     assert {task.id: task.pid for task in two.running_tasks(JOB)} == before
 
-    # a demotion that would leave too few is refused, and says what to do
+    # a demotion that would lose the quorum is rejected with a hint
     three.kill()
     cluster.eventually(lambda: table(one)["node3"][2] == "Unreachable", "the dead manager is noticed")
     assert "hint:" in refused(one, "node", "demote", "node2")
     three.start()
     cluster.until_ready(3)
-    one.converged(JOB)  # a node that was away for too long has lost its tasks to others
+    one.converged(JOB)  # the tasks of a node that was down for too long have been rescheduled
 
-    # demote the leader: another one leads, and the tasks still don't notice
+    # demoting the leader elects a new one, without affecting tasks
     before = {task.id: task.pid for task in one.running_tasks(JOB)}
     ran(two, "node", "demote", "node1")
     cluster.eventually(lambda: one.state == "worker", "the first node is a worker")
@@ -123,18 +124,18 @@ def test_from_init_to_leave(cluster: Cluster) -> None:
     assert {task.id: task.pid for task in two.running_tasks(JOB)} == before
     assert all(alive(pid) for pid in before.values())
 
-    # leave: what ran there runs elsewhere
+    # the tasks of a node that leaves are rescheduled
     ran(one, "cluster", "leave")
     assert one.state == "idle"
     cluster.eventually(lambda: on_two_nodes(running_on(cluster, two), 9), "the others have taken over")
     assert not running_containers(one)
-    cluster.eventually(lambda: "node1" not in table(two), "it is no node any more")
+    cluster.eventually(lambda: "node1" not in table(two), "the node is no longer listed")
     ran(two, "node", "demote", "node3")
     assert "hint:" in refused(two, "cluster", "leave")  # the only manager
 
 
 def managers_at(node: ClusterNode) -> list[str]:
-    """What `node ls` says there of each node as a manager."""
+    """Return the manager status column of `node ls`, as run on `node`."""
     return [row[2] for _, row in sorted(table(node).items())]
 
 

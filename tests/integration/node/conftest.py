@@ -1,4 +1,4 @@
-"""One private engine for all tests here, and a node of its own, on either executor, for each of them."""
+"""Fixtures for single-node tests: one shared private dockerd, and a fresh node per test on either executor."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from tests.support.hosts.node import NOBODY, RunningNode, running_node
 from tests.support.images.rootfs import python_archive
 
 IMAGE = "python:3-alpine"
-"""The name the examples use; here it stands for what the host has."""
+"""Image name that the examples use. The tests build this image from the host's files."""
 
 DOCKER = pytest.param("docker", marks=pytest.mark.needs("docker", "root", "net"))
 PROCESS = pytest.param("process", marks=pytest.mark.needs("root", "net"))
@@ -27,7 +27,7 @@ def engine() -> Iterator[PrivateDockerd]:
 
 @pytest.fixture(params=[DOCKER, PROCESS])
 def node(request: pytest.FixtureRequest) -> Iterator[RunningNode]:
-    """A running node that follows an empty directory."""
+    """Start a node whose source is an empty directory."""
     with running_node(request.param, _engine_for(request.param, request)) as node:
         yield node
 
@@ -40,7 +40,7 @@ def docker_node(request: pytest.FixtureRequest) -> Iterator[RunningNode]:
 
 @pytest.fixture
 def second_node(engine: PrivateDockerd) -> Iterator[RunningNode]:
-    """Another node on the engine of `docker_node`."""
+    """Start a second node that shares the Docker Engine of `docker_node`."""
     with running_node("docker", engine) as node:
         yield node
 
@@ -53,14 +53,14 @@ def process_node() -> Iterator[RunningNode]:
 
 @pytest.fixture(params=[DOCKER, PROCESS])
 def idle_node(request: pytest.FixtureRequest) -> Iterator[RunningNode]:
-    """A node that has not been started yet."""
+    """Provide a node that has not been started yet."""
     with running_node(request.param, _engine_for(request.param, request), started=False) as node:
         yield node
 
 
 @pytest.fixture
 def plain_node() -> Iterator[RunningNode]:
-    """A running node of a normal user."""
+    """Start a node as an unprivileged user."""
     with running_node("process", uid=None if os.geteuid() else NOBODY) as node:
         yield node
 
@@ -69,5 +69,5 @@ def _engine_for(executor: str, request: pytest.FixtureRequest) -> PrivateDockerd
     if executor != "docker":
         return None
     engine: PrivateDockerd = request.getfixturevalue("engine")
-    engine.revive()  # a test that has ended it may have failed
+    engine.revive()  # a failed test may have left dockerd stopped
     return engine

@@ -1,4 +1,4 @@
-"""Bad input gets a clear error and changes nothing; whatever was wrong, the node goes on once it is put right."""
+"""Bad input produces a clear error and changes nothing. The node recovers once the problem is fixed."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from tests.support.builders.stack_files import web, workers
 from tests.support.hosts.node import NOBODY, WAIT_SECONDS, RunningNode, http, running_node
 
 
-def test_a_malformed_edit_changes_nothing_is_shown_with_its_place_and_can_be_repaired(node: RunningNode) -> None:
+def test_malformed_stack_file_is_reported_with_its_position_and_changes_nothing(node: RunningNode) -> None:
     good = workers("1")
     node.write("work.yaml", good)
     node.converged("work_job")
@@ -40,7 +40,7 @@ def test_a_malformed_edit_changes_nothing_is_shown_with_its_place_and_can_be_rep
     assert not {task.id for task in before} & {task.id for task in node.tasks("work_job")}
 
 
-def test_apply_refuses_a_bad_file_with_all_its_errors_and_changes_nothing(node: RunningNode) -> None:
+def test_apply_reports_all_errors_of_an_invalid_file_and_changes_nothing(node: RunningNode) -> None:
     bad = node.home / "bad.yaml"
     bad.write_text("name: bad\nservices:\n  a:\n    image: x:1\n    prots: ['80:80']\n  b:\n    command: [3]\n")
     done = node.cli("apply", "-f", bad)
@@ -51,7 +51,7 @@ def test_apply_refuses_a_bad_file_with_all_its_errors_and_changes_nothing(node: 
     assert node.services() == {}
 
 
-def test_a_data_directory_in_use_is_refused_and_the_one_who_has_it_goes_on(process_node: RunningNode) -> None:
+def test_second_daemon_refuses_a_data_directory_that_is_in_use(process_node: RunningNode) -> None:
     second = process_node.launch()
     assert second.wait(WAIT_SECONDS) == 1
     log = (process_node.home / "daemon.log").read_text()
@@ -60,7 +60,7 @@ def test_a_data_directory_in_use_is_refused_and_the_one_who_has_it_goes_on(proce
     assert process_node.cli("status").code == 0
 
 
-def test_a_source_that_can_never_work_ends_the_daemon_with_one_clear_line() -> None:
+def test_daemon_exits_with_a_clear_error_if_the_source_url_contains_a_password() -> None:
     with running_node("process", uid=None if os.geteuid() else NOBODY, started=False) as node:
         node.follows = ("--git", "https://ann:hunter2@git.example.org/ops.git")
         assert node.launch().wait(WAIT_SECONDS) == 1
@@ -70,7 +70,7 @@ def test_a_source_that_can_never_work_ends_the_daemon_with_one_clear_line() -> N
     assert "hunter2" not in said
 
 
-def test_a_port_in_use_is_named_in_the_tasks_error_and_taken_once_it_is_free(node: RunningNode) -> None:
+def test_task_reports_a_port_in_use_and_binds_it_once_it_is_free(node: RunningNode) -> None:
     with socket.socket() as other:
         other.bind(("0.0.0.0", 0))
         other.listen()
@@ -90,7 +90,7 @@ BALLAST = "ballast"
 
 @pytest.fixture
 def small_disk(idle_node: RunningNode) -> Iterator[RunningNode]:
-    """A running node whose data directory is a file system of 8 MiB."""
+    """Start a node whose data directory is an 8 MiB file system."""
     data = idle_node.data
     data.mkdir()
     subprocess.run(["mount", "-t", "tmpfs", "-o", "size=8m,mode=700", "tmpfs", data], check=True)
@@ -106,7 +106,7 @@ def small_disk(idle_node: RunningNode) -> Iterator[RunningNode]:
 
 
 def _fill(path: Path) -> Path:
-    """Take all the room there is."""
+    """Fill the file system at `path` with a ballast file, and return that file."""
     ballast = path / BALLAST
     with ballast.open("wb", buffering=0) as file:
         try:
@@ -114,10 +114,10 @@ def _fill(path: Path) -> Path:
                 pass
         except OSError:
             return ballast
-    raise AssertionError("there is no end to the disk")
+    raise AssertionError("cannot fill the disk")
 
 
-def test_on_a_full_disk_changes_are_refused_and_the_state_stands(small_disk: RunningNode) -> None:
+def test_apply_fails_on_a_full_disk_and_leaves_the_state_unchanged(small_disk: RunningNode) -> None:
     node = small_disk
     node.write("work.yaml", workers())
     node.converged("work_job")
@@ -126,7 +126,7 @@ def test_on_a_full_disk_changes_are_refused_and_the_state_stands(small_disk: Run
     more.write_text(workers(name="more", replicas=1))
     big = node.home / "big.yaml"
     big.write_text(workers(name="big", extra="    configs: [noise]\nconfigs:\n  noise:\n    file: ./noise\n"))
-    (node.home / "noise").write_bytes(os.urandom(600_000))  # more than the room that the log has made in advance
+    (node.home / "noise").write_bytes(os.urandom(600_000))  # more than the Raft log has preallocated
 
     ballast = _fill(node.data)
     refused = node.cli("apply", "-f", big)
@@ -142,7 +142,7 @@ def test_on_a_full_disk_changes_are_refused_and_the_state_stands(small_disk: Run
     _fill(node.data)
     node.kill()
     node.start()
-    assert node.cli("status").code == 0, "a daemon that starts on a full disk says what it knows"
+    assert node.cli("status").code == 0, "a daemon started on a full disk must report its status"
     assert [task.id for task in node.tasks("work_job")] == [task.id for task in before]
     refused = node.cli("apply", "-f", big)
     assert refused.code == 1

@@ -1,4 +1,4 @@
-"""Secrets that were made by hand, and that get another content while services use them."""
+"""Updating a manually created secret while services use it."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ from tests.support.builders.stack_files import web
 from tests.support.hosts.node import RunningNode, free_port, http
 
 
-def test_a_service_follows_a_secret_that_gets_another_content(process_node: RunningNode) -> None:
+def test_secret_update_replaces_the_tasks_that_use_the_secret(process_node: RunningNode) -> None:
     node, port = process_node, free_port()
     file = node.home / "greeting"
     file.write_text("first\n")
@@ -14,7 +14,7 @@ def test_a_service_follows_a_secret_that_gets_another_content(process_node: Runn
     stack = web(port, "unused").replace("GREETING: unused", "GREETING: '{{ secret \"greeting\" }}'")
     node.write("hello.yaml", f"{stack}    secrets: [greeting]\nsecrets: {{greeting: {{external: true}}}}\n")
     node.converged("hello_web")
-    node.eventually(lambda: http(port) == "first", "the variable has what the secret says")
+    node.eventually(lambda: http(port) == "first", "the variable has the secret's value")
     before = {task.id for task in node.tasks("hello_web")}
 
     file.write_text("second\n")
@@ -23,6 +23,6 @@ def test_a_service_follows_a_secret_that_gets_another_content(process_node: Runn
     node.eventually(lambda: http(port) == "second", "the new task listens")
     assert before.isdisjoint(task.id for task in node.tasks("hello_web"))
     assert node.cli("sync").code == 0
-    assert node.eventually(lambda: http(port), "it answers") == "second"
+    assert node.eventually(lambda: http(port), "the service responds") == "second"
     assert "second" not in node.cli("service", "inspect", "hello_web", "-o", "json").out
     assert node.cli("secret", "rm", "greeting").code != 0

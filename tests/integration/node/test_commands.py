@@ -1,4 +1,4 @@
-"""The commands against a real node: what they predict comes true, and their exit codes tell it."""
+"""CLI commands against a real node: plans are accurate, and exit codes reflect the result."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ def _forecast(node: RunningNode, file: Path) -> dict[str, int]:
 
 
 def _apply(node: RunningNode, file: Path) -> dict[str, int]:
-    """Apply the file; what it really did with tasks, counted as plan does."""
+    """Apply the file, and return the numbers of tasks created, replaced and removed, counted as `plan` does."""
     before = {task.id for task in node.tasks("work_job")} if node.services() else set()
     done = node.cli("apply", "-f", file)
     assert done.code == 0, done.err
@@ -52,7 +52,7 @@ def test_plan_predicts_what_apply_does(node: RunningNode) -> None:
     assert node.cli("apply", "-f", file).out.startswith("Converged")
 
 
-def test_apply_waits_as_long_as_it_is_told_to(node: RunningNode) -> None:
+def test_apply_honours_detach_and_timeout(node: RunningNode) -> None:
     file = _file(node, workers("1", update="delay: 700ms, monitor: 100ms"))
     done = node.cli("apply", "-f", file, "--detach", "-o", "json")
     assert (done.code, done.json()["converged"]) == (0, False)
@@ -62,11 +62,11 @@ def test_apply_waits_as_long_as_it_is_told_to(node: RunningNode) -> None:
     done = node.cli("apply", "-f", file, "--timeout", "300ms")
     assert done.code == 4
     assert "goes on" in done.err
-    node.until(lambda services: services["work_job"].updated == 3 and services["work_job"].converged, "it does go on")
+    node.until(lambda services: services["work_job"].updated == 3 and services["work_job"].converged, "the update completes")
     assert node.cli("apply", "-f", file).code == 0
 
 
-def test_a_service_is_changed_by_hand(node: RunningNode) -> None:
+def test_service_commands_scale_update_roll_back_and_remove_a_service(node: RunningNode) -> None:
     assert node.cli("apply", "-f", _file(node, workers("1"))).code == 0
     first = {task.id for task in node.tasks("work_job")}
 
@@ -91,7 +91,7 @@ def test_a_service_is_changed_by_hand(node: RunningNode) -> None:
     assert node.status().stacks == ()
 
 
-def test_lists_are_there_for_people_and_for_programs(node: RunningNode) -> None:
+def test_list_commands_print_tables_and_json(node: RunningNode) -> None:
     assert node.cli("apply", "-f", _file(node, workers("1"))).code == 0
     done = node.cli("service", "ps", "work_job", "-o", "json")
     document = done.json()
@@ -110,7 +110,7 @@ def test_lists_are_there_for_people_and_for_programs(node: RunningNode) -> None:
     assert [item["name"] for item in node.cli("stack", "ls", "-o", "json").json()["items"]] == ["work"]
 
 
-def test_logs_and_events_are_followed(node: RunningNode) -> None:
+def test_logs_and_events_stream_new_lines_with_follow(node: RunningNode) -> None:
     assert node.cli("apply", "-f", _file(node, workers("1", replicas=2))).code == 0
     with (
         node.cli_in_background("service", "logs", "work_job", "--follow", "-o", "json") as logs,
@@ -125,10 +125,12 @@ def test_logs_and_events_are_followed(node: RunningNode) -> None:
         assert node.cli("apply", "-f", _file(node, workers("2", replicas=2))).code == 0
         news = _lines_until(events.stdout, lambda seen: seen[-1]["kind"] == "revision.converged")
         assert {"service.changed", "rollout.updating", "rollout.completed"} <= {event["kind"] for event in news}
-    node.eventually(lambda: "release 2" in node.cli("service", "logs", "work_job", "--tail", "1").out, "the new tasks' words")
+    node.eventually(
+        lambda: "release 2" in node.cli("service", "logs", "work_job", "--tail", "1").out, "the new tasks have logged"
+    )
 
 
-def test_a_change_by_hand_to_what_a_source_owns_names_the_file_or_is_shown_as_drift(node: RunningNode) -> None:
+def test_manual_change_to_a_source_owned_service_needs_override_and_shows_as_drift(node: RunningNode) -> None:
     node.write("work.yaml", workers("1"))
     node.converged("work_job")
 
@@ -141,7 +143,10 @@ def test_a_change_by_hand_to_what_a_source_owns_names_the_file_or_is_shown_as_dr
     _ok(node.cli("service", "scale", "work_job=5", "--override"))
     assert node.status().sync == "out-of-sync"
     _ok(node.cli("sync"))
-    node.until(lambda services: services["work_job"].replicas == 3 and services["work_job"].converged, "the sync takes it back")
+    node.until(
+        lambda services: services["work_job"].replicas == 3 and services["work_job"].converged,
+        "the sync reverts the manual change",
+    )
     assert node.status().sync == "synced"
 
 
@@ -150,7 +155,7 @@ def _ok(done: Ended) -> None:
 
 
 def _lines_until(stream: Iterable[str], enough: Callable[[list[Any]], bool]) -> list[Any]:
-    """Read JSON lines until there are enough."""
+    """Read JSON lines from `stream` until `enough` returns True, and return them."""
     seen: list[Any] = []
     for line in stream:
         seen.append(json.loads(line))

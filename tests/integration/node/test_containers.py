@@ -1,4 +1,4 @@
-"""A service on its image: the same on a node with an engine and on one without."""
+"""A service runs from its image in the same way with and without a Docker Engine."""
 
 from __future__ import annotations
 
@@ -28,10 +28,10 @@ services:
 """
 
 
-def test_an_image_runs_the_same_with_and_without_an_engine(node: RunningNode, tmp_path: Path) -> None:
+def test_image_runs_identically_with_and_without_a_docker_engine(node: RunningNode, tmp_path: Path) -> None:
     archive = tmp_path / "web.tar"
     archive.write_bytes(busybox_image(layer(entry("srv/index.html", b"hello")), form=docker_archive, name="shop/web:1", **SAID))
-    if node.engine is not None:  # which gets it from the cluster
+    if node.engine is not None:  # the Docker Engine gets the image from the cluster
         assert "error[image.engine]" in node.cli("image", "ls").err
         pushed = node.cli("image", "push", "--file", archive)
         assert "shop/web:1" in pushed.out, pushed.err
@@ -40,21 +40,21 @@ def test_an_image_runs_the_same_with_and_without_an_engine(node: RunningNode, tm
         assert [one["name"] for one in loaded.json()["items"]] == ["shop/web:1"], loaded.err
         pushed = node.cli("image", "push", "shop/web:1")
         assert "shop/web:1" in pushed.out, pushed.err
-        assert node.cli("image", "rm", "shop/web:1").code == 0  # it comes back with the task
+        assert node.cli("image", "rm", "shop/web:1").code == 0  # the task fetches the image again
     file = node.home / "shop.yaml"
     port = free_port()
     file.write_text(SHOP.replace("PORT", str(port)))
     assert "files " not in node.cli("plan", "-f", file).out
     applied = node.cli("apply", "-f", file)
     assert applied.code == 0, applied.err
-    assert node.eventually(lambda: http(port), "it answers") == "hello"
+    assert node.eventually(lambda: http(port), "the service responds") == "hello"
     node.eventually(lambda: "started red 33 /srv" in node.cli("service", "logs", "shop_web").out, "the log")
     if node.engine is None:
         assert [one["used_by"] for one in node.cli("image", "ls", "-o", "json").json()["items"]] == [["shop_web.1"]]
         assert node.cli("image", "rm", "shop/web:1").code == 3
 
 
-def test_a_plan_says_where_a_service_runs_on_the_nodes_files(process_node: RunningNode) -> None:
+def test_plan_says_when_a_service_runs_on_the_host_files_instead_of_its_image(process_node: RunningNode) -> None:
     file = process_node.home / "hello.yaml"
     file.write_text(web(free_port(), "hello"))
     assert "as it doesn't ask for its image" in process_node.cli("plan", "-f", file).out

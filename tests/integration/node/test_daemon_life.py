@@ -1,4 +1,4 @@
-"""Tasks outlive the daemon. Whoever comes after it takes them up as they are, and knows what happened meanwhile."""
+"""Tasks outlive the daemon. A restarted daemon adopts them, and learns what happened while it was down."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ def _identities(tasks: Sequence[TaskView]) -> list[tuple[str, str, int]]:
     return [(task.id, task.container_id, task.pid) for task in tasks]
 
 
-def test_after_kill_9_the_same_tasks_go_on_and_nothing_is_restarted(node: RunningNode) -> None:
+def test_daemon_adopts_running_tasks_after_sigkill_without_restarting_them(node: RunningNode) -> None:
     port = free_port()
     node.write("work.yaml", workers())
     node.write("hello.yaml", web(port, "still here"))
@@ -33,7 +33,7 @@ def test_after_kill_9_the_same_tasks_go_on_and_nothing_is_restarted(node: Runnin
     node.eventually(lambda: http(port) == "still here", "the task answers")
 
 
-def test_an_end_while_the_daemon_was_away_is_known_with_its_exit_code_and_the_task_is_replaced(node: RunningNode) -> None:
+def test_task_that_exits_while_the_daemon_is_down_is_replaced_and_keeps_its_exit_code(node: RunningNode) -> None:
     node.write("work.yaml", workers())
     node.converged("work_job")
     first, second, third = at_work(node)
@@ -48,20 +48,21 @@ def test_an_end_while_the_daemon_was_away_is_known_with_its_exit_code_and_the_ta
         history = {task.id: task for task in node.history("work_job")}
         return [(history[task.id].state, history[task.id].exit_code) for task in (first, second)]
 
-    node.eventually(lambda: how_they_ended() == [("failed", 7), ("failed", 137)], "their ends are known")
+    node.eventually(lambda: how_they_ended() == [("failed", 7), ("failed", 137)], "their exit codes are recorded")
     node.converged("work_job")
     assert len(node.history("work_job")) == 5
     assert _identities(node.tasks("work_job"))[2] == _identities([third])[0]
 
 
-def test_a_rolling_update_goes_on_after_kill_9_in_its_middle(node: RunningNode) -> None:
+def test_rolling_update_resumes_after_the_daemon_is_killed(node: RunningNode) -> None:
     slowly = "delay: 500ms, monitor: 100ms"
     node.write("work.yaml", workers("1", replicas=4, update=slowly))
     old = node.converged("work_job")["work_job"].spec_digest
 
     node.write("work.yaml", workers("2", replicas=4, update=slowly))
     node.until(
-        lambda services: services["work_job"].spec_digest != old and 0 < services["work_job"].updated < 4, "half of it is done"
+        lambda services: services["work_job"].spec_digest != old and 0 < services["work_job"].updated < 4,
+        "the update is partly done",
     )
     done = {task.id for task in node.tasks("work_job")}
     node.kill()
@@ -72,11 +73,11 @@ def test_a_rolling_update_goes_on_after_kill_9_in_its_middle(node: RunningNode) 
     )["work_job"]
     assert service.rollout is not None
     assert service.rollout.state == "completed"
-    assert {task.id for task in node.tasks("work_job")} & done, "what had been done was done again"
+    assert {task.id for task in node.tasks("work_job")} & done, "updated tasks were replaced again"
     assert len(node.history("work_job")) == 8
 
 
-def test_ctrl_c_leaves_tasks_running_and_a_change_made_meanwhile_is_found(node: RunningNode) -> None:
+def test_sigint_leaves_tasks_running_and_the_restarted_daemon_syncs_new_changes(node: RunningNode) -> None:
     file = node.write("work.yaml", workers("1"))
     node.converged("work_job")
     before = node.tasks("work_job")
@@ -91,14 +92,14 @@ def test_ctrl_c_leaves_tasks_running_and_a_change_made_meanwhile_is_found(node: 
     assert _identities(node.tasks("work_job")) == _identities(before)
 
 
-def test_down_removes_everything_with_a_daemon_and_without_one(node: RunningNode) -> None:
+def test_down_removes_all_tasks_with_or_without_a_running_daemon(node: RunningNode) -> None:
     node.write("work.yaml", workers())
     node.converged("work_job")
     before = node.tasks("work_job")
     done = node.down()
     assert (done.code, node.ended()) == (0, 0), done.err
     assert not any(alive(task.pid) for task in before)
-    node.eventually(lambda: not node.leftovers(), "the kernel has taken down what was theirs")
+    node.eventually(lambda: not node.leftovers(), "the tasks' kernel resources are gone")
 
     node.start().converged("work_job")
     again = node.tasks("work_job")
@@ -106,10 +107,10 @@ def test_down_removes_everything_with_a_daemon_and_without_one(node: RunningNode
     done = node.down()
     assert done.code == 0, done.err
     assert not any(alive(task.pid) for task in again)
-    node.eventually(lambda: not node.leftovers(), "the kernel has taken down what was theirs")
+    node.eventually(lambda: not node.leftovers(), "the tasks' kernel resources are gone")
 
 
-def test_a_normal_users_tasks_outlive_the_daemon_as_well(plain_node: RunningNode) -> None:
+def test_tasks_of_a_rootless_node_outlive_the_daemon(plain_node: RunningNode) -> None:
     plain_node.write("work.yaml", workers())
     plain_node.converged("work_job")
     before = at_work(plain_node)

@@ -1,4 +1,4 @@
-"""Docker's own command line on a node's `docker.sock`, and a shell in a task, with an engine that really runs."""
+"""The Docker CLI against a node's `docker.sock`, and `stackd exec`, with a real Docker Engine."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ CLIENTS = clients()
 
 
 @pytest.mark.parametrize("version", CLIENTS)
-def test_all_that_docker_has_for_clusters_works_beside_a_stack_from_files(docker_node: RunningNode, version: str) -> None:
+def test_docker_cli_swarm_commands_work_alongside_a_source_owned_stack(docker_node: RunningNode, version: str) -> None:
     node = docker_node
     docker = DockerCommand(node, CLIENTS[version])
     node.write("work.yaml", workers(replicas=1))
@@ -38,4 +38,4 @@ def test_all_that_docker_has_for_clusters_works_beside_a_stack_from_files(docker
     assert [one.id for one in node.tasks("hello")] == [task]
     assert docker("ps --format {{.Names}}").count("hello.") == 1
     docker("service rm hello")
-    node.until(lambda services: "hello" not in services, "it is gone")
+    node.until(lambda services: "hello" not in services, "the service is removed")

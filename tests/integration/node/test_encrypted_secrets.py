@@ -1,4 +1,4 @@
-"""Secrets that lie encrypted in a repository: services get them, and they are in the clear nowhere else."""
+"""Secrets encrypted in a git repository reach their services, and appear in plaintext nowhere else."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ HTTPServer(("", 80), Answer).serve_forever()
 
 
 def stack(port: int) -> str:
-    """A service that answers with the digest of its password."""
+    """Return a stack file whose service responds with the digests of its secrets."""
     program = "".join(f"        {line}\n" for line in _SERVER.splitlines())
     return f"""\
 services:
@@ -54,9 +54,9 @@ def answer(*given: Secret) -> str:
     return " ".join((*(hashlib.sha256(secret.text.encode()).hexdigest() for secret in given), "True"))
 
 
-def test_a_service_gets_what_is_encrypted_in_git_and_nobody_else_does(idle_node: RunningNode) -> None:
+def test_secret_encrypted_in_git_reaches_its_service_and_is_never_leaked(idle_node: RunningNode) -> None:
     node, port = idle_node, free_port()
-    node.follows = ("--git", str(node.home / "infra"), "--interval", "1h")  # it looks when asked to
+    node.follows = ("--git", str(node.home / "infra"), "--interval", "1h")  # polls only on `stackd sync`
     repository = Repository(node.home / "infra")
     repository.commit({"README": "nothing yet"})
     node.start()
@@ -74,7 +74,7 @@ def test_a_service_gets_what_is_encrypted_in_git_and_nobody_else_does(idle_node:
 
     def nowhere(secret: Secret, *pages: tuple[str, ...]) -> None:
         places = [node.data, node.home / "daemon.log", node.home / "infra"]
-        if node.engine is not None and secret is not token:  # the engine keeps a container's variables
+        if node.engine is not None and secret is not token:  # the Docker Engine stores a container's environment variables
             places.append(node.engine.directory)
         assert files_with(secret.text, *places) == []
         for page in pages:

@@ -1,4 +1,4 @@
-"""The Docker engine goes away in the middle: nothing is lost, and everything goes on once it is back."""
+"""A Docker Engine outage loses no state, and the node resumes work once the Docker Engine is back."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ from tests.support.builders.stack_files import at_work, workers
 from tests.support.hosts.node import RunningNode
 
 
-def test_an_engine_that_is_stopped_and_started_again_loses_nothing(docker_node: RunningNode) -> None:
+def test_node_accepts_changes_during_a_docker_engine_restart_and_then_converges(docker_node: RunningNode) -> None:
     node = docker_node
     engine = node.engine
     assert engine is not None
@@ -21,7 +21,7 @@ def test_an_engine_that_is_stopped_and_started_again_loses_nothing(docker_node: 
         assert status.code == 0
         assert "work" in status.out
         node.write("work.yaml", workers(replicas=4))
-        node.until(lambda services: services["work_job"].replicas == 4, "changes are taken in without an engine")
+        node.until(lambda services: services["work_job"].replicas == 4, "changes are accepted while dockerd is down")
         assert len(node.tasks("work_job")) == 4
         assert {task.id for task in node.history("work_job")} >= before
         assert not node.services()["work_job"].converged
@@ -34,12 +34,12 @@ def test_an_engine_that_is_stopped_and_started_again_loses_nothing(docker_node: 
         tasks = [task for task in node.history("work_job") if task.id in before]
         return tasks if all(task.exit_code is not None for task in tasks) else []
 
-    ended = node.eventually(all_ended, "how those of before have ended is known")
+    ended = node.eventually(all_ended, "the old tasks' exit codes are recorded")
     assert {task.exit_code for task in ended} == {0}, "the engine stops its containers with SIGTERM"
     assert {task.state for task in ended} == {"complete"}
 
 
-def test_a_daemon_started_while_the_engine_is_away_waits_for_it(docker_node: RunningNode) -> None:
+def test_daemon_started_while_the_docker_engine_is_down_waits_for_it(docker_node: RunningNode) -> None:
     node = docker_node
     engine = node.engine
     assert engine is not None
@@ -61,5 +61,5 @@ def test_a_daemon_started_while_the_engine_is_away_waits_for_it(docker_node: Run
         return next(task.exit_code for task in node.history("work_job") if task.id == before.id) is not None
 
     node.eventually(known, "the end of the old task is known")
-    node.until(lambda services: services["work_job"].converged, "it is replaced")
+    node.until(lambda services: services["work_job"].converged, "the task is replaced")
     assert len(node.history("work_job")) == 2

@@ -1,4 +1,4 @@
-"""The stacks in examples/stacks run as their READMEs tell."""
+"""The stacks in examples/stacks behave as their READMEs describe."""
 
 from __future__ import annotations
 
@@ -12,11 +12,11 @@ from tests.support.hosts.node import RunningNode, free_port, http
 
 EXAMPLES = Path(__file__).parents[3] / "examples" / "stacks"
 SERVICES = ("agent_probe", "broken_web", "hello_web", "notes_migrate", "notes_web", "web_server")
-"""All but work_worker, whose tasks crash now and then: in no moment may all of them have run for long enough."""
+"""Example services that must converge. work_worker is excluded: its tasks crash at random, so it may never converge."""
 
 
 def _take_over(node: RunningNode, changes: dict[str, str]) -> None:
-    """Make the examples the node's source, on other ports: theirs may be taken on this machine."""
+    """Copy the examples into the node's source with text replacements, because their usual ports may be in use."""
     for example in sorted(EXAMPLES.iterdir()):
         text = (example / "stack.yaml").read_text()
         for before, after in changes.items():
@@ -34,9 +34,9 @@ def _rename(node: RunningNode, before: str, after: str) -> None:
     node.write("broken-update/stack.yaml", stack.read_text().replace(f"RELEASE: {before}", f"RELEASE: {after}"))
 
 
-def test_all_examples_deploy_and_the_broken_update_rolls_back_and_is_not_tried_again(node: RunningNode) -> None:
+def test_all_examples_deploy_and_the_broken_update_is_rolled_back_without_a_retry(node: RunningNode) -> None:
     hello, web = free_port(), free_port()
-    patience = {"timeout: 3s": "timeout: 30s"}  # for the health check, as this machine may be busy
+    patience = {"timeout: 3s": "timeout: 30s"}  # a longer health check timeout, because this machine may be busy
     _take_over(node, {'"8080:8080"': f'"{hello}:8080"', '"8081:80"': f'"{web}:80"'} | patience)
     node.until(lambda services: services["work_worker"].running == 4, "the workers run")
     node.converged(*SERVICES)
@@ -67,12 +67,12 @@ def test_all_examples_deploy_and_the_broken_update_rolls_back_and_is_not_tried_a
     assert node.cli("sync").code == 0
     assert [task.id for task in node.tasks("broken_web")] == [task.id for task in after]
     _rename(node, "bad", "good")
-    node.eventually(lambda: node.status().sources[0].state == "converged", "the repaired revision is true")
+    node.eventually(lambda: node.status().sources[0].state == "converged", "the fixed revision has converged")
     assert [task.id for task in node.tasks("broken_web")] == [task.id for task in after]
     assert [node.tasks(name) for name in ("agent_probe", "hello_web", "web_server")] == others
 
 
-def test_a_normal_user_runs_all_examples_but_the_one_that_needs_root_which_says_so(plain_node: RunningNode) -> None:
+def test_rootless_node_runs_the_examples_and_reports_the_one_that_needs_root(plain_node: RunningNode) -> None:
     hello = free_port()
     _take_over(plain_node, {"8080": str(hello)})
     rest = [name for name in SERVICES if name != "web_server"]
@@ -88,7 +88,7 @@ def test_a_normal_user_runs_all_examples_but_the_one_that_needs_root_which_says_
 
 
 def _ask(port: int, login: str) -> tuple[int, str]:
-    """The web example's answer to this login."""
+    """Request the web example with basic authentication, and return the status and body."""
     request = urllib.request.Request(f"http://127.0.0.1:{port}/")
     request.add_header("Authorization", f"Basic {b64encode(login.encode()).decode()}")
     try:

@@ -1,4 +1,4 @@
-"""An update that doesn't work is noticed, and what then happens is what the stack file asks for. `apply` tells the truth."""
+"""A failed update triggers the stack file's `failure_action`, and `apply` reports the real result."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from tests.support.hosts.node import RunningNode
 
 
 def _deploy(node: RunningNode, update: str) -> Path:
-    """Three good workers, applied by hand; the file to change."""
+    """Apply a stack with three healthy tasks, and return its file."""
     file = node.home / "work.yaml"
     file.write_text(workers("good", update=update))
     done = node.cli("apply", "-f", file)
@@ -17,7 +17,7 @@ def _deploy(node: RunningNode, update: str) -> Path:
     return file
 
 
-def test_an_unknown_image_pauses_the_rollout_in_the_engines_words_and_costs_nothing(docker_node: RunningNode) -> None:
+def test_unknown_image_pauses_the_rollout_with_the_docker_error_and_no_downtime(docker_node: RunningNode) -> None:
     node = docker_node
     file = _deploy(node, "delay: 1s, monitor: 2s, failure_action: pause")
     before = node.tasks("work_job")
@@ -38,7 +38,7 @@ def test_an_unknown_image_pauses_the_rollout_in_the_engines_words_and_costs_noth
     assert not node.status().converged
 
 
-def test_a_release_that_ends_at_once_pauses_the_rollout_and_the_next_good_one_goes_on(node: RunningNode) -> None:
+def test_crashing_release_pauses_the_rollout_until_a_good_release_is_applied(node: RunningNode) -> None:
     file = _deploy(node, "delay: 1s, monitor: 2s, failure_action: pause")
     before = node.tasks("work_job")
 
@@ -59,7 +59,7 @@ def test_a_release_that_ends_at_once_pauses_the_rollout_and_the_next_good_one_go
     assert all(task.state == "running" for task in node.tasks("work_job"))
 
 
-def test_a_release_that_ends_at_once_is_rolled_back(node: RunningNode) -> None:
+def test_crashing_release_is_rolled_back_with_failure_action_rollback(node: RunningNode) -> None:
     update = "delay: 1s, monitor: 2s, failure_action: rollback"
     file = _deploy(node, update)
     spec = node.services()["work_job"].spec_digest
@@ -76,7 +76,7 @@ def test_a_release_that_ends_at_once_is_rolled_back(node: RunningNode) -> None:
     assert len({task.id for task in node.tasks("work_job")} & {task.id for task in before}) == 2
 
 
-def test_a_failing_release_is_rolled_out_all_the_same_where_the_file_says_continue(node: RunningNode) -> None:
+def test_crashing_release_is_fully_rolled_out_with_failure_action_continue(node: RunningNode) -> None:
     update = "monitor: 1s, failure_action: continue"
     file = _deploy(node, update)
 

@@ -1,4 +1,4 @@
-"""A task that must never run twice, its daemon's restarts, and the machine's clock."""
+"""Fenced tasks across daemon restarts and changes of the system clock."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ WRONG_CLOCK = Path(__file__).parents[2] / "support" / "wrong_clock"
 
 
 class Clock:
-    """The daemon's time of day, which a test sets."""
+    """A wall-clock offset for the daemon that a test can change."""
 
     def __init__(self, path: Path) -> None:
         self._path = path
@@ -37,7 +37,7 @@ class Clock:
     def set(self, off_ns: int) -> None:
         if not self._path.exists():
             self._path.write_bytes(bytes(8))
-        with self._path.open("r+b") as file:  # in place: the daemon has it mapped
+        with self._path.open("r+b") as file:  # write in place: the daemon has the file memory-mapped
             file.write(struct.pack("<q", off_ns))
 
     def environment(self) -> dict[str, str]:
@@ -55,19 +55,20 @@ def clock(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Clock:
 
 @pytest.fixture(params=[pytest.param("process", marks=pytest.mark.needs("root", "net"))])
 def fenced_node(clock: Clock) -> Iterator[RunningNode]:
-    """A node with a clock that can be set, and one task that is to be fenced."""
+    """Start a node with an adjustable clock and one fenced task."""
     with running_node("process") as node:
         node.write("db.yaml", FENCED)
         node.converged("db_one")
         yield node
 
 
-def test_a_fenced_task_goes_on_through_a_quick_restart_and_ends_when_the_daemon_was_away_for_too_long(
+def test_fenced_task_survives_a_quick_daemon_restart_but_stops_if_its_lease_expired(
     fenced_node: RunningNode,
 ) -> None:
     (before,) = fenced_node.tasks("db_one")
     fenced_node.kill()
-    age_lease(fenced_node.data / "agent" / "lease", -MINUTE)  # on a busy machine no restart is quick
+    # extend the lease, because a restart can be slow on a busy machine
+    age_lease(fenced_node.data / "agent" / "lease", -MINUTE)
     fenced_node.start()
     fenced_node.converged("db_one")
     assert [(task.id, task.pid) for task in fenced_node.history("db_one")] == [(before.id, before.pid)]
@@ -77,15 +78,13 @@ def test_a_fenced_task_goes_on_through_a_quick_restart_and_ends_when_the_daemon_
     age_lease(fenced_node.data / "agent" / "lease", 2 * MINUTE)
     fenced_node.start()
     fenced_node.eventually(lambda: not alive(before.pid), "the task has ended")
-    fenced_node.eventually(lambda: len(fenced_node.history("db_one")) == 2, "another one runs")
+    fenced_node.eventually(lambda: len(fenced_node.history("db_one")) == 2, "a replacement task exists")
     ended = fenced_node.history("db_one")[-1]
     assert (ended.id, ended.state) == (before.id, "failed")
     assert "fenced" in ended.error
 
 
-def test_a_clock_that_is_set_ahead_while_the_daemon_runs_takes_no_record_with_it(
-    fenced_node: RunningNode, clock: Clock
-) -> None:
+def test_system_clock_jump_does_not_shift_task_timestamps(fenced_node: RunningNode, clock: Clock) -> None:
     (before,) = fenced_node.tasks("db_one")
     clock.set(HOUR)
     fenced_node.write("db.yaml", FENCED.replace("deploy: {", "deploy: {replicas: 2, "))
@@ -100,7 +99,7 @@ def created(task: TaskView) -> datetime:
 
 
 def age_lease(path: Path, by_ns: int) -> None:
-    """Make the lease as old as if that much time had passed."""
+    """Edit the lease file as if `by_ns` nanoseconds had passed."""
     boot, since, lasts = path.read_text().split()
     assert int(lasts) == 15 * SECOND
     path.write_text(f"{boot} {int(since) - by_ns:020d} {int(lasts):020d}\n")

@@ -1,4 +1,4 @@
-"""What happens to the tasks when files are written, changed and deleted."""
+"""Tasks follow the stack files in a directory source as they are created, edited and deleted."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ from tests.support.builders.stack_files import web, workers
 from tests.support.hosts.node import RunningNode, free_port, http
 
 
-def test_a_saved_file_is_deployed_and_answers_and_an_edit_rolls_it(node: RunningNode) -> None:
+def test_directory_source_deploys_a_new_file_and_rolls_out_an_edit(node: RunningNode) -> None:
     port = free_port()
     node.write("hello.yaml", web(port, "good morning"))
     node.converged("hello_web")
@@ -22,7 +22,7 @@ def test_a_saved_file_is_deployed_and_answers_and_an_edit_rolls_it(node: Running
     assert new.spec_version > old.spec_version
 
 
-def test_a_deleted_file_takes_its_stack_with_it_but_the_last_one_waits_for_approval(node: RunningNode) -> None:
+def test_deleting_a_file_prunes_its_stack_but_pruning_the_last_stack_needs_approval(node: RunningNode) -> None:
     node.write("one.yaml", workers(name="one", replicas=1))
     two = node.write("two.yaml", workers(name="two", replicas=1))
     node.converged("one_job", "two_job")

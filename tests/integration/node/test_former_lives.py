@@ -1,4 +1,4 @@
-"""What an earlier life of a node has left running doesn't go on unseen beside its replacement."""
+"""Orphaned tasks of a lost data directory are stopped or reported, so they don't run unnoticed."""
 
 from __future__ import annotations
 
@@ -11,24 +11,24 @@ from tests.support.hosts.node import RunningNode, alive
 
 
 def _lose_data(node: RunningNode) -> None:
-    """The daemon dies, and with it everything that it knew; its tasks go on."""
+    """Kill the daemon, delete its data directory and restart it. Its old tasks keep running."""
     node.kill()
     shutil.rmtree(node.data)
     node.start()
     node.converged("work_job")
 
 
-def test_processes_of_a_lost_data_directory_are_ended(process_node: RunningNode) -> None:
+def test_orphaned_processes_of_a_lost_data_directory_are_stopped(process_node: RunningNode) -> None:
     node = process_node
     node.write("work.yaml", workers(replicas=2))
     node.converged("work_job")
     before = [task.pid for task in node.tasks("work_job")]
     _lose_data(node)
-    node.eventually(lambda: not any(map(alive, before)), "those of before have ended")
+    node.eventually(lambda: not any(map(alive, before)), "the orphaned processes have exited")
     assert all(alive(task.pid) for task in node.tasks("work_job"))
 
 
-def test_containers_of_a_lost_data_directory_are_named_with_the_command_that_removes_them(docker_node: RunningNode) -> None:
+def test_status_reports_orphaned_containers_with_a_command_that_removes_them(docker_node: RunningNode) -> None:
     node = docker_node
     assert node.engine is not None
     node.write("work.yaml", workers(replicas=2))
@@ -44,10 +44,12 @@ def test_containers_of_a_lost_data_directory_are_named_with_the_command_that_rem
     left = set(node.engine.docker("ps", "--quiet", "--no-trunc").split())
     assert not before & left
     assert {task.container_id for task in node.tasks("work_job")} <= left
-    node.eventually(lambda: "earlier installation" not in node.cli("status").out, "nothing is said any more")
+    node.eventually(lambda: "earlier installation" not in node.cli("status").out, "the orphan warning is gone")
 
 
-def test_a_second_stackd_on_the_same_engine_is_nobodys_earlier_life(docker_node: RunningNode, second_node: RunningNode) -> None:
+def test_containers_of_another_stackd_on_the_same_docker_engine_are_not_orphans(
+    docker_node: RunningNode, second_node: RunningNode
+) -> None:
     for number, node in enumerate((docker_node, second_node)):
         node.write("work.yaml", workers(replicas=1, name=f"work{number}"))
         node.converged(f"work{number}_job")

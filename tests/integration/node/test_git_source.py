@@ -1,4 +1,4 @@
-"""A node that follows a git repository: commits in, running tasks out."""
+"""A node with a git source turns commits into running tasks."""
 
 from __future__ import annotations
 
@@ -14,9 +14,9 @@ from tests.support.servers.recording_http import listening
 pytestmark = pytest.mark.needs("git")
 
 
-def test_a_commit_is_deployed_a_push_rolls_and_a_bad_commit_changes_nothing(idle_node: RunningNode) -> None:
+def test_git_source_deploys_valid_commits_and_ignores_invalid_ones(idle_node: RunningNode) -> None:
     node, port = idle_node, free_port()
-    node.follows = ("--git", str(node.home / "infra"), "--path", "stacks", "--interval", "1h")  # it looks when asked to
+    node.follows = ("--git", str(node.home / "infra"), "--path", "stacks", "--interval", "1h")  # polls only on `stackd sync`
     repository = Repository(node.home / "infra")
     first = repository.commit({"stacks/hello.yaml": web(port, "first")})
     node.start().converged("hello_web")
@@ -45,14 +45,14 @@ def test_a_commit_is_deployed_a_push_rolls_and_a_bad_commit_changes_nothing(idle
     assert done.code == 1
     assert '"./data" comes from git and can only be mounted read-only' in done.err
     assert node.tasks("hello_web") == before
-    assert node.eventually(lambda: http(port), "it answers") == "second"
+    assert node.eventually(lambda: http(port), "the service responds") == "second"
 
     repository.commit({"stacks/hello.yaml": web(port, "fifth")})
     assert node.cli("sync").code == 0
     node.eventually(lambda: http(port) == "fifth", "the repaired commit answers")
 
 
-def test_files_beside_the_stack_file_are_mounted_and_a_changed_one_rolls(idle_node: RunningNode) -> None:
+def test_git_source_mounts_repository_files_and_rolls_out_changes_to_them(idle_node: RunningNode) -> None:
     node = idle_node
     node.follows = ("--git", str(node.home / "infra"), "--interval", "1h")
     repository = Repository(node.home / "infra")
@@ -83,7 +83,7 @@ def test_files_beside_the_stack_file_are_mounted_and_a_changed_one_rolls(idle_no
     assert len([task for task in node.tasks("shop_web") if task.state == "running"]) == 1
 
 
-def test_a_commit_that_waits_is_told_and_deployed_once_somebody_approves(idle_node: RunningNode) -> None:
+def test_commit_that_needs_approval_sends_a_notification_and_deploys_once_approved(idle_node: RunningNode) -> None:
     node, port = idle_node, free_port()
     node.follows = ("--git", str(node.home / "infra"), "--interval", "1h")
     repository = Repository(node.home / "infra")
@@ -95,9 +95,9 @@ def test_a_commit_that_waits_is_told_and_deployed_once_somebody_approves(idle_no
         settings = "{notify: [chat], stacks: {hello: {approval: manual}}}"
         repository.commit({".stackd.yaml": settings, "hello.yaml": web(port, "second")})
         assert node.cli("sync").code == 0
-        node.eventually(lambda: bool(listener.heard), "somebody is told that it waits")
+        node.eventually(lambda: bool(listener.heard), "the approval notification is sent")
     assert "changes of hello wait for an approval" in listener.heard[0].body["text"]
-    assert node.eventually(lambda: http(port), "it answers") == "first"
+    assert node.eventually(lambda: http(port), "the service responds") == "first"
     done = node.cli("approve")
     assert done.code == 0, done.err
     node.eventually(lambda: http(port) == "second", "the approved commit answers")

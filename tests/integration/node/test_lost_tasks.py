@@ -1,4 +1,4 @@
-"""A task that ends or disappears is replaced, and its end is on record."""
+"""A task that exits or disappears is replaced, and its exit is recorded."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ def _deployed(node: RunningNode) -> list[TaskView]:
 
 
 def _replaced(node: RunningNode, lost: TaskView, kept: TaskView) -> TaskView:
-    """Wait until another task runs in the place of `lost`; how that has ended."""
+    """Wait until `lost` is replaced in its slot, and return its final view."""
 
     def runs_again() -> bool:
         return [task.state for task in node.tasks("work_job") if task.id != lost.id] == ["running", "running"]
@@ -30,7 +30,7 @@ def _replaced(node: RunningNode, lost: TaskView, kept: TaskView) -> TaskView:
     return next(task for task in node.history("work_job") if task.id == lost.id)
 
 
-def test_a_killed_task_is_replaced_and_its_exit_code_is_known(node: RunningNode) -> None:
+def test_killed_task_is_replaced_and_its_exit_code_is_recorded(node: RunningNode) -> None:
     first, second = _deployed(node)
     os.kill(first.pid, signal.SIGKILL)
     ended = _replaced(node, first, second)
@@ -38,14 +38,14 @@ def test_a_killed_task_is_replaced_and_its_exit_code_is_known(node: RunningNode)
     node.converged("work_job")
 
 
-def test_a_task_that_fails_by_itself_is_replaced_and_its_exit_code_is_known(node: RunningNode) -> None:
+def test_failed_task_is_replaced_and_its_exit_code_is_recorded(node: RunningNode) -> None:
     first, second = _deployed(node)
     os.kill(first.pid, signal.SIGUSR1)
     ended = _replaced(node, first, second)
     assert (ended.state, ended.exit_code, ended.error) == ("failed", 7, "task: non-zero exit (7)")
 
 
-def test_a_container_removed_by_hand_is_healed(docker_node: RunningNode) -> None:
+def test_task_is_replaced_after_its_container_is_removed_manually(docker_node: RunningNode) -> None:
     first, second = _deployed(docker_node)
     assert docker_node.engine is not None
     docker_node.engine.docker("rm", "--force", first.container_id)
@@ -54,7 +54,7 @@ def test_a_container_removed_by_hand_is_healed(docker_node: RunningNode) -> None
     assert ended.error
 
 
-def test_a_task_whose_monitor_was_killed_is_healed(process_node: RunningNode) -> None:
+def test_task_is_replaced_after_its_monitor_process_is_killed(process_node: RunningNode) -> None:
     first, second = _deployed(process_node)
     monitor = process_node.data / "process" / "tasks" / first.id / "monitor"
     os.kill(int(monitor.read_text().split()[0]), signal.SIGKILL)

@@ -1,4 +1,4 @@
-"""A release that needs a migration starts after it, and one that fails costs nothing."""
+"""A release starts only after its migration job completes. A failed migration leaves the old release running."""
 
 from __future__ import annotations
 
@@ -22,10 +22,10 @@ services:
 volumes:
   data:
 """
-"""`web` ends at once if its data is older than its release."""
+"""Stack file in which `web` exits immediately if its data is older than its release."""
 
 
-def test_each_release_starts_after_its_migration_and_a_failed_one_leaves_the_last_alone(process_node: RunningNode) -> None:
+def test_release_waits_for_its_migration_job_and_a_failed_job_keeps_the_old_release(process_node: RunningNode) -> None:
     node = process_node
     file = node.home / "shop.yaml"
 
@@ -54,7 +54,7 @@ def test_each_release_starts_after_its_migration_and_a_failed_one_leaves_the_las
     assert node.cli("service", "resume", "shop_web").code == 3
 
 
-def test_a_source_goes_back_from_a_state_that_fails_and_follows_the_next(process_node: RunningNode) -> None:
+def test_source_reverts_a_failed_revision_and_resumes_with_the_next_change(process_node: RunningNode) -> None:
     node = process_node
 
     def release(number: int, wanted: int = 0) -> None:

@@ -1,4 +1,4 @@
-"""`stackd ui` in a real browser, beside a node that really runs."""
+"""The `stackd ui` dashboard in a real browser, against a running node."""
 
 from __future__ import annotations
 
@@ -42,12 +42,12 @@ def refused(url: str, **headers: str) -> int:
 
 
 @pytest.mark.needs("chromium")
-def test_the_page_shows_what_runs_and_what_is_wrong_and_keeps_up(process_node: RunningNode, tmp_path: Path) -> None:
+def test_dashboard_shows_services_and_failures_and_updates_live(process_node: RunningNode, tmp_path: Path) -> None:
     node = process_node
     node.write("work.yaml", workers(replicas=2))
     node.write("bad.yaml", BAD)
     node.converged("work_job")
-    node.eventually(lambda: node.services()["bad_loop"].failures > 2, "it has failed again and again")
+    node.eventually(lambda: node.services()["bad_loop"].failures > 2, "the service is crash-looping")
 
     with node.cli_in_background("ui", "--no-browser") as ui, Browser(tmp_path / "browser") as browser:
         link = link_of(ui)
@@ -73,7 +73,7 @@ def test_the_page_shows_what_runs_and_what_is_wrong_and_keeps_up(process_node: R
         browser.wait_for("stackd service scale work_job=3 --override")
         browser.run("{const i = document.querySelector('dialog input'); i.value = 1; i.dispatchEvent(new Event('input'))}")
         browser.run("document.querySelector('dialog button[type=submit]').click()")
-        node.until(lambda services: services["work_job"].replicas == 1, "the page has scaled the service")
+        node.until(lambda services: services["work_job"].replicas == 1, "the dashboard has scaled the service")
         browser.wait_for("work_job was changed by hand")
 
         for view, text in (("nodes", "1 node"), ("history", "Result"), ("events", "By people and sources"), ("", "Stacks")):

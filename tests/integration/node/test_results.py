@@ -1,4 +1,4 @@
-"""What people are told became of their change is what became of it."""
+"""The reported result of a deployment matches what really happened."""
 
 from __future__ import annotations
 
@@ -24,11 +24,11 @@ def _stack(node: RunningNode, release: str, update: str = "monitor: 200ms") -> P
     return file
 
 
-def test_of_two_who_apply_at_once_one_is_told_by_whom_the_release_was_replaced(process_node: RunningNode) -> None:
+def test_superseded_apply_reports_who_replaced_its_release(process_node: RunningNode) -> None:
     node = process_node
     assert node.cli("apply", "-f", _stack(node, "1")).code == 0
     with node.cli_in_background("apply", "-f", _stack(node, "2", "monitor: 200ms, delay: 1m")) as first:
-        node.until(lambda services: 1 <= services["work_job"].updated < 3, "the first release is on its way")
+        node.until(lambda services: 1 <= services["work_job"].updated < 3, "the first release is rolling out")
         second = node.cli("apply", "-f", _stack(node, "3"))
         _, said = first.communicate(timeout=30)
     assert second.code == 0, second.err
@@ -37,22 +37,22 @@ def test_of_two_who_apply_at_once_one_is_told_by_whom_the_release_was_replaced(p
     assert "environment" in said
 
 
-def test_a_program_that_ends_again_and_again_never_counts_as_deployed(process_node: RunningNode) -> None:
+def test_crash_looping_service_is_never_reported_as_converged(process_node: RunningNode) -> None:
     node = process_node
     file = node.home / "shop.yaml"
     file.write_text(CRASHING)
     assert node.cli("apply", "-f", file, "--timeout", "4s").code == 4
-    node.until(lambda services: services["shop_web"].failures, "it has failed")
+    node.until(lambda services: services["shop_web"].failures, "a task has failed")
     with node.watching() as seen:
-        node.until(lambda services: services["shop_web"].failures > 3, "it fails again and again")
-        node.until(lambda services: services["shop_web"].running, "it runs in between")
+        node.until(lambda services: services["shop_web"].failures > 3, "the service is crash-looping")
+        node.until(lambda services: services["shop_web"].running, "a task runs between crashes")
         assert "Converged  no" in node.cli("status").out
         assert "failures)" in node.cli("service", "ls").out
         assert "failures before)" in node.cli("service", "ps", "shop_web").out
     assert {services["shop_web"].health for services in seen} == {"degraded"}
 
 
-def test_a_good_change_has_converged_although_another_service_has_failed_before(process_node: RunningNode) -> None:
+def test_good_revision_converges_although_another_service_failed_earlier(process_node: RunningNode) -> None:
     node = process_node
     node.write("one.yaml", workers(name="one", replicas=1))
     node.converged("one_job")
@@ -65,7 +65,7 @@ def test_a_good_change_has_converged_although_another_service_has_failed_before(
     assert (status.sources[0].standing, status.health, status.converged) == ("failed", "failed", False)
 
 
-def test_a_folder_that_becomes_a_link_to_nowhere_keeps_its_stack(process_node: RunningNode) -> None:
+def test_stack_is_not_pruned_when_its_directory_becomes_a_dangling_symlink(process_node: RunningNode) -> None:
     node = process_node
     for name in ("shop", "blog"):
         node.write(f"{name}/stack.yaml", workers(name=name, replicas=1))

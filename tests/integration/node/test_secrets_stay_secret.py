@@ -1,4 +1,4 @@
-"""Secrets, searched for in everything that a node writes, prints and shows."""
+"""Secret values never appear in a node's files, logs or command output."""
 
 from __future__ import annotations
 
@@ -28,19 +28,22 @@ PAGES = (
     ("events", "--limit", "1000"),
     ("cluster", "info"),
 )
-"""What somebody may read who may only look."""
+"""Commands that a user with the viewer role may run."""
 
 
 class Secret:
-    """Something that nobody can guess, and nothing else contains."""
+    """A random secret value that cannot occur anywhere by chance."""
 
     def __init__(self) -> None:
         self.text = f"s3cr3t-{secrets.token_hex(12)}"
 
 
 def stack(password: Secret) -> str:
-    """A service that reads secrets in each way there is, one that fails on its secret, and one that ends with it as its last
-    argument in a shell."""
+    """Return a stack file with three services that use secrets.
+
+    One reads secrets in every supported way, one has an invalid secret template, and one exits with an error after reading its
+    secret.
+    """
     return f"""\
 name: vault
 services:
@@ -70,7 +73,7 @@ secrets:
 
 
 def files_with(text: str, *places: Path) -> list[str]:
-    """The files below `places` that hold the text."""
+    """Return the files under the given paths that contain `text`."""
     found = subprocess.run(
         ["grep", "--recursive", "--files-with-matches", "--text", "--fixed-strings", "--devices=skip", "-e", text, *places],
         capture_output=True,
@@ -81,7 +84,7 @@ def files_with(text: str, *places: Path) -> list[str]:
 
 
 def inspected_by(engine: PrivateDockerd, containers: Sequence[str]) -> str:
-    """What the engine says of these containers; "" if one of them is gone."""
+    """Return the `docker inspect` output for the containers, or "" if one of them no longer exists."""
     try:
         return engine.docker("inspect", *containers)
     except RuntimeError:
@@ -89,14 +92,14 @@ def inspected_by(engine: PrivateDockerd, containers: Sequence[str]) -> str:
 
 
 def shown(node: RunningNode, *options: str) -> Iterator[tuple[str, str]]:
-    """What each page says, by its command."""
+    """Yield each read-only command together with its output."""
     for command in PAGES:
         ended = node.cli(*command, *options)
         assert ended.code == 0, (command, ended.err)
         yield " ".join(command), ended.out + ended.err
 
 
-def test_secrets_are_nowhere_in_clear_but_where_they_belong(node: RunningNode) -> None:
+def test_secret_values_do_not_leak_into_files_logs_backups_or_command_output(node: RunningNode) -> None:
     key, by_hand, faulty, password = (Secret() for _ in range(4))
     kept = (key, by_hand, faulty)
     (node.home / "by_hand").write_text(by_hand.text)
@@ -106,14 +109,14 @@ def test_secrets_are_nowhere_in_clear_but_where_they_belong(node: RunningNode) -
     node.write("conf", 'password = {{ secret "key" }}')
     node.write("vault.yaml", stack(password))
     node.until(lambda services: services["vault_web"].running == 1, "the service runs")
-    node.eventually(lambda: any(task.error for task in node.history("vault_broken")), "its secret can't be filled in")
-    node.eventually(lambda: any(task.exit_code == 3 for task in node.history("vault_failing")), "it has failed")
+    node.eventually(lambda: any(task.error for task in node.history("vault_broken")), "the secret template is rejected")
+    node.eventually(lambda: any(task.exit_code == 3 for task in node.history("vault_failing")), "a task has failed")
 
     def look(when: str) -> None:
         places = [node.data, node.home / "daemon.log"]
         if node.engine is not None:
             places.append(node.engine.directory)
-            inspected = node.eventually(lambda: inspected_by(node.engine, node.containers()), "none is removed meanwhile")
+            inspected = node.eventually(lambda: inspected_by(node.engine, node.containers()), "all containers can be inspected")
             assert not any(secret.text in inspected for secret in kept), when
         for secret in kept:
             assert files_with(secret.text, *places) == [], when
@@ -123,7 +126,8 @@ def test_secrets_are_nowhere_in_clear_but_where_they_belong(node: RunningNode) -
     node.kill()
     look("after a crash")
     node.start()
-    address = f"127.{secrets.randbelow(250) + 1}.{secrets.randbelow(250)}.1"  # where nobody else listens
+    # a random loopback address, to avoid port conflicts
+    address = f"127.{secrets.randbelow(250) + 1}.{secrets.randbelow(250)}.1"
     assert node.cli("cluster", "init", "--listen-addr", address, "--advertise-addr", address).code == 0
     viewer, backup = node.home / "viewer.json", node.home / "backup"
     assert node.cli("cluster", "ca", "user", "vic", "--role", "viewer", "--out", viewer).code == 0

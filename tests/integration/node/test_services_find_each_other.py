@@ -1,4 +1,4 @@
-"""Services of a stack reach each other by name, and settings are filled in for each task."""
+"""Services of a stack reach each other by name, and templates are expanded for each task."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ networks:
 """
 
 
-def test_a_service_is_reached_by_its_name_on_a_network_that_it_shares(node: RunningNode) -> None:
-    """The client only counts as running once it has reached the web server."""
+def test_service_is_reachable_by_name_on_a_shared_network(node: RunningNode) -> None:
+    """The client's health check passes only once it has reached the web server."""
     node.write("shop/stack.yaml", STACK)
     node.converged("shop_web", "shop_client")

@@ -1,4 +1,4 @@
-"""Traefik's provider for Swarm on a node's `docker.sock`: it finds services by their labels, and follows them."""
+"""Traefik's Swarm provider discovers services by label through a node's `docker.sock`, and tracks their changes."""
 
 from __future__ import annotations
 
@@ -46,12 +46,12 @@ networks: {{front: {{}}}}
 """
 
 
-def test_traefik_finds_services_by_their_labels_and_follows_them(docker_node: RunningNode) -> None:
+def test_traefik_discovers_services_by_label_and_tracks_their_changes(docker_node: RunningNode) -> None:
     node, port = docker_node, free_port()
     docker = DockerCommand(node)
 
     def asked(host: str) -> str:
-        """What a browser gets, "" for nothing good."""
+        """Return the response body for `host`, or "" if the request fails."""
         connection = http.client.HTTPConnection("127.0.0.1", port, timeout=5)
         try:
             connection.request("GET", "/", headers={"Host": host, "Connection": "close"})
@@ -63,7 +63,7 @@ def test_traefik_finds_services_by_their_labels_and_follows_them(docker_node: Ru
             connection.close()
 
     def answering(host: str, pages: int) -> None:
-        """Wait until this many tasks answer, and no other ones."""
+        """Wait until exactly `pages` different tasks respond for `host`."""
         node.eventually(lambda: len({asked(host) for _ in range(2 * pages)} - {""}) == pages, f"{pages} answer for {host}")
 
     file = node.home / "stack.yml"
@@ -75,9 +75,7 @@ def test_traefik_finds_services_by_their_labels_and_follows_them(docker_node: Ru
 
     docker("service scale --detach shop_page=3")
     answering("shop.test", 3)
-    by_address = (
-        "--label-add traefik.swarm.lbswarm=true"  # Traefik asks the service's own address, and that has one task answer
-    )
+    by_address = "--label-add traefik.swarm.lbswarm=true"  # Traefik then uses the service's virtual IP, which picks a task
     docker(f"service update --detach {by_address} --label-add 'traefik.http.routers.page.rule=Host(`other.test`)' shop_page")
     node.eventually(lambda: asked("other.test"), "the service answers by its new name")
     assert asked("shop.test") == ""

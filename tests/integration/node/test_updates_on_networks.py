@@ -1,4 +1,4 @@
-"""The short form of `make bench NAME=updates`: tasks are replaced while others ask for them by name and at their port."""
+"""A short version of `make bench NAME=updates`: tasks are replaced under requests by DNS name and published port."""
 
 from __future__ import annotations
 
@@ -6,6 +6,6 @@ from benchmarks.suites.updates import Kind, update_under_load
 from tests.support.hosts.node import RunningNode
 
 
-def test_no_request_fails_by_name_either_while_a_service_is_updated(process_node: RunningNode) -> None:
+def test_no_request_by_dns_name_fails_during_a_rolling_update(process_node: RunningNode) -> None:
     for kind in (Kind("start-first", "new", "abrupt"), Kind("stop-first", "kept", "graceful")):
         assert update_under_load(process_node, kind, requests=400).failed == ()

@@ -1,4 +1,4 @@
-"""A stack that does nothing for a long time: four tasks of one service, spread over the nodes."""
+"""An idle test stack: one service with four sleeping tasks, spread over the nodes."""
 
 from __future__ import annotations
 
@@ -16,12 +16,11 @@ services:
 
 
 def deploy(node: ClusterNode) -> None:
-    """Deploy it with the command, and return when it runs."""
+    """Deploy the idle stack with `stackd apply`, and wait until it runs."""
     done = node.cli("apply", "-f", node.write("stack.yaml", SLEEPERS), "--yes")
     assert done.code == 0, done.err
 
 
 def running(node: ClusterNode) -> set[tuple[str, int]]:
-    """The tasks that run, as this manager knows them, with the process of each: the same as before if nothing has happened to
-    them."""
+    """Return the ID and PID of each running task, as this manager sees them. Compare two results to detect restarts."""
     return {(task.id, task.pid) for task in node.running_tasks()}

@@ -1,4 +1,4 @@
-"""Stack files for the tests of whole nodes. Their commands exist in the test image as well as on any host with Python."""
+"""Stack files for node tests. Their commands work both in the test image and on any host with Python."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ HTTPServer(("", 80), Hello).serve_forever()
 
 
 def web(port: int, greeting: str, name: str = "hello", target: int = 80) -> str:
-    """One web server; the service is `NAME_web`."""
+    """Return a stack file with one web server. The service is named `NAME_web`."""
     program = "".join(f"        {line}\n" for line in _SERVER.replace('("", 80)', f'("", {target})').splitlines())
     return f"""\
 name: {name}
@@ -53,7 +53,7 @@ _CHECK = """\
 
 
 def behind_one_port(port: int, greeting: str, order: str, *, checked: bool) -> str:
-    """Three of these web servers behind one port, updated one after the other; they end at once when they are told to."""
+    """Return a stack file with three web servers behind one port. They update one at a time and exit at once on SIGTERM."""
     deploy = "    deploy:\n      replicas: 3\n"
     text = web(port, greeting).replace("    deploy:\n", _CHECK + deploy if checked else deploy)
     text = text.replace("{monitor: 200ms}", f"{{monitor: 200ms, order: {order}}}")
@@ -63,9 +63,10 @@ def behind_one_port(port: int, greeting: str, order: str, *, checked: bool) -> s
 def workers(
     release: str = "1", *, name: str = "work", replicas: int = 3, update: str = "monitor: 200ms", extra: str = ""
 ) -> str:
-    """Tasks that run until they are told otherwise; the service is `NAME_job`. `extra` goes to the end of the file.
+    """Return a stack file with long-running tasks. The service is named `NAME_job`, and `extra` is appended to the file.
 
-    SIGTERM ends a task with 0, SIGUSR1 with 7. A release called `bad` exits with 3 at once."""
+    A task exits with 0 on SIGTERM and with 7 on SIGUSR1. A release called `bad` exits with 3 immediately.
+    """
     return f"""\
 name: {name}
 services:
@@ -91,16 +92,16 @@ services:
 
 
 def at_work(node: RunningNode, service: str = "work_job") -> list[TaskView]:
-    """The tasks of such workers, once each does with signals what is said above: a shell that has just begun doesn't yet."""
+    """Wait until the shells of the `workers` tasks have installed their signal handlers, and return the tasks."""
 
     def found() -> list[TaskView]:
         tasks = node.tasks(service)
         return tasks if all(_catches(task.pid, signal.SIGUSR1) for task in tasks) else []
 
-    return node.eventually(found, f"the tasks of {service} are at work")
+    return node.eventually(found, f"the tasks of {service} have installed their signal handlers")
 
 
 def _catches(pid: int, number: signal.Signals) -> bool:
-    """Whether a process has a handler for the signal (proc(5): `SigCgt`)."""
+    """Return True if the process has a handler for the signal (`SigCgt` in proc(5))."""
     status = dict(line.split(":\t", 1) for line in Path(f"/proc/{pid}/status").read_text().splitlines())
     return bool(int(status["SigCgt"], 16) >> (number - 1) & 1)

@@ -1,4 +1,4 @@
-"""A headless Chromium, driven over a pipe: no port, no library. Tests skip where there is none."""
+"""A headless Chromium driven over a DevTools pipe, without a port or a library. Tests skip if Chromium is missing."""
 
 from __future__ import annotations
 
@@ -26,15 +26,18 @@ _OPTIONS = (
 
 
 class Browser:
-    """One page. `said` is what it has written to the console, violations of the policy included; `asked_for` are the addresses
-    that it has loaded, without `http://`. `enter` begins a command that runs on another host, `more` are further options."""
+    """One browser tab.
+
+    `console` collects console messages, including Content Security Policy violations. `requested_urls` lists the loaded URLs
+    without their scheme. `enter` is a command prefix for running on another host, and `more` holds extra Chromium options.
+    """
 
     def __init__(self, home: Path, size: str = "1280,900", enter: Sequence[str] = (), more: Sequence[str] = ()) -> None:
         to_us, to_it = os.pipe(), os.pipe()
-        root = ("--no-sandbox",) if os.geteuid() == 0 else ()  # Chromium doesn't start as root with it
+        root = ("--no-sandbox",) if os.geteuid() == 0 else ()  # Chromium's sandbox doesn't work as root
 
         options = (*_OPTIONS, *root, *more, f"--user-data-dir={home}", f"--window-size={size}", "about:blank")
-        place_pipes = f'exec "$@" 3<&{to_it[0]} 4>&{to_us[1]}'  # it reads from 3 and writes to 4
+        place_pipes = f'exec "$@" 3<&{to_it[0]} 4>&{to_us[1]}'  # Chromium reads from fd 3 and writes to fd 4
         self._process = subprocess.Popen(
             [*enter, "bash", "-c", place_pipes, "bash", str(CHROMIUM), *options],
             pass_fds=(to_it[0], to_us[1]),
@@ -65,8 +68,11 @@ class Browser:
         self._in.close()
 
     def open(self, url: str, text: str, seconds: float = 60.0) -> str:
-        """Go there; the page's text, once it has `text` in it. Chromium breaks loading off whenever the host gets or loses a
-        network interface, which tests beside this one do: then it is tried again."""
+        """Open `url`, and return the page's text once it contains `text`.
+
+        Chromium aborts a load whenever a network interface appears or disappears, as happens in concurrent tests, so loading is
+        retried.
+        """
         until = time.monotonic() + seconds
         self._call("Page.navigate", url=url)
         while True:
@@ -81,7 +87,7 @@ class Browser:
                 self._call("Page.reload")
 
     def run(self, script: str) -> object:
-        """The value of an expression in the page; promises are waited for."""
+        """Evaluate a JavaScript expression in the page, and return its value. Promises are awaited."""
         answer = self._call("Runtime.evaluate", expression=script, awaitPromise=True, returnByValue=True)
         assert "exceptionDetails" not in answer, answer["exceptionDetails"]
         return answer["result"].get("value")
@@ -90,15 +96,15 @@ class Browser:
         return str(self.run("document.body?.innerText ?? ''"))
 
     def wait_for(self, text: str, seconds: float = 20.0) -> str:
-        """The page's text, once it has this in it."""
+        """Wait until the page contains `text`, and return the page's text."""
         until = time.monotonic() + seconds
         while text not in (shown := self.text()):
-            assert time.monotonic() < until, f"{text!r} didn't come:\n{shown}"
+            assert time.monotonic() < until, f"timed out waiting for {text!r}:\n{shown}"
             time.sleep(0.1)
         return shown
 
     def prefer(self, scheme: str) -> None:
-        """Be a person who likes `dark` or `light` pages."""
+        """Emulate a `dark` or `light` colour scheme preference."""
         self._call("Emulation.setEmulatedMedia", features=[{"name": "prefers-color-scheme", "value": scheme}])
 
     def resize(self, width: int, height: int = 900) -> None:
@@ -112,7 +118,7 @@ class Browser:
         self._call("Input.dispatchKeyEvent", type="keyUp", **about)
 
     def write(self, text: str) -> None:
-        """Into what has the focus."""
+        """Type text into the focused element."""
         self._call("Input.insertText", text=text)
 
     def picture(self, path: Path) -> None:
@@ -142,7 +148,7 @@ class Browser:
     def _next(self) -> dict:
         while b"\0" not in self._rest:
             piece = self._in.read(1 << 20)
-            assert piece, "the browser has ended"
+            assert piece, "the browser has exited"
             self._rest += piece
         message, _, self._rest = self._rest.partition(b"\0")
         return json.loads(message)

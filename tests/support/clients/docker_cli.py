@@ -1,4 +1,4 @@
-"""Docker's own command on the socket of a real node, and all that it has for clusters as one table."""
+"""Runs the Docker CLI against a real node's socket, with a table of all its Swarm commands."""
 
 from __future__ import annotations
 
@@ -69,11 +69,14 @@ TABLE = (
     ("network rm front", ""),
     ("events --since 10m --until 0s --filter type=service --format '{{.Action}} {{.Actor.Attributes.name}}'", "create web"),
 )
-"""What is typed, and what is seen then. IMAGE has a shell, NODE is one of the cluster's, FOLDER has the files."""
+"""Docker commands and their expected output.
+
+IMAGE stands for an image with a shell, NODE for a cluster node, and FOLDER for the directory with the input files.
+"""
 
 
 def clients() -> dict[str, str]:
-    """Each release of Docker's command that is on the PATH, by its version."""
+    """Return the path of each Docker CLI on the PATH, by version."""
     found = {}
     for program in filter(None, (shutil.which("docker", path=folder) for folder in os.get_exec_path())):
         said = subprocess.run([program, "--version"], capture_output=True, text=True, check=False).stdout
@@ -83,14 +86,14 @@ def clients() -> dict[str, str]:
 
 
 class DockerCommand:
-    """Docker's command, asking this node. A call types a line that has to succeed, and gives what it prints."""
+    """The Docker CLI, pointed at a node. Calling it runs a command that must succeed, and returns the output."""
 
     def __init__(self, node: RunningNode, program: str = "docker") -> None:
         self._node = node
         self._program = program
 
     def run(self, line: str, typed: str = "") -> Ended:
-        """`typed` is what the command reads."""
+        """Run a Docker command, with `typed` as its standard input."""
         command = [self._program, "-H", f"unix://{self._node.data}/docker.sock", *shlex.split(line)]
         environment = {**os.environ, "DOCKER_CONFIG": str(self._node.home)}
         done = subprocess.run(
@@ -116,7 +119,7 @@ class DockerCommand:
 
 
 def type_all(docker: DockerCommand, folder: Path, *, image: str, node: str) -> None:
-    """Type the whole table, and then say what was not as expected."""
+    """Run every command in `TABLE`, then fail with a list of the unexpected results."""
     (folder / "page").write_text("hello")
     (folder / "stack.yml").write_text(STACK.format(image=image))
     wrong = []
@@ -125,7 +128,7 @@ def type_all(docker: DockerCommand, folder: Path, *, image: str, node: str) -> N
         done = docker.run(typed)
         deadline = time.monotonic() + WAIT_SECONDS
         while line.startswith("service logs") and seen not in done.out and time.monotonic() < deadline:
-            done = docker.run(typed)  # a task runs before it has written something
+            done = docker.run(typed)  # a running task may not have logged anything yet
         if done.code or seen not in done.out + done.err:
             wrong.append(f"docker {line}: {done}")
     assert not wrong, "\n".join(wrong)

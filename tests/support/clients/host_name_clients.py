@@ -1,9 +1,9 @@
-"""Clients of a host name that hide nothing: they try no request again. Prints one JSON object.
+"""HTTP load generator for an ingress host name. It never retries a request, and prints its results as one JSON object.
 
-    name_clients.py ADDRESS:PORT HOST REQUESTS CONNECTIONS new|kept
+    host_name_clients.py ADDRESS:PORT HOST REQUESTS CONNECTIONS new|kept
 
-Half of the requests are POST, which nobody on the way may repeat. With `new` each has a connection of its own. With 0 requests
-they go on until the input ends.
+Half of the requests are POSTs, which a proxy must not retry. With `new`, each request uses its own connection. If REQUESTS is
+0, the clients run until standard input ends.
 """
 
 from __future__ import annotations
@@ -30,7 +30,7 @@ class Clients:
         self._left = 0
 
     async def run(self) -> None:
-        """One connection at a time, until all requests are made."""
+        """Send requests over one connection at a time, until none are left."""
         writer: asyncio.StreamWriter | None = None
         while self._left > 0:
             self._left -= 1

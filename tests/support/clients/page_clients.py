@@ -1,7 +1,7 @@
-"""Clients that ask for a page all the time: `page_clients.py HOST PORT new|kept FILE`.
+"""HTTP clients that request a page continuously: `page_clients.py HOST PORT new|kept FILE`.
 
-They take a new connection for each request, or keep theirs for as long as the server does. No request is repeated: one that
-gets no answer has failed. The counts are in FILE, and new every tenth of a second.
+They either open a new connection per request, or reuse it for as long as the server allows. Requests are never retried, so one
+without a response counts as failed. The counts are written to FILE every 0.1 s.
 """
 
 from __future__ import annotations
@@ -27,7 +27,7 @@ class Clients:
         self.failed: list[str] = []
 
     async def ask(self) -> None:
-        """One client, for ever."""
+        """Send requests as one client, forever."""
         while True:
             try:
                 async with asyncio.timeout(PATIENCE_SECONDS):
@@ -41,7 +41,7 @@ class Clients:
                 await asyncio.sleep(0.01)
 
     async def _answer(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> bool:
-        """Whether the connection can be used again."""
+        """Send one request, and return True if the connection can be reused."""
         async with asyncio.timeout(PATIENCE_SECONDS):
             writer.write(self._request)
             head = await reader.readuntil(b"\r\n\r\n")
@@ -50,7 +50,7 @@ class Clients:
         return b"keep-alive" in head
 
     async def count(self, file: Path) -> None:
-        """Keep the figures on file."""
+        """Write the current counts to `file` every 0.1 s."""
         draft = file.with_suffix(".new")
         while True:
             counts = {"answered": self.answered, "connections": self.connections, "failed": self.failed}

@@ -1,4 +1,4 @@
-"""Clients that write HTTP byte by byte, against a server on loopback."""
+"""Test clients that send raw HTTP bytes to a server on the loopback interface."""
 
 from __future__ import annotations
 
@@ -11,11 +11,11 @@ from stackd.http.messages import Answer
 from stackd.http.server import DEFAULT, Limits, serve_tcp
 
 SECONDS = 10
-"""Longer than anything here takes."""
+"""Timeout for reading from the server. It is longer than any test needs."""
 
 
 class Client:
-    """One connection."""
+    """One raw HTTP connection."""
 
     def __init__(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         self.reader = reader
@@ -26,7 +26,7 @@ class Client:
         await self.writer.drain()
 
     async def response(self, *, has_body: bool = True) -> tuple[int, dict[str, str], bytes]:
-        """Status, headers and body of the next answer."""
+        """Read the next response, and return its status, headers and body."""
         async with asyncio.timeout(SECONDS):
             line, *lines = (await self.reader.readuntil(b"\r\n\r\n")).decode().splitlines()[:-1]
             headers = dict(line.split(": ", 1) for line in lines)
@@ -40,7 +40,7 @@ class Client:
         return int(line.split()[1]), headers, body
 
     async def rest(self) -> bytes:
-        """All until the server ends the connection."""
+        """Read until the server closes the connection, and return the bytes."""
         async with asyncio.timeout(SECONDS):
             return await self.reader.read()
 
@@ -55,7 +55,7 @@ async def connected(port: int, **options: Any) -> AsyncIterator[Client]:
 
 
 def talk(answer: Answer, scenario: Callable[[Client], Awaitable[Any]], limits: Limits = DEFAULT) -> Any:
-    """What `scenario` comes to, in one connection to a server that answers so."""
+    """Start a server with the handler `answer`, run `scenario` on one connection to it, and return the result."""
 
     async def run() -> Any:
         async with serve_tcp("127.0.0.1", 0, answer, limits=limits) as port, connected(port) as client:

@@ -1,8 +1,8 @@
-"""Somebody who asks for a page again and again while something is done to whoever answers.
+"""An HTTP client that sends requests continuously while a test disrupts the server.
 
-As a program (`steady_requests.py PORT [HOST[,HOST...] [NUMBER]]`) it asks until its input ends, `NUMBER` times at once, several
-hosts in turn, and prints the figures: for another network namespace. For each line of input it says how many answers there were
-so far, and how many requests failed.
+To use it in another network namespace, run `steady_requests.py PORT [HOST[,HOST...] [NUMBER]]`. It runs NUMBER clients that
+rotate through the hosts until standard input ends, then prints the totals. For each input line it prints the numbers of
+responses and failures so far.
 """
 
 from __future__ import annotations
@@ -17,8 +17,10 @@ import urllib.request
 
 
 class Requests:
-    """Asks at a port of this host, on a new connection each time, and counts what comes of it. `gap_seconds` is the longest
-    time without an answer."""
+    """Requests a port continuously, on a new connection each time, and counts the results.
+
+    `gap_seconds` is the longest time without a response.
+    """
 
     def __init__(self, port: int, *, page: bytes = b"hello\n", host: str = "127.0.0.1") -> None:
         self.answered = 0
@@ -45,7 +47,7 @@ class Requests:
                 with urllib.request.urlopen(next(self._urls), timeout=5) as answer:
                     assert answer.read() == self._page
             except (OSError, AssertionError) as error:
-                self.failed.append(f"{error!r}, asked at {began:.3f}, for {time.time() - began:.3f} s")
+                self.failed.append(f"{error!r}, sent at {began:.3f}, after {time.time() - began:.3f} s")
                 continue
             now = time.monotonic()
             self.answered, self.gap_seconds, last = self.answered + 1, max(self.gap_seconds, now - last), now

@@ -1,8 +1,8 @@
-"""A Debian as its installer leaves it: no engine, no packet filter, no git; Python and make are all that was added.
+"""A minimal Debian system with only Python and make added: no Docker Engine, packet filter or git.
 
-Its file tree is made by debootstrap, once, and kept in `build/` for the next run. Commands run there as on a machine of its
-own: in namespaces for mounts, processes, names and the network, with /proc, /sys and /dev as usual. Whatever they start or
-mount is gone when they end, also if they are killed. Packages of Python come from a folder: the network has nobody else in it.
+debootstrap builds the file tree once, and it is cached in `build/`. Commands run in their own mount, PID, UTS and network
+namespaces, with the usual /proc, /sys and /dev. Their processes and mounts disappear when they exit, even if they are killed.
+Python packages come from a local directory, because there is no network access.
 """
 
 from __future__ import annotations
@@ -27,7 +27,7 @@ PROJECT = f"{HOME}/stackd"
 PACKAGES = "/srv/packages"
 
 MAKE_SECONDS = 1200
-"""debootstrap takes one minute of CPU, and fetches 60 MB."""
+"""Timeout for debootstrap, which needs one CPU minute and downloads 60 MB."""
 
 _PATH = os.environ.get("PATH", "") + ":/usr/sbin:/sbin"
 _ENTER = """
@@ -48,12 +48,12 @@ exec chroot --userspec="$user:$user" --groups= . "$@"
 
 @dataclass(frozen=True)
 class BareDebian:
-    """A machine with a checkout of the project in the home of a normal user."""
+    """A Debian chroot with a checkout of the project in an unprivileged user's home directory."""
 
     root: Path
 
     def run(self, script: str, *, user: int = USER, seconds: float = 300) -> subprocess.CompletedProcess[str]:
-        """Type these lines into a shell, in the checkout."""
+        """Run a shell script in the chroot's checkout."""
         home = HOME if user else "/root"
         variables = [f"HOME={home}", f"PATH={'/usr/sbin:/sbin:' if not user else ''}/usr/bin:/bin", "LANG=C.UTF-8"]
         variables += ["PIP_NO_INDEX=1", f"PIP_FIND_LINKS={PACKAGES}"]
@@ -72,7 +72,7 @@ class BareDebian:
 
 @contextlib.contextmanager
 def bare_debian() -> Iterator[BareDebian]:
-    """The machine, for the time of the block."""
+    """Provide a fresh Debian chroot for the duration of the block."""
     place = Path(tempfile.mkdtemp(prefix="stackd-debian-"))
     try:
         root = place / "root"
@@ -88,7 +88,7 @@ def bare_debian() -> Iterator[BareDebian]:
 
 
 def _installed() -> Path:
-    """The tree as debootstrap makes it. Two runs at a time make it once."""
+    """Return the cached debootstrap tree, building it if necessary. A lock keeps concurrent runs from building it twice."""
     cache = CHECKOUT / "build" / "bare-debian"
     cache.mkdir(parents=True, exist_ok=True)
     with (cache / "lock").open("w") as lock:
@@ -103,20 +103,20 @@ def _installed() -> Path:
                 stdout=subprocess.DEVNULL,
                 timeout=MAKE_SECONDS,
                 check=True,
-                env={**os.environ, "PATH": _PATH, "DPKG_FORCE": "unsafe-io"},  # power may fail: it is made anew then
+                env={**os.environ, "PATH": _PATH, "DPKG_FORCE": "unsafe-io"},  # no fsync: it can be rebuilt
             )
             draft.rename(root)
         return root
 
 
 def _copy_checkout(target: Path) -> None:
-    """What a clone has, and what isn't committed yet."""
+    """Copy the working tree, including uncommitted files, without caches or build output."""
     ignored = shutil.ignore_patterns(".git", ".venv", ".*_cache", ".hypothesis", "build", "dist", "__pycache__", "*.egg-info")
     shutil.copytree(CHECKOUT, target, ignore=ignored)
 
 
 def _fetch_packages(target: Path) -> None:
-    """Everything that `make env` installs, with the settings that pip has on this machine."""
+    """Download every package that `make env` installs, using this machine's pip settings."""
     fetch = [sys.executable, "-m", "pip", "--quiet", "--disable-pip-version-check", "download", "--dest", str(target)]
     requirements = CHECKOUT / "packaging" / "requirements-dev.txt"
     for wanted in (["--no-deps", "--requirement", str(requirements)], ["setuptools", "wheel"]):

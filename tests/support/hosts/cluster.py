@@ -1,8 +1,8 @@
-"""A real cluster for tests: network namespaces as hosts, on each of them a `stackd daemon` of its own.
+"""A real cluster for tests: each host is a network namespace with its own `stackd daemon`.
 
-Nodes are `RunningNode`s, so everything is looked at from outside: with the command, the local API, the engines. Hosts have
-names (`node1`, ...), since all namespaces are on one machine. Taking a cluster down is killing it: daemons and tasks are ended
-at once, and what they have on the machine is removed, whatever state a test has left them in.
+Nodes are `RunningNode`s, so tests observe them only from outside: through the CLI, the local API and the Docker Engines. Hosts
+get their own hostnames (`node1`, ...), because all namespaces share one machine. Teardown kills all daemons and tasks and
+removes their resources, whatever state a test left them in.
 """
 
 from __future__ import annotations
@@ -36,7 +36,7 @@ PORT = 2377
 
 
 class ClusterNode(RunningNode):
-    """One node: a `stackd daemon` on its host, or what `command` says from the next start on."""
+    """A cluster node that runs `stackd daemon` on its host. A change to `command` takes effect at the next start."""
 
     def __init__(self, home: Path, host: Host, name: str, engine: PrivateDockerd | None = None) -> None:
         super().__init__(home, "process" if engine is None else "docker", engine)
@@ -58,7 +58,7 @@ class ClusterNode(RunningNode):
 
     @property
     def log(self) -> Path:
-        """What the daemon has logged in all its lives."""
+        """Return the path of the daemon's log file, which is kept across restarts."""
         return self.home / "daemon.log"
 
     @property
@@ -67,11 +67,11 @@ class ClusterNode(RunningNode):
 
     @property
     def exit_code(self) -> int | None:
-        """How the daemon has ended, None if it runs; a signal's number is negative."""
+        """Return the daemon's exit code, or None while it runs. A negative value is a signal number."""
         return self._process.poll() if self._process is not None else None
 
     def launch(self) -> subprocess.Popen[bytes]:
-        """Start the daemon without waiting for anything."""
+        """Start the daemon without waiting for it."""
         daemon = [
             *self.command,
             "--data-dir",
@@ -95,14 +95,14 @@ class ClusterNode(RunningNode):
             )
 
     def start_soon(self) -> None:
-        """Start the daemon; `wait_started` returns when it answers."""
+        """Start the daemon in the background. Use `wait_started` to wait until it responds."""
         self._process = self.launch()
 
     def wait_started(self) -> None:
         self.eventually(self._answers, f"{self.name} answers")
 
     def signal(self, number: signal.Signals) -> None:
-        """Pause and resume, for example."""
+        """Send a signal to the daemon, for example to pause or resume it."""
         os.kill(self.pid, number)
 
     def resume(self) -> None:
@@ -110,18 +110,20 @@ class ClusterNode(RunningNode):
 
     @property
     def state(self) -> str:
-        """idle, worker, manager, ..., as the node itself says; "" if it doesn't answer."""
+        """Return the state that the node reports (idle, worker, manager, ...), or "" if it doesn't respond."""
         with contextlib.suppress(StackdError), self.client() as client:
             return client.call(LOCAL_NODE, Empty()).state
         return ""
 
     @property
     def lacks(self) -> str:
-        """What it waits for, as the node itself says: "" once it has its role and a manager serves it. The others may still say
-        how it was before its daemon started."""
+        """Return what the node says it is waiting for, or "" once it has its role and a session with a manager.
+
+        Other nodes may still report its state from before the daemon started.
+        """
         with contextlib.suppress(StackdError), self.client() as client:
             return client.call(LOCAL_NODE, Empty()).message
-        return "an answer"
+        return "a response"
 
     @property
     def id(self) -> str:
@@ -140,7 +142,7 @@ class ClusterNode(RunningNode):
             client.call(JOIN_CLUSTER, request)
 
     def nodes(self) -> dict[str, NodeView]:
-        """The nodes of the cluster by hostname, as this manager sees them."""
+        """Return the cluster's nodes by hostname, as this manager sees them."""
         with self.client() as client:
             return {node.hostname: node for node in client.call(NODES, Empty()).items}
 
@@ -150,7 +152,7 @@ class ClusterNode(RunningNode):
         return [task for task in tasks if task.state == "running"]
 
     def clear(self) -> None:
-        """End the daemon and every task, and remove what they have on the machine. A daemon that lives would start new ones."""
+        """Kill the daemon, then every task, and remove their resources. A running daemon would start new tasks."""
         if self._process is not None:
             with contextlib.suppress(ProcessLookupError):
                 self._process.kill()
@@ -164,19 +166,19 @@ class ClusterNode(RunningNode):
         self._remove_groups()
 
     def _end_proxy(self) -> None:
-        """An entry node's proxy isn't the daemon's child, and has no file of the node's on its command line."""
+        """Stop the ingress proxy. It is not the daemon's child, and its command line doesn't name the data directory."""
         for path in PLACE.glob(f"*/{OWNER}"):
             if path.read_text() == str((self.data / self.executor).resolve()):
                 end_proxy(path.parent)
                 forget(path.parent)
 
     def _end_encryption(self) -> None:
-        """wireguard-go outlives the daemon, and would keep the host's namespace alive; it ends with its device."""
-        with contextlib.suppress(subprocess.CalledProcessError):  # most nodes have none
+        """Stop wireguard-go by deleting its device. It outlives the daemon, and would keep the network namespace alive."""
+        with contextlib.suppress(subprocess.CalledProcessError):  # most nodes have no WireGuard device
             self.host_of.run("ip", "link", "delete", WireGuard(self.data / self.executor).device)
 
     def _is_killed(self) -> bool:
-        """Whether no process is left; those that are get killed."""
+        """Kill the node's remaining processes. Return True if there were none."""
         left = self._all_processes()
         for pid in left:
             with contextlib.suppress(ProcessLookupError):
@@ -184,7 +186,7 @@ class ClusterNode(RunningNode):
         return not left
 
     def _all_processes(self) -> list[int]:
-        """Daemon and monitors, by their command line, and what is in the tasks' control groups."""
+        """Return the PIDs of the daemon and monitors, found by command line, and of all processes in the tasks' cgroups."""
         found = set(self._processes())
         for group in self._groups():
             for path in [group / "cgroup.procs", *group.rglob("cgroup.procs")]:
@@ -211,7 +213,7 @@ class ClusterNode(RunningNode):
 
 
 class Cluster:
-    """Nodes on the hosts of one switch. `form` makes one cluster of them."""
+    """Nodes on the hosts of one virtual switch. `form` joins them into a cluster."""
 
     def __init__(self, home: Path, network: Network, engines: Sequence[PrivateDockerd | None]) -> None:
         self.network = network
@@ -228,14 +230,17 @@ class Cluster:
         return next(node for node in self.nodes if node.name == hostname)
 
     def start(self) -> None:
-        """Start all daemons, all at once."""
+        """Start all daemons concurrently, and wait until they respond."""
         for node in self.nodes:
             node.start_soon()
         for node in self.nodes:
             node.wait_started()
 
     def form(self, managers: int) -> None:
-        """The first node founds a cluster, the others join it: `managers` of all as such. Returns when all are ready."""
+        """Initialize a cluster on the first node, join the others, and wait until all are ready.
+
+        The first `managers` nodes become managers.
+        """
         first = self.nodes[0]
         first.init()
         for place, node in enumerate(self.nodes[1:], 1):
@@ -261,11 +266,11 @@ class Cluster:
         self.eventually(ready, "all nodes are ready")
 
     def managers(self) -> list[ClusterNode]:
-        """The nodes that answer as managers now."""
+        """Return the nodes that currently report themselves as managers."""
         return [node for node in self.nodes if node.is_running and node.state == "manager"]
 
     def leader(self, among: Sequence[ClusterNode] | None = None) -> ClusterNode:
-        """The manager that leads, once there is one."""
+        """Wait until the cluster has a leader, and return it."""
 
         def leading() -> ClusterNode | None:
             for node in among or self.managers():
@@ -275,18 +280,18 @@ class Cluster:
                             return self.named(name)
             return None
 
-        found: ClusterNode = self.eventually(leading, "somebody leads")
+        found: ClusterNode = self.eventually(leading, "the cluster has a leader")
         return found
 
     def eventually(self, look: Callable[[], Any], what: str, seconds: float = WAIT_SECONDS) -> Any:
-        """Look until the result is true; who can't be asked meanwhile is asked again."""
+        """Poll a condition until its result is true, and return the result. Connection errors are retried."""
         return looked_for(look, what, seconds, self.report)
 
     def report(self) -> str:
         return "\n".join(f"===== {node.name} ({node.state or 'silent'})\n{node.report()}" for node in self.nodes)
 
     def close(self) -> None:
-        """Take all nodes down, also when one of them resists."""
+        """Tear down all nodes, even if the teardown of one fails."""
         with contextlib.ExitStack() as stack:
             for node in self.nodes:
                 stack.callback(node.clear)
@@ -301,8 +306,10 @@ def cluster_of(
     started: bool = True,
     network: Network | None = None,
 ) -> Iterator[Cluster]:
-    """`number` hosts with a daemon on each; all of it is gone at the end. `engines` are for the first nodes; the others run
-    tasks as processes. `network` has the hosts, if they are there already."""
+    """Provide `number` hosts with a daemon on each, and remove them afterwards.
+
+    The first nodes use `engines`; the others use the process executor. Pass `network` to use existing hosts.
+    """
     place = home or Path(tempfile.mkdtemp(prefix="stackd-cluster-"))
     try:
         with contextlib.nullcontext(network) if network else network_of_hosts(number) as hosts:

@@ -1,4 +1,4 @@
-"""Containers as Docker Compose makes them, without Compose: what counts are its labels, its names and its network."""
+"""Imitates a Docker Compose project without Compose, by using the same labels, container names and network."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ _LABEL = "com.docker.compose."
 
 
 class ComposeProject:
-    """The project `shop` in `folder`, which `compose.yaml` describes."""
+    """The Compose project `shop`, described by `compose.yaml` in `folder`."""
 
     def __init__(self, dockerd: PrivateDockerd, folder: Path) -> None:
         self._dockerd = dockerd
@@ -20,7 +20,7 @@ class ComposeProject:
         dockerd.docker("network", "create", "--label", f"{_LABEL}project={PROJECT}", "--label", network, f"{PROJECT}_default")
 
     def run(self, service: str, image: str, *command: str, options: tuple[str, ...] = (), number: int = 1) -> str:
-        """Start a container of a service; its id."""
+        """Start a container for a Compose service, and return its ID."""
         labels = {
             "project": PROJECT,
             "service": service,
@@ -34,7 +34,7 @@ class ComposeProject:
         return self._dockerd.docker("run", "--detach", "--restart=unless-stopped", *told, *options, image, *command).strip()
 
     def down(self) -> None:
-        """Remove what is left of it."""
+        """Remove the project's remaining containers and its network."""
         containers = self._dockerd.docker("ps", "-aq", "--filter", f"label={_LABEL}project={PROJECT}").split()
         if containers:
             self._dockerd.docker("rm", "--force", "--volumes", *containers)

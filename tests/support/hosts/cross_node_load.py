@@ -1,4 +1,4 @@
-"""Services on all nodes of a cluster, and clients in several places that ask for its page all the time."""
+"""Load test helpers: services on all nodes of a cluster, and clients that request them from several places."""
 
 from __future__ import annotations
 
@@ -35,12 +35,12 @@ ThreadingHTTPServer.request_queue_size = 100
 signal.signal(signal.SIGTERM, lambda *_: os._exit(0))
 ThreadingHTTPServer(("", 80), Hello).serve_forever()
 """
-"""Dies at once when it is told to stop, whatever it is doing."""
+"""An HTTP server that exits immediately on SIGTERM, even in the middle of a request."""
 
 
 @contextlib.contextmanager
 def process_cluster() -> Iterator[Cluster]:
-    """Three managers that run tasks as processes."""
+    """Start three managers that use the process executor."""
     with cluster_of(3) as cluster:
         cluster.form(managers=3)
         yield cluster
@@ -48,7 +48,7 @@ def process_cluster() -> Iterator[Cluster]:
 
 @contextlib.contextmanager
 def mixed_cluster() -> Iterator[Cluster]:
-    """Three managers. The third has a Docker engine on its host, and runs tasks as containers; the others run processes."""
+    """Start three managers. The third uses the Docker executor, and the others use the process executor."""
     with contextlib.ExitStack() as stack:
         home = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="stackd-cluster-", ignore_cleanup_errors=True)))
         network = stack.enter_context(network_of_hosts(3))
@@ -63,7 +63,7 @@ def mixed_cluster() -> Iterator[Cluster]:
 
 
 SERVICES = {"web": f'ports: ["{PORT}:80"]', "inner": "labels: {reached: by name}"}
-"""Those that are updated, with what they differ in."""
+"""The services that are updated, each with the stack file line that distinguishes it."""
 
 
 def stack(release: str, order: str) -> str:
@@ -92,36 +92,36 @@ services:{services}
 
 
 def deploy(node: ClusterNode, release: str, order: str, *options: str) -> None:
-    """Update the services, and wait for them."""
+    """Deploy a release of the services, and wait for them to converge."""
     file = Path(node.home / "many.yaml")
     file.write_text(stack(release, order))
     _run(node, "apply", *options, "-f", str(file))
 
 
 def process_in(node: ClusterNode, service: str) -> str:
-    """The process that has the namespaces of the node's task of a service."""
+    """Return the PID of the process that holds the namespaces of the service's task on this node."""
     records = [TaskDirectory(path).record() for path in (node.data / "process" / "tasks").iterdir()]
     return next(record.init.split()[0] for record in records if record is not None and record.service == service)
 
 
 def inside(node: ClusterNode, service: str, *command: str) -> str:
-    """What a command says in the node's task of a service."""
+    """Run a command in the namespaces of the service's task on this node, and return its output."""
     return node.host_of.run("nsenter", "--target", process_in(node, service), "--net", "--mount", *command)
 
 
 def lookup(node: ClusterNode, service: str, name: str) -> list[str]:
-    """The IPv4 addresses that a task finds under a name."""
+    """Resolve `name` inside a task, and return its IPv4 addresses."""
     script = f"import socket; print(*sorted({{one[4][0] for one in socket.getaddrinfo('{name}', 80, socket.AF_INET)}}))"
     return inside(node, service, "python3", "-c", script).split()
 
 
 def scale(node: ClusterNode, replicas: int) -> None:
-    """Have each service run so many tasks, and wait for it."""
+    """Scale each service to `replicas`, and wait for it to converge."""
     _run(node, "service", "scale", *(f"many_{name}={replicas}" for name in SERVICES))
 
 
 def roll_back(node: ClusterNode) -> None:
-    """Go back to the release before, and wait for it."""
+    """Roll each service back to its previous release, and wait for it to converge."""
     for name in SERVICES:
         _run(node, "service", "rollback", f"many_{name}")
 
@@ -132,14 +132,13 @@ def _run(node: ClusterNode, *command: str) -> None:
 
 
 def drain(node: ClusterNode, other: ClusterNode) -> None:
-    """Have all tasks leave a node, and let it have some again."""
+    """Drain the node `other`, then make it active again."""
     for availability in ("drain", "active"):
         _run(node, "node", "update", "--availability", availability, other.name)
 
 
 def lose_leader(cluster: Cluster, release: str, order: str) -> None:
-    """Kill the leading daemon while the service is being updated, and start it again. Returns when the update is done and all
-    nodes are there."""
+    """Kill and restart the leader during an update. Return when the update is complete and all nodes are ready."""
     leader = cluster.leader()
     node = next(one for one in cluster.nodes if one is not leader)
     before = {task.id for task in node.running_tasks("many_web")}
@@ -153,13 +152,19 @@ def lose_leader(cluster: Cluster, release: str, order: str) -> None:
 
 
 class Askers:
-    """Clients on a node that ask at its own port, on another one that ask at a third, in a task that ask at the virtual address
-    of the service without ports, and on a host without a daemon that ask at all nodes in turn. Each request is a new
-    connection; `each` of them are under way beside each other in every place."""
+    """HTTP load from four places. Each place runs `each` concurrent clients, with a new connection per request.
+
+    - A node requests its own published port.
+    - A node requests another node's published port.
+    - A task requests the virtual IP of the service that has no published port.
+    - A host outside the cluster requests all nodes in turn.
+    """
 
     def __init__(self, cluster: Cluster, each: int = 1) -> None:
         one, two, three = cluster.nodes[:3]
-        (virtual,) = cluster.eventually(lambda: lookup(two, "many_client", "inner"), "the client's node has the name")
+        (virtual,) = cluster.eventually(
+            lambda: lookup(two, "many_client", "inner"), "the service name resolves in the client task"
+        )
         task = ("nsenter", "--target", process_in(two, "many_client"), "--net")
         outside = cluster.network.add_host(len(cluster.network.hosts))
         places = (
@@ -179,7 +184,7 @@ class Askers:
         ]
 
     def counted(self) -> tuple[int, int]:
-        """How many answers there were so far, and how many requests failed."""
+        """Return the numbers of responses and failed requests so far."""
         counts = []
         for process in self._processes:
             assert process.stdin is not None
@@ -193,6 +198,6 @@ class Askers:
         return self.counted()[0]
 
     def end(self) -> list[tuple[int, list[str]]]:
-        """How many answers each place got, and what failed."""
+        """Stop the clients, and return the response count and the failures for each place."""
         said = [json.loads(process.communicate(timeout=30)[0]) for process in self._processes]
         return [(one["answered"], one["faults"]) for one in said]

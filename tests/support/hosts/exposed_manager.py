@@ -1,7 +1,7 @@
-"""A manager on its three listeners, with members of its cluster on good terms with it, and the means to attack it.
+"""Fixture for security tests: a manager with its three listeners, legitimate cluster members, and hostile-client helpers.
 
-The manager and its certificates are real; everything runs in the test's own process. An `Honest` worker holds a session all
-the while and an honest manager asks now and then: what an attack may not do is to be noticed by them.
+The manager and its certificates are real, and run in the test's process. A legitimate worker (`Honest`) keeps a session open
+throughout, and a legitimate manager makes occasional calls. An attack must not affect either.
 """
 
 from __future__ import annotations
@@ -47,7 +47,7 @@ WAIT_SECONDS = 20.0
 
 
 class LogLines(logging.Handler):
-    """What was logged."""
+    """Logging handler that collects log messages in a list."""
 
     def __init__(self) -> None:
         super().__init__()
@@ -58,7 +58,7 @@ class LogLines(logging.Handler):
 
 
 class Honest:
-    """A worker's session, heartbeat by heartbeat."""
+    """A legitimate worker that sends heartbeats and measures the manager's response time."""
 
     def __init__(self) -> None:
         self.answered = 0
@@ -80,7 +80,7 @@ class Honest:
 
 
 class RaftPort:
-    """The manager's port between managers, with nobody behind it but the list of who was let in."""
+    """The manager's Raft port, without a Raft node behind it. It only records which peers were accepted."""
 
     def __init__(self, host: Host, shown: TlsMaterial) -> None:
         contexts = {server: mutual_context(shown, server=server) for server in (False, True)}
@@ -99,7 +99,7 @@ class RaftPort:
 
 @dataclass
 class Attacked:
-    """The manager under attack. Ports are on the loopback."""
+    """The manager under attack. All its ports are on the loopback interface."""
 
     hosts: Hosts
     host: Host
@@ -117,14 +117,18 @@ class Attacked:
         return TlsMaterial(host.certificate, host.key.pem(), self.host.manager.issuer.roots)
 
     async def call(self, shown: TlsMaterial, name: str, request: msgspec.Struct, named: Caller | None = None) -> str:
-        """ "" if the call succeeds, else the error's code, or gRPC's word where the manager was not reached. `named` is whom
-        the caller claims to call for."""
+        """Call an RPC, and return "" on success, else the error code, or the gRPC status if the manager wasn't reached.
+
+        `named` is the caller on whose behalf the client claims to act.
+        """
         async with secure_channel(self.address, shown) as channel:
             return await outcome(channel, METHOD[name], request, named)
 
     async def raft_refusal(self, shown: TlsMaterial | None, name: str) -> str:
-        """What becomes of a stream to the port between managers, from a member that calls itself `name` and shows that, or
-        no certificate: "" if it is let in, else why not."""
+        """Connect to the Raft port as the peer `name`, with or without a client certificate.
+
+        Return "" if the connection is accepted, else the reason for the refusal.
+        """
         try:
             context = unverified_context() if shown is None else mutual_context(shown, server=False)
             reader, writer = await asyncio.open_connection("127.0.0.1", self.raft.port, ssl=context)
@@ -142,7 +146,7 @@ class Attacked:
             writer.transport.abort()
 
     async def unharmed(self) -> None:
-        """The honest worker is still heard, and who comes now is served."""
+        """Check that the legitimate worker's heartbeats are still renewed, and that new calls are served."""
         before = self.honest.answered
         await self.hosts.until(lambda: self.honest.answered >= before + 2)
         assert await self.call(self.material(self.host), "Info", Empty(), ANN) == ""
@@ -165,7 +169,7 @@ async def outcome(channel: grpc.aio.Channel, method: Method, request: msgspec.St
 
 @asynccontextmanager
 async def attacked(hosts: Hosts) -> AsyncIterator[Attacked]:
-    """The first manager of a cluster on its listeners, and a worker in a session with it."""
+    """Start a cluster's first manager with its listeners, and a worker that has a session with it."""
     host, honest, log = await hosts.found(), Honest(), LogLines()
     worker = await hosts.join(Role.WORKER)
     manager = host.manager
@@ -209,14 +213,14 @@ async def attacked(hosts: Hosts) -> AsyncIterator[Attacked]:
 
 
 async def drained(reader: asyncio.StreamReader) -> None:
-    """Returns once the other side has ended the connection."""
+    """Read and discard data until the peer closes the connection."""
     with contextlib.suppress(OSError):
         while await reader.read(1 << 16):
             pass
 
 
 def attack(story: Callable[[Attacked], Awaitable[None]]) -> None:
-    """Play an attack; afterwards the manager has to be as it was."""
+    """Run an attack scenario, then check that the manager still works."""
 
     async def main(hosts: Hosts) -> None:
         async with attacked(hosts) as manager:

@@ -1,9 +1,8 @@
-"""Network namespaces as hosts: a switch and some hosts on it, each with an interface and an address of its own.
+"""Network namespaces as test hosts, each with its own interface and address on one virtual switch.
 
-Programs run in a host with `enter` (a prefix of the command line; `nsenter` and not `ip netns exec`, which hides the
-control groups). Cables can be pulled: for a whole host, or between two of them, in one direction or in both. Everything is
-in namespaces of its own, so nothing of the machine is touched, and all of it is gone at the end. The programs that were
-started in a host have to be ended by whoever started them.
+Prefix a command with `enter` to run it on a host. This uses `nsenter`, because `ip netns exec` hides the cgroups. A host can be
+disconnected, and traffic between two hosts can be blocked in one or both directions. Everything lives in private namespaces
+that are deleted at the end, so the machine is not affected. The caller must stop the programs that it starts on a host.
 """
 
 from __future__ import annotations
@@ -22,7 +21,7 @@ INTERFACE = "eth0"
 
 @dataclass(frozen=True)
 class Host:
-    """One host; `number` counts from 0."""
+    """One test host. `number` starts at 0."""
 
     number: int
     namespace: str
@@ -33,16 +32,16 @@ class Host:
 
     @property
     def enter(self) -> tuple[str, ...]:
-        """What comes before a command to run it in this host."""
+        """Return the command prefix that runs a command on this host."""
         return ("nsenter", f"--net=/run/netns/{self.namespace}")
 
     def run(self, *command: str) -> str:
-        """Run a command in this host; its output."""
+        """Run a command on this host, and return its output."""
         return _run(*self.enter, *command)
 
 
 class Network:
-    """The switch with its hosts."""
+    """A virtual switch and the hosts connected to it."""
 
     def __init__(self, number: int) -> None:
         self._name = f"sdh{secrets.token_hex(3)}"
@@ -75,18 +74,18 @@ class Network:
         return host
 
     def pull(self, host: Host) -> None:
-        """Pull the host's cable."""
+        """Disconnect the host from the switch."""
         _ip(self._switch, "link", "set", self._port(host), "down")
 
     def narrow(self, host: Host, mtu: int) -> None:
-        """Larger packets from and to the host are lost, and nobody says so."""
+        """Lower the MTU of the host's switch port, so that larger packets are dropped silently."""
         _ip(self._switch, "link", "set", self._port(host), "mtu", str(mtu))
 
     def plug(self, host: Host) -> None:
         _ip(self._switch, "link", "set", self._port(host), "up")
 
     def block(self, source: Host, target: Host) -> None:
-        """Nothing from `source` arrives at `target` any more; the other direction goes on."""
+        """Drop all packets from `source` to `target`. The other direction is not affected."""
         target.run("nft", "add", "rule", "inet", "cut", "input", "ip", "saddr", source.address, "drop")
 
     def separate(self, one: Host, other: Host) -> None:
@@ -94,11 +93,11 @@ class Network:
         self.block(other, one)
 
     def unblock(self, target: Host) -> None:
-        """Everything arrives at `target` again."""
+        """Remove all rules that drop packets sent to `target`."""
         target.run("nft", "flush", "chain", "inet", "cut", "input")
 
     def heal(self) -> None:
-        """All cables are in, nothing is blocked."""
+        """Reconnect all hosts and unblock all traffic."""
         for host in self.hosts:
             self.plug(host)
             self.unblock(host)
@@ -120,7 +119,7 @@ class Network:
 
 @contextlib.contextmanager
 def network_of_hosts(number: int) -> Iterator[Network]:
-    """`number` hosts on one switch, for the time of the block."""
+    """Provide `number` hosts on one switch for the duration of the block."""
     network = Network(number)
     try:
         yield network

@@ -1,8 +1,8 @@
-"""A real node for tests: `stackd up` as a process of its own on one executor, and nothing left of it afterwards.
+"""A real node for tests: `stackd up` in its own process, with one executor, and cleaned up afterwards.
 
-Tests look at it as people do, with the command (`cli`) and through the local API; nothing here reaches into the daemon.
-Waiting is bounded and follows the daemon's own Watch stream where services are concerned. What a node leaves behind once
-it was taken down (containers, monitors, interfaces, mounts, control groups) is a failure of the test that used it.
+Tests observe it as a user would, through the CLI (`cli`) and the local API, never through the daemon's internals. Every wait
+has a timeout; waits for services use the daemon's Watch stream. Anything left after teardown (containers, monitors, interfaces,
+mounts, cgroups) fails the test.
 """
 
 from __future__ import annotations
@@ -41,19 +41,19 @@ Services = dict[str, ServiceView]
 ask_none_but_own()
 
 STACKD = (str(Path(sys.executable).with_name("stackd")),)
-"""The console script of the environment that runs the tests."""
+"""The `stackd` console script of the environment that runs the tests."""
 
 WAIT_SECONDS = 60.0
-"""For whatever is waited for: some hundred times what it takes on a quiet machine."""
+"""Default timeout for waits: several hundred times the usual duration on an idle machine."""
 LOOK_AGAIN_SECONDS = 0.03
 NOT_YET = (StackdError, OSError, LookupError, StopIteration, ValueError, subprocess.SubprocessError)
-"""How a look fails at what isn't there yet, or at somebody who can't be asked for a moment."""
+"""Exceptions that polling retries, because they mean that an object doesn't exist yet or a daemon is briefly unreachable."""
 NOBODY = 65534
-"""The user and group for nodes without root."""
+"""User and group ID of rootless nodes."""
 
 
 class Ended(NamedTuple):
-    """How a command ended."""
+    """Exit code and output of a finished command."""
 
     code: int
     out: str
@@ -64,9 +64,10 @@ class Ended(NamedTuple):
 
 
 class RunningNode:
-    """One node below `home`: sources in `source`, state in `data`. `start`, `stop` and `kill` may follow each other.
+    """A node under `home`, with its stack files in `source` and its state in `data`. It can be restarted repeatedly.
 
-    `uid`: run daemon and commands as this user; it must own `home`."""
+    If `uid` is given, the daemon and commands run as that user, who must own `home`.
+    """
 
     def __init__(self, home: Path, executor: str, engine: PrivateDockerd | None = None, uid: int | None = None) -> None:
         self.home = home
@@ -77,9 +78,9 @@ class RunningNode:
         self.follows: Sequence[str] = (str(self.source),)
         self._uid = uid
         self.program: Sequence[str] = STACKD if uid is None else (program_for(uid).python, "-m", "stackd.cli")
-        """The stackd of daemon and commands; another one counts from the next start on."""
+        """The stackd executable for the daemon and commands. For the daemon, a change takes effect at the next start."""
         self.where: Sequence[str] = ()
-        """What commands begin with that have to run on the host of the node."""
+        """Command prefix that runs a command on the node's host."""
         self._process: subprocess.Popen[bytes] | None = None
         self._bridges: set[str] = set()
         self.source.mkdir()
@@ -92,13 +93,13 @@ class RunningNode:
         return self._process.pid
 
     def start(self) -> RunningNode:
-        """Start the daemon and return when it answers."""
+        """Start the daemon, and wait until it responds."""
         self._process = self.launch()
         self.eventually(self._answers, "the daemon answers")
         return self
 
     def launch(self) -> subprocess.Popen[bytes]:
-        """Start `stackd up` without waiting for anything."""
+        """Start `stackd up` without waiting for it."""
         arguments = ["up", *self.follows, "--data-dir", str(self.data), "--executor", self.executor, "--log-level", "info"]
         if self.engine is not None:
             arguments += ["--docker-host", self.engine.url]
@@ -113,15 +114,15 @@ class RunningNode:
             )
 
     def stop(self) -> int:
-        """End the daemon as Ctrl-C does; its exit code."""
+        """Stop the daemon with SIGINT, and return its exit code."""
         return self._end(signal.SIGINT)
 
     def kill(self) -> None:
-        """Kill the daemon without warning."""
+        """Kill the daemon with SIGKILL."""
         self._end(signal.SIGKILL)
 
     def ended(self) -> int:
-        """Wait until the daemon has ended by itself; its exit code."""
+        """Wait until the daemon exits, and return its exit code."""
         process, self._process = self._process, None
         assert process is not None
         try:
@@ -137,13 +138,13 @@ class RunningNode:
 
     def _answers(self) -> bool:
         assert self._process is not None
-        assert self._process.poll() is None, f"the daemon has ended\n{self.report()}"
+        assert self._process.poll() is None, f"the daemon has exited\n{self.report()}"
         with contextlib.suppress(StackdError), self.client() as client:
             return bool(client.call(VERSION, Empty()).version)
         return False
 
     def _account(self) -> dict[str, Any]:
-        """Popen's arguments for the user that daemon and commands run as."""
+        """Return the Popen arguments for the user that runs the daemon and commands."""
         environment = {**os.environ, "STACKD_HOST": self.host, "STACKD_DATA_DIR": str(self.data)}
         if self._uid is None:
             return {"env": environment}
@@ -159,7 +160,7 @@ class RunningNode:
         return Client(self.host)
 
     def cli(self, *arguments: str | Path, seconds: float = WAIT_SECONDS) -> Ended:
-        """Run the real command against this node."""
+        """Run a real `stackd` command against this node."""
         command = [*self.where, *self.program, *map(str, arguments)]
         done = subprocess.run(
             command, stdin=subprocess.DEVNULL, capture_output=True, text=True, timeout=seconds, check=False, **self._account()
@@ -168,7 +169,7 @@ class RunningNode:
 
     @contextlib.contextmanager
     def cli_in_background(self, *arguments: str | Path) -> Iterator[subprocess.Popen[str]]:
-        """The real command, running for the time of the block."""
+        """Run a real `stackd` command in the background for the duration of the block."""
         process = subprocess.Popen(
             [*self.where, *self.program, *map(str, arguments)],
             stdin=subprocess.DEVNULL,
@@ -184,7 +185,7 @@ class RunningNode:
             process.communicate()
 
     def down(self) -> Ended:
-        """`stackd down`, with or without a daemon."""
+        """Run `stackd down`, whether or not the daemon is running."""
         engine = () if self.engine is None else ("--docker-host", self.engine.url)
         self._bridges.update(self._interfaces())
         return self.cli("down", "--data-dir", self.data, *engine)
@@ -198,11 +199,11 @@ class RunningNode:
             return by_name(client.call(SERVICES, ListRequest()).items)
 
     def tasks(self, service: str) -> list[TaskView]:
-        """The tasks that the service is to have, by slot."""
+        """Return the service's current tasks, ordered by slot."""
         return self._tasks(ListRequest(service=service, history=False))
 
     def history(self, service: str) -> list[TaskView]:
-        """All tasks of the service, also those that are over: by slot, the newest first."""
+        """Return all tasks of the service, including finished ones, ordered by slot and newest first."""
         return self._tasks(ListRequest(service=service))
 
     def _tasks(self, request: ListRequest) -> list[TaskView]:
@@ -216,7 +217,7 @@ class RunningNode:
     # The source
 
     def write(self, name: str, text: str | bytes) -> Path:
-        """Put a file into the source the way editors save: whole or not at all."""
+        """Atomically write a file into the source directory, as editors do."""
         path = self.source / name
         path.parent.mkdir(parents=True, exist_ok=True)
         draft = self.home / "draft"
@@ -225,7 +226,7 @@ class RunningNode:
         return draft.replace(path)
 
     def change(self, service: str, change: Callable[[], object]) -> ServiceView:
-        """Make a change and wait until the service has taken it up and converged."""
+        """Call `change`, then wait until the service has a new version and has converged."""
         before = self.services()[service].version
         change()
         seen = self.until(
@@ -236,8 +237,11 @@ class RunningNode:
     # Waiting
 
     def until(self, true: Callable[[Services], object], what: str, seconds: float = WAIT_SECONDS) -> Services:
-        """Follow the services until `true` of them; returns them. A service that isn't there doesn't fulfil anything. While the
-        daemon lives, a stream that breaks off (another manager leads) is opened again."""
+        """Watch the services until the predicate `true` holds, and return them.
+
+        A missing service counts as false. If the stream breaks while the daemon is running, as after a leader change, it is
+        reopened.
+        """
         deadline, trouble = time.monotonic() + seconds, ""
         while (left := deadline - time.monotonic()) > 0 and (self._process is None or self._process.poll() is None):
             with self.client() as client:
@@ -254,19 +258,19 @@ class RunningNode:
                 finally:
                     overdue.cancel()
             time.sleep(LOOK_AGAIN_SECONDS)
-        raise AssertionError(f"not within {seconds} s: {what}{trouble}\n{self.report()}")
+        raise AssertionError(f"timed out after {seconds} s waiting for: {what}{trouble}\n{self.report()}")
 
     def converged(self, *names: str) -> Services:
         """Wait until these services have converged."""
         return self.until(lambda services: all(services[name].converged for name in names), f"{', '.join(names)} converged")
 
     def eventually(self, look: Callable[[], T], what: str, seconds: float = WAIT_SECONDS) -> T:
-        """Look until the result is true; returns it."""
+        """Poll a condition until its result is true, and return the result."""
         return looked_for(look, what, seconds, self.report)
 
     @contextlib.contextmanager
     def watching(self) -> Iterator[list[Services]]:
-        """Everything the daemon says of its services in the block: filled meanwhile, complete afterwards."""
+        """Collect every snapshot of the services during the block. The list is complete once the block exits."""
         seen: list[Services] = []
         first = threading.Event()
         client = self.client()
@@ -287,7 +291,7 @@ class RunningNode:
             reader.join()
 
     def report(self) -> str:
-        """All that helps to understand a failure."""
+        """Return diagnostics for a failure message: the daemon's log, sources, services, tasks and events."""
         log = (self.home / "daemon.log").read_text(errors="replace")[-4000:] if (self.home / "daemon.log").exists() else ""
         lines = [f"--- daemon's log\n{log}"]
         with contextlib.suppress(StackdError):
@@ -297,10 +301,10 @@ class RunningNode:
             lines += ["--- events", *(f"{one.at} {one.kind} {one.subject} {one.message}" for one in self.events()[-30:])]
         return "\n".join(lines)
 
-    # Taking down
+    # Teardown
 
     def close(self) -> None:
-        """Take everything down and make sure of it. Raises AssertionError if the node left anything behind."""
+        """Tear the node down. Raises AssertionError if it left anything behind."""
         try:
             if self.data.exists():
                 done = self.down()
@@ -312,7 +316,7 @@ class RunningNode:
             self._clear()
 
     def _clear(self) -> None:
-        """Whatever happened, end the daemon and the tasks."""
+        """Kill the daemon and its tasks unconditionally."""
         if self._process is not None and self._process.poll() is None:
             self._process.kill()
             self._process.wait()
@@ -325,7 +329,7 @@ class RunningNode:
             subprocess.run(["ip", "link", "delete", interface], check=False, capture_output=True)
 
     def leftovers(self) -> list[str]:
-        """What this node has on the host outside of its directory."""
+        """Return the resources that this node has on the host outside its directory."""
         group = f"stackd-{_digest(self.data / 'process')}"
         groups = [path for place in ("*/", "") for path in Path("/sys/fs/cgroup").glob(f"{place}{group}")]
         mounts = [line for line in Path("/proc/self/mountinfo").read_text().splitlines() if f"{self.data}/" in line]
@@ -334,7 +338,7 @@ class RunningNode:
         return [*processes, *map(str, groups), *mounts, *network, *self.containers(), *self._secrets()]
 
     def _processes(self) -> list[int]:
-        """Those with the data directory in their command line: daemon and monitors."""
+        """Return the PIDs of the daemon and monitors, which have the data directory in their command line."""
         place = str(self.data).encode()
         return [int(path.parent.name) for path in Path("/proc").glob("[0-9]*/cmdline") if place in _content(path)]
 
@@ -345,14 +349,14 @@ class RunningNode:
         return [link["ifname"] for link in json.loads(said) if str(self.data) in link.get("ifalias", "")]
 
     def _tables(self) -> list[str]:
-        """The firewall tables of this node's bridges."""
+        """Return the nftables tables of this node's bridges."""
         if not self._bridges:
             return []
         said = subprocess.run(["nft", "list", "tables"], capture_output=True, text=True, check=True).stdout
         return [line for line in said.splitlines() if line.split()[-1] in self._bridges]
 
     def containers(self) -> list[str]:
-        """Every container of this node on the engine."""
+        """Return the IDs of all Docker containers of this node."""
         if self.engine is None or not (self.data / "docker/id").exists():
             return []
         return self.engine.docker("ps", "--all", "--quiet", "--filter", f"label=stackd.data={self._engine_id()}").split()
@@ -370,7 +374,7 @@ class RunningNode:
 def running_node(
     executor: str, engine: PrivateDockerd | None = None, *, uid: int | None = None, started: bool = True
 ) -> Iterator[RunningNode]:
-    """A node in a directory of its own; all of it is gone at the end."""
+    """Provide a node in a temporary directory, and remove both afterwards."""
     home = Path(tempfile.mkdtemp(prefix="stackd-node-"))
     try:
         node = RunningNode(home, executor, engine, uid)
@@ -380,7 +384,7 @@ def running_node(
         try:
             yield node.start() if started else node
         except BaseException:
-            with contextlib.suppress(Exception):  # the first failure is the one to tell
+            with contextlib.suppress(Exception):  # report the original failure, not the teardown's
                 node.close()
             raise
         node.close()
@@ -393,7 +397,7 @@ def by_name(services: Sequence[ServiceView]) -> Services:
 
 
 def looked_for(look: Callable[[], T], what: str, seconds: float, report: Callable[[], str]) -> T:
-    """What `look` gives as soon as that is true; a look that comes too early is made again."""
+    """Poll a condition until its result is true, and return the result. Exceptions in `NOT_YET` are retried."""
     deadline = time.monotonic() + seconds
     while True:
         trouble = ""
@@ -403,13 +407,15 @@ def looked_for(look: Callable[[], T], what: str, seconds: float, report: Callabl
         except NOT_YET as error:
             trouble = f" ({error!r})"
         if time.monotonic() > deadline:
-            raise AssertionError(f"not within {seconds} s: {what}{trouble}\n{report()}")
+            raise AssertionError(f"timed out after {seconds} s waiting for: {what}{trouble}\n{report()}")
         time.sleep(LOOK_AGAIN_SECONDS)
 
 
 def free_port(row: int = 1) -> int:
-    """A port that nobody listens on now, the first of so many in a row. It is below those that the kernel gives away: one of
-    these may be somebody's before it is used."""
+    """Return the first of `row` consecutive free ports.
+
+    They are below the ephemeral range, where the kernel could give a port to another socket before the test uses it.
+    """
     while True:
         first = random.SystemRandom().randrange(10_000, 30_000)
         with contextlib.ExitStack() as stack, contextlib.suppress(OSError):
@@ -419,7 +425,7 @@ def free_port(row: int = 1) -> int:
 
 
 def http(port: int) -> str:
-    """What the web server on the port answers; "" if nothing does."""
+    """Return the response body from a local HTTP port, or "" if the request fails."""
     try:
         with urllib.request.urlopen(f"http://127.0.0.1:{port}/", timeout=2) as answer:
             body: bytes = answer.read()
@@ -429,12 +435,12 @@ def http(port: int) -> str:
 
 
 def alive(pid: int) -> bool:
-    """Whether the process runs (a zombie doesn't)."""
+    """Return True if the process is running and is not a zombie."""
     return bool(_content(Path(f"/proc/{pid}/cmdline")))
 
 
 def _digest(path: Path) -> str:
-    """The id of a process executor's directory, as its control groups carry it."""
+    """Return the hash of a process executor's directory, as used in its cgroup names."""
     return hashlib.sha256(os.fsencode(path)).hexdigest()[:12]
 
 

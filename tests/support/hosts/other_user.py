@@ -1,7 +1,7 @@
-"""The program as another user can run it: an interpreter and an import path that this user may read.
+"""Finds an interpreter and an import path with which another user can run stackd.
 
-The environment of the tests may lie in root's home, and a checkout in a folder that only its owner may enter. Then checkout
-and libraries are copied, once per run, to a temporary folder that everybody may read.
+The test environment may be in root's home directory, or the checkout may be private. In that case the checkout and libraries
+are copied, once per run, to a world-readable temporary directory.
 """
 
 from __future__ import annotations
@@ -26,7 +26,7 @@ NEEDED = "import stackd.cli.main, grpc, msgspec, pytest, ruamel.yaml"
 
 @dataclass(frozen=True)
 class Program:
-    """`python` runs `root`/stackd with `path` as its PYTHONPATH."""
+    """An interpreter (`python`), the checkout that it runs (`root`), and its PYTHONPATH (`path`)."""
 
     python: str
     root: Path
@@ -38,7 +38,7 @@ class Program:
 
 
 def as_user(uid: int) -> dict[str, Any]:
-    """Arguments of subprocess calls that run as `uid` and nothing else; none where we are that user."""
+    """Return subprocess arguments that run a command as `uid` without extra groups, or {} if that is the current user."""
     if uid == os.geteuid():
         return {}
     return {"user": uid, "group": uid, "extra_groups": ()}
@@ -46,14 +46,14 @@ def as_user(uid: int) -> dict[str, Any]:
 
 @functools.cache
 def program_for(uid: int) -> Program:
-    """A program that `uid` can run. Raises AssertionError where there is none, which is no reason to skip."""
+    """Return a stackd installation that `uid` can run. Raises AssertionError instead of skipping if there is none."""
     for program in _candidates():
         with contextlib.suppress(OSError, subprocess.CalledProcessError):
             environment = {"PATH": "/usr/sbin:/usr/bin:/sbin:/bin", **program.environment}
             command = [program.python, "-c", NEEDED]
             subprocess.run(command, check=True, capture_output=True, cwd="/", env=environment, timeout=60, **as_user(uid))
             return program
-    raise AssertionError(f"no Python {_version()} here that user {uid} may run with what the tests need")
+    raise AssertionError(f"cannot find a {_version()} with the test dependencies that user {uid} can run")
 
 
 def _version() -> str:

@@ -1,6 +1,6 @@
-"""A real swarm that runs nothing, to see whether the files of `stackd import swarm` mean what the swarm has.
+"""A real Docker Swarm for checking that the files from `stackd import swarm` reproduce the original stack.
 
-Its node takes no tasks, so that no image is needed. Stack files are deployed by the official client.
+Its only node is drained, so no images are needed. The Docker CLI deploys the stack files.
 """
 
 from __future__ import annotations
@@ -27,11 +27,11 @@ ABSENT = (None, "", 0, False, [], {})
 
 
 class NotDeployableError(Exception):
-    """The official client or the swarm refuses the file as it is."""
+    """The Docker CLI or the swarm rejected the stack file."""
 
 
 class Swarm:
-    """A swarm of one node that takes no tasks."""
+    """A Docker Swarm with a single, drained node."""
 
     def __init__(self, dockerd: PrivateDockerd) -> None:
         self._dockerd = dockerd
@@ -40,7 +40,7 @@ class Swarm:
         dockerd.docker("node", "update", "--availability", "drain", dockerd.docker("node", "ls", "--quiet").strip())
 
     def deploy(self, file: Path) -> None:
-        """Deploy a stack file as the official client does, with nothing but PATH and HOME set."""
+        """Deploy a stack file with the Docker CLI, with only PATH and HOME set."""
         command = ["docker", "-H", self.url, "stack", "deploy", "--detach", "--resolve-image=never", "-c", file.name, STACK]
         environment = {"PATH": os.environ["PATH"], "HOME": str(file.parent)}
         done = subprocess.run(
@@ -50,7 +50,7 @@ class Swarm:
             raise NotDeployableError(" ".join(done.stderr.split())[-300:])
 
     def make_external(self, file: Path) -> None:
-        """Create what the file takes to be there."""
+        """Create the external networks, configs and secrets that the stack file refers to."""
         command = ["docker", "stack", "config", "-c", file.name]
         environment = {"PATH": os.environ["PATH"], "HOME": str(file.parent)}
         done = subprocess.run(command, cwd=file.parent, env=environment, capture_output=True, check=False, timeout=60)
@@ -70,14 +70,14 @@ class Swarm:
             self._dockerd.docker(kind, "create", name, "-", data=b"made up")
 
     def supply(self, secrets: list[str]) -> None:
-        """Make the secrets that an imported file takes to be there: its reader's first step."""
+        """Create the secrets that an imported stack file expects, as a user would before deploying it."""
         known = set(self._dockerd.docker("secret", "ls", "--format", "{{.Name}}").split())
         for name in secrets:
             if name not in known:
                 self._dockerd.docker("secret", "create", name, "-", data=b"made up")
 
     def holds(self) -> dict[str, Any]:
-        """What the stack has, by kind and name, with names in place of ids and without what says nothing."""
+        """Return the stack's objects by kind and name, with IDs replaced by names and empty values omitted."""
         found = {kind: self._inspect(kind, LABEL) for kind in ("service", "network", "config")}
         names = {one["Id"]: one["Name"] for one in self._inspect("network")}
         names |= {one["ID"]: one["Spec"]["Name"] for kind in ("config", "secret") for one in self._inspect(kind)}
@@ -89,12 +89,12 @@ class Swarm:
         return dict(_plain(specs, names))
 
     def clear(self) -> None:
-        """Remove everything, also what the stack had found there."""
+        """Remove all services, networks, configs and secrets, including external ones."""
         for kind in KINDS:
             self._remove(kind)
 
     def _remove(self, kind: str) -> None:
-        """A network can't go before the last trace of its services has."""
+        """Remove all objects of one kind. This retries, because a network can't be removed until its services are gone."""
         deadline = time.monotonic() + LIMIT_SECONDS
         while names := self._names(kind):
             done = subprocess.run(["docker", "-H", self.url, kind, "rm", *names], capture_output=True, text=True, check=False)
@@ -113,7 +113,7 @@ class Swarm:
 
 
 def _plain(value: Any, names: dict[str, str]) -> Any:
-    """A value in a form that can be compared: lists whose order means nothing are sorted."""
+    """Normalize a value for comparison: replace IDs by names, drop empty values and sort unordered lists."""
     if isinstance(value, dict):
         inner = ((key, _plain(item, names)) for key, item in value.items())
         return {key: sorted(item, key=str) if key in _SETS else item for key, item in inner if item not in ABSENT}
@@ -134,7 +134,7 @@ def differences(before: Any, after: Any, path: str = "") -> Iterator[str]:
 
 
 def compare(swarm: Swarm, file: Path) -> list[str]:
-    """What is different after the stack has been imported and deployed from the new file."""
+    """Deploy a stack, import it, redeploy it from the imported file, and return the differences."""
     swarm.make_external(file)
     swarm.deploy(file)
     before = swarm.holds()

@@ -1,6 +1,7 @@
-"""Hosts that are in a real swarm and, beside it, in a cluster of stackd: for moves from one to the other under load.
+"""Hosts that belong to both a real Docker Swarm and a stackd cluster, for migration tests under load.
 
-Swarm has its usual ports, stackd others. Published ports are those of hosts (`mode: host`): Swarm's own mesh needs IPVS.
+Swarm uses its default ports, and stackd uses others. Ports are published with `mode: host`, because Swarm's routing mesh needs
+IPVS.
 """
 
 from __future__ import annotations
@@ -24,13 +25,13 @@ from tests.support.images.rootfs import busybox_archive
 IMAGE = "busybox:1"
 STACKD_PORT = 3377
 WEB, DB = 8090, 8091
-"""Their published ports."""
+"""Published ports of the `web` and `db` services."""
 
 _SERVE = "echo hello > /index.html; trap 'exit 0' TERM; httpd -f -p 80 -h / & wait"
 
 
 def moved_file() -> str:
-    """The same stack as people might want it in stackd: `web` has fewer tasks than there are hosts, and answers on all."""
+    """Return the stack file as adapted for stackd: `web` has fewer tasks than there are hosts, but responds on all of them."""
     body = json.loads(stack_file())
     replicas = {"replicas": 2, "placement": {"max_replicas_per_node": 1}}
     body["services"]["web"] |= {"ports": [f"{WEB}:80"], "deploy": replicas}
@@ -38,7 +39,10 @@ def moved_file() -> str:
 
 
 def stack_file(*wanted: str) -> str:
-    """`web` on every host, without data; `db` somewhere, which writes down each of its starts. `wanted` are all by default."""
+    """Return a stack file with the `wanted` services, or both by default.
+
+    `web` is global and stateless. `db` has one task, and logs each start to its volume.
+    """
     web = {
         "image": IMAGE,
         "command": ["sh", "-c", _SERVE],
@@ -56,14 +60,14 @@ def stack_file(*wanted: str) -> str:
 
 
 class SwarmHosts:
-    """The hosts; `cluster` is stackd's, whose first node is also the swarm's manager."""
+    """Hosts in both clusters. `cluster` is the stackd cluster, whose first node is also the Swarm manager."""
 
     def __init__(self, cluster: Cluster, engines: Sequence[PrivateDockerd]) -> None:
         self.cluster = cluster
         self.engines = engines
 
     def deploy(self, name: str, file: Path) -> None:
-        """Have Swarm run a stack; returns when it does."""
+        """Deploy a stack to Swarm, and wait until it runs."""
         manager = self.engines[0]
         manager.docker("stack", "deploy", "--detach", "--resolve-image=never", "-c", str(file), name)
         wait_until(lambda: self._runs(name), 120, f"Swarm runs {name}")
@@ -74,12 +78,12 @@ class SwarmHosts:
         return bool(counts) and all(running == wanted != "0" for running, _, wanted in counts)
 
     def running(self, service: str) -> list[int]:
-        """The hosts on which containers of Swarm run for a service."""
+        """Return the numbers of the hosts that run Swarm containers of the service."""
         chosen = ("ps", "--filter", f"label=com.docker.swarm.service.name={service}", "--format", '{{.Label "stackd.task"}}.')
         return [number for number, engine in enumerate(self.engines) if "." in engine.docker(*chosen).split()]
 
     def do(self, *command: str | Path) -> str:
-        """Type a command of stackd on the first host."""
+        """Run a stackd command on the first host, and return its output."""
         done = self.cluster[0].cli(*command, seconds=120)
         assert done.code == 0, f"{done.err}\n{self.cluster.report()}"
         return done.out
@@ -106,7 +110,7 @@ def swarm_hosts(number: int) -> Iterator[SwarmHosts]:
 
 @contextlib.contextmanager
 def _engine(host: Host) -> Iterator[PrivateDockerd]:
-    """One that leaves its swarm at the end: that starts new containers for those which are removed."""
+    """Start a dockerd that leaves its swarm at teardown. Otherwise Swarm would replace the removed containers."""
     with private_dockerd(namespace=host.namespace, hostname=f"node{host.number + 1}", firewall=True) as engine:
         try:
             yield engine
@@ -127,14 +131,14 @@ def _form_swarm(hosts: Sequence[Host], engines: Sequence[PrivateDockerd]) -> Non
 
 
 def answers(where: Host, port: int, host: str) -> bool:
-    """Whether somebody answers a request from a host at another one."""
+    """Return True if an HTTP request from the host `where` to `host` succeeds."""
     ask = f"import urllib.request; urllib.request.urlopen('http://{host}:{port}/', timeout=2).read()"
     return subprocess.run([*where.enter, sys.executable, "-c", ask], capture_output=True, check=False).returncode == 0
 
 
 @contextlib.contextmanager
 def asking(where: Host, port: int, *hosts: str) -> Iterator[dict[str, Any]]:
-    """Requests from a host at these others in turn, as long as the block lasts; their figures are there afterwards."""
+    """Send requests from `where` to `hosts` in turn during the block. The yielded dict holds the totals afterwards."""
     told: dict[str, Any] = {}
     command = [*where.enter, sys.executable, steady_requests.__file__, str(port), ",".join(hosts)]
     with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as process:

@@ -1,7 +1,7 @@
-"""Gives a Python program a clock that is off: put this directory on PYTHONPATH and name a file in WRONG_CLOCK.
+"""Offsets a Python program's wall clock. Put this directory on PYTHONPATH, and name a file in WRONG_CLOCK.
 
-The file holds eight bytes, the nanoseconds that are added to the time of day (a signed little-endian number); it may be written
-to at any moment. Monotonic clocks stay right, as they do on a host whose time is set.
+The file holds the offset in nanoseconds, as a signed little-endian 64-bit integer, and may be changed at any time. Monotonic
+clocks are not affected, as on a host whose time is set.
 """
 
 from __future__ import annotations

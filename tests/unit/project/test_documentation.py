@@ -1,4 +1,4 @@
-"""Links between the pages lead somewhere, and every command and file that a page or a message names exists."""
+"""Checks that documentation links resolve, and that commands and files named in pages and messages exist."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ _ANYTHING = "..."
 
 
 def anchors(page: Path) -> set[str]:
-    """The names that a page's headings have in links."""
+    """Return the link anchors of a page's headings."""
     return {re.sub(r"[^\w -]", "", heading.lower()).replace(" ", "-") for heading in _HEADING.findall(page.read_text())}
 
 
@@ -45,7 +45,7 @@ def commands(page: Path) -> Iterator[str]:
 
 
 def unknown(line: str) -> str:
-    """The first word of a command line that stackd doesn't know, "" if it knows all."""
+    """Return the first subcommand or option in a command line that stackd doesn't have, or "" if all exist."""
     words = shlex.split(line)[1:]
     command: click.Command = cli
     context = click.Context(cli)
@@ -62,18 +62,18 @@ def unknown(line: str) -> str:
     return next((option for option in given if option not in options), "")
 
 
-def test_every_link_leads_somewhere() -> None:
+def test_every_documentation_link_resolves() -> None:
     assert [link for page in PAGES for link in broken_links(page)] == []
 
 
-def test_every_command_that_is_named_exists() -> None:
+def test_every_command_in_the_documentation_exists() -> None:
     named = {(str(page.relative_to(ROOT)), line) for page in PAGES for line in commands(page)}
     assert len(named) > 200
     assert [(page, line, word) for page, line in sorted(named) if (word := unknown(line))] == []
 
 
 def texts(module: Path) -> Iterator[str]:
-    """The strings of a module, without docstrings; what is filled in later is anything."""
+    """Yield a module's string literals, except docstrings, with placeholders replaced by "..."."""
     nodes = list(ast.walk(ast.parse(module.read_text())))
     docstrings = {node.value for node in nodes if isinstance(node, ast.Expr)}
     for node in set(nodes) - docstrings:
@@ -83,14 +83,14 @@ def texts(module: Path) -> Iterator[str]:
             yield re.sub(r"\{\w*\}", _ANYTHING, node.value)
 
 
-def test_every_command_that_a_hint_names_exists() -> None:
+def test_every_command_in_an_error_hint_exists() -> None:
     modules = ROOT.glob("stackd/**/*.py")
     named = {(module.name, line) for module in modules for text in texts(module) for line in _QUOTED.findall(text)}
     assert len(named) > 150
     assert [(module, line, word) for module, line in sorted(named) if (word := unknown(line)) and _ANYTHING not in word] == []
 
 
-def test_every_file_of_the_project_that_is_named_exists() -> None:
+def test_every_project_file_named_in_docs_or_code_exists() -> None:
     files = [*PAGES, *(path for top in ("stackd", "tests", "benchmarks") for path in ROOT.glob(f"{top}/**/*.py"))]
     named = {(file.name, path) for file in files for path in _FILE.findall(file.read_text())}
     assert len(named) > 10

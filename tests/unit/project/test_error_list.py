@@ -1,7 +1,7 @@
-"""stackd/cli/errors.md lists exactly the error codes that the program can raise or store.
+"""Checks that stackd/cli/errors.md lists exactly the error codes that stackd can raise or store.
 
-The codes are read from the source, not by running it. The rule that makes this possible: whatever takes an error code (an
-error class, a record, a function that builds one) calls that parameter or field `code`.
+The codes are found by static analysis. This relies on a convention: every error class, record or function that takes an error
+code calls the parameter or field `code`.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ CODE = re.compile(r"[a-z]+(\.[a-z][a-z_]*){1,3}")
 LISTED = re.compile(r"^\| `([a-z._]+)` \|", re.MULTILINE)
 
 NOT_THE_PROGRAM = {"simulation"}
-"""Packages whose errors nobody meets outside of the tests."""
+"""Packages whose errors occur only in tests."""
 
 
 @functools.cache
@@ -33,7 +33,7 @@ def trees() -> dict[Path, ast.Module]:
 
 @functools.cache
 def takers() -> dict[str, set[int]]:
-    """What takes a code, by name: the positions at which callers write it (apart from the keyword `code`)."""
+    """Return the positions of the `code` parameter for each function or class that has one, by name."""
     modules = trees().values()
     found: dict[str, set[int]] = {}
     classes = [node for module in modules for node in ast.walk(module) if isinstance(node, ast.ClassDef)]
@@ -43,7 +43,7 @@ def takers() -> dict[str, set[int]]:
                 _note(found, node.name, _parameters(node))
     for node in classes:
         _note(found, node.name, _fields(node))
-    for _ in classes:  # subclasses take what their bases take, however deep
+    for _ in classes:  # subclasses inherit the `code` parameter, at any depth
         known = len(found)
         for node in classes:
             bases = [base.id for base in node.bases if isinstance(base, ast.Name) and base.id in found]
@@ -76,7 +76,7 @@ def _fields(node: ast.ClassDef) -> list[str]:
 
 
 def codes_in(module: ast.Module) -> Iterator[str]:
-    """Every code that is written in the module where a code is taken."""
+    """Yield every literal error code that the module passes or assigns as `code`."""
     constants = {
         target.id: node.value
         for node in module.body
@@ -96,7 +96,7 @@ def codes_in(module: ast.Module) -> Iterator[str]:
 
 
 def _loop_values(loop: ast.For) -> Iterator[ast.expr]:
-    """The codes of a loop such as `for state, code in ((..., "a.b"), (..., "c.d"))`."""
+    """Yield the codes of a loop such as `for state, code in ((..., "a.b"), (..., "c.d"))`."""
     if not isinstance(loop.target, ast.Tuple) or not isinstance(loop.iter, ast.Tuple):
         return
     names = [name.id for name in loop.target.elts if isinstance(name, ast.Name)]
@@ -108,7 +108,7 @@ def _code_arguments(call: ast.Call) -> Iterator[ast.expr]:
     yield from (keyword.value for keyword in call.keywords if keyword.arg == "code")
     match call.func:
         case ast.Name(id=name) | ast.Attribute(attr=name):
-            if name == "__init__":  # super().__init__ of an error with a code of its own
+            if name == "__init__":  # super().__init__ of an error class with a fixed code
                 yield from call.args[:1]
             yield from (call.args[position] for position in takers().get(name, ()) if position < len(call.args))
 
@@ -127,7 +127,7 @@ def codes_in_source() -> set[str]:
 
 
 def computed_codes() -> Iterator[str]:
-    """Where a code is put together from pieces, so that nobody could find it in the source."""
+    """Yield the locations where an error code is built with an f-string, which makes it unsearchable."""
     for path, module in trees().items():
         for node in ast.walk(module):
             if isinstance(node, ast.Call) and any(isinstance(it, ast.JoinedStr) for it in _code_arguments(node)):
@@ -138,23 +138,23 @@ def codes_in_document() -> list[str]:
     return LISTED.findall(DOCUMENT.read_text())
 
 
-def test_every_code_of_the_program_is_listed() -> None:
+def test_every_error_code_in_the_source_is_documented() -> None:
     assert sorted(codes_in_source() - set(codes_in_document())) == []
 
 
-def test_every_listed_code_is_one_of_the_program() -> None:
+def test_every_documented_error_code_exists_in_the_source() -> None:
     assert sorted(set(codes_in_document()) - codes_in_source()) == []
 
 
-def test_no_code_is_listed_twice() -> None:
+def test_no_error_code_is_documented_twice() -> None:
     assert [code for code, times in Counter(codes_in_document()).items() if times > 1] == []
 
 
-def test_no_code_is_put_together_from_pieces() -> None:
+def test_no_error_code_is_built_with_an_f_string() -> None:
     assert list(computed_codes()) == []
 
 
-def test_codes_are_listed_under_their_area() -> None:
+def test_error_codes_are_documented_under_the_heading_of_their_prefix() -> None:
     area = ""
     for line in DOCUMENT.read_text().splitlines():
         if line.startswith("## "):

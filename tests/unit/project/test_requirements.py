@@ -1,4 +1,4 @@
-"""The files below `packaging/` that say exactly which releases are installed hold what pyproject.toml asks for."""
+"""The pinned requirements files in `packaging/` satisfy the dependencies in pyproject.toml."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ EXTRAS = {name: [Requirement(line) for line in lines] for name, lines in PROJECT
 
 
 def pinned(name: str) -> dict[str, str]:
-    """The releases that a file names."""
+    """Return the pinned version of each package in a requirements file."""
     lines = re.findall(r"^([\w.-]+)==([^\s;]+)", (ROOT / "packaging" / name).read_text(), re.MULTILINE)
     return dict(lines)
 
@@ -29,7 +29,7 @@ def pinned(name: str) -> dict[str, str]:
         ("requirements-lowest.txt", [*NEEDED, *EXTRAS["test"]]),
     ],
 )
-def test_each_file_has_a_release_of_all_that_is_asked_for(name: str, asked: list[Requirement]) -> None:
+def test_each_requirements_file_pins_a_matching_version_of_every_dependency(name: str, asked: list[Requirement]) -> None:
     releases = pinned(name)
     wrong = [
         str(one)
@@ -39,13 +39,13 @@ def test_each_file_has_a_release_of_all_that_is_asked_for(name: str, asked: list
     assert wrong == [], "`make lock` writes the files anew"
 
 
-def test_every_release_has_its_hash_and_no_file_names_a_registry() -> None:
+def test_requirements_files_have_hashes_and_no_registry_urls() -> None:
     for path in (ROOT / "packaging").glob("requirements*.txt"):
         text = path.read_text()
         assert "://" not in text
         assert len(pinned(path.name)) == len(re.findall(r"\\\n    --hash=sha256:[0-9a-f]{64}(?: \\\n    --hash=\S+)*\n", text))
 
 
-def test_nodes_get_the_releases_that_were_tested() -> None:
+def test_production_requirements_pin_the_same_versions_as_the_dev_requirements() -> None:
     tested = pinned("requirements-dev.txt")
     assert {name: tested.get(name) for name in pinned("requirements.txt")} == pinned("requirements.txt")

@@ -12,7 +12,7 @@ _DEFINED = re.compile(r"^ *(?:async )?def (test_\w+)", re.MULTILINE)
 _NAMED = re.compile(r"`(test_\w+)`")
 
 
-def test_every_rule_names_tests_and_they_exist() -> None:
+def test_every_test_named_in_the_rules_table_exists() -> None:
     defined = {name for path in TESTS.rglob("test_*.py") for name in _DEFINED.findall(path.read_text())}
     defined |= {name for path in TESTS.rglob("*_contract.py") for name in _DEFINED.findall(path.read_text())}
     rules = [line for line in PAGE.read_text().splitlines() if line.startswith("| ") and "`test_" in line]

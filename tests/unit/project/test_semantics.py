@@ -1,4 +1,4 @@
-"""Every section that a comment cites is in docs/semantics.md, and nothing else is."""
+"""docs/semantics.md contains exactly the sections that the code cites."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ def headings(name: str) -> list[str]:
     return re.findall(r"^##+ (.+)$", (DOCS / name).read_text("utf-8"), re.MULTILINE)
 
 
-def test_the_sections_are_those_that_the_code_cites() -> None:
+def test_semantics_sections_match_the_citations_in_the_code() -> None:
     written = {heading.split()[0] for heading in headings("semantics.md")}
     groups = {number for number in written if any(other.startswith(f"{number}.") for other in written)}
     assert cited() <= written
