@@ -8,9 +8,8 @@ manager is elected. An agent that reaches a manager that doesn't lead is told so
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncGenerator, Callable, Coroutine, Sequence
+from collections.abc import AsyncGenerator, Callable, Sequence
 from contextlib import aclosing
-from typing import Any
 
 from stackd.api.agent.messages import FromAgent, FromManager, Goodbye, LogLine
 from stackd.api.control.swarm_migration import SwarmRequest, SwarmView
@@ -20,6 +19,7 @@ from stackd.base.ids import NodeId
 from stackd.base.time import Duration, Instant
 from stackd.engine.state.model import Node, Task
 from stackd.engine.state.store import Changes
+from stackd.manager.core.controller import Controller
 from stackd.manager.core.interfaces import OpenBlob
 from stackd.manager.core.writer import Writer
 from stackd.manager.dispatcher.dispatcher import HEARTBEAT, Dispatcher, turn_away
@@ -30,9 +30,6 @@ from stackd.net.desired_state import Known, NetworkSight
 from stackd.raft.consensus import Consensus
 
 NOT_LEADING = "this manager does not lead"
-
-LeaderDuty = Callable[[], Coroutine[Any, Any, None]]
-"""Runs until it is cancelled."""
 
 
 class LeaderRole:
@@ -47,15 +44,17 @@ class LeaderRole:
         open_blob: OpenBlob,
         leader_address: Callable[[], str],
         heartbeat: Duration = HEARTBEAT,
-        duties: Sequence[LeaderDuty] = (),
+        controllers: Sequence[Controller] = (),
         now: Now | None = None,
+        on_failure: Callable[[str], None] = lambda _name: None,
     ) -> None:
         self._writer = writer
         self._consensus = consensus
         self._open_blob = open_blob
         self._leader_address = leader_address
         self._heartbeat = heartbeat
-        self._duties = duties
+        self.controllers = controllers
+        self._on_failure = on_failure
         self._now = now
         self._dispatcher: Dispatcher | None = None
         writer.listen(self._notice)
@@ -136,8 +135,8 @@ class LeaderRole:
         await self._writer.wait_ready()
         self._dispatcher = Dispatcher(self._writer.view, self._writer.submit, self._open_blob, self._heartbeat, self._now)
         async with asyncio.TaskGroup() as group:
-            for duty in self._duties:
-                group.create_task(duty(), name="duty of the leader")
+            for controller in self.controllers:
+                group.create_task(controller.run(self._on_failure), name=f"controller {controller.name}")
             await self._dispatcher.run()
 
     def _lay_down(self, group: asyncio.TaskGroup) -> None:
@@ -149,3 +148,5 @@ class LeaderRole:
     def _notice(self, changes: Changes) -> None:
         if self._dispatcher is not None:
             self._dispatcher.notice(changes)
+            for controller in self.controllers:
+                controller.notice(changes)

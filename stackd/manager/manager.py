@@ -27,7 +27,7 @@ from stackd.manager.cluster.handlers import ClusterControl
 from stackd.manager.cluster.join import Joiners
 from stackd.manager.cluster.role_manager import MEMBERS_SECONDS, RoleManager
 from stackd.manager.cluster.state_backup import Backups
-from stackd.manager.core.controller import Duty
+from stackd.manager.core.controller import Controller
 from stackd.manager.core.peers import Managers
 from stackd.manager.core.reply import accepted
 from stackd.manager.core.writer import Meter, Writer
@@ -37,7 +37,7 @@ from stackd.manager.images.registry_logins import login_for
 from stackd.manager.ingress.acme_orders import Claims
 from stackd.manager.ingress.certificates import LOOK_SECONDS as CERTIFICATES_SECONDS
 from stackd.manager.ingress.certificates import NameCertificates
-from stackd.manager.leader import LeaderDuty, LeaderRole
+from stackd.manager.leader import LeaderRole
 from stackd.manager.notify.sender import LOOK_SECONDS, NEWSWORTHY, Telling
 from stackd.manager.sources.handlers import opened_credentials
 from stackd.manager.volumes.auto_restore import LostVolumes
@@ -69,7 +69,7 @@ class Manager:
         clock: SteadyClock,
         entropy: Entropy,
         *,
-        duties: Sequence[LeaderDuty] = (),
+        controllers: Sequence[Controller] = (),
         heartbeat: Duration = HEARTBEAT,
         meter: Meter | None = None,
     ) -> None:
@@ -104,17 +104,18 @@ class Manager:
         claims = Claims(self._view, writer.submit, key, clock, self._settled, lambda: writer.applied.index)
         roles = RoleManager(self._view, writer.submit, members, self.managers)
         rotation = RootRotation(self._view, writer.submit, self.issuer)
-        own = (
-            Duty("roles", writer, (Node, NodeStatus), roles.look, MEMBERS_SECONDS),
-            Duty("root rotation", writer, (Authority, Node, NodeStatus), rotation.look),
-            Duty(
-                "certificates",
-                writer,
-                (Certificate, Cluster, Node, Service),
-                NameCertificates(self._view, writer.submit, key, clock, claims).look,
-                CERTIFICATES_SECONDS,
-            ),
-            Duty("news", writer, NEWSWORTHY, Telling(writer, key, clock).look, LOOK_SECONDS),
+        certificates = NameCertificates(self._view, writer.submit, key, clock, claims)
+        controllers = (
+            Controller("roles", roles.look, (Node, NodeStatus), MEMBERS_SECONDS),
+            Controller("root-rotation", rotation.look, (Authority, Node, NodeStatus)),
+            Controller("certificates", certificates.look, (Certificate, Cluster, Node, Service), CERTIFICATES_SECONDS),
+            Controller("notifications", Telling(writer, key, clock).look, NEWSWORTHY, LOOK_SECONDS),
+            claims.controller,
+            claims.renewal_controller,
+            BackupSchedule(writer, backups, clock).controller,
+            LostVolumes(writer, backups, clock).controller,
+            ClusterBackups(writer, states, backups, clock).controller,
+            *controllers,
         )
         self.role = LeaderRole(
             writer,
@@ -122,15 +123,9 @@ class Manager:
             key.open_blob,
             lambda: self.managers.leader_address,
             heartbeat,
-            (
-                *(duty.run for duty in own),
-                claims.run,
-                BackupSchedule(writer, backups, clock).run,
-                LostVolumes(writer, backups, clock).run,
-                ClusterBackups(writer, states, backups, clock).run,
-                *duties,
-            ),
+            controllers,
             clock.now,
+            meter.controller_failed if meter is not None else lambda _name: None,
         )
         writer.listen(self.access.notice)
         writer.listen(self.autolock.notice)

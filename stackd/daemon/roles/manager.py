@@ -36,7 +36,6 @@ from stackd.content.carrier import Carrier
 from stackd.daemon.roles.advertise import keep_address
 from stackd.daemon.roles.base import ALONE, MANAGER, REMOVED
 from stackd.daemon.roles.control_factory import ControlFactory
-from stackd.daemon.roles.initial_source import Naming
 from stackd.daemon.roles.manager_client import Reach
 from stackd.daemon.roles.sources import Following
 from stackd.daemon.roles.tag_lookup import TagAsking
@@ -227,15 +226,15 @@ async def managing(
         following = Following(controls.options, foundation.node_id, keys.cluster, clock)
         asking = TagAsking(home, lambda: manager.writer.view, keys.cluster.open_blob)
         tags = Tags(lambda: manager.writer.view, asking.ask)
-        duties = (following.run, tags.run)
-        manager = Manager(foundation, clock, random.SystemRandom(), duties=duties, meter=controls.metrics)
+        controllers = (following.controller, tags.controller)
+        manager = Manager(foundation, clock, random.SystemRandom(), controllers=controllers, meter=controls.metrics)
         contents = Contents(carrier, manager.writer, member, manager.managers, _holding(network))
         following.attach(manager.writer, contents, tags)
         if network is not None:
             copy.follow(manager.writer)
         ending = asyncio.Event()
         async with asyncio.TaskGroup() as group:
-            life = group.create_task(outlive(_live(manager, contents, network, following.naming), ending), name="manager")
+            life = group.create_task(outlive(_live(manager, contents, network, following), ending), name="manager")
             control = controls.control(manager, keys, following, contents, tags)
             role = ManagerRole(manager, member, control, contents, group, network, renew_expired, controls.called)
             async with role.listening():
@@ -257,15 +256,16 @@ def _holding(network: Network | None) -> Hold:
     return hold
 
 
-async def _live(manager: Manager, contents: Contents, network: Network | None, naming: Naming) -> None:
+async def _live(manager: Manager, contents: Contents, network: Network | None, following: Following) -> None:
     """Everything that a manager does until cancelled."""
     async with asyncio.TaskGroup() as group:
         group.create_task(manager.run(), name="manager's parts")
         group.create_task(contents.run(), name="contents")
+        group.create_task(following.raise_if_refused(), name="initial source")
         if network is not None:
             address = keep_address(manager.managers, manager.consensus, network.advertise, network.credentials.material)
             group.create_task(address, name="own address")
-            group.create_task(naming.tell(manager.managers, network.credentials.material), name="own source")
+            group.create_task(following.naming.tell(manager.managers, network.credentials.material), name="own source")
 
 
 async def outlive(life: Coroutine[Any, Any, None], ending: asyncio.Event) -> None:

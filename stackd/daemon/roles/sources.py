@@ -26,6 +26,7 @@ from stackd.engine.state.view import View
 from stackd.gitops.runner import Origin, SourceRunner, Sources
 from stackd.gitops.snapshot import SourceSnapshot
 from stackd.gitops.source_git import GitLocation, GitSource
+from stackd.manager.core.controller import Controller
 from stackd.manager.core.lookup import node_name
 from stackd.manager.core.writer import Writer
 from stackd.manager.deploy.image_tags import Tags
@@ -88,8 +89,10 @@ MIRRORS = "git"
 
 
 class Following:
-    """The leader's duty to follow the sources (`run`), and what clients ask of them (`manager.control.handlers.SourceControl`). Give it
-    the writer before it runs."""
+    """Controller that runs a poller for each source on the leader. Implements `SourceControl` for the sync handlers.
+
+    Call `attach` before the controller runs.
+    """
 
     def __init__(self, options: UpOptions, node_id: NodeId, key: RootKey, clock: Clock) -> None:
         self.naming = Naming(asked_source(options, node_id))
@@ -106,6 +109,8 @@ class Following:
         self._turn = asyncio.Lock()
         self._has_begun = asyncio.Event()
         self._is_over = False
+        self._refusals: asyncio.Queue[StackdError] = asyncio.Queue()
+        self.controller = Controller("sources", self.run)
 
     def attach(self, writer: Writer, contents: Contents | None = None, tags: Tags | None = None) -> None:
         self._writer, self._contents, self._tags = writer, contents, tags
@@ -115,7 +120,11 @@ class Following:
         assert self._writer is not None
         writer = self._writer
         await self._wait_for_agent(writer)
-        await self.naming.record(writer)
+        try:
+            await self.naming.record(writer)
+        except StackdError as error:
+            self._refusals.put_nowait(error)
+            return
         if self._is_over:
             return
         self._sources, self._followed = Sources(), {}
@@ -131,6 +140,10 @@ class Following:
         finally:
             self._has_begun.clear()
             self._sources = Sources()
+
+    async def raise_if_refused(self) -> None:
+        """Raise the error if the cluster refuses the source named on the command line. Retrying cannot help."""
+        raise await self._refusals.get()
 
     async def _catch_up(self, writer: Writer) -> None:
         """Follow exactly what the cluster knows by now."""

@@ -5,7 +5,6 @@ Whoever can open the target has the cluster's key then, unless autolock is on: i
 
 from __future__ import annotations
 
-import asyncio
 import logging
 import tempfile
 from pathlib import Path
@@ -19,6 +18,7 @@ from stackd.engine.admit.inputs import ReportBackup
 from stackd.engine.state.status import VolumeBackup
 from stackd.engine.state.values import SYSTEM
 from stackd.manager.cluster.state_backup import Backups
+from stackd.manager.core.controller import Controller
 from stackd.manager.core.writer import Writer
 from stackd.manager.volumes.backup_policy import next_due
 from stackd.manager.volumes.backups import VolumeBackups
@@ -42,21 +42,20 @@ class ClusterBackups:
         self._states = states
         self._targets = targets
         self._clock = clock
+        self.controller = Controller("cluster-backups", self._reconcile, (), LOOK_SECONDS, delay_seconds=LOOK_SECONDS)
 
-    async def run(self) -> None:
-        while True:
-            await asyncio.sleep(LOOK_SECONDS)
-            cluster = self._writer.view.cluster
-            if cluster is None or cluster.backup is None:
-                continue
-            try:
-                due = next_due(cluster.backup, cluster.created_at, cluster.last_backup)
-                if due is not None and due <= self._clock.now():
-                    await self._note(cluster.backup, await self._back_up(cluster.backup))
-            except (StackdError, OSError) as error:
-                text = error.message if isinstance(error, StackdError) else str(error)
-                log.warning("the cluster's state is not backed up: error=%s", text)
-                await self._note(cluster.backup, None, text)
+    async def _reconcile(self) -> None:
+        cluster = self._writer.view.cluster
+        if cluster is None or cluster.backup is None:
+            return
+        try:
+            due = next_due(cluster.backup, cluster.created_at, cluster.last_backup)
+            if due is not None and due <= self._clock.now():
+                await self._note(cluster.backup, await self._back_up(cluster.backup))
+        except (StackdError, OSError) as error:
+            text = error.message if isinstance(error, StackdError) else str(error)
+            log.warning("the cluster's state is not backed up: error=%s", text)
+            await self._note(cluster.backup, None, text)
 
     async def _back_up(self, settings: BackupSettings) -> Made:
         repository = self._targets.opened(self._targets.target(settings.to))

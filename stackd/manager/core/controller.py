@@ -1,7 +1,8 @@
-"""Something that the leader sees to: it looks whenever rows of certain tables change, and every so often if that isn't all.
+"""The control loop behind all background work of the leader.
 
-What it finds is what counts, not why it looks: a look that was missed, or a leader that went away in the middle of one, costs
-nothing but time. Looks that are due while one is under way are one.
+A controller is level-triggered: each pass reads the current state, so a missed or interrupted pass only costs time, and changes
+that arrive during a pass are coalesced into one further pass. An exception never leaves a controller, so a bug in one feature
+cannot stop the manager.
 """
 
 from __future__ import annotations
@@ -14,53 +15,93 @@ from stackd.base.errors import StackdError
 from stackd.engine.state.model import Row
 from stackd.engine.state.store import Changes
 from stackd.engine.state.view import TABLE_OF
-from stackd.manager.core.writer import Writer
+from stackd.util.retry import Backoff, wait_event
 
 log = logging.getLogger(__name__)
 
 RETRY_SECONDS = 1.0
-"""Pause after a look that failed."""
+"""Delay after a failed pass. It doubles with each further failure, up to the controller's interval or `MAX_RETRY_SECONDS`."""
+
+MAX_RETRY_SECONDS = 60.0
 
 
-class Duty:
-    """Calls `look` while `run` is running. `kinds` are the records on which it depends; if it depends on more than is on
-    record, it looks again after `look_seconds` at the latest."""
+class Controller:
+    """A loop that calls `reconcile` after `delay_seconds`, when a row of a type in `watches` changes, and at least every
+    `interval_seconds`. `name` appears in logs and as a metric label."""
 
     def __init__(
         self,
         name: str,
-        writer: Writer,
-        kinds: tuple[type[Row], ...],
-        look: Callable[[], Awaitable[None]],
-        look_seconds: float | None = None,
+        reconcile: Callable[[], Awaitable[None]],
+        watches: tuple[type[Row], ...] = (),
+        interval_seconds: float | None = None,
+        *,
+        delay_seconds: float = 0.0,
     ) -> None:
-        self._name = name
-        self._kinds = kinds
-        self._tables = {TABLE_OF[kind] for kind in kinds}
-        self._look = look
-        self._look_seconds = look_seconds
+        self.name = name
+        self.reconcile = reconcile
+        self.last_error: Exception | None = None
+        """The most recent exception of a pass or job. A later successful pass does not clear it."""
+        self.jobs: dict[str, asyncio.Task[None]] = {}
+        """The running background jobs, by key."""
+        self._watches = watches
+        self._tables = {TABLE_OF[kind] for kind in watches}
+        self._interval_seconds = interval_seconds
+        self._delay_seconds = delay_seconds
         self._due = asyncio.Event()
-        writer.listen(self._notice)
+        self._group: asyncio.TaskGroup
+        self._on_failure: Callable[[str], None]
 
-    async def run(self) -> None:
-        """See to it until cancelled."""
+    async def run(self, on_failure: Callable[[str], None] = lambda _name: None) -> None:
+        """Reconcile until cancelled. `on_failure` is called with the controller's name for each failed pass or job."""
+        self._on_failure = on_failure
+        backoff = Backoff(RETRY_SECONDS, min(self._interval_seconds or MAX_RETRY_SECONDS, MAX_RETRY_SECONDS))
+        await asyncio.sleep(self._delay_seconds)
+        async with asyncio.TaskGroup() as self._group:
+            while True:
+                self._due.clear()
+                if await self._attempt(self.reconcile):
+                    backoff.reset()
+                    await wait_event(self._due, self._interval_seconds)
+                else:
+                    await asyncio.sleep(backoff.next_delay())
+
+    def wake(self) -> None:
+        """Request another pass."""
         self._due.set()
-        while True:
-            try:
-                async with asyncio.timeout(self._look_seconds):
-                    await self._due.wait()
-            except TimeoutError:
-                pass  # it is time for a look all the same
-            self._due.clear()
-            try:
-                await self._look()
-            except StackdError as error:
-                log.info("must wait: duty=%s code=%s reason=%s", self._name, error.code, error.message)
-                await asyncio.sleep(RETRY_SECONDS)
-                self._due.set()
 
-    def _notice(self, changes: Changes) -> None:
-        if any(isinstance(row, self._kinds) for row in changes.puts) or any(
+    def notice(self, changes: Changes) -> None:
+        """Request another pass if an applied entry changed a watched row."""
+        if any(isinstance(row, self._watches) for row in changes.puts) or any(
             table in self._tables for table, _ in changes.deletes
         ):
             self._due.set()
+
+    def start_job(self, key: str, job: Callable[[], Awaitable[None]]) -> None:
+        """Run slow work in the background, unless a job with this key is running. Call this from `reconcile`.
+
+        Jobs are cancelled with the controller. A failed job is recorded like a failed pass, but is not retried.
+        """
+
+        async def run_job() -> None:
+            await self._attempt(job)
+
+        if key not in self.jobs:
+            self.jobs[key] = self._group.create_task(run_job(), name=f"{self.name} {key}")
+            self.jobs[key].add_done_callback(lambda _: self.jobs.pop(key))
+
+    async def _attempt(self, work: Callable[[], Awaitable[None]]) -> bool:
+        """Run `work` and return True if it succeeded. Log and count any exception."""
+        try:
+            await asyncio.ensure_future(work())  # its own task: a TaskGroup that fails in it may leave `cancelling()` set
+        except Exception as error:
+            if (task := asyncio.current_task()) is not None and task.cancelling():
+                raise asyncio.CancelledError from error  # an error during cleanup must not swallow the cancellation
+            self.last_error = error
+            self._on_failure(self.name)
+            if isinstance(error, StackdError):
+                log.info("controller failed: controller=%s code=%s reason=%s", self.name, error.code, error.message)
+            else:
+                log.exception("controller failed unexpectedly: controller=%s", self.name)
+            return False
+        return True

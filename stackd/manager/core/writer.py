@@ -54,6 +54,10 @@ class Meter(Protocol):
         """A decision could not be stored."""
         ...
 
+    def controller_failed(self, controller: str) -> None:
+        """Count a failed pass or job of a controller."""
+        ...
+
 
 class Writer:
     """Owns the store. `run()` applies what is committed and, while this member leads, decides. `decide` is `step`, or

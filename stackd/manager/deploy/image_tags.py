@@ -17,6 +17,7 @@ from stackd.engine.state.manifest import ServiceManifest, StackManifest
 from stackd.engine.state.model import Service, SpecRow
 from stackd.engine.state.view import View
 from stackd.images.reference import stored_name
+from stackd.manager.core.controller import Controller
 from stackd.manager.deploy.staging import Prepared
 from stackd.spec.digest import spec_digest
 from stackd.spec.stack import CONTAINER, ContainerSpec, FileRef, TaskSpec
@@ -50,6 +51,7 @@ class Tags:
         self._ask = ask
         self._latest: dict[str, str] = {}
         """What there was at the last look, by image."""
+        self.controller = Controller("image-tags", self.look, (), LOOK_SECONDS, delay_seconds=FIRST_LOOK_SECONDS)
 
     # When services are defined
 
@@ -110,13 +112,6 @@ class Tags:
         return {image: answer.result() for image, answer in asking.items() if answer in done}
 
     # Newer images
-
-    async def run(self) -> None:
-        """The leader's duty: look for newer images until cancelled."""
-        await asyncio.sleep(FIRST_LOOK_SECONDS)
-        while True:
-            await self.look()
-            await asyncio.sleep(LOOK_SECONDS)
 
     async def look(self) -> None:
         images = sorted({spec.container.image for _, spec in self._pinned()})

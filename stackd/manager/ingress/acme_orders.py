@@ -13,6 +13,7 @@ import zlib
 from collections import defaultdict
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable
 from contextlib import asynccontextmanager
+from functools import partial
 from typing import Any
 
 import msgspec
@@ -29,6 +30,7 @@ from stackd.ingress import dns_hook as hook
 from stackd.ingress import reachability as reach
 from stackd.ingress.acme import LETS_ENCRYPT, LIMITED, AcmeClient, AcmeError, Order, life_of, new_key
 from stackd.ingress.acme_challenges import BY_DNS, challenge_for, record_of, text_of
+from stackd.manager.core.controller import Controller
 from stackd.manager.core.interfaces import FileKeeper, Submit
 from stackd.manager.ingress.key_labels import ACCOUNT, seal_of
 from stackd.manager.networks.endpoints import address_of
@@ -92,39 +94,24 @@ class Claims:
         self._records: defaultdict[str, asyncio.Lock] = defaultdict(asyncio.Lock)
         """One name at a time where several are proved by one record: some programs replace it instead of adding to it."""
         self._wanted: list[str] = []
-        self._due = asyncio.Event()
+        self.controller = Controller("acme-orders", self._reconcile)
+        self.renewal_controller = Controller("acme-renewal-info", self._heed_suggestions, (), SUGGESTIONS_SECONDS)
 
     def want(self, hosts: Iterable[str]) -> None:
         """These names are to have a new certificate."""
         self._wanted = list(hosts)
-        self._due.set()
+        self.controller.wake()
 
-    async def run(self) -> None:
-        """See to what is wanted, until cancelled. A name that takes long keeps no other waiting."""
-        async with asyncio.TaskGroup() as group:
-            group.create_task(self._heed_suggestions())
-            under_way: dict[str, asyncio.Task[None]] = {}
-            while True:
-                await self._due.wait()
-                self._due.clear()
-                under_way = {host: task for host, task in under_way.items() if not task.done()}
-                under_way |= {host: group.create_task(self._try(host)) for host in self._wanted if host not in under_way}
-
-    async def _try(self, host: str) -> None:
-        try:
-            await self.claim(host)
-        except StackdError as error:
-            log.info("must wait: host=%s code=%s reason=%s", host, error.code, error.message)
-        except Exception:
-            log.exception("certificate not asked for: host=%s", host)  # other names go on
+    async def _reconcile(self) -> None:
+        """Start one job for each host name, so that a slow order does not delay the others."""
+        for host in self._wanted:
+            self.controller.start_job(host, partial(self.claim, host))
 
     async def _heed_suggestions(self) -> None:
-        while True:
-            try:
-                await self.heed_suggestions()
-            except (StackdError, LookupError, TypeError, ValueError) as error:
-                log.info("the authority doesn't say when to renew: error=%s", error)
-            await asyncio.sleep(SUGGESTIONS_SECONDS)
+        try:
+            await self.heed_suggestions()
+        except (StackdError, LookupError, TypeError, ValueError) as error:  # no quick retry: ACME servers have rate limits
+            log.info("the authority doesn't say when to renew: error=%s", error)
 
     async def heed_suggestions(self) -> None:
         """Have certificates renewed when the authority wants that, each at its own moment of the time that it names."""

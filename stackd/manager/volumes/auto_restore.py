@@ -3,7 +3,6 @@ out on another node, and they run there. What the lost node had is kept there, s
 
 from __future__ import annotations
 
-import asyncio
 import logging
 from collections.abc import Iterator
 from typing import NamedTuple
@@ -17,6 +16,7 @@ from stackd.engine.state.model import Service
 from stackd.engine.state.status import Volume
 from stackd.engine.state.values import SYSTEM, Availability, NodeState
 from stackd.engine.state.view import View
+from stackd.manager.core.controller import Controller
 from stackd.manager.core.writer import Writer
 from stackd.manager.volumes.backups import VolumeBackups, label_of
 from stackd.manager.volumes.moves import company_of
@@ -82,21 +82,20 @@ class LostVolumes:
         self._backups = backups
         self._clock = clock
         self._not_before: dict[str, Instant] = {}
+        self.controller = Controller("auto-restore", self._reconcile, (), LOOK_SECONDS, delay_seconds=LOOK_SECONDS)
 
-    async def run(self) -> None:
-        """One after the other: a node that is lost has mostly one database."""
-        while True:
-            await asyncio.sleep(LOOK_SECONDS)
-            now = self._clock.now()
-            for one in list(lost(self._writer.view, now)):
-                name = one.copies[0].name
-                if self._not_before.get(name, now) > now:
-                    continue
-                try:
-                    await self._bring_back(one)
-                except StackdError as error:
-                    self._not_before[name] = after(now, RETRY)
-                    log.warning("not restored: volume=%s retry_seconds=%s error=%s", name, RETRY // SECOND, error.message)
+    async def _reconcile(self) -> None:
+        """Restore lost volumes one at a time: a lost node usually holds only one database."""
+        now = self._clock.now()
+        for one in list(lost(self._writer.view, now)):
+            name = one.copies[0].name
+            if self._not_before.get(name, now) > now:
+                continue
+            try:
+                await self._bring_back(one)
+            except StackdError as error:
+                self._not_before[name] = after(now, RETRY)
+                log.warning("not restored: volume=%s retry_seconds=%s error=%s", name, RETRY // SECOND, error.message)
 
     async def _bring_back(self, one: Lost) -> None:
         view = self._writer.view

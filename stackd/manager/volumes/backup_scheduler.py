@@ -2,16 +2,17 @@
 
 from __future__ import annotations
 
-import asyncio
 import logging
 from collections import Counter, defaultdict
 from datetime import UTC, datetime
+from functools import partial
 
 from stackd.api.agent.volumes import Tidy
 from stackd.base.errors import StackdError
 from stackd.base.time import SECOND, Clock, Instant
 from stackd.engine.state.status import Volume
 from stackd.engine.state.values import SYSTEM, NodeState
+from stackd.manager.core.controller import Controller
 from stackd.manager.core.writer import Writer
 from stackd.manager.volumes.backup_policy import Scheduled, due_at, scheduled
 from stackd.manager.volumes.backups import VolumeBackups, label_of
@@ -32,22 +33,15 @@ class BackupSchedule:
         self._writer = writer
         self._backups = backups
         self._clock = clock
-        self._running: set[str] = set()
+        self.controller = Controller("volume-backups", self._reconcile, (), LOOK_SECONDS)
         self._users: Counter[str] = Counter()
         self._untidy: defaultdict[str, dict[str, tuple[Volume, Tidy]]] = defaultdict(dict)
         self._tidied: set[str] = set()
         """The targets that are being tidied up."""
 
-    async def run(self) -> None:
-        self._running.clear()
-        self._users.clear()
-        self._tidied.clear()
-        async with asyncio.TaskGroup() as group:
-            while True:
-                for one in self._due():
-                    self._running.add(one.copy.key)
-                    group.create_task(self._serve(one), name=f"backup of {one.copy.name}")
-                await asyncio.sleep(LOOK_SECONDS)
+    async def _reconcile(self) -> None:
+        for one in self._due():
+            self.controller.start_job(one.copy.key, partial(self._serve, one))
 
     def _due(self) -> list[Scheduled]:
         """Those that can begin now."""
@@ -56,11 +50,12 @@ class BackupSchedule:
         for one in scheduled(view):
             status = view.node_statuses.get(one.copy.node_id)
             is_there = status is not None and status.state is NodeState.READY
-            if is_there and one.copy.key not in self._running and self._place(one) not in self._tidied:
+            if is_there and one.copy.key not in self.controller.jobs and self._place(one) not in self._tidied:
                 due = self._due_at(one)
                 if due is not None and due <= now:
                     found.append(one)
-        return found[: max(0, AT_ONCE - len(self._running))]
+        running = len(self.controller.jobs) - len(self._tidied)  # a job that only removes old snapshots doesn't count
+        return found[: max(0, AT_ONCE - running)]
 
     def _place(self, one: Scheduled) -> str:
         """The name of the target, also where the file leaves it out."""
@@ -85,14 +80,10 @@ class BackupSchedule:
             async for _ in steps:
                 pass
             self._untidy[place][label_of(self._writer.view, one.copy)] = one.copy, self._tidying(one)
-        except Exception as error:
-            if not isinstance(error, StackdError):
-                log.exception("backup broke: volume=%s", one.copy.name)
-                return  # and the leader goes on
+        except StackdError as error:
             log.warning("no backup: volume=%s code=%s error=%s", one.copy.name, error.code, error.message)
         finally:
             self._users[place] -= 1
-            self._running.discard(one.copy.key)
         if not self._users[place]:
             await self._tidy(place)
 

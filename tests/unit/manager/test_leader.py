@@ -14,9 +14,9 @@ from stackd.base.errors import Unavailable
 from stackd.engine.state.model import Node
 from stackd.engine.state.store import Store
 from stackd.engine.state.values import NodeState
-from stackd.manager.core.controller import RETRY_SECONDS, Duty
+from stackd.manager.core.controller import RETRY_SECONDS, Controller
 from stackd.manager.core.writer import Writer
-from stackd.manager.leader import NOT_LEADING, LeaderDuty, LeaderRole
+from stackd.manager.leader import NOT_LEADING, LeaderRole
 from stackd.raft.ensemble import Ensemble, Pace
 from stackd.simulation.loop import EPOCH, VirtualClock, run
 from tests.support.builders.manager import NODE, a_hello, opened
@@ -39,7 +39,7 @@ class Manager:
         return agent, await agent.receive()
 
 
-def scenario(story: Callable[[Manager], Awaitable[None]], *duties: LeaderDuty) -> None:
+def scenario(story: Callable[[Manager], Awaitable[None]], *controllers: Controller) -> None:
     """The story of a manager that leads to begin with."""
 
     async def whole() -> None:
@@ -48,7 +48,7 @@ def scenario(story: Callable[[Manager], Awaitable[None]], *duties: LeaderDuty) -
         await here.start()
         await there.start()
         writer = Writer(Store(), here, VirtualClock(), random.Random(1))
-        role = LeaderRole(writer, here, opened, lambda: here.known_leader, duties=duties)
+        role = LeaderRole(writer, here, opened, lambda: here.known_leader, controllers=controllers)
         async with asyncio.TaskGroup() as group:
             parts = [group.create_task(writer.run()), group.create_task(role.run())]
             ensemble.depose("here")
@@ -125,23 +125,23 @@ def test_a_leader_that_is_elected_again_takes_agents_again() -> None:
 def test_duties_last_as_long_as_the_leadership() -> None:
     under_way: list[str] = []
 
-    async def duty() -> None:
-        under_way.append("duty")
+    async def reconcile() -> None:
+        under_way.append("pass")
         try:
             await asyncio.Event().wait()
         finally:
-            under_way.remove("duty")
+            under_way.remove("pass")
 
     async def story(manager: Manager) -> None:
-        assert under_way == ["duty"]
+        assert under_way == ["pass"]
         manager.ensemble.depose("there")
         await asyncio.sleep(0.1)
         assert under_way == []
         manager.ensemble.depose("here")
         await asyncio.sleep(0.1)
-        assert under_way == ["duty"]
+        assert under_way == ["pass"]
 
-    scenario(story, duty)
+    scenario(story, Controller("endless", reconcile))
 
 
 def test_a_look_that_fails_is_made_again_and_rows_that_matter_bring_one_on() -> None:
@@ -153,8 +153,6 @@ def test_a_look_that_fails_is_made_again_and_rows_that_matter_bring_one_on() -> 
             raise Unavailable("raft.member.change_pending", "not now")
 
     async def story(manager: Manager) -> None:
-        duty = Duty("nodes", manager.writer, (Node,), look)
-        task = manager.group.create_task(duty.run())
         await asyncio.sleep(0.1)
         assert len(looks) == 1
         await asyncio.sleep(2 * RETRY_SECONDS)
@@ -164,9 +162,8 @@ def test_a_look_that_fails_is_made_again_and_rows_that_matter_bring_one_on() -> 
         assert len(looks) == 3
         await asyncio.sleep(10)
         assert len(looks) == 3
-        task.cancel()
 
-    scenario(story)
+    scenario(story, Controller("nodes", look, (Node,)))
 
 
 def test_what_depends_on_more_than_records_is_looked_at_every_so_often() -> None:
@@ -176,10 +173,7 @@ def test_what_depends_on_more_than_records_is_looked_at_every_so_often() -> None
         looks.append(asyncio.get_running_loop().time())
 
     async def story(manager: Manager) -> None:
-        duty = Duty("members", manager.writer, (), look, look_seconds=1.0)
-        task = manager.group.create_task(duty.run())
         await asyncio.sleep(3.5)
         assert len(looks) == 4
-        task.cancel()
 
-    scenario(story)
+    scenario(story, Controller("members", look, (), 1.0))
