@@ -8,25 +8,20 @@ manager is elected. An agent that reaches a manager that doesn't lead is told so
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncGenerator, Callable, Sequence
-from contextlib import aclosing
+from collections.abc import Callable, Sequence
 
-from stackd.api.agent.messages import FromAgent, FromManager, Goodbye, LogLine
-from stackd.api.control.swarm_migration import SwarmRequest, SwarmView
+from stackd.api.agent.messages import FromAgent, FromManager, Goodbye
 from stackd.api.rpc.stream import Stream
 from stackd.base.errors import Unavailable
 from stackd.base.ids import NodeId
-from stackd.base.time import Duration, Instant
-from stackd.engine.state.model import Node, Task
+from stackd.base.time import Duration
+from stackd.engine.state.model import Node
 from stackd.engine.state.store import Changes
 from stackd.manager.core.controller import Controller
 from stackd.manager.core.interfaces import OpenBlob
 from stackd.manager.core.writer import Writer
 from stackd.manager.dispatcher.dispatcher import HEARTBEAT, Dispatcher, turn_away
-from stackd.manager.dispatcher.exec_streams import Commands
-from stackd.manager.dispatcher.session import Now
-from stackd.manager.dispatcher.volume_streams import VolumeWorks
-from stackd.net.desired_state import Known, NetworkSight
+from stackd.manager.dispatcher.session import AgentSession, Now
 from stackd.raft.consensus import Consensus
 
 NOT_LEADING = "this manager does not lead"
@@ -88,42 +83,11 @@ class LeaderRole:
             return
         await turn_away(stream, Goodbye(reason=NOT_LEADING, leader=self._leader_address()))
 
-    async def tail_logs(
-        self, task: Task, *, follow: bool, tail: int, since: Instant
-    ) -> AsyncGenerator[Sequence[LogLine], None]:
-        """See `Dispatcher.tail_logs`. Raises Unavailable also while another manager leads."""
-        async with aclosing(self._leading().tail_logs(task, follow=follow, tail=tail, since=since)) as blocks:
-            async for block in blocks:
-                yield block
-
-    def commands_of(self, node_id: NodeId) -> Commands:
-        """See `Dispatcher.commands_of`. Raises Unavailable also while another manager leads."""
-        return self._leading().commands_of(node_id)
-
-    def works_of(self, node_id: NodeId) -> VolumeWorks:
-        """See `Dispatcher.works_of`. Raises Unavailable also while another manager leads."""
-        return self._leading().works_of(node_id)
-
-    def networks_of(self, node_id: NodeId) -> Known:
-        """See `Dispatcher.networks_of`. Raises Unavailable while another manager leads."""
-        return self._leading().networks_of(node_id)
-
-    async def ask_networks(self, node_id: NodeId) -> tuple[NetworkSight, ...]:
-        """See `Dispatcher.ask_networks`. Raises Unavailable also while another manager leads."""
-        return await self._leading().ask_networks(node_id)
-
-    async def ask_swarm(self, node_id: NodeId, asked: SwarmRequest) -> SwarmView:
-        """See `Dispatcher.ask_swarm`. Raises Unavailable also while another manager leads."""
-        return await self._leading().ask_swarm(node_id, asked)
-
-    def settled(self) -> float:
-        """See `Dispatcher.settled`; -1 while another manager leads."""
-        return self._dispatcher.settled() if self._dispatcher is not None else -1
-
-    def _leading(self) -> Dispatcher:
+    def session(self, node_id: NodeId) -> AgentSession:
+        """Return the session of a node. Raises Unavailable if this manager is not the leader or the node is not connected."""
         if self._dispatcher is None:
             raise Unavailable("manager.no_leader", NOT_LEADING, hint="try again in a moment")
-        return self._dispatcher
+        return self._dispatcher.session(node_id)
 
     async def close(self) -> None:
         """Say goodbye to the agents, before `run` is cancelled."""

@@ -32,7 +32,7 @@ from stackd.manager.core.peers import Managers
 from stackd.manager.core.reply import accepted
 from stackd.manager.core.writer import Meter, Writer
 from stackd.manager.dispatcher.dispatcher import HEARTBEAT
-from stackd.manager.dispatcher.volume_streams import VolumeWorks
+from stackd.manager.dispatcher.session import AgentSession
 from stackd.manager.images.registry_logins import login_for
 from stackd.manager.ingress.acme_orders import Claims
 from stackd.manager.ingress.certificates import LOOK_SECONDS as CERTIFICATES_SECONDS
@@ -100,7 +100,7 @@ class Manager:
             cluster_key=lambda: key.material,
             backups=states,
         )
-        backups = VolumeBackups(self._view, self._carry_out, key, self)
+        backups = VolumeBackups(self._view, self._carry_out, key, self._session)
         claims = Claims(self._view, writer.submit, key, clock, self._settled, lambda: writer.applied.index)
         roles = RoleManager(self._view, writer.submit, members, self.managers)
         rotation = RootRotation(self._view, writer.submit, self.issuer)
@@ -140,14 +140,13 @@ class Manager:
         return login_for(self.writer.view, image, self._key.open_blob)
 
     def _settled(self) -> float:
-        return self.role.settled()
+        return dispatcher.settled() if (dispatcher := self.role.dispatcher) is not None else -1
+
+    def _session(self, node_id: NodeId) -> AgentSession:
+        return self.role.session(node_id)
 
     def _view(self) -> View:
         return self.writer.view
-
-    def works_of(self, node_id: NodeId) -> VolumeWorks:
-        """See `LeaderRole.works_of`."""
-        return self.role.works_of(node_id)
 
     async def _carry_out(self, *inputs: Input) -> None:
         """Have them decided on. Raises as `accepted` does."""

@@ -5,7 +5,6 @@ from __future__ import annotations
 import secrets
 from collections.abc import AsyncIterator, Callable
 from contextlib import aclosing
-from typing import Protocol
 
 from stackd.api.agent.messages import OPENS_TASKS, RUNS_COMMANDS, CommandInput, CommandRequest
 from stackd.api.agent.task_request import read_request
@@ -13,7 +12,6 @@ from stackd.api.control.exec import EXEC, EXEC_INPUT, ExecInputRequest, ExecPiec
 from stackd.api.rpc.method import Caller, Empty
 from stackd.api.rpc.router import answers
 from stackd.base.errors import NotFound, Refused
-from stackd.base.ids import NodeId
 from stackd.engine.admit.inputs import NoteCommand
 from stackd.engine.slots.slots import is_live
 from stackd.engine.state.model import Task
@@ -24,24 +22,17 @@ from stackd.manager import views as present
 from stackd.manager.core.interfaces import Command
 from stackd.manager.core.lookup import PREFIX_LENGTH, no_service, node_name
 from stackd.manager.dispatcher.exec_streams import Commands, OpenCommand
-
-
-class CommandSource(Protocol):
-    """The dispatcher, as seen from here."""
-
-    def commands_of(self, node_id: NodeId) -> Commands:
-        """Those of a node. Raises Unavailable if it has no session."""
-        ...
+from stackd.manager.dispatcher.session import SessionLookup
 
 
 class ExecDesk:
     """The part of the control service that runs commands. `command` has inputs decided on."""
 
-    def __init__(self, view: Callable[[], View], command: Command, nodes: CommandSource) -> None:
+    def __init__(self, view: Callable[[], View], command: Command, session_of: SessionLookup) -> None:
         self._present = view
         self._command = command
-        self._nodes = nodes
-        self._open: dict[str, tuple[OpenCommand, Principal]] = {}
+        self._session_of = session_of
+        self._open: dict[str, tuple[Commands, OpenCommand, Principal]] = {}
 
     @property
     def _view(self) -> View:
@@ -59,7 +50,7 @@ class ExecDesk:
         if status is None or needed not in status.description.features:
             where = node_name(self._view, task.node_id)
             raise Refused("exec.node", f"{where} can't do this in tasks yet", hint="bring its stackd up to date")
-        commands = self._nodes.commands_of(task.node_id)
+        commands = self._session_of(task.node_id).commands
         if deed:
             await self._command(NoteCommand(task=task.id, deed=deed, principal=caller.principal))
         wanted = CommandRequest(
@@ -74,12 +65,12 @@ class ExecDesk:
             detached=request.detached,
             request=request.request,
         )
-        number, running = commands.begin(wanted)
+        running = commands.begin(wanted)
         session = secrets.token_hex(16)
-        self._open[session] = running, caller.principal
+        self._open[session] = commands, running, caller.principal
         try:
             yield ExecPiece(session=session, task=name)
-            async with aclosing(running.output()) as pieces:
+            async with aclosing(commands.output(running)) as pieces:
                 async for piece in pieces:
                     yield ExecPiece(
                         stream=piece.stream,
@@ -90,14 +81,16 @@ class ExecDesk:
                     )
         finally:
             del self._open[session]
-            commands.end(number)
+            commands.end(running)
 
     @answers(EXEC_INPUT)
     async def give(self, request: ExecInputRequest, caller: Caller) -> Empty:
-        running, principal = self._open.get(request.session, (None, None))
-        if running is None or principal != caller.principal:
+        commands, running, principal = self._open.get(request.session, (None, None, None))
+        if commands is None or running is None or principal != caller.principal:
             raise NotFound("exec.over", "the command is over")
-        await running.send(CommandInput(data=request.data, end=request.end, rows=request.rows, columns=request.columns))
+        await commands.send(
+            running, CommandInput(data=request.data, end=request.end, rows=request.rows, columns=request.columns)
+        )
         return Empty()
 
     def _task(self, name: str) -> Task:

@@ -20,7 +20,8 @@ from stackd.engine.slots.slots import is_live
 from stackd.engine.state.model import Task
 from stackd.engine.state.store import View
 from stackd.engine.state.taskstate import TaskState, is_terminal
-from stackd.manager.control.logs import Block, LogSource, Origin, reason_of
+from stackd.manager.control.logs import Block, Origin, reason_of, tail_logs
+from stackd.manager.dispatcher.session import SessionLookup
 
 QUEUE_LIMIT = 16
 """Blocks waiting for a slow client; the tasks' streams wait with it."""
@@ -33,11 +34,11 @@ Find = Callable[[], Sequence[Task]]
 
 
 async def follow_logs(
-    view: View, source: LogSource, find: Find, moved: Callable[[], Awaitable[None]], request: LogsRequest
+    view: View, session_of: SessionLookup, find: Find, moved: Callable[[], Awaitable[None]], request: LogsRequest
 ) -> AsyncGenerator[Block, None]:
     """Lines as they arrive. `moved` returns when there may be other tasks than before. Raises Unavailable
     ("manager.no_leader") when another manager leads."""
-    following = _Following(view, source, request)
+    following = _Following(view, session_of, request)
     running = asyncio.ensure_future(following.run(find, moved))
     try:
         while (block := await following.blocks.get()) is not None:
@@ -51,9 +52,9 @@ async def follow_logs(
 
 
 class _Following:
-    def __init__(self, view: View, source: LogSource, request: LogsRequest) -> None:
+    def __init__(self, view: View, session_of: SessionLookup, request: LogsRequest) -> None:
         self._view = view
-        self._source = source
+        self._session_of = session_of
         self._request = request
         self.blocks: asyncio.Queue[Block | None] = asyncio.Queue(QUEUE_LIMIT)
 
@@ -93,7 +94,7 @@ class _Following:
         tail, since, said = request.tail, Instant(request.since_ns), ""
         while True:
             try:
-                async with aclosing(self._source.tail_logs(task, follow=True, tail=tail, since=since)) as blocks:
+                async with aclosing(tail_logs(self._session_of, task, follow=True, tail=tail, since=since)) as blocks:
                     async for block in blocks:
                         if block:
                             await self.blocks.put([origin.line(line) for line in block])

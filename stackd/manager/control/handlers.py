@@ -40,12 +40,13 @@ from stackd.engine.state.values import PrincipalKind
 from stackd.manager import views as present
 from stackd.manager.control.dashboard import PictureDesk
 from stackd.manager.control.docker_api import DockerDesk
-from stackd.manager.control.exec import CommandSource, ExecDesk
+from stackd.manager.control.exec import ExecDesk
 from stackd.manager.control.follow_logs import follow_logs
-from stackd.manager.control.logs import LogSource, merge_logs
+from stackd.manager.control.logs import merge_logs
+from stackd.manager.control.networks import NetworkDesk
 from stackd.manager.control.objects import Objects
 from stackd.manager.control.service_update import changed_settings, changed_spec
-from stackd.manager.control.swarm_migration import SwarmDesk, SwarmSource
+from stackd.manager.control.swarm_migration import SwarmDesk
 from stackd.manager.control.why import WhyDesk
 from stackd.manager.core.interfaces import FileKeeper
 from stackd.manager.core.lookup import no_service, node_name, node_of
@@ -55,13 +56,13 @@ from stackd.manager.deploy.apply import DeployDesk, OffLoop
 from stackd.manager.deploy.image_tags import Tags, with_digest
 from stackd.manager.deploy.revisions import HaveContents, RevisionDesk
 from stackd.manager.deploy.sops_keys import FileKeyDesk
+from stackd.manager.dispatcher.session import SessionLookup
 from stackd.manager.images.registry_logins import RegistryDesk
 from stackd.manager.ingress.handlers import NamesDesk, acme_of
-from stackd.manager.networks.handlers import NetworkDesk, NodeSource
 from stackd.manager.notify.handlers import NewsDesk
 from stackd.manager.sources.handlers import SourceDesk
 from stackd.manager.volumes.backup_handlers import BackupDesk
-from stackd.manager.volumes.backups import VolumeBackups, WorkSource
+from stackd.manager.volumes.backups import VolumeBackups
 from stackd.manager.volumes.handlers import VolumeDesk
 from stackd.spec.cron import schedule_of
 from stackd.spec.digest import spec_digest
@@ -109,10 +110,6 @@ class Identity:
     pid: int
 
 
-class AgentSource(LogSource, NodeSource, CommandSource, WorkSource, SwarmSource, Protocol):
-    """What asks the nodes."""
-
-
 class Control:
     """`handlers` are those of the whole service, with what other modules see to."""
 
@@ -123,7 +120,7 @@ class Control:
         writer: Writer,
         keeper: FileKeeper,
         sources: SourceControl,
-        logs: AgentSource,
+        session_of: SessionLookup,
         node_idle: Callable[[], Awaitable[None]],
         stop: Callable[[], Awaitable[None]],
         off_loop: OffLoop = asyncio.to_thread,
@@ -136,7 +133,7 @@ class Control:
         self._identity = identity
         self._writer = writer
         self._sources = sources
-        self._logs = logs
+        self._session_of = session_of
         self._node_idle = node_idle
         self._stop = stop
         self._tags = tags or Tags(lambda: writer.view)
@@ -146,16 +143,16 @@ class Control:
         file_keys = FileKeyDesk(lambda: writer.view, self._carry_out, keeper)
         source_desk = SourceDesk(lambda: writer.view, lambda: self._status().sources, self._carry_out, keeper)
         registries = RegistryDesk(lambda: writer.view, self._carry_out, keeper)
-        networks = NetworkDesk(lambda: writer.view, logs)
+        networks = NetworkDesk(lambda: writer.view, session_of)
         deploys, revisions = DeployDesk(writer, keeper, off_loop, self._tags), RevisionDesk(writer, have_contents)
         news = NewsDesk(lambda: writer.view, self._carry_out, keeper, off_loop)
         docker = DockerDesk(writer, identity.node_id, self._carry_out, objects, self._tags)
-        commands = ExecDesk(lambda: writer.view, self._carry_out, logs)
+        commands = ExecDesk(lambda: writer.view, self._carry_out, session_of)
         why, pictures = WhyDesk(lambda: writer.view), PictureDesk(writer, identity.node_id, self._status)
-        self._backups = VolumeBackups(lambda: writer.view, self._carry_out, keeper, logs)
+        self._backups = VolumeBackups(lambda: writer.view, self._carry_out, keeper, session_of)
         backup_desk = BackupDesk(lambda: writer.view, self._carry_out, keeper, self._backups)
         desks = (deploys, revisions, objects, volumes, file_keys, source_desk, registries, news, docker, networks, commands)
-        swarms = SwarmDesk(lambda: writer.view, logs)
+        swarms = SwarmDesk(lambda: writer.view, session_of)
         self.handlers = handlers_of(self, *desks, why, pictures, backup_desk, NamesDesk(lambda: writer.view), swarms)
 
     @property
@@ -329,9 +326,9 @@ class Control:
     async def logs(self, request: control.LogsRequest, caller: Caller) -> AsyncIterator[LogLineView | tuple[LogLineView, ...]]:
         tasks = self._tasks_for_logs(request.name)
         if request.follow:
-            blocks = follow_logs(self._view, self._logs, lambda: self._tasks_for_logs(request.name), self._moved, request)
+            blocks = follow_logs(self._view, self._session_of, lambda: self._tasks_for_logs(request.name), self._moved, request)
         else:
-            blocks = merge_logs(self._view, self._logs, [task for task in tasks if task.node_id], request)
+            blocks = merge_logs(self._view, self._session_of, [task for task in tasks if task.node_id], request)
         async with aclosing(blocks):
             async for block in blocks:
                 if request.blocks:

@@ -12,7 +12,6 @@ import logging
 from collections.abc import AsyncGenerator, Iterator, Sequence
 from contextlib import AsyncExitStack, aclosing
 from dataclasses import dataclass
-from typing import Protocol
 
 from stackd.api.agent.messages import LOG_WINDOW, LogLine
 from stackd.api.control.service import LogsRequest
@@ -23,6 +22,7 @@ from stackd.engine.state.model import Task
 from stackd.engine.state.store import View
 from stackd.manager import views as present
 from stackd.manager.core.lookup import node_name
+from stackd.manager.dispatcher.session import SessionLookup
 
 log = logging.getLogger(__name__)
 
@@ -35,13 +35,17 @@ _Timed = tuple[int, LogLineView]
 """A line with its time in nanoseconds, which orders it; warnings have 0 and go first."""
 
 
-class LogSource(Protocol):
-    """The dispatcher, as seen from here."""
-
-    def tail_logs(self, task: Task, *, follow: bool, tail: int, since: Instant) -> AsyncGenerator[Sequence[LogLine], None]:
-        """A task's log in blocks; closing the generator ends the stream on the node. Raises Unavailable where it breaks
-        off, or if the node is away."""
-        ...
+def tail_logs(
+    session_of: SessionLookup, task: Task, *, follow: bool, tail: int, since: Instant
+) -> AsyncGenerator[Sequence[LogLine], None]:
+    """Open a task's log on its node. Closing the generator cancels the stream. Raises Unavailable if the node is away."""
+    try:
+        return session_of(task.node_id).tails.read(task.id, follow=follow, tail=tail, since=since)
+    except Unavailable as error:
+        if error.code != "manager.node.silent":
+            raise
+        reason = f"node {task.node_id} is not connected" if task.node_id else "the task is not on any node yet"
+        raise Unavailable("manager.logs.unavailable", reason) from None
 
 
 @dataclass(frozen=True, slots=True)
@@ -73,10 +77,12 @@ def reason_of(error: Exception, task: Task) -> str:
     return f"internal error: {type(error).__name__}: {error}"
 
 
-async def merge_logs(view: View, source: LogSource, tasks: Sequence[Task], request: LogsRequest) -> AsyncGenerator[Block, None]:
+async def merge_logs(
+    view: View, session_of: SessionLookup, tasks: Sequence[Task], request: LogsRequest
+) -> AsyncGenerator[Block, None]:
     """The lines of all `tasks` in order of time. A node that is away costs one warning, not the rest."""
     warned: set[tuple[str, str]] = set()
-    streams = [_lines(view, source, task, request, warned) for task in tasks]
+    streams = [_lines(view, session_of, task, request, warned) for task in tasks]
     async with AsyncExitStack() as closing:
         for stream in streams:
             await closing.enter_async_context(aclosing(stream))
@@ -86,12 +92,12 @@ async def merge_logs(view: View, source: LogSource, tasks: Sequence[Task], reque
 
 
 async def _lines(
-    view: View, source: LogSource, task: Task, request: LogsRequest, warned: set[tuple[str, str]]
+    view: View, session_of: SessionLookup, task: Task, request: LogsRequest, warned: set[tuple[str, str]]
 ) -> AsyncGenerator[Sequence[_Timed], None]:
     """The lines of one task, no block empty; whatever goes wrong becomes a warning among them."""
     origin = Origin.of(view, task, request)
     try:
-        reading = source.tail_logs(task, follow=False, tail=request.tail, since=Instant(request.since_ns))
+        reading = tail_logs(session_of, task, follow=False, tail=request.tail, since=Instant(request.since_ns))
         async with aclosing(reading) as blocks:
             while (block := await _next(blocks)) is not None:
                 if block:

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable
-from typing import Protocol
 
 import msgspec
 
@@ -15,22 +14,15 @@ from stackd.base.ids import NodeId
 from stackd.engine.state.values import NodeState
 from stackd.engine.state.view import View
 from stackd.manager.core.lookup import node_name
-
-
-class SwarmSource(Protocol):
-    """The dispatcher, as seen from here."""
-
-    async def ask_swarm(self, node_id: NodeId, asked: SwarmRequest) -> SwarmView:
-        """Have a node take a step. Raises Unavailable if it doesn't answer, else what it says."""
-        ...
+from stackd.manager.dispatcher.session import SessionLookup
 
 
 class SwarmDesk:
     """The part of the control service that asks nodes about a swarm of theirs."""
 
-    def __init__(self, view: Callable[[], View], nodes: SwarmSource) -> None:
+    def __init__(self, view: Callable[[], View], session_of: SessionLookup) -> None:
         self._present = view
-        self._nodes = nodes
+        self._session_of = session_of
 
     @answers(SWARM)
     async def swarm(self, request: SwarmRequest, caller: Caller) -> SwarmViews:
@@ -49,5 +41,5 @@ class SwarmDesk:
         return SwarmViews(items=tuple(one for one in found if isinstance(one, SwarmView)))
 
     async def _ask(self, node: NodeId, request: SwarmRequest) -> SwarmView:
-        view = await self._nodes.ask_swarm(node, request)
+        view = await self._session_of(node).ask_swarm(request)
         return msgspec.structs.replace(view, node=node_name(self._present(), node), node_id=node)

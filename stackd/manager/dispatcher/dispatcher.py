@@ -10,16 +10,14 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import AsyncGenerator, Iterable, Sequence
-from contextlib import aclosing
+from collections.abc import Iterable
 from itertools import count
 
-from stackd.api.agent.messages import FromAgent, FromManager, Goodbye, Hello, LogLine, Welcome
-from stackd.api.control.swarm_migration import SwarmRequest, SwarmView
+from stackd.api.agent.messages import FromAgent, FromManager, Goodbye, Hello, Welcome
 from stackd.api.rpc.stream import Stream, StreamClosed
 from stackd.base.errors import StackdError, Unavailable
 from stackd.base.ids import NodeId, TaskId
-from stackd.base.time import SECOND, Duration, Instant
+from stackd.base.time import SECOND, Duration
 from stackd.engine.admit.inputs import RegisterNode, Rejected
 from stackd.engine.state.model import Authority, Cluster, Guest, Node, Task
 from stackd.engine.state.status import NodeStatus, TaskStatus, Volume
@@ -28,17 +26,14 @@ from stackd.engine.state.values import NodeState
 from stackd.engine.state.view import View
 from stackd.manager.core.interfaces import OpenBlob, Submit
 from stackd.manager.dispatcher.assignments import NodeAssignments
-from stackd.manager.dispatcher.exec_streams import Commands
 from stackd.manager.dispatcher.liveness import Liveness
 from stackd.manager.dispatcher.node_config import managers_of, standing_of
 from stackd.manager.dispatcher.session import SPANNING, AgentSession, HeartbeatFailure, Now, remark_on
-from stackd.manager.dispatcher.volume_streams import VolumeWorks
 from stackd.manager.ingress.routes import Sites
 from stackd.manager.networks.acks import Audience, Present, is_to_end, served_by_others
 from stackd.manager.networks.draining import Withdrawals
 from stackd.manager.networks.node_updates import Directory, NodeNews
 from stackd.manager.networks.routing_mesh import Entrances
-from stackd.net.desired_state import Known, NetworkSight, known_after
 
 log = logging.getLogger(__name__)
 
@@ -241,49 +236,11 @@ class Dispatcher:
         for node_id in concerned & self._sessions.keys():
             self._sessions[node_id].stand(standing_of(self._view, node_id, self._managers))
 
-    def networks_of(self, node_id: NodeId) -> Known:
-        """What a node is to know of its networks; nothing if it doesn't take part."""
-        session = self._sessions.get(node_id)
-        if session is None or not session.knows_networks:
-            return {}
-        return known_after({}, NodeNews(self._view, node_id, self._directory).complete())
-
-    async def ask_networks(self, node_id: NodeId) -> tuple[NetworkSight, ...]:
-        """How a node's networks are. Raises Unavailable if it doesn't say."""
+    def session(self, node_id: NodeId) -> AgentSession:
+        """Return the session of a node. Raises Unavailable("manager.node.silent") if the node is not connected."""
         if session := self._sessions.get(node_id):
-            return await session.ask_networks()
+            return session
         raise Unavailable("manager.node.silent", "the node is not connected")
-
-    async def ask_swarm(self, node_id: NodeId, asked: SwarmRequest) -> SwarmView:
-        """Have a node take a step of a move from a swarm. Raises Unavailable if it doesn't answer, else what it says."""
-        if session := self._sessions.get(node_id):
-            return await session.ask_swarm(asked)
-        raise Unavailable("manager.node.silent", "the node is not connected")
-
-    def commands_of(self, node_id: NodeId) -> Commands:
-        """The commands that people run in tasks of a node. Raises Unavailable if it has no session."""
-        if session := self._sessions.get(node_id):
-            return session.commands
-        raise Unavailable("manager.node.silent", "the node is not connected")
-
-    def works_of(self, node_id: NodeId) -> VolumeWorks:
-        """What a node does with the contents of its volumes. Raises Unavailable if it has no session."""
-        if session := self._sessions.get(node_id):
-            return session.volume_works
-        raise Unavailable("manager.node.silent", "the node is not connected")
-
-    async def tail_logs(
-        self, task: Task, *, follow: bool, tail: int, since: Instant
-    ) -> AsyncGenerator[Sequence[LogLine], None]:
-        """A task's log from its node, in blocks. Raises Unavailable where it breaks off, or if the node has no
-        session."""
-        session = self._sessions.get(task.node_id)
-        if session is None:
-            where = f"node {task.node_id} is not connected" if task.node_id else "the task is not on any node yet"
-            raise Unavailable("manager.logs.unavailable", where)
-        async with aclosing(session.tails.read(task.id, follow=follow, tail=tail, since=since)) as blocks:
-            async for block in blocks:
-                yield block
 
     async def stop(self, reason: str = "the manager is stopping", leader: str = "") -> None:
         """End all sessions and open no more; the nodes are not reported as gone."""

@@ -6,78 +6,53 @@ what it has in them, an older one line by line.
 
 from __future__ import annotations
 
-import asyncio
 from collections.abc import AsyncGenerator, Callable, Sequence
-from dataclasses import dataclass, field
-from itertools import count
 
 from stackd.api.agent.messages import LOG_WINDOW, LogBlock, LogChunk, LogLine, LogRequest
 from stackd.base.errors import StackdError, Unavailable
 from stackd.base.ids import TaskId
 from stackd.base.time import Instant
+from stackd.manager.dispatcher.requests import RequestTable
 
 _GRANT = LOG_WINDOW // 2
 """Lines read before the node is granted as many more."""
 
 
-@dataclass(slots=True)
-class _Tail:
-    """What has come of a log. Its end is an error, or None where the log is complete."""
-
-    blocks: asyncio.Queue[Sequence[LogLine] | Unavailable | None] = field(default_factory=asyncio.Queue)
-    granted: int = LOG_WINDOW
-
-
-class Tails:
-    """The open logs of a session; `request` sends to the node."""
+class Tails(RequestTable[Sequence[LogLine] | None]):
+    """The log streams of one node. `request` queues a message for the agent. A response of None ends a stream."""
 
     def __init__(self, request: Callable[[LogRequest], None]) -> None:
+        super().__init__("manager.logs.unavailable", LOG_WINDOW)
         self._request = request
-        self._open: dict[int, _Tail] = {}
-        self._numbers = count(1)
 
     async def read(
         self, task_id: TaskId, *, follow: bool, tail: int, since: Instant
     ) -> AsyncGenerator[Sequence[LogLine], None]:
-        """A task's log in blocks. Raises Unavailable where it breaks off: in the node's words, or because the node is lost."""
-        number = next(self._numbers)
-        mine = self._open[number] = _Tail()
+        """Yield a task's log in blocks. Raises Unavailable if the agent reports an error or disconnects."""
+        stream = self.open()
+        number, read = stream.number, 0
         self._request(LogRequest(request=number, task_id=task_id, follow=follow, tail=tail, since_ns=since, blocks=True))
-        read = 0
         try:
-            while isinstance(block := await mine.blocks.get(), Sequence):
+            while (block := await stream.receive()) is not None:
                 yield block
                 read += len(block)
                 if read >= _GRANT:
-                    mine.granted += read
+                    stream.inbound.grant(read)
                     self._request(LogRequest(request=number, task_id=task_id, more=read))
                     read = 0
-            if block is not None:
-                raise block
         finally:
-            if self._open.pop(number, None) is not None:
+            if self.close(number):
                 self._request(LogRequest(request=number, task_id=task_id, cancel=True))
 
     def take_in(self, message: LogBlock | LogChunk) -> None:
-        """Pass on what the node has sent, to the reader of that log if there still is one."""
-        tail = self._open.get(message.request)
-        if tail is None:
-            return
+        """Route log lines from the agent to their reader. Raises StackdError if the agent exceeds its window."""
         if isinstance(message, LogChunk) and message.end:
-            del self._open[message.request]
-            tail.blocks.put_nowait(Unavailable("manager.logs.unavailable", message.error) if message.error else None)
-            return
-        lines = message.lines if isinstance(message, LogBlock) else (_line(message),)
-        tail.granted -= len(lines)
-        if tail.granted < 0:
-            raise StackdError("manager.session.flood", "the agent sends more log lines than it was granted")
-        tail.blocks.put_nowait(lines)
-
-    def break_off(self) -> None:
-        """The node is lost: so every reader is told."""
-        for tail in self._open.values():
-            tail.blocks.put_nowait(Unavailable("manager.logs.unavailable", "the connection to the node was lost"))
-        self._open.clear()
+            self.deliver(message.request, Unavailable("manager.logs.unavailable", message.error) if message.error else None)
+        elif stream := self._pending.get(message.request):
+            lines = message.lines if isinstance(message, LogBlock) else (_line(message),)
+            if not stream.inbound.spend(len(lines)):
+                raise StackdError("manager.session.flood", "the agent sent more log lines than it was granted")
+            self.deliver(message.request, lines, is_last=False)
 
 
 def _line(chunk: LogChunk) -> LogLine:

@@ -1,4 +1,7 @@
-"""What one node is asked of which it says a single thing, and its answers. It has some seconds for each."""
+"""Request tracking and flow control for the manager's requests to an agent.
+
+Logs, exec sessions, volume operations and queries are multiplexed on the agent's one stream. Each kind has its own table of IDs.
+"""
 
 from __future__ import annotations
 
@@ -9,39 +12,100 @@ from typing import Generic, TypeVar
 
 from stackd.base.errors import StackdError, Unavailable
 
-A = TypeVar("A")
+T = TypeVar("T")
 
-ANSWER_SECONDS = 5.0
+QUERY_TIMEOUT_SECONDS = 5.0
 
 
-class Questions(Generic[A]):
-    """The open questions of one kind in a session."""
+class Credit:
+    """Flow-control window: the amount that a sender may still send ahead of the receiver."""
 
-    def __init__(self) -> None:
-        self._open: dict[int, asyncio.Future[A]] = {}
+    def __init__(self, window: int) -> None:
+        self._available = window
+        self._is_closed = False
+        self._changed = asyncio.Event()
+
+    def spend(self, amount: int) -> bool:
+        """Use up credit. Return False if the window is exceeded."""
+        self._available -= amount
+        return self._available >= 0
+
+    def grant(self, amount: int) -> None:
+        """Restore credit for data that the receiver has consumed."""
+        self._available += amount
+        self._changed.set()
+
+    def close(self) -> None:
+        """Release all waiting senders, because the request has ended."""
+        self._is_closed = True
+        self._changed.set()
+
+    async def wait(self) -> None:
+        """Wait until the window is no longer exceeded, or is closed."""
+        while self._available < 0 and not self._is_closed:
+            self._changed.clear()
+            await self._changed.wait()
+
+
+class PendingRequest(Generic[T]):
+    """An open request to an agent, with its unread responses and a flow-control window for each direction."""
+
+    def __init__(self, number: int, window: int) -> None:
+        self.number = number
+        self.responses: asyncio.Queue[T | StackdError] = asyncio.Queue()
+        self.inbound = Credit(window)
+        self.outbound = Credit(window)
+
+    async def receive(self) -> T:
+        """Return the next response. Raises the agent's error, or Unavailable if the agent has disconnected."""
+        response = await self.responses.get()
+        if isinstance(response, StackdError):
+            raise response
+        return response
+
+
+class RequestTable(Generic[T]):
+    """The open requests of one kind in an agent session. On disconnect they fail with the error code `lost_code`."""
+
+    def __init__(self, lost_code: str, window: int = 0) -> None:
+        self._lost_code = lost_code
+        self._window = window
+        self._pending: dict[int, PendingRequest[T]] = {}
         self._numbers = count(1)
 
-    async def ask(self, send: Callable[[int], None], seconds: float = ANSWER_SECONDS) -> A:
-        """The answer to the question that `send` sends under its number. Raises Unavailable if there is none, and the
-        StackdError that the node answers with."""
+    def open(self) -> PendingRequest[T]:
+        """Register a request under a new ID."""
         number = next(self._numbers)
-        answer: asyncio.Future[A] = asyncio.get_running_loop().create_future()
-        self._open[number] = answer
-        send(number)
+        self._pending[number] = PendingRequest(number, self._window)
+        return self._pending[number]
+
+    def close(self, number: int) -> bool:
+        """Forget a request. Return True if it was still open, in which case the caller should cancel it on the agent."""
+        request = self._pending.pop(number, None)
+        if request is not None:
+            request.outbound.close()
+        return request is not None
+
+    def deliver(self, number: int, response: T | StackdError, *, is_last: bool = True) -> None:
+        """Route a response to its request. A response to a closed request is dropped."""
+        if request := self._pending.get(number):
+            request.responses.put_nowait(response)
+            if is_last:
+                self.close(number)
+
+    def break_off(self) -> None:
+        """Fail all open requests, because the agent has disconnected."""
+        for number in list(self._pending):
+            self.deliver(number, Unavailable(self._lost_code, "the connection to the node was lost"))
+
+    async def query(self, send: Callable[[int], None], seconds: float = QUERY_TIMEOUT_SECONDS) -> T:
+        """Call `send` with a new request ID and return the single response. Raises the agent's error, or Unavailable."""
+        request = self.open()
+        send(request.number)
         try:
             async with asyncio.timeout(seconds):
-                return await answer
+                return await request.receive()
         except TimeoutError:
-            raise Unavailable("manager.node.silent", "the node does not answer") from None
+            raise Unavailable("manager.node.silent", "the node does not respond") from None
         finally:
-            self._open.pop(number, None)
-
-    def take_in(self, number: int, said: A | StackdError) -> None:
-        """Pass on what the node has said, if somebody still waits for it."""
-        answer = self._open.pop(number, None)
-        if answer is None or answer.done():
-            return
-        if isinstance(said, StackdError):
-            answer.set_exception(said)
-        else:
-            answer.set_result(said)
+            self.close(request.number)

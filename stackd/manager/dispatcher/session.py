@@ -44,7 +44,7 @@ from stackd.api.control.swarm_migration import SwarmRequest, SwarmView
 from stackd.api.rpc.coalesce import Newest
 from stackd.api.rpc.stream import Stream, StreamClosed
 from stackd.base.errors import StackdError, Unavailable
-from stackd.base.ids import TaskId
+from stackd.base.ids import NodeId, TaskId
 from stackd.base.time import DAY, HOUR, MINUTE, Duration, Instant
 from stackd.engine.admit.inputs import RegisterNode, ReportTasks, ReportVolumes
 from stackd.engine.state.status import TaskStatus
@@ -55,13 +55,13 @@ from stackd.manager.dispatcher.assignments import NodeAssignments
 from stackd.manager.dispatcher.exec_streams import Commands
 from stackd.manager.dispatcher.liveness import HEARTBEAT_FAILURE
 from stackd.manager.dispatcher.log_streams import Tails
-from stackd.manager.dispatcher.requests import Questions
+from stackd.manager.dispatcher.requests import RequestTable
 from stackd.manager.dispatcher.volume_streams import VolumeWorks
 from stackd.manager.ingress.routes import ALL, Sites
 from stackd.manager.networks.acks import Confirmations
 from stackd.manager.networks.node_updates import Changed, NodeNews
 from stackd.manager.networks.routing_mesh import Door, Entrances
-from stackd.net.desired_state import NetworkSight
+from stackd.net.desired_state import Known, NetworkSight
 
 REPORTS_PER_ENTRY = 200
 """Statuses handed over at once: an entry stays small, and the rest is the next one's."""
@@ -154,8 +154,8 @@ class AgentSession:
         self._describe_again = False
         self._reports = Newest[TaskId, TaskStatus]()
         self.tails = Tails(self._request)
-        self._network_questions = Questions[tuple[NetworkSight, ...]]()
-        self._swarm_questions = Questions[SwarmView]()
+        self._network_queries = RequestTable[tuple[NetworkSight, ...]]("manager.node.silent")
+        self._swarm_queries = RequestTable[SwarmView]("manager.node.silent")
         self.commands = Commands(self._request)
         self.volume_works = VolumeWorks(self._request)
         self._ended = asyncio.Event()
@@ -237,9 +237,8 @@ class AgentSession:
         except* StackdError as errors:
             why = _first(errors)
         finally:
-            self.tails.break_off()
-            self.commands.break_off()
-            self.volume_works.break_off()
+            for table in (self.tails, self.commands, self.volume_works, self._network_queries, self._swarm_queries):
+                table.break_off()
         raise why
 
     def _take_abilities(self, description: NodeDescription) -> None:
@@ -273,20 +272,19 @@ class AgentSession:
         """Whether the node sends requests to tasks, its own included, by itself."""
         return self._is_entry
 
-    @property
-    def knows_networks(self) -> bool:
-        """Whether the node says anything of its networks."""
-        return self._networks is not None
+    def desired_networks(self) -> Known:
+        """Return the desired state of the node's networks, which is empty if the agent does not support networks."""
+        return self._networks.desired() if self._networks is not None else {}
 
     async def ask_networks(self) -> tuple[NetworkSight, ...]:
         """How the node's networks are. Raises Unavailable if it doesn't say."""
-        return await self._network_questions.ask(lambda number: self._request(NetworkQuestion(request=number)))
+        return await self._network_queries.query(lambda number: self._request(NetworkQuestion(request=number)))
 
     async def ask_swarm(self, asked: SwarmRequest) -> SwarmView:
         """Have the node take a step of a move from a swarm. Raises Unavailable if it doesn't say how that went, else what it
         says."""
         seconds = SWARM_SECONDS + asked.seconds
-        return await self._swarm_questions.ask(
+        return await self._swarm_queries.query(
             lambda number: self._request(SwarmQuestion(request=number, asked=asked)), seconds
         )
 
@@ -360,10 +358,10 @@ class AgentSession:
                 case VolumeReport():
                     self.volume_works.take_in(message)
                 case NetworkReport(request=request, networks=networks):
-                    self._network_questions.take_in(request, networks)
+                    self._network_queries.deliver(request, networks)
                 case SwarmAnswer(request=request):
                     refusal = StackdError(message.code, message.error) if message.error else None
-                    self._swarm_questions.take_in(request, refusal or message.view)
+                    self._swarm_queries.deliver(request, refusal or message.view)
                 case Hello():
                     raise StackdError("manager.session.second_hello", "the agent said hello twice")
                 case unknown:
@@ -426,6 +424,10 @@ class AgentSession:
                 return
             except Unavailable:
                 await asyncio.sleep(OVERLOAD_SECONDS)
+
+
+SessionLookup = Callable[[NodeId], AgentSession]
+"""Returns the session of a node. Raises Unavailable with manager.node.silent or manager.no_leader if there is none."""
 
 
 def _first(errors: BaseExceptionGroup[StackdError]) -> StackdError:

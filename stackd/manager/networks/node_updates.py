@@ -31,7 +31,7 @@ from stackd.manager.networks.endpoints import (
     memberships,
 )
 from stackd.manager.networks.proxy_endpoints import ENTRY, ENTRY_SERVICE, guest_of, members_of
-from stackd.net.desired_state import Member, NetworkIntent, NetworkService, NodeNetworks, Peer, Subnet
+from stackd.net.desired_state import Known, Member, NetworkIntent, NetworkService, NodeNetworks, Peer, Subnet, known_after
 
 Changed = Mapping[NetworkId, Set[Part]]
 """The services and tasks that have changed, by network; `WHOLE` among them says that the network itself has."""
@@ -180,6 +180,10 @@ class NodeNews:
         self._changed.clear()
         self._told = set(self._own.networks)
         return self._message(complete=True, networks=[self._whole(id) for id in sorted(self._told)])
+
+    def desired(self) -> Known:
+        """Return the desired state of the node's networks, without affecting what this session sends next."""
+        return known_after({}, NodeNews(self._view, self._node_id, self._directory).complete())
 
     def mark(self, changed: Changed) -> bool:
         """Services have changed: whether that concerns the node. It costs what the node has networks, however many changed."""

@@ -21,17 +21,10 @@ from stackd.engine.state.values import SYSTEM, BackupTarget, Principal
 from stackd.engine.state.view import View
 from stackd.manager.core.interfaces import Command
 from stackd.manager.core.lookup import node_name
+from stackd.manager.dispatcher.session import SessionLookup
 from stackd.manager.dispatcher.volume_streams import VolumeWorks
 
 _read_repository = decoder(Repository)
-
-
-class WorkSource(Protocol):
-    """The dispatcher, as seen from here."""
-
-    def works_of(self, node_id: NodeId) -> VolumeWorks:
-        """The work on volumes of a node. Raises Unavailable if it has no session."""
-        ...
 
 
 class Opener(Protocol):
@@ -48,11 +41,11 @@ def seal_of(target: str) -> BlobDigest:
 class VolumeBackups:
     """`command` has inputs decided on."""
 
-    def __init__(self, view: Callable[[], View], command: Command, keys: Opener, nodes: WorkSource) -> None:
+    def __init__(self, view: Callable[[], View], command: Command, keys: Opener, session_of: SessionLookup) -> None:
         self._present = view
         self._command = command
         self._keys = keys
-        self._nodes = nodes
+        self._session_of = session_of
 
     @property
     def _view(self) -> View:
@@ -66,7 +59,7 @@ class VolumeBackups:
             hint = f"`apt install restic` on {where}; it is found within half a minute"
             raise Refused("backup.restic.missing", f"{where} has no restic, or an older stackd", hint=hint)
         try:
-            return self._nodes.works_of(node_id)
+            return self._session_of(node_id).volume_works
         except Unavailable as error:
             if error.code != "manager.node.silent":
                 raise

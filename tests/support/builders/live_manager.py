@@ -7,6 +7,7 @@ import asyncio
 import random
 from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Sequence
 from contextlib import aclosing, asynccontextmanager
+from types import SimpleNamespace
 from typing import Any, TypeVar
 
 import msgspec
@@ -99,22 +100,25 @@ class MemoryLogs:
         """End all streams: their tasks have ended."""
         self._finished.set()
 
-    def commands_of(self, node_id: NodeId) -> Commands:
-        assert self.commands is not None
-        return self.commands
+    def session(self, node_id: NodeId) -> Any:
+        """Return a fake agent session for any node."""
+        return self
 
-    def works_of(self, node_id: NodeId) -> VolumeWorks:
+    @property
+    def tails(self) -> MemoryLogs:
+        return self
+
+    @property
+    def volume_works(self) -> VolumeWorks:
         if self.volumes is None:
             raise Unavailable("manager.node.silent", "the node is not connected")
         works: VolumeWorks = self.volumes.works
         return works
 
-    async def tail_logs(
-        self, task: Task, *, follow: bool, tail: int, since: Instant
-    ) -> AsyncGenerator[Sequence[LogLine], None]:
+    async def read(self, task_id: str, *, follow: bool, tail: int, since: Instant) -> AsyncGenerator[Sequence[LogLine], None]:
         self.open += 1
         try:
-            for line in self.lines.get(task.id, ()):
+            for line in self.lines.get(task_id, ()):
                 if isinstance(line, Exception):
                     raise line
                 if line.at >= since:
@@ -132,9 +136,11 @@ class Torrent:
         self.lines = lines
         self.taken = 0
 
-    async def tail_logs(
-        self, task: Task, *, follow: bool, tail: int, since: Instant
-    ) -> AsyncGenerator[Sequence[LogLine], None]:
+    def session(self, node_id: NodeId) -> Any:
+        """Return a fake agent session for any node."""
+        return SimpleNamespace(tails=self)
+
+    async def read(self, task_id: str, *, follow: bool, tail: int, since: Instant) -> AsyncGenerator[Sequence[LogLine], None]:
         while True:
             self.taken += 1
             yield (a_log_line(self.taken, b"x"),) * self.lines
@@ -178,7 +184,7 @@ class LiveManager:
             writer=self.writer,
             keeper=self.key,
             sources=self.sources,
-            logs=self.logs,
+            session_of=self.logs.session,
             node_idle=self._idle,
             stop=self._stop,
             off_loop=asyncio.to_thread if self._threads else _at_once,

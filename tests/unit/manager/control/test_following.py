@@ -40,7 +40,7 @@ class Service:
 
     async def follow(self, **request: int) -> None:
         wanted = LogsRequest(name="shop_web", follow=True, **request)  # type: ignore[arg-type]
-        blocks = follow_logs(self.desk.store.view, self.logs, self.find, lambda: asyncio.sleep(1), wanted)
+        blocks = follow_logs(self.desk.store.view, self.logs.session, self.find, lambda: asyncio.sleep(1), wanted)
         async with aclosing(blocks):
             async for block in blocks:
                 self.shown += [line.line or line.warning for line in block]
@@ -139,7 +139,7 @@ def test_a_slow_reader_holds_the_streams_back() -> None:
         service, torrent = Service(), Torrent()
         service.set("t1", TaskState.RUNNING)
         request = LogsRequest(name="x", follow=True)
-        blocks = follow_logs(service.desk.store.view, torrent, service.find, lambda: asyncio.sleep(1), request)
+        blocks = follow_logs(service.desk.store.view, torrent.session, service.find, lambda: asyncio.sleep(1), request)
         async with aclosing(blocks):
             await anext(blocks)
             await asyncio.sleep(10)

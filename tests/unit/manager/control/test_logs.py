@@ -32,7 +32,7 @@ def a_source(**content: list[LogLine | Exception]) -> MemoryLogs:
 
 
 async def read(source: MemoryLogs, tasks: Sequence[Task] = TASKS) -> list[LogLineView]:
-    merged = merge_logs(VIEW, source, tasks, LogsRequest(name="shop_web"))
+    merged = merge_logs(VIEW, source.session, tasks, LogsRequest(name="shop_web"))
     return [line async for block in merged for line in block]
 
 
@@ -49,7 +49,7 @@ def test_lines_of_all_tasks_come_in_order_of_time() -> None:
 def test_no_block_is_larger_than_a_message_may_be() -> None:
     async def story() -> list[int]:
         source = Torrent(lines=LOG_WINDOW)
-        merged = merge_logs(VIEW, source, TASKS, LogsRequest(name="x"))
+        merged = merge_logs(VIEW, source.session, TASKS, LogsRequest(name="x"))
         return [len(block) for block in await first(merged, 3)]
 
     assert run(story()) == [LOG_WINDOW] * 3
@@ -104,7 +104,7 @@ def test_a_cancelled_reader_ends_every_stream_also_in_the_middle_of_a_wait() -> 
 def test_a_slow_reader_holds_the_streams_back() -> None:
     async def story() -> int:
         source = Torrent()
-        merged = merge_logs(VIEW, source, TASKS, LogsRequest(name="x"))
+        merged = merge_logs(VIEW, source.session, TASKS, LogsRequest(name="x"))
         await anext(merged)
         await asyncio.sleep(10)
         await merged.aclose()

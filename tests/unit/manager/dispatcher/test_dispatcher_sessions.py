@@ -31,6 +31,7 @@ from stackd.engine.admit.inputs import RegisterNode, Rejected, ReportNode, Repor
 from stackd.engine.state.model import Cluster, Node
 from stackd.engine.state.taskstate import TaskState
 from stackd.engine.state.values import ManagerStatus, NodeDescription, NodeState
+from stackd.manager.control.logs import tail_logs
 from stackd.raft.consensus import NotLeader
 from stackd.simulation.loop import run
 from tests.support.builders.manager import (
@@ -397,7 +398,7 @@ def test_many_large_files_come_in_several_messages() -> None:
 async def _read(desk: Desk, into: list[LogLine], **options: Any) -> None:
     assert desk.dispatcher is not None
     wanted = {"follow": False, "tail": -1, "since": Instant(0), **options}
-    async for block in desk.dispatcher.tail_logs(a_task(), **wanted):
+    async for block in tail_logs(desk.dispatcher.session, a_task(), **wanted):
         into.extend(block)
 
 

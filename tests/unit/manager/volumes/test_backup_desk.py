@@ -128,7 +128,7 @@ def test_a_target_is_tried_and_sealed_and_shown_to_nobody() -> None:
 def test_what_opens_a_target_is_in_the_clusters_own_backup() -> None:
     async def story(manager: LiveManager, node: Node) -> None:
         restored = Store.restore(b"".join(manager.writer.store.freeze().chunks())).view
-        backups = VolumeBackups(lambda: restored, manager.submit, manager.key, manager.logs)
+        backups = VolumeBackups(lambda: restored, manager.submit, manager.key, manager.logs.session)
         assert backups.opened(backups.target("nas")) == NAS
 
     beside(story)

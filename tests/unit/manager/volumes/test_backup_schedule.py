@@ -88,7 +88,7 @@ def test_each_volume_has_its_backups_and_the_repository_is_tidied_up_while_nobod
             for reply in await manager.submit(*inputs):
                 accepted(reply)
 
-        backups = VolumeBackups(lambda: manager.view, command, manager.key, manager.logs)
+        backups = VolumeBackups(lambda: manager.view, command, manager.key, manager.logs.session)
         duty = asyncio.create_task(BackupSchedule(manager.writer, backups, VirtualClock()).controller.run())
         await asyncio.sleep(6.5 * HOUR / SECOND)
         duty.cancel()

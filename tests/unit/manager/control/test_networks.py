@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+from typing import cast
 
 import pytest
 
@@ -14,8 +15,9 @@ from stackd.base.records import encode
 from stackd.engine.state.status import NodeStatus
 from stackd.engine.state.store import Store, Transaction
 from stackd.engine.state.values import SYSTEM, NodeDescription, NodeState
-from stackd.manager.networks import handlers as networkdesk
-from stackd.manager.networks.handlers import NetworkDesk
+from stackd.manager.control import networks as networkdesk
+from stackd.manager.control.networks import NetworkDesk
+from stackd.manager.dispatcher.session import AgentSession
 from stackd.net.desired_state import Known, NetworkIntent, NetworkSight
 from tests.support.builders.manager import NOW
 
@@ -25,10 +27,10 @@ FRONT = NetworkId("front")
 class Nodes:
     """All are to have a network, and none says that it has."""
 
-    def networks_of(self, _node: NodeId) -> Known:
+    def desired_networks(self) -> Known:
         return {FRONT: NetworkIntent(id=FRONT, name="shop_front")}
 
-    async def ask_networks(self, _node: NodeId) -> tuple[NetworkSight, ...]:
+    async def ask_networks(self) -> tuple[NetworkSight, ...]:
         return ()
 
 
@@ -48,6 +50,6 @@ def test_a_network_is_missed_where_it_is_not_the_engines(
     description = NodeDescription(hostname="node1", executors=(executor,), features=words)
     node = NodeStatus(id=NodeId("n1"), state=NodeState.READY, at=NOW, address="192.0.2.1", description=description)
     store.apply(1, encode(Transaction(now=NOW, puts=(node,))))
-    desk = NetworkDesk(lambda: store.view, Nodes())
+    desk = NetworkDesk(lambda: store.view, lambda _node: cast(AgentSession, Nodes()))
     found = asyncio.run(desk.network_nodes(NameRequest(name=""), Caller(principal=SYSTEM))).items
     assert [one.faults for one in found] == faults

@@ -7,7 +7,6 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable, Iterator, Sequence
-from typing import Protocol
 
 from stackd.api.control import service as control
 from stackd.api.rpc.method import Caller
@@ -18,8 +17,9 @@ from stackd.base.ids import NodeId
 from stackd.engine.state.store import View
 from stackd.engine.state.values import NodeState
 from stackd.manager.core.lookup import node_name
+from stackd.manager.dispatcher.session import SessionLookup
 from stackd.manager.networks.endpoints import host_of, is_running
-from stackd.net.desired_state import Known, NetworkIntent, NetworkSight
+from stackd.net.desired_state import NetworkIntent, NetworkSight
 from stackd.net.overlay.load_balancer import Presence, as_found, balance_of
 
 ADDRESSES_TOLD = 3
@@ -28,24 +28,12 @@ AGAIN_SECONDS = 1.0
 """What is wrong is looked at once more after this: tasks come and go meanwhile."""
 
 
-class NodeSource(Protocol):
-    """The dispatcher, as seen from here."""
-
-    def networks_of(self, node_id: NodeId) -> Known:
-        """What the node is to know. Raises Unavailable if this manager doesn't lead."""
-        ...
-
-    async def ask_networks(self, node_id: NodeId) -> tuple[NetworkSight, ...]:
-        """How its networks are. Raises Unavailable if the node doesn't say."""
-        ...
-
-
 class NetworkDesk:
     """The part of the control service that asks nodes about their networks."""
 
-    def __init__(self, view: Callable[[], View], nodes: NodeSource) -> None:
+    def __init__(self, view: Callable[[], View], session_of: SessionLookup) -> None:
         self._present = view
-        self._nodes = nodes
+        self._session_of = session_of
 
     @answers(control.NETWORK_NODES)
     async def network_nodes(self, request: control.NameRequest, caller: Caller) -> control.NetworkNodes:
@@ -76,11 +64,17 @@ class NetworkDesk:
         ]
 
     async def _look_once(self, node: NodeId, name: str) -> list[NetworkNodeView]:
-        networks = [one for one in self._nodes.networks_of(node).values() if name in ("", one.name)]
+        try:
+            session = self._session_of(node)
+        except Unavailable as error:
+            if error.code != "manager.node.silent":
+                raise
+            return []
+        networks = [one for one in session.desired_networks().values() if name in ("", one.name)]
         if not networks:
             return []
         try:
-            sights = {sight.network: sight for sight in await self._nodes.ask_networks(node)}
+            sights = {sight.network: sight for sight in await session.ask_networks()}
             silence = ""
         except Unavailable as error:
             sights, silence = {}, error.message
