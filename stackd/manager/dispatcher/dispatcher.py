@@ -158,13 +158,13 @@ class Dispatcher:
                     session.end(_REMOVED)
         if changed := self._directory.notice(changes):
             for session in self._sessions.values():
-                session.touch_services(changed, changes.index)
+                session.mark(session.networks, changed, changes.index)
         if doors := self._entrances.notice(changes):
             for session in self._sessions.values():
-                session.touch_doors(doors, changes.index)
+                session.mark(session.routing_mesh, doors, changes.index)
         if names := self._sites.notice(changes):
             for session in self._sessions.values():
-                session.touch_names(names, changes.index)
+                session.mark(session.ingress, names, changes.index)
         if (changed or doors or names) and self._present:
             self._withdrawals.note(changes.index)
         self._hold_back((row for row in changes.puts if isinstance(row, Task)), changes.index)
@@ -181,7 +181,7 @@ class Dispatcher:
     def _hold_back(self, tasks: Iterable[Task], index: int) -> None:
         """Running tasks that are to stop since the entry `index` go on until no node sends them new connections."""
         stopping = [task for task in tasks if is_to_end(self._view, task)]
-        has_entry = any(session.is_entry for session in self._sessions.values())
+        has_entry = any(session.ingress.is_ingress_node for session in self._sessions.values())
         if stopping and (has_entry or self._audience.is_several(self._present)):
             self._withdrawals.hold(served_by_others(self._view, stopping), index)
 

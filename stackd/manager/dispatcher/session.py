@@ -7,8 +7,8 @@ forms while the one before is under way. Whatever goes wrong ends the session; t
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Iterable, Iterator, Set
-from typing import NoReturn, assert_never
+from collections.abc import Callable, Iterator
+from typing import NoReturn, TypeVar, assert_never
 
 from stackd.api.agent.messages import (
     KNOWS_NETWORKS,
@@ -49,19 +49,21 @@ from stackd.base.time import DAY, HOUR, MINUTE, Duration, Instant
 from stackd.engine.admit.inputs import RegisterNode, ReportTasks, ReportVolumes
 from stackd.engine.state.status import TaskStatus
 from stackd.engine.state.values import NodeCertificate, NodeDescription
-from stackd.ingress.desired_state import NodeEntry
 from stackd.manager.core.interfaces import Submit
 from stackd.manager.dispatcher.assignments import NodeAssignments
 from stackd.manager.dispatcher.exec_streams import Commands
+from stackd.manager.dispatcher.feeds import Feed, IngressFeed, NetworkFeed, RoutingMeshFeed
 from stackd.manager.dispatcher.liveness import HEARTBEAT_FAILURE
 from stackd.manager.dispatcher.log_streams import Tails
 from stackd.manager.dispatcher.requests import RequestTable
 from stackd.manager.dispatcher.volume_streams import VolumeWorks
-from stackd.manager.ingress.routes import ALL, Sites
+from stackd.manager.ingress.routes import Sites
 from stackd.manager.networks.acks import Confirmations
-from stackd.manager.networks.node_updates import Changed, NodeNews
-from stackd.manager.networks.routing_mesh import Door, Entrances
+from stackd.manager.networks.node_updates import NodeNews
+from stackd.manager.networks.routing_mesh import Entrances
 from stackd.net.desired_state import Known, NetworkSight
+
+C = TypeVar("C")
 
 REPORTS_PER_ENTRY = 200
 """Statuses handed over at once: an entry stays small, and the rest is the next one's."""
@@ -125,14 +127,11 @@ class AgentSession:
         self._stream = stream
         self._assignments = assignments
         self._due = asyncio.Event()
-        self._news = networks, entrances
-        self._networks: NodeNews | None = None
-        self._entrances: Entrances | None = None
-        self._doors: set[Door] = set()
-        self._sites = sites
-        self._names: set[str] = set()
-        self._is_entry = False
-        """Whether the node was told of host names."""
+        self.networks = NetworkFeed(networks)
+        self.routing_mesh = RoutingMeshFeed(self.node_id, entrances)
+        self.ingress = IngressFeed(self.node_id, sites)
+        self._feeds = (self.networks, self.routing_mesh, self.ingress)
+        """The feeds, in the order in which the agent must receive their messages."""
         self.confirmations: Confirmations | None = None
         """How far the node is with what it is told of others; None if it is told nothing."""
         self._is_to_open = False
@@ -172,33 +171,12 @@ class AgentSession:
         """Images that were pushed, or logins to registries, may have changed: tell the agent what is news to it."""
         self._due.set()
 
-    def touch_services(self, changed: Changed, index: int) -> None:
-        """The entry `index` has changed these services on these networks: tell the agent if its node is on them."""
-        if self._networks is not None and self._networks.mark(changed):
-            self._note(index)
-
-    def touch_doors(self, changed: Set[Door], index: int) -> None:
-        """Since the entry `index` these published ports lead elsewhere: tell the agent if it answers them."""
-        if self._entrances is not None:
-            self._doors |= changed
-            self._note(index)
-
-    def touch_names(self, changed: Set[str], index: int) -> None:
-        """Since the entry `index` these host names lead elsewhere: tell the agent if it takes requests."""
-        takes_requests = TAKES_NAMES in self._description.features and self._sites.takes_requests(self.node_id)
-        if takes_requests or self._is_entry:
-            self._names |= changed
-            self._note(index)
-
-    def _say_names(self, names: Iterable[str]) -> Iterator[NodeEntry]:
-        """A node that has just become an entry node is told everything."""
-        was_entry, self._is_entry = self._is_entry, self._sites.takes_requests(self.node_id)
-        return self._sites.told(self.node_id, names if was_entry else (ALL,))
-
-    def _note(self, index: int) -> None:
-        if self.confirmations is not None:
-            self.confirmations.note(index)
-        self._due.set()
+    def mark(self, feed: Feed[C], changed: C, index: int) -> None:
+        """Record that the log entry `index` changed the state of a feed, and send the change if it affects this node."""
+        if feed.mark(changed):
+            if self.confirmations is not None:
+                self.confirmations.note(index)
+            self._due.set()
 
     def stand(self, standing: Standing) -> None:
         """This is how the node stands in the cluster now: tell the agent if that is news."""
@@ -243,12 +221,11 @@ class AgentSession:
 
     def _take_abilities(self, description: NodeDescription) -> None:
         """What the node hears depends on what it says that it knows; an engine may answer later than the agent."""
-        networks, entrances = self._news
         words = set(description.features)
-        before = self._networks, self._entrances
-        self._networks = networks if KNOWS_NETWORKS in words else None
-        self._entrances = entrances if LEADS_PORTS_ON in words else None
-        if before != (self._networks, self._entrances):
+        self.ingress.is_enabled = TAKES_NAMES in words
+        enabled = KNOWS_NETWORKS in words, LEADS_PORTS_ON in words
+        if enabled != (self.networks.is_enabled, self.routing_mesh.is_enabled):
+            self.networks.is_enabled, self.routing_mesh.is_enabled = enabled
             self._is_to_open = True
             self.confirmations = Confirmations() if SPANNING & words else None
             self._due.set()
@@ -256,25 +233,14 @@ class AgentSession:
     def _opening(self) -> Iterator[FromManager]:
         """All that there is to say of networks and published ports."""
         self._is_to_open = False
-        self._doors.clear()
-        if self._networks is not None:
-            yield self._networks.complete()
-        if self._entrances is not None:
-            yield self._entrances.told(self.node_id)
-        self._names.clear()
-        if TAKES_NAMES in self._description.features:
-            yield from self._say_names((ALL,))
+        for feed in self._feeds:
+            yield from feed.snapshot()
         if self.confirmations is not None:
             yield Settle(number=self.confirmations.send())
 
-    @property
-    def is_entry(self) -> bool:
-        """Whether the node sends requests to tasks, its own included, by itself."""
-        return self._is_entry
-
     def desired_networks(self) -> Known:
         """Return the desired state of the node's networks, which is empty if the agent does not support networks."""
-        return self._networks.desired() if self._networks is not None else {}
+        return self.networks.updates.desired() if self.networks.is_enabled else {}
 
     async def ask_networks(self) -> tuple[NetworkSight, ...]:
         """How the node's networks are. Raises Unavailable if it doesn't say."""
@@ -323,15 +289,9 @@ class AgentSession:
                     await self._stream.send(opening)
             number = self.confirmations.send() if self.confirmations is not None and self.confirmations.is_behind else 0
             touched, self._touched = self._touched, set()
-            news = self._networks.changes(touched) if self._networks is not None else None
-            if news is not None:
-                await self._stream.send(news)
-            doors, self._doors = self._doors, set()
-            if doors and self._entrances is not None:
-                await self._stream.send(self._entrances.told(self.node_id, doors))
-            names, self._names = self._names, set()
-            for piece in list(self._say_names(names)) if names else ():
-                await self._stream.send(piece)
+            for feed in self._feeds:
+                for update in feed.changes(touched):
+                    await self._stream.send(update)
             if number:
                 await self._stream.send(Settle(number=number))
             for message in self._assignments.changes(touched):
@@ -404,7 +364,7 @@ class AgentSession:
     def _take_in(self, message: TaskReports) -> None:
         """Keep the newest status of each task that the agent was told of; others are none of its business."""
         for status in message.statuses:
-            if self._assignments.knows(status.id) or (self._networks is not None and self._networks.knows(status.id)):
+            if self._assignments.knows(status.id) or (self.networks.is_enabled and self.networks.updates.knows(status.id)):
                 self._reports.put(status.id, status)
 
     async def _hand_over(self) -> None:

@@ -1,0 +1,105 @@
+"""Feeds of cluster-wide state that a session keeps up to date on its agent: networks, routing mesh and ingress routes.
+
+A feed sends a snapshot when the session opens, and then only changes. It is enabled by the features that the agent reports.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Sequence, Set
+from typing import Protocol, TypeVar
+
+from stackd.api.agent.messages import FromManager
+from stackd.base.ids import NodeId, TaskId
+from stackd.manager.ingress.routes import ALL, Sites
+from stackd.manager.networks.node_updates import Changed, NodeNews
+from stackd.manager.networks.routing_mesh import Door, Entrances
+
+C_contra = TypeVar("C_contra", contravariant=True)
+
+
+class Feed(Protocol[C_contra]):
+    """One kind of state that is replicated to an agent."""
+
+    def mark(self, changed: C_contra, /) -> bool:
+        """Record a change for the next call of `changes`. Return True if it affects this node."""
+        ...
+
+    def snapshot(self) -> Sequence[FromManager]:
+        """Return the messages that carry the full state, and discard the recorded changes."""
+        ...
+
+    def changes(self, tasks: Set[TaskId], /) -> Sequence[FromManager]:
+        """Return the messages for the recorded changes. `tasks` are the node's own tasks that may have changed."""
+        ...
+
+
+class NetworkFeed:
+    """Feed of the overlay networks that a node is attached to."""
+
+    def __init__(self, updates: NodeNews) -> None:
+        self.is_enabled = False
+        self.updates = updates
+
+    def mark(self, changed: Changed, /) -> bool:
+        return self.is_enabled and self.updates.mark(changed)
+
+    def snapshot(self) -> Sequence[FromManager]:
+        return [self.updates.complete()] if self.is_enabled else []
+
+    def changes(self, tasks: Set[TaskId], /) -> Sequence[FromManager]:
+        message = self.updates.changes(tasks) if self.is_enabled else None
+        return [] if message is None else [message]
+
+
+class RoutingMeshFeed:
+    """Feed of the routing mesh's published ports and their backends."""
+
+    def __init__(self, node_id: NodeId, ports: Entrances) -> None:
+        self.is_enabled = False
+        self._node_id = node_id
+        self._ports = ports
+        self._changed: set[Door] = set()
+
+    def mark(self, changed: Set[Door], /) -> bool:
+        if self.is_enabled:
+            self._changed |= changed
+        return self.is_enabled
+
+    def snapshot(self) -> Sequence[FromManager]:
+        self._changed.clear()
+        return [self._ports.told(self._node_id)] if self.is_enabled else []
+
+    def changes(self, _tasks: Set[TaskId], /) -> Sequence[FromManager]:
+        changed, self._changed = self._changed, set()
+        return [self._ports.told(self._node_id, changed)] if changed and self.is_enabled else []
+
+
+class IngressFeed:
+    """Feed of the routes and certificates for a node's ingress proxy."""
+
+    def __init__(self, node_id: NodeId, routes: Sites) -> None:
+        self.is_enabled = False
+        self.is_ingress_node = False
+        """True if the last message made the node an ingress node."""
+        self._node_id = node_id
+        self._routes = routes
+        self._changed: set[str] = set()
+
+    def mark(self, changed: Set[str], /) -> bool:
+        is_affected = (self.is_enabled and self._routes.takes_requests(self._node_id)) or self.is_ingress_node
+        if is_affected:
+            self._changed |= changed
+        return is_affected
+
+    def snapshot(self) -> Sequence[FromManager]:
+        self._changed.clear()
+        return self._messages((ALL,)) if self.is_enabled else []
+
+    def changes(self, _tasks: Set[TaskId], /) -> Sequence[FromManager]:
+        changed, self._changed = self._changed, set()
+        return self._messages(changed) if changed else []
+
+    def _messages(self, hosts: Iterable[str]) -> Sequence[FromManager]:
+        """Return the messages for these host names, or for all of them if the node has just become an ingress node."""
+        was_ingress_node, self.is_ingress_node = self.is_ingress_node, self._routes.takes_requests(self._node_id)
+        return list(self._routes.told(self._node_id, hosts if was_ingress_node else (ALL,)))
