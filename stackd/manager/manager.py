@@ -140,7 +140,7 @@ class Manager:
         return login_for(self.writer.view, image, self._key.open_blob)
 
     def _settled(self) -> float:
-        return dispatcher.settled() if (dispatcher := self.role.dispatcher) is not None else -1
+        return dispatcher.drainer.settled() if (dispatcher := self.role.dispatcher) is not None else -1
 
     def _session(self, node_id: NodeId) -> AgentSession:
         return self.role.session(node_id)

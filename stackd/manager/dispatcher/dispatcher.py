@@ -10,7 +10,6 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Iterable
 from itertools import count
 
 from stackd.api.agent.messages import FromAgent, FromManager, Goodbye, Hello, Welcome
@@ -30,7 +29,7 @@ from stackd.manager.dispatcher.liveness import Liveness
 from stackd.manager.dispatcher.node_config import managers_of, standing_of
 from stackd.manager.dispatcher.session import SPANNING, AgentSession, HeartbeatFailure, Now, remark_on
 from stackd.manager.ingress.routes import Sites
-from stackd.manager.networks.acks import Audience, Present, is_to_end, served_by_others
+from stackd.manager.networks.acks import Present
 from stackd.manager.networks.draining import Withdrawals
 from stackd.manager.networks.node_updates import Directory, NodeNews
 from stackd.manager.networks.routing_mesh import Entrances
@@ -74,8 +73,7 @@ class Dispatcher:
         self._directory = Directory(view)
         self._entrances = Entrances(view)
         self._sites = Sites(view, open_blob)
-        self._audience = Audience()
-        self._withdrawals = Withdrawals(self.settled, self._let_stop, self._give_up)
+        self.drainer = Withdrawals(view, self._acks, self._has_ingress_node, self._let_stop)
         self._node_of = {task.id: task.node_id for task in view.tasks.values() if task.node_id}
         self._node_of |= {guest.id: guest.node_id for guest in view.guests.values()}
         self._serving: set[asyncio.Event] = set()
@@ -85,7 +83,7 @@ class Dispatcher:
 
     def settle_seconds(self, share: float) -> float:
         """Within which time this share of the last changes of networks and published ports was in the kernel of all nodes."""
-        return self._withdrawals.seconds(share)
+        return self.drainer.seconds(share)
 
     @property
     def agents(self) -> int:
@@ -94,7 +92,11 @@ class Dispatcher:
 
     async def run(self) -> None:
         """Watch over nodes that are out of touch, until cancelled."""
-        self._take_up_withdrawals()
+        self.drainer.resume(
+            status.id
+            for status in self._view.node_statuses.values()
+            if status.id not in self._sessions and SPANNING & set(status.description.features)
+        )
         known = (status.id for status in self._view.node_statuses.values() if status.state != NodeState.DOWN)
         self._liveness.expect(node_id for node_id in known if node_id not in self._sessions)
         for status in self._view.node_statuses.values():
@@ -138,7 +140,7 @@ class Dispatcher:
                 case NodeStatus() if row.state is NodeState.UNKNOWN and (session := self._sessions.get(row.id)):
                     session.end("a new leader has to hear from every node")
                 case NodeStatus() if row.state is NodeState.DOWN:
-                    self._dismiss(row.id)
+                    self.drainer.remove_node(row.id)
                 case TaskStatus() if node_id := self._node_of.get(row.id):
                     self._touch(node_id, row.id)
                 case Volume(removing=True) if session := self._sessions.get(row.node_id):
@@ -153,7 +155,7 @@ class Dispatcher:
             if table in ("tasks", "guests") and (node_id := self._node_of.pop(TaskId(key), None)):
                 self._touch(node_id, TaskId(key))
             elif table == "nodes":
-                self._dismiss(NodeId(key))
+                self.drainer.remove_node(NodeId(key))
                 if session := self._sessions.get(NodeId(key)):
                     session.end(_REMOVED)
         if changed := self._directory.notice(changes):
@@ -165,50 +167,17 @@ class Dispatcher:
         if names := self._sites.notice(changes):
             for session in self._sessions.values():
                 session.mark(session.ingress, names, changes.index)
-        if (changed or doors or names) and self._present:
-            self._withdrawals.note(changes.index)
-        self._hold_back((row for row in changes.puts if isinstance(row, Task)), changes.index)
+        if changed or doors or names:
+            self.drainer.note(changes.index)
+        self.drainer.hold((row for row in changes.puts if isinstance(row, Task)), changes.index)
         self._review(changes)
 
-    def _take_up_withdrawals(self) -> None:
-        """Of what the leader before us has decided, nodes may not have heard yet: tasks that are to stop go on until all are in
-        touch again, or for a while."""
-        for status in self._view.node_statuses.values():
-            if status.id not in self._sessions and SPANNING & set(status.description.features):
-                self._miss(status.id)
-        self._hold_back(self._view.tasks.values(), 0)
+    def _acks(self) -> Present:
+        acks = ((node_id, session.confirmations) for node_id, session in self._sessions.items())
+        return {node_id: ack for node_id, ack in acks if ack is not None}
 
-    def _hold_back(self, tasks: Iterable[Task], index: int) -> None:
-        """Running tasks that are to stop since the entry `index` go on until no node sends them new connections."""
-        stopping = [task for task in tasks if is_to_end(self._view, task)]
-        has_entry = any(session.ingress.is_ingress_node for session in self._sessions.values())
-        if stopping and (has_entry or self._audience.is_several(self._present)):
-            self._withdrawals.hold(served_by_others(self._view, stopping), index)
-
-    @property
-    def _present(self) -> Present:
-        known = ((node_id, session.confirmations) for node_id, session in self._sessions.items())
-        return {node_id: one for node_id, one in known if one is not None}
-
-    def settled(self) -> float:
-        """The entry up to which all nodes have confirmed what they were told."""
-        return self._audience.settled(self._present)
-
-    def _give_up(self, index: int) -> None:
-        late = self._audience.give_up(self._present, index)
-        if late and self._stopping is None:
-            log.warning("tasks stop though nodes may still send them clients: nodes=%s", ",".join(sorted(late)))
-
-    def _miss(self, node_id: NodeId) -> None:
-        """A node of the audience is out of touch."""
-        status = self._view.node_statuses.get(node_id)
-        if status is not None and status.state is not NodeState.DOWN:
-            self._audience.leave(node_id)
-
-    def _dismiss(self, node_id: NodeId) -> None:
-        """A node is down or was removed: nobody waits for it any more."""
-        self._audience.drop(node_id)
-        self._withdrawals.look()
+    def _has_ingress_node(self) -> bool:
+        return any(session.ingress.is_ingress_node for session in self._sessions.values())
 
     def _let_stop(self, task_id: TaskId) -> None:
         if node_id := self._node_of.get(task_id):
@@ -245,6 +214,7 @@ class Dispatcher:
     async def stop(self, reason: str = "the manager is stopping", leader: str = "") -> None:
         """End all sessions and open no more; the nodes are not reported as gone."""
         self._stopping = Goodbye(reason=reason, leader=leader)
+        self.drainer.is_stopping = True
         for session in self._sessions.values():
             session.end(reason)
         try:
@@ -271,7 +241,7 @@ class Dispatcher:
     async def _attend(self, hello: Hello, stream: Stream[FromAgent, FromManager], address: str, node: Node | None) -> None:
         """The session of a node that has said who it is. It takes the place of an older one before anything else, so
         that whatever still becomes of that one is no verdict on the node."""
-        assignments = NodeAssignments(self._view, hello.node_id, self._open_blob, self._withdrawals)
+        assignments = NodeAssignments(self._view, hello.node_id, self._open_blob, self.drainer)
         networks = NodeNews(self._view, hello.node_id, self._directory)
         session = AgentSession(
             hello,
@@ -284,12 +254,12 @@ class Dispatcher:
             self._grace_seconds,
             address,
             self._now,
-            self._withdrawals.look,
+            self.drainer.look,
         )
         if former := self._sessions.get(hello.node_id):
             former.end("a newer session of this node has opened")
         self._sessions[hello.node_id] = session
-        self._audience.come(hello.node_id)
+        self.drainer.connected(hello.node_id)
         self._liveness.opened(hello.node_id)
         why: StackdError | None = None
         try:
@@ -333,7 +303,7 @@ class Dispatcher:
             return
         del self._sessions[session.node_id]
         if session.confirmations is not None:
-            self._miss(session.node_id)
+            self.drainer.disconnected(session.node_id)
         if self._stopping:
             return
         if silent:

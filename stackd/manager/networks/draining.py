@@ -6,10 +6,17 @@
 from __future__ import annotations
 
 import asyncio
+import logging
 from collections.abc import Callable, Iterable
 
-from stackd.base.ids import TaskId
+from stackd.base.ids import NodeId, TaskId
 from stackd.base.latest import Latest
+from stackd.engine.state.model import Task
+from stackd.engine.state.values import NodeState
+from stackd.engine.state.view import View
+from stackd.manager.networks.acks import Audience, Present, is_to_end, served_by_others
+
+log = logging.getLogger(__name__)
 
 PATIENCE_SECONDS = 15.0
 """Nodes confirm within some ten milliseconds; a daemon that is started anew takes seconds on a busy host. One that takes longer
@@ -19,12 +26,17 @@ than this is about to be down."""
 class Withdrawals:
     """Those of one leader."""
 
-    def __init__(self, settled: Callable[[], float], release: Callable[[TaskId], None], give_up: Callable[[int], None]) -> None:
-        """`settled` is the entry up to which all nodes have confirmed; `release` is called for a task that may stop now.
-        `give_up` has nobody wait any more for nodes that haven't confirmed an entry in time."""
-        self._settled = settled
+    def __init__(
+        self, view: View, acks: Callable[[], Present], has_ingress_node: Callable[[], bool], release: Callable[[TaskId], None]
+    ) -> None:
+        """`acks` returns the progress of the connected nodes. `release` is called for each task that may now stop."""
+        self.is_stopping = False
+        """True once the dispatcher is shutting down, when missing acks are expected and are not logged."""
+        self._view = view
+        self._acks = acks
+        self._has_ingress_node = has_ingress_node
         self._release = release
-        self._give_up = give_up
+        self._tracker = Audience()
         self._held: dict[TaskId, int] = {}
         self._told_at: dict[int, float] = {}
         self._took = Latest()
@@ -33,10 +45,38 @@ class Withdrawals:
         """Whether the task's node is to keep it running for now."""
         return task_id in self._held
 
-    def hold(self, tasks: Iterable[TaskId], index: int) -> None:
-        """The entry `index` says that these tasks are to stop."""
-        held = [task for task in tasks if task not in self._held]
-        if not held or self._settled() >= index:
+    def settled(self) -> float:
+        """Return the highest log index that all nodes have acknowledged."""
+        return self._tracker.settled(self._acks())
+
+    def resume(self, disconnected: Iterable[NodeId]) -> None:
+        """Drain the tasks that are stopping when a term begins: nodes may have missed the previous leader's last updates."""
+        for node_id in disconnected:
+            self.disconnected(node_id)
+        self.hold(self._view.tasks.values(), 0)
+
+    def connected(self, node_id: NodeId) -> None:
+        """Record that a node has opened a session."""
+        self._tracker.come(node_id)
+
+    def disconnected(self, node_id: NodeId) -> None:
+        """Keep waiting for a node that has lost its session, unless it is down: its kernel still routes connections."""
+        status = self._view.node_statuses.get(node_id)
+        if status is not None and status.state is not NodeState.DOWN:
+            self._tracker.leave(node_id)
+
+    def remove_node(self, node_id: NodeId) -> None:
+        """Stop waiting for a node that is down or was removed."""
+        self._tracker.drop(node_id)
+        self.look()
+
+    def hold(self, tasks: Iterable[Task], index: int) -> None:
+        """Keep the tasks that the log entry `index` stops running until no node sends them new connections."""
+        stopping = [task for task in tasks if is_to_end(self._view, task)]
+        if not stopping or not (self._has_ingress_node() or self._tracker.is_several(self._acks())):
+            return
+        held = [task for task in served_by_others(self._view, stopping) if task not in self._held]
+        if not held or self.settled() >= index:
             return
         self._held.update(dict.fromkeys(held, index))
         asyncio.get_running_loop().call_later(PATIENCE_SECONDS, self._lose_patience, held, index)
@@ -44,7 +84,7 @@ class Withdrawals:
     def note(self, index: int) -> None:
         """The entry `index` has changed where connections go: see how long that takes. While a node is out of touch that would
         say how long it is away."""
-        if 0 <= self._settled() < index:
+        if self._acks() and 0 <= self.settled() < index:
             self._told_at[index] = asyncio.get_running_loop().time()
 
     def seconds(self, share: float) -> float:
@@ -54,14 +94,16 @@ class Withdrawals:
     def look(self) -> None:
         """A node has confirmed something, or is gone."""
         if self._held or self._told_at:
-            settled, now = self._settled(), asyncio.get_running_loop().time()
+            settled, now = self.settled(), asyncio.get_running_loop().time()
             for index in [index for index in self._told_at if index <= settled]:
                 self._took.note(now - self._told_at.pop(index))
             self._let_go([task for task, index in self._held.items() if index <= settled])
 
     def _lose_patience(self, tasks: Iterable[TaskId], index: int) -> None:
         if any(task in self._held for task in tasks):
-            self._give_up(index)
+            late = self._tracker.give_up(self._acks(), index)
+            if late and not self.is_stopping:
+                log.warning("tasks stop though nodes may still send them clients: nodes=%s", ",".join(sorted(late)))
             self.look()
 
     def _let_go(self, tasks: Iterable[TaskId]) -> None:
