@@ -12,7 +12,6 @@ from dataclasses import dataclass
 
 from stackd.base.ids import Entropy, NodeId
 from stackd.base.time import Duration, SteadyClock
-from stackd.engine.admit.inputs import Input
 from stackd.engine.state.model import Authority, Certificate, Cluster, Node, Service
 from stackd.engine.state.status import NodeStatus
 from stackd.engine.state.store import Store
@@ -29,7 +28,6 @@ from stackd.manager.cluster.role_manager import MEMBERS_SECONDS, RoleManager
 from stackd.manager.cluster.state_backup import Backups
 from stackd.manager.core.controller import Controller
 from stackd.manager.core.peers import Managers
-from stackd.manager.core.reply import accepted
 from stackd.manager.core.writer import Meter, Writer
 from stackd.manager.dispatcher.dispatcher import HEARTBEAT
 from stackd.manager.dispatcher.session import AgentSession
@@ -100,7 +98,7 @@ class Manager:
             cluster_key=lambda: key.material,
             backups=states,
         )
-        backups = VolumeBackups(self._view, self._carry_out, key, self._session)
+        backups = VolumeBackups(self._view, writer.execute, key, self._session)
         claims = Claims(self._view, writer.submit, key, clock, self._settled, lambda: writer.applied.index)
         roles = RoleManager(self._view, writer.submit, members, self.managers)
         rotation = RootRotation(self._view, writer.submit, self.issuer)
@@ -147,11 +145,6 @@ class Manager:
 
     def _view(self) -> View:
         return self.writer.view
-
-    async def _carry_out(self, *inputs: Input) -> None:
-        """Have them decided on. Raises as `accepted` does."""
-        for reply in await self.writer.submit_all(inputs):
-            accepted(reply)
 
     async def run(self) -> None:
         """Apply the log, and lead when it is this one's turn, until cancelled."""

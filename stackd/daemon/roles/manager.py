@@ -47,7 +47,7 @@ from stackd.engine.state.store import Store
 from stackd.engine.state.values import Role
 from stackd.engine.state.view import View
 from stackd.manager.auth.peer_check import PeerCheck
-from stackd.manager.control.handlers import Control
+from stackd.manager.control.build import Control
 from stackd.manager.deploy.image_tags import Tags
 from stackd.manager.dispatcher.dispatcher import turn_away
 from stackd.manager.images.content_replicator import Contents, Hold

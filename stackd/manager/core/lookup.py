@@ -6,7 +6,7 @@ from stackd.api.cluster import several_nodes
 from stackd.base.errors import NotFound
 from stackd.base.ids import NodeId
 from stackd.engine.admit.refusal import hint_for_service
-from stackd.engine.state.model import Node
+from stackd.engine.state.model import Node, Service
 from stackd.engine.state.view import View
 
 PREFIX_LENGTH = 4
@@ -47,3 +47,15 @@ def node_name(view: View, node: NodeId) -> str:
     """A node's host name, its id where that isn't known, "" for none."""
     status = view.node_statuses.get(node)
     return (status.description.hostname or node) if status else node
+
+
+def known_service(view: View, name: str) -> Service | None:
+    """Return the service with this name or ID, or None."""
+    return view.service_named(name) or view.services.get(name)
+
+
+def find_service(view: View, name: str) -> Service:
+    """Return the service with this name or ID. Raises NotFound."""
+    if (service := known_service(view, name)) is None:
+        raise no_service(view, name, "service")
+    return service

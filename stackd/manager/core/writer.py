@@ -24,6 +24,7 @@ from stackd.engine.state.store import Changes, Store, Tables, View, encode_trans
 from stackd.engine.step import Decision, step
 from stackd.manager.core.cluster_time import ClusterTime, is_fencing
 from stackd.manager.core.inbox import Inbox, Pending, fail
+from stackd.manager.core.reply import accepted
 from stackd.manager.core.timers import Timers
 from stackd.manager.core.watermark import Watermark
 from stackd.raft.consensus import Consensus, Installed, NotLeader, OutcomeUnknown, SnapshotView
@@ -121,6 +122,11 @@ class Writer:
         StorageFailed; then nothing has changed (OutcomeUnknown: it may have)."""
         (reply,) = await self.submit_all((command,))
         return reply
+
+    async def execute(self, *inputs: Input) -> None:
+        """Submit inputs to be decided in one step. Raises NotFound or Refused if one of them is rejected."""
+        for reply in await self.submit_all(inputs):
+            accepted(reply)
 
     async def submit_all(self, inputs: Sequence[Input]) -> tuple[Reply, ...]:
         """Like `submit`, for inputs that are decided in one step, in order."""

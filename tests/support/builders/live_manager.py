@@ -29,7 +29,8 @@ from stackd.engine.state.taskstate import Step, TaskState, next_step
 from stackd.engine.state.values import NodeDescription, Owner, Principal, PrincipalKind
 from stackd.engine.state.view import View
 from stackd.manager.auth.authorization import Access
-from stackd.manager.control.handlers import Control, Identity
+from stackd.manager.control.build import Control
+from stackd.manager.control.handlers import Identity
 from stackd.manager.core.writer import Writer
 from stackd.manager.deploy.image_tags import Tags
 from stackd.manager.deploy.staging import deploy, prepare

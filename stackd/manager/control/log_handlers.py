@@ -1,0 +1,66 @@
+"""Handler that streams the logs of a service or task."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import AsyncIterator
+from contextlib import aclosing
+
+from stackd.api.control import service as control
+from stackd.api.rpc.method import Caller
+from stackd.api.rpc.router import answers
+from stackd.api.views import LogLineView
+from stackd.engine.state.model import Task
+from stackd.engine.state.store import View
+from stackd.manager.control.follow_logs import follow_logs
+from stackd.manager.control.logs import merge_logs
+from stackd.manager.core.lookup import known_service, no_service
+from stackd.manager.core.writer import Writer
+from stackd.manager.dispatcher.session import SessionLookup
+
+LOOK_SECONDS = 0.2
+"""Whoever follows the logs of a service looks for new tasks no more often than this."""
+
+
+class LogHandlers:
+    """RPC handler for logs."""
+
+    def __init__(self, writer: Writer, session_of: SessionLookup) -> None:
+        self._writer = writer
+        self._session_of = session_of
+
+    @property
+    def _view(self) -> View:
+        return self._writer.view
+
+    @answers(control.LOGS)
+    async def logs(self, request: control.LogsRequest, caller: Caller) -> AsyncIterator[LogLineView | tuple[LogLineView, ...]]:
+        tasks = self._tasks_for_logs(request.name)
+        if request.follow:
+            blocks = follow_logs(self._view, self._session_of, lambda: self._tasks_for_logs(request.name), self._moved, request)
+        else:
+            blocks = merge_logs(self._view, self._session_of, [task for task in tasks if task.node_id], request)
+        async with aclosing(blocks):
+            async for block in blocks:
+                if request.blocks:
+                    yield tuple(block)
+                    continue
+                for line in block:
+                    yield line
+
+    async def _moved(self) -> None:
+        """Returns when the state has changed, but not at every change of a busy cluster."""
+        index = self._writer.applied.index
+        await asyncio.sleep(LOOK_SECONDS)
+        await self._writer.applied.wait_past(index)
+
+    def _tasks_for_logs(self, name: str) -> tuple[Task, ...]:
+        """The tasks of a service, without those whose node has left the cluster and taken their logs along; or the one task
+        whose id is (or begins with) `name`."""
+        view = self._view
+        if (service := known_service(self._view, name)) is not None:
+            return tuple(task for task in view.tasks_of_service(service.id) if not task.node_id or task.node_id in view.nodes)
+        matches = [task for task in self._view.tasks.values() if task.id.startswith(name)] if len(name) >= 4 else []
+        if len(matches) != 1:
+            raise no_service(view, name)
+        return (matches[0],)

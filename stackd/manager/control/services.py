@@ -1,0 +1,170 @@
+"""Handlers that list, watch, inspect and change services, and list their tasks."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import AsyncIterator, Iterable
+
+import msgspec
+
+from stackd.api.control import service as control
+from stackd.api.rpc.method import Caller, Empty
+from stackd.api.rpc.router import answers
+from stackd.api.views import ServiceView
+from stackd.base.errors import NotFound, StackdError
+from stackd.engine.admit.inputs import (
+    ForceUpdate,
+    Input,
+    PauseService,
+    RemoveService,
+    RollbackService,
+    ScaleService,
+    SetSpec,
+    StageContent,
+)
+from stackd.engine.slots.slots import has_completed, is_live
+from stackd.engine.state.model import Service, SpecRow, Task
+from stackd.engine.state.store import View
+from stackd.manager import views as present
+from stackd.manager.control.service_update import changed_settings, changed_spec
+from stackd.manager.core.lookup import find_service, known_service, node_of
+from stackd.manager.core.reply import accepted
+from stackd.manager.core.writer import Writer
+from stackd.manager.deploy.image_tags import Tags, with_digest
+from stackd.spec.digest import spec_digest
+
+WATCH_REST = 9
+"""A watcher rests this many times as long as it took to look: watching a large cluster while much moves takes at most a
+tenth of the loop, and a small one is seen without delay."""
+
+
+class ServiceHandlers:
+    """RPC handlers for services and tasks."""
+
+    def __init__(self, writer: Writer, tags: Tags) -> None:
+        self._writer = writer
+        self._tags = tags
+
+    @property
+    def _view(self) -> View:
+        return self._writer.view
+
+    @answers(control.SERVICES)
+    async def services(self, request: control.ListRequest, caller: Caller) -> control.Services:
+        return self._services(request)
+
+    @answers(control.WATCH)
+    async def watch(self, request: control.ListRequest, caller: Caller) -> AsyncIterator[control.Services]:
+        """The services now, and again whenever one of them looks different: pushed, coalesced while the client is slow."""
+        time = asyncio.get_running_loop().time
+        last: control.Services | None = None
+        while True:
+            began = time()
+            services = self._services(request)
+            took = time() - began
+            if last is None or services.items != last.items:
+                yield services
+                last = services
+            await asyncio.sleep(WATCH_REST * took)
+            await self._writer.applied.wait_past(services.index)
+
+    def _services(self, request: control.ListRequest) -> control.Services:
+        view = self._view
+        items = tuple(present.service_view(view, service) for service in self._select(request))
+        return control.Services(items=items, index=self._writer.applied.index)
+
+    def _select(self, request: control.ListRequest) -> list[Service]:
+        if request.service:
+            return [find_service(self._view, request.service)]
+        if request.names:
+            return [service for name in request.names if (service := known_service(self._view, name)) is not None]
+        if request.stack and request.stack not in self._view.stacks:
+            raise NotFound("stack.unknown", f'no stack named "{request.stack}"', hint="`stackd stack ls` lists them")
+        services: Iterable[Service] = (
+            self._view.services_of_stack(request.stack) if request.stack else self._view.services.values()
+        )
+        return sorted(services, key=lambda service: service.name)
+
+    @answers(control.TASKS)
+    async def tasks(self, request: control.ListRequest, caller: Caller) -> control.Tasks:
+        """Tasks by service and slot, the newest of a slot first."""
+        view = self._view
+        found: list[Task] = [task for service in self._select(request) for task in view.tasks_of_service(service.id)]
+        if request.node:
+            node = node_of(view, request.node)
+            found = [task for task in found if task.node_id == node.id]
+        if not request.history:
+            found = [task for task in found if is_live(task) and not has_completed(self._view, task)]
+        found.sort(key=lambda task: (task.created_at, task.version), reverse=True)
+        found.sort(key=lambda task: (self._name(task), task.slot, task.node_id if not task.slot else ""))
+        return control.Tasks(items=tuple(present.task_view(view, task) for task in found))
+
+    def _name(self, task: Task) -> str:
+        service = self._view.services.get(task.service_id)
+        return service.name if service else ""
+
+    @answers(control.INSPECT)
+    async def inspect(self, request: control.NameRequest, caller: Caller) -> control.ServiceDetail:
+        service, sees_values = find_service(self._view, request.name), caller.sees_values
+        previous = service.previous
+        return control.ServiceDetail(
+            service=present.service_view(self._view, service),
+            spec=present.spec_json(self._view, service.spec, values=sees_values),
+            previous_spec=present.spec_json(self._view, previous.spec, values=sees_values) if previous else None,
+        )
+
+    @answers(control.SCALE)
+    async def scale(self, request: control.ScaleRequest, caller: Caller) -> ServiceView:
+        name = find_service(self._view, request.name).name
+        command = ScaleService(name=name, replicas=request.replicas, principal=caller.principal, override=request.override)
+        return await self._change(name, command)
+
+    @answers(control.UPDATE)
+    async def update(self, request: control.UpdateRequest, caller: Caller) -> ServiceView:
+        """Raises Refused("service.stale") if somebody else changes the service at the same moment."""
+        service = find_service(self._view, request.name)
+        row = self._view.specs.get(service.spec)
+        if row is None:
+            raise StackdError("service.spec.missing", f"the spec of {service.name} is not in the state")
+        spec = changed_spec(row.spec, request)
+        if request.image is not None and not request.as_written and (digest := await self._tags.of(spec)):
+            spec = with_digest(spec, digest)
+        settings = changed_settings(service.settings, request)
+        if spec == row.spec and settings == service.settings:
+            return present.service_view(self._view, service)
+        unforced = msgspec.structs.replace(spec, force=row.spec.force)
+        if unforced == row.spec and settings == service.settings:  # nothing but --force, which nobody's file contradicts
+            return await self._change(service.name, ForceUpdate(name=service.name, principal=caller.principal))
+        digest = spec_digest(spec)
+        stage = StageContent(specs=(SpecRow(digest=digest, spec=spec),))
+        command = SetSpec(
+            name=service.name,
+            spec=digest,
+            settings=settings,
+            principal=caller.principal,
+            role=caller.role,
+            version=service.version,
+            override=request.override,
+        )
+        return await self._change(service.name, stage, command)
+
+    @answers(control.ROLLBACK)
+    async def rollback(self, request: control.NameRequest, caller: Caller) -> ServiceView:
+        name = find_service(self._view, request.name).name
+        return await self._change(name, RollbackService(name=name, principal=caller.principal, override=request.override))
+
+    @answers(control.PAUSE)
+    async def pause(self, request: control.PauseRequest, caller: Caller) -> ServiceView:
+        name = find_service(self._view, request.name).name
+        return await self._change(name, PauseService(name=name, principal=caller.principal, resume=request.resume))
+
+    async def _change(self, name: str, *inputs: Input) -> ServiceView:
+        """Carry out a command (what is staged for it goes before it) and show what became of the service."""
+        await self._writer.execute(*inputs)
+        return present.service_view(self._view, find_service(self._view, name))
+
+    @answers(control.REMOVE_SERVICE)
+    async def remove_service(self, request: control.NameRequest, caller: Caller) -> Empty:
+        name = find_service(self._view, request.name).name
+        accepted(await self._writer.submit(RemoveService(name=name, principal=caller.principal, override=request.override)))
+        return Empty()

@@ -1,0 +1,121 @@
+"""Handlers for the cluster's status, events, nodes and settings."""
+
+from __future__ import annotations
+
+from collections.abc import AsyncIterator
+
+import msgspec
+
+from stackd.api.control import service as control
+from stackd.api.rpc.method import Caller, Empty
+from stackd.api.rpc.router import answers
+from stackd.api.views import ClusterView, EventView, NewerImageView, StatusView
+from stackd.engine.admit.inputs import (
+    UpdateCluster,
+)
+from stackd.engine.state.model import Event
+from stackd.engine.state.store import View
+from stackd.engine.state.values import PrincipalKind
+from stackd.manager import views as present
+from stackd.manager.control.handlers import Identity, SourceControl
+from stackd.manager.core.interfaces import FileKeeper
+from stackd.manager.core.lookup import node_name
+from stackd.manager.core.writer import Writer
+from stackd.manager.deploy.image_tags import Tags
+from stackd.manager.ingress.handlers import acme_of
+from stackd.manager.volumes.backups import VolumeBackups
+from stackd.spec.cron import schedule_of
+from stackd.spec.stack import BackupSettings, Keep
+
+CLUSTER_SCHEDULE, CLUSTER_KEEP = "0 4 * * *", Keep(daily=7, weekly=4)
+"""How the cluster's state is backed up if only the target is named."""
+
+
+class StatusHandlers:
+    """RPC handlers for the cluster as a whole."""
+
+    def __init__(
+        self, identity: Identity, writer: Writer, keeper: FileKeeper, sources: SourceControl, tags: Tags, backups: VolumeBackups
+    ) -> None:
+        self._identity = identity
+        self._writer = writer
+        self._keeper = keeper
+        self._sources = sources
+        self._tags = tags
+        self._backups = backups
+
+    @property
+    def _view(self) -> View:
+        return self._writer.view
+
+    @answers(control.STATUS)
+    async def status(self, request: Empty, caller: Caller) -> StatusView:
+        return self.current()
+
+    def current(self, troubles: present.Troubles | None = None) -> StatusView:
+        leader = node_name(self._view, self._identity.node_id)
+        looks = self._sources.last_looks()
+        version = self._identity.version
+        status = present.status_view(self._view, leader=leader, version=version, looks=looks, troubles=troubles)
+        newer = tuple(NewerImageView(image=image, services=names) for image, names in self._tags.newer().items())
+        return msgspec.structs.replace(status, newer_images=newer)
+
+    @answers(control.SYNC)
+    async def sync(self, request: control.SyncRequest, caller: Caller) -> StatusView:
+        await self._sources.sync_now(
+            request.source, approve_prune=request.approve_prune, adopt=request.adopt, insist=not request.only_news
+        )
+        return self.current()
+
+    @answers(control.EVENTS)
+    async def events(self, request: control.EventsRequest, caller: Caller) -> AsyncIterator[EventView]:
+        """With `after` all that the ring has beyond it, else the last `limit`; then, if asked to follow, those to come."""
+        index, after = self._writer.applied.index, self._view.event_seq
+        wanted = [event for event in self._view.events_after(request.after) if _is_asked_for(event, request)]
+        for event in wanted if request.after else wanted[-max(request.limit, 1) :]:
+            yield present.event_view(self._view, event)
+        while request.follow:
+            index = await self._writer.applied.wait_past(index)
+            found, after = self._view.events_after(after), self._view.event_seq
+            for event in found:
+                if _is_asked_for(event, request):
+                    yield present.event_view(self._view, event)
+
+    @answers(control.NODES)
+    async def nodes(self, request: Empty, caller: Caller) -> control.Nodes:
+        nodes = sorted(self._view.nodes.values(), key=lambda node: node_name(self._view, node.id))
+        return control.Nodes(items=tuple(present.node_view(self._view, node, leader=self._identity.node_id) for node in nodes))
+
+    @answers(control.UPDATE_CLUSTER)
+    async def update_cluster(self, request: control.ClusterRequest, caller: Caller) -> ClusterView:
+        backup = self._cluster_backup(request)
+        command = UpdateCluster(
+            principal=caller.principal,
+            history_limit=request.history,
+            rebalance_tasks=request.rebalance,
+            address_pools=request.address_pools,
+            subnet_bits=request.subnet_bits,
+            allow=request.allow,
+            disallow=request.disallow,
+            acme=acme_of(request, cluster.acme if (cluster := self._view.cluster) is not None else None, self._keeper),
+            backup=backup,
+            no_backup=request.backup_to == "",
+            docker_settings=request.docker_settings,
+        )
+        await self._writer.execute(command)
+        return present.cluster_view(self._view)
+
+    def _cluster_backup(self, request: control.ClusterRequest) -> BackupSettings | None:
+        """When the state is to be backed up from now on; None if nothing is said of it."""
+        if request.backup_to == "" or (request.backup_to is None and request.backup_schedule is None):
+            return None
+        known = self._view.cluster.backup if self._view.cluster is not None else None
+        schedule = request.backup_schedule or (known.schedule if known is not None else CLUSTER_SCHEDULE)
+        schedule_of(schedule)
+        target = self._backups.target(request.backup_to or (known.to if known is not None else ""))
+        return BackupSettings(schedule=schedule, to=target.name, keep=CLUSTER_KEEP)
+
+
+def _is_asked_for(event: Event, request: control.EventsRequest) -> bool:
+    by_somebody = event.principal.kind is not PrincipalKind.SYSTEM
+    return request.stack in ("", event.stack) and (by_somebody or not request.audit)
