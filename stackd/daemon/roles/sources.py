@@ -35,6 +35,7 @@ from stackd.manager.sources.deployer import Proposals
 from stackd.manager.sources.handlers import opened_credentials
 from stackd.security.keys import RootKey
 from stackd.spec.files import Packed, PackedFile
+from stackd.util.retry import wait_event
 
 log = logging.getLogger(__name__)
 
@@ -200,11 +201,8 @@ class Following:
         known = self._writer.view.sources.get(source)
         if known is not None and known.suspension is not None:
             raise Refused("source.suspended", f'source "{source}" is suspended', hint=f"`stackd source resume {source}`")
-        try:
-            async with asyncio.timeout(BEGIN_SECONDS):
-                await self._has_begun.wait()
-        except TimeoutError:
-            raise Unavailable("source.starting", "this manager doesn't follow the sources yet", hint="try again") from None
+        if not await wait_event(self._has_begun, BEGIN_SECONDS):
+            raise Unavailable("source.starting", "this manager doesn't follow the sources yet", hint="try again")
         await self._catch_up(self._writer)
         await self._sources.sync_now(source, approve_prune=approve_prune, adopt=adopt, insist=insist)
 

@@ -14,6 +14,7 @@ from dataclasses import dataclass, field
 from stackd.base.errors import StackdError
 from stackd.base.records import encode
 from stackd.engine.admit.inputs import OBSERVATIONS, Input, Reply
+from stackd.util.retry import wait_event
 
 INBOX_LIMIT = 10_000
 """Waiting at once; beyond that a submitter is told to come back, so that a flood can't eat the memory."""
@@ -79,11 +80,7 @@ class Inbox:
         if self._waiting:
             return
         self._arrived.clear()
-        try:
-            async with asyncio.timeout(seconds):
-                await self._arrived.wait()
-        except TimeoutError:
-            pass  # the caller looks for itself what is due
+        await wait_event(self._arrived, seconds)  # the caller checks what is due
 
     def take_batch(self) -> list[Pending]:
         """Remove and return what is decided next: all that is there, up to the limits, and at least one if there is any."""

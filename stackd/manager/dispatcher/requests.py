@@ -1,6 +1,6 @@
 """Request tracking and flow control for the manager's requests to an agent.
 
-Logs, exec sessions, volume operations and queries are multiplexed on the agent's one stream. Each kind has its own table of IDs.
+Logs, exec sessions, volume operations and queries are multiplexed on the agent's stream. Each kind has its own IDs.
 """
 
 from __future__ import annotations

@@ -36,6 +36,7 @@ from stackd.manager.core.peers import Managers
 from stackd.manager.core.writer import Writer
 from stackd.raft import consensus as raft
 from stackd.spec.mounts import contents_of as mounted_contents
+from stackd.util.retry import Backoff, wait_event
 
 log = logging.getLogger(__name__)
 
@@ -143,7 +144,7 @@ class Contents:
     async def run(self) -> None:
         """Fetch what this manager lacks, and remove what nothing needs, until cancelled."""
         self._lacking |= needed_contents(self._writer.view)
-        swept_at, pause = _now(), RETRY_SECONDS
+        swept_at, backoff = _now(), Backoff(RETRY_SECONDS, SWEEP_SECONDS)
         while True:
             self._news.clear()
             self._lacking -= await self._brought()
@@ -152,12 +153,9 @@ class Contents:
                 needed = needed_contents(self._writer.view)
                 self._lacking &= needed
                 await asyncio.to_thread(self.store.sweep, needed, UNUSED_SECONDS)
-            try:
-                async with asyncio.timeout(pause if self._lacking else SWEEP_SECONDS):
-                    await self._news.wait()
-                pause = RETRY_SECONDS
-            except TimeoutError:
-                pause = min(2 * pause, SWEEP_SECONDS)
+            delay = backoff.next_delay()
+            if await wait_event(self._news, delay if self._lacking else SWEEP_SECONDS):
+                backoff.reset()
 
     async def _brought(self) -> set[str]:
         """Those of the lacking contents that are here now."""
