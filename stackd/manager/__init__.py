@@ -1,1 +1,1 @@
-"""The managers' side: one writer loop decides, the dispatcher tells the nodes, control answers clients."""
+"""The manager: a single writer loop changes the state, the dispatcher serves agents, and RPC handlers serve clients."""

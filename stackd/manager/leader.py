@@ -1,8 +1,8 @@
-"""What a manager does only while it leads: sessions with agents, and its other duties.
+"""The work that a manager does only as the leader: agent sessions and controllers.
 
-Every manager applies the log; one leads. With each term it leads there begins a new dispatcher, which starts from what is on
-record and knows no session yet; nothing begins before the term's first entry is applied, and all ends at once when another
-manager is elected. An agent that reaches a manager that doesn't lead is told so, with the leader's address.
+Each term as leader starts a new dispatcher, built from the store and with no sessions. Nothing starts before the term's first
+entry is applied, and everything stops as soon as another manager is elected. An agent that connects to a follower is redirected
+to the leader.
 """
 
 from __future__ import annotations
@@ -24,13 +24,15 @@ from stackd.manager.dispatcher.dispatcher import HEARTBEAT, Dispatcher, turn_awa
 from stackd.manager.dispatcher.session import AgentSession, Now
 from stackd.raft.consensus import Consensus
 
-NOT_LEADING = "this manager does not lead"
+NOT_LEADING = "this manager is not the leader"
 
 
 class LeaderRole:
-    """A manager's part as leader, whether it has it at present or not. `leader_address` says where the leader is, as far as
-    this manager knows ("" if it doesn't). `duties` are called when it begins to lead, each time, and cancelled when that is
-    over. `now` is this host's clock, for comparing that of nodes with it."""
+    """Starts the dispatcher and `controllers` each time this manager becomes the leader, and stops them when the term ends.
+
+    `leader_address` returns the known leader's address, or "". `now` is this host's clock, used to detect clock skew on nodes.
+    `on_failure` is called with a controller's name when that controller fails.
+    """
 
     def __init__(
         self,
@@ -56,11 +58,11 @@ class LeaderRole:
 
     @property
     def dispatcher(self) -> Dispatcher | None:
-        """The sessions of the present term; None while another manager leads."""
+        """Return the current term's dispatcher, or None if this manager is not the leader."""
         return self._dispatcher
 
     async def run(self) -> None:
-        """Take up the role and lay it down as elections go, until cancelled."""
+        """Follow leadership changes until cancelled."""
         async with asyncio.TaskGroup() as group:
             present: asyncio.Task[None] | None = None
             async for change in self._consensus.leadership():
@@ -77,7 +79,7 @@ class LeaderRole:
         node: Node | None = None,
         peer: NodeId | None = None,
     ) -> None:
-        """Hold one session with an agent (see `Dispatcher.serve`), or send it to the leader."""
+        """Serve an agent session (see `Dispatcher.serve`), or redirect the agent to the leader."""
         if self._dispatcher is not None:
             await self._dispatcher.serve(stream, address=address, node=node, peer=peer)
             return
@@ -90,7 +92,7 @@ class LeaderRole:
         return self._dispatcher.session(node_id)
 
     async def close(self) -> None:
-        """Say goodbye to the agents, before `run` is cancelled."""
+        """Send `Goodbye` to all agents. Call this before cancelling `run`."""
         former, self._dispatcher = self._dispatcher, None
         if former is not None:
             await former.stop()
@@ -104,7 +106,7 @@ class LeaderRole:
             await self._dispatcher.run()
 
     def _lay_down(self, group: asyncio.TaskGroup) -> None:
-        """End the term's sessions. The next term, should it be ours again, doesn't wait for that."""
+        """End the term's sessions in the background, so that a new term as leader need not wait for them."""
         former, self._dispatcher = self._dispatcher, None
         if former is not None:
             group.create_task(former.stop(NOT_LEADING, self._leader_address()), name="goodbye")

@@ -1,7 +1,6 @@
-"""A manager, put together: everything that runs on a node while it is one.
+"""Wiring of all the components that run on a manager node.
 
-Whoever builds it opens the log first and closes it last, serves what is in here to nodes and people, and says what else the
-leader sees to. Nothing but the wiring is here.
+The caller opens the log first and closes it last, exposes the handlers to nodes and clients, and may add controllers.
 """
 
 from __future__ import annotations
@@ -47,8 +46,7 @@ from stackd.security.keys import Purpose, RootKey
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Foundation:
-    """What a manager stands on: its node and cluster, the state as its log has it, consensus, the cluster's key and its own key
-    file."""
+    """A manager's dependencies: its identity, the restored store, Raft, the cluster key and the node's key file."""
 
     node_id: NodeId
     cluster_id: str
@@ -59,7 +57,7 @@ class Foundation:
 
 
 class Manager:
-    """`run` is its life; `duties` are what the leader sees to besides what every leader does."""
+    """A manager's components, started by `run`. `controllers` run on the leader in addition to the built-in ones."""
 
     def __init__(
         self,
@@ -129,12 +127,12 @@ class Manager:
         writer.listen(self.autolock.notice)
 
     def hook_secret(self, source: str) -> str:
-        """What the forge of a source signs its messages with, "" if there is none. Raises as `opened_credentials` does."""
+        """Return a source's webhook secret, or "" if it has none. Raises as `unseal_credentials` does."""
         row = self.writer.view.sources.get(source)
         return opened_credentials(row, self._key).hook if row is not None else ""
 
     def login_for(self, image: str) -> RegistryLogin | None:
-        """The cluster's login to the registry of an image. Raises as `opened_login` does."""
+        """Return the cluster's login for an image's registry, or None. Raises as `unseal_login` does."""
         return login_for(self.writer.view, image, self._key.open_blob)
 
     def _settled(self) -> float:
@@ -147,7 +145,7 @@ class Manager:
         return self.writer.view
 
     async def run(self) -> None:
-        """Apply the log, and lead when it is this one's turn, until cancelled."""
+        """Apply the log, and act as the leader whenever elected, until cancelled."""
         async with asyncio.TaskGroup() as group:
             group.create_task(self.writer.run(), name="writer")
             group.create_task(self.role.run(), name="leader's role")

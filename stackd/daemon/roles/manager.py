@@ -1,7 +1,7 @@
-"""A manager on this node: log, consensus, what decides, and the three listeners on which others reach it.
+"""The daemon's manager role: the Raft log and member, the manager itself, and its three listeners.
 
-`managing` opens all of it in the order of need, and closes it the other way round: listeners first, the log last. In a cluster
-of one, without certificates, there are no listeners, and the agent's stream needs none.
+`run_manager` opens these in dependency order and closes them in reverse: listeners first, the log last. A standalone node has
+no certificates and no listeners, and its agent connects through an in-memory stream.
 """
 
 from __future__ import annotations
@@ -71,7 +71,7 @@ _REMOVED = "raft.member.removed"
 
 @dataclass(frozen=True, slots=True)
 class Network:
-    """What a manager has that serves others; one that is alone has none of it."""
+    """Credentials and addresses with which a manager serves other nodes. A standalone manager has none."""
 
     credentials: Credentials
     reach: Reach
@@ -80,7 +80,7 @@ class Network:
 
 
 class ManagerRole:
-    """The role of a manager. It is over when consensus has let go of it."""
+    """The daemon's role while this node is a manager. The role ends when the node is removed from Raft."""
 
     def __init__(
         self,
@@ -93,7 +93,9 @@ class ManagerRole:
         renew_expired: Callable[[], None],
         called: Called | None,
     ) -> None:
-        """`called` is told of each call. `renew_expired` renews this node's certificate if it has expired, and asks nobody."""
+        """`called` is invoked for each RPC. `renew_expired` renews this node's expired certificate without contacting a
+        peer.
+        """
         self.manager = manager
         self.member = member
         self.renew_expired = renew_expired
@@ -113,9 +115,11 @@ class ManagerRole:
         )
 
     def _leader_elsewhere(self) -> ManagerAddress | None:
-        """Where the leader is; None if that is this manager. One that has just been elected has yet to apply what was
-        acknowledged before, and answers nothing until then. Raises Unavailable("manager.no_leader");
-        Refused("daemon.removed") if the others don't know this node any more."""
+        """Return the leader's address, or None if this manager is the leader.
+
+        A newly elected leader serves no request until it has applied all previously acknowledged entries. Raises
+        Unavailable("manager.no_leader"), or Refused("daemon.removed") if this node was removed from the cluster.
+        """
         try:
             address = self.manager.managers.elsewhere()
         except Unavailable:
@@ -123,16 +127,18 @@ class ManagerRole:
                 raise REMOVED from None
             raise
         if address is None and not self.manager.writer.leads:
-            raise Unavailable("manager.no_leader", "this manager is about to lead", hint="try again in a moment")
+            raise Unavailable(
+                "manager.no_leader", "this manager was just elected leader and is not ready yet", hint="try again in a moment"
+            )
         return address
 
     @property
     def unlock_key(self) -> str:
-        """With which this manager's keys are locked; "" for none."""
+        """Return the key that locks this manager's keys, or "" if autolock is off."""
         return self.manager.autolock.opened()
 
     async def connect(self) -> Stream[FromManager, FromAgent]:
-        """The leader's own agent needs no socket; the agents of other managers go to the leader like any worker's."""
+        """Open the local agent's stream: in memory on the leader, otherwise over the network to the leader."""
         network, managers = self._network, self.manager.managers
         if network is None or managers.leads:
             return self._connect_here()
@@ -150,7 +156,7 @@ class ManagerRole:
         return ours
 
     async def serve_agent(self, stream: Stream[FromAgent, FromManager], context: Any) -> None:
-        """An agent has opened a stream on the node listener."""
+        """Authorize and serve an agent that has opened a stream on the node listener."""
         try:
             peer = peer_of(context)
             node_id = self.manager.access.agent(peer)
@@ -160,7 +166,7 @@ class ManagerRole:
         await self.manager.role.serve(stream, address=peer.address, peer=node_id)
 
     async def wait_registered(self) -> None:
-        """Return once the node's own agent has said what it can run; at once while the disk is full, which can last."""
+        """Wait until the local agent has registered. Return at once if the disk is full, which may last a long time."""
         writer = self.manager.writer
         if self.member.storage_error is not None:
             return
@@ -172,11 +178,11 @@ class ManagerRole:
         error = await self.member.ended()
         if error.code != _REMOVED:
             raise error
-        log.warning("no manager any more: %s", error.message)
+        log.warning("this node is no longer a manager: %s", error.message)
 
     @asynccontextmanager
     async def listening(self) -> AsyncIterator[None]:
-        """Serve nodes, people from afar and joiners inside the block. Raises Refused("api.listen.failed")."""
+        """Serve nodes, remote clients and join requests inside the block. Raises Refused("api.listen.failed")."""
         if self._network is None:
             yield
             return
@@ -202,7 +208,7 @@ class ManagerRole:
 async def managing(
     home: Home, keys: NodeKeys, network: Network | None, clock: SteadyClock, controls: ControlFactory, carrier: Carrier
 ) -> AsyncIterator[ManagerRole]:
-    """A manager that runs inside the block. `carrier` brings contents to this node. Raises StackdError if it can't start."""
+    """Run a manager inside the block. `carrier` fetches content to this node. Raises StackdError if startup fails."""
     copy = AuthorityCopy(home.path)
 
     def renew_expired() -> None:
@@ -247,7 +253,7 @@ async def managing(
 
 
 def _holding(network: Network | None) -> Hold:
-    """How other managers are asked to keep contents."""
+    """Return a function that asks another manager to store content."""
 
     async def hold(address: str, request: HoldContentsRequest) -> ContentsHeld:
         assert network is not None
@@ -257,29 +263,31 @@ def _holding(network: Network | None) -> Hold:
 
 
 async def _live(manager: Manager, contents: Contents, network: Network | None, following: Following) -> None:
-    """Everything that a manager does until cancelled."""
+    """Run all of the manager's background tasks until cancelled."""
     async with asyncio.TaskGroup() as group:
         group.create_task(manager.run(), name="manager's parts")
         group.create_task(contents.run(), name="contents")
         group.create_task(following.raise_if_refused(), name="initial source")
         if network is not None:
             address = keep_address(manager.managers, manager.consensus, network.advertise, network.credentials.material)
-            group.create_task(address, name="own address")
-            group.create_task(following.naming.tell(manager.managers, network.credentials.material), name="own source")
+            group.create_task(address, name="advertise address")
+            group.create_task(
+                following.naming.tell(manager.managers, network.credentials.material), name="forward initial source"
+            )
 
 
 async def outlive(life: Coroutine[Any, Any, None], ending: asyncio.Event) -> None:
-    """What fails in `life` because it is about to end is no failure: the next role has nothing to do with it."""
+    """Await `life`, ignoring a StackdError raised after `ending` is set, so that it does not affect the next role."""
     try:
         await life
     except* StackdError as errors:
         if not ending.is_set():
             raise
-        log.info("while the role ended: reason=%s", errors.exceptions[0])
+        log.info("ignoring an error during role shutdown: reason=%s", errors.exceptions[0])
 
 
 class _State:
-    """The state as the other managers' certificates are compared with it: empty until the log is open."""
+    """Holder of the store that peer certificates are checked against. The store is empty until the log is open."""
 
     def __init__(self) -> None:
         self.store = Store()
@@ -289,8 +297,10 @@ class _State:
 
 
 def _member(home: Home, keys: NodeKeys, network: Network | None, state: _State, elsewhere: Sequence[str]) -> ClusterMember:
-    """The member of consensus; other members may be at `elsewhere` (HOST[:PORT]). Raises as opening the log does; StackdError
-    ("raft.address.unusable")."""
+    """Create the Raft member. `elsewhere` lists extra addresses (HOST[:PORT]) at which to look for peers.
+
+    Raises the errors of opening the log, or StackdError("raft.address.unusable").
+    """
     identity = home.identity
     directory = home.open_log(keys)
     initial = decode_membership(identity.membership) if identity.membership else None

@@ -1,4 +1,4 @@
-"""The sources a node follows while it leads: what `up` named, else what the cluster knows; and how they reach the writer."""
+"""Polling of git and directory sources on the leader, including the source given to `stackd up`."""
 
 from __future__ import annotations
 
@@ -41,7 +41,7 @@ log = logging.getLogger(__name__)
 
 
 class ContentShelf:
-    """Keeps what stacks from git mount, for the nodes. Implements `gitops.mounted.Shelf`."""
+    """Storage for the files that stacks from git mount, from which nodes fetch them. Implements `gitops.mounted.Shelf`."""
 
     def __init__(self, store: ContentStore) -> None:
         self._store = store
@@ -54,7 +54,7 @@ class ContentShelf:
 
 
 class SeenFrom:
-    """An origin whose errors say which host they were met on: keys, known hosts and networks differ between managers."""
+    """Origin wrapper that adds the host name to errors, because SSH keys, known hosts and networks differ by manager."""
 
     def __init__(self, place: Callable[[], str], origin: Origin) -> None:
         self._place = place
@@ -76,17 +76,17 @@ class SeenFrom:
 
 
 REGISTER_SECONDS = 10.0
-"""How long the first look waits for the leader's own agent: without any node every task would be unplaced for a moment."""
+"""Maximum time that the first poll waits for the leader's own agent. Without a node, all tasks would briefly be pending."""
 
 BEGIN_SECONDS = REGISTER_SECONDS + 5.0
-"""How long a look that somebody asks for waits until the sources are followed at all."""
+"""Maximum time that a sync request waits for source polling to start."""
 
 
 RESUME_SECONDS = 1.0
-"""How long after its time a suspended source may be resumed: a full disk doesn't make this a busy loop."""
+"""Minimum delay between attempts to resume a suspended source, so that a full disk does not cause a busy loop."""
 
 MIRRORS = "git"
-"""Below the data directory: a folder for each git source."""
+"""Subdirectory of the data directory that holds one mirror for each git source."""
 
 
 class Following:
@@ -117,7 +117,7 @@ class Following:
         self._writer, self._contents, self._tags = writer, contents, tags
 
     async def run(self) -> None:
-        """Follow what the cluster knows, and what it comes to know, until cancelled or stopped."""
+        """Keep a poller running for each source in the store, until cancelled or stopped."""
         assert self._writer is not None
         writer = self._writer
         await self._wait_for_agent(writer)
@@ -147,13 +147,13 @@ class Following:
         raise await self._refusals.get()
 
     async def _catch_up(self, writer: Writer) -> None:
-        """Follow exactly what the cluster knows by now."""
+        """Start and stop pollers to match the sources in the store."""
         async with self._turn:
             wanted = {source.name: source for source in followed_sources(writer.view)}
             level = writer.view.cluster.feature_level if writer.view.cluster is not None else 0
             if (wanted, level) == (self._followed, self._level) and self._has_begun.is_set():
                 return
-            is_upgraded, self._level = level != self._level, level  # then more can be stored of each look
+            is_upgraded, self._level = level != self._level, level  # a higher level stores more of each poll
             for name in [name for name, source in self._followed.items() if is_upgraded or wanted.get(name) != source]:
                 await self._sources.drop(name)
                 del self._followed[name]
@@ -176,17 +176,16 @@ class Following:
             )
 
     async def _resume_due(self, writer: Writer) -> None:
-        """Go on with the sources that were suspended until now. What can't be stored is tried again."""
+        """Resume the sources whose suspension has expired. A failed write is retried on the next pass."""
         now = self._clock.now()
         for name in [name for name, until in _suspended(writer.view).items() if until <= now]:
             try:
                 await writer.submit(SuspendSource(name=name, principal=SYSTEM, resume=True))
             except StackdError as error:
-                log.info("source not resumed yet: source=%s code=%s", name, error.code)
+                log.info("failed to resume source: source=%s code=%s", name, error.code)
 
     async def _until_news(self, writer: Writer, seen: int, running: asyncio.Task[None]) -> None:
-        """Return when more entries than `seen` were applied, when a source is to be resumed, or when nothing is followed any
-        more."""
+        """Wait until an entry after `seen` is applied, a suspension expires, or polling stops."""
         due = min(_suspended(writer.view).values(), default=None)
         seconds = None if due is None else max(RESUME_SECONDS, (due - self._clock.now()) / SECOND)
         news = asyncio.ensure_future(writer.applied.wait_past(seen))
@@ -196,13 +195,13 @@ class Following:
             news.cancel()
 
     async def sync_now(self, source: str, *, approve_prune: bool, adopt: bool, insist: bool) -> None:
-        """Raises Refused("source.suspended"), or as `Sources.sync_now` does."""
+        """Poll a source now. Raises Refused("source.suspended"), or the errors of `Sources.sync_now`."""
         assert self._writer is not None
         known = self._writer.view.sources.get(source)
         if known is not None and known.suspension is not None:
-            raise Refused("source.suspended", f'source "{source}" is suspended', hint=f"`stackd source resume {source}`")
+            raise Refused("source.suspended", f'source "{source}" is suspended', hint=f"run `stackd source resume {source}`")
         if not await wait_event(self._has_begun, BEGIN_SECONDS):
-            raise Unavailable("source.starting", "this manager doesn't follow the sources yet", hint="try again")
+            raise Unavailable("source.starting", "this manager has not started polling sources yet", hint="try again")
         await self._catch_up(self._writer)
         await self._sources.sync_now(source, approve_prune=approve_prune, adopt=adopt, insist=insist)
 
@@ -219,12 +218,14 @@ class Following:
                 while not _is_ready(writer, self._node_id):
                     await writer.applied.wait_past(writer.applied.index)
         except TimeoutError:
-            pass  # other nodes can do without
+            pass  # other nodes can run the tasks
 
 
 def followed_sources(view: View) -> list[Source]:
-    """The sources that aren't suspended, with what makes each another one to follow, and git ones with the list that binds
-    them."""
+    """Return the sources that are not suspended, normalized so that any difference requires a new poller.
+
+    A git source without its own allow list gets the cluster's.
+    """
     allowed = view.cluster.allowed if view.cluster is not None else EVERYTHING
     bound = [
         msgspec.structs.replace(source, allowed=allowed) if source.kind is SourceKind.GIT and source.allowed is None else source
@@ -236,14 +237,14 @@ def followed_sources(view: View) -> list[Source]:
 
 
 def _forget_mirrors(home: Path, sources: Container[str]) -> None:
-    """Remove what is left of sources that nobody follows any more."""
+    """Delete the git mirrors of sources that no longer exist."""
     for mirror in home.iterdir() if home.is_dir() else ():
         if mirror.name not in sources:
             shutil.rmtree(mirror, ignore_errors=True)
 
 
 def _suspended(view: View) -> dict[str, Instant]:
-    """The sources that are to be resumed at a time."""
+    """Return the time at which each temporarily suspended source is resumed."""
     suspended = ((source.name, source.suspension) for source in view.sources.values())
     return {name: suspension.until for name, suspension in suspended if suspension is not None and suspension.until}
 
@@ -264,16 +265,18 @@ def runner_of(
     contents: Contents | None = None,
     tags: Tags | None = None,
 ) -> SourceRunner:
-    """What follows a source on a node. `contents` takes what stacks mount; None: they can't mount anything. `tags` knows
-    images."""
+    """Create the poller of a source on this node.
+
+    `contents` stores the files that stacks mount; with None, stacks cannot mount files. `tags` resolves image tags.
+    """
 
     def place() -> str:
-        """What people call this host, "" where it is the only manager: the next leader may fare better or worse."""
+        """Return this host's name for error messages, or "" if it is the only manager. Another leader may not fail alike."""
         return node_name(writer.view, node) if _managers(writer.view) > 1 else ""
 
     try:
         origin = _origin_on(node, source, options, writer, key, contents)
-    except StackdError as error:  # one that can't be followed at all keeps neither the others nor the daemon from their work
+    except StackdError as error:  # an unusable source must not block other sources or the daemon
         origin = Nowhere(error)
     proposals = Proposals(writer, key, contents.secure, tags) if contents is not None else Proposals(writer, key, tags=tags)
     return SourceRunner(source.name, SeenFrom(place, origin), proposals, clock)
@@ -286,21 +289,21 @@ def _managers(view: View) -> int:
 def _origin_on(
     node: NodeId, source: Source, options: UpOptions, writer: Writer, key: RootKey, contents: Contents | None
 ) -> Origin:
-    """A directory is followed where it was named, and nowhere else: under the same path another node may have an old copy."""
+    """Return the origin of a source. A directory is read only on the node that added it: other nodes may have stale copies."""
     if source.kind is SourceKind.DIRECTORY and source.node != node and (source.node or _managers(writer.view) > 1):
         return Nowhere(_elsewhere(source.location, node_name(writer.view, source.node) if source.node else ""))
     return origin_of(source, options, key, contents)
 
 
 def _elsewhere(path: str, owner: str) -> StackdError:
-    """A directory of another node: it can't be read here, so nothing comes of it."""
-    why = f"the directory {path} belongs to {owner or 'a manager that nobody knows'}, which doesn't lead"
-    hint = "run `stackd up` with it on the manager that leads, or follow a git repository, which every manager can read"
+    """Return the error for a directory source that belongs to another node."""
+    why = f"cannot read directory {path}: it is on {owner or 'an unknown manager'}, which is not the leader"
+    hint = "run `stackd up` with this directory on the leader, or use a git repository, which every manager can read"
     return StackdError("source.elsewhere", why, hint=hint)
 
 
 class Nowhere:
-    """A source that this node can't read, for the reason that it gives at each look."""
+    """Origin of a source that this node cannot read. Every poll raises the same error."""
 
     def __init__(self, why: StackdError) -> None:
         self._why = why
@@ -335,7 +338,7 @@ def origin_of(source: Source, options: UpOptions, key: RootKey, contents: Conten
             credentials=opened_credentials(source, key),
             shelf=ContentShelf(contents.store) if contents is not None else None,
         )
-    from stackd.gitops.source_dir import DirectorySource  # watchdog, which a git source doesn't need
+    from stackd.gitops.source_dir import DirectorySource  # lazy: git sources don't need watchdog
 
     return DirectorySource(
         Path(source.location),

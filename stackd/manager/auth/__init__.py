@@ -1,1 +1,1 @@
-"""TODO: say in one sentence what this package does."""
+"""Authorization of callers, the cluster's certificate authority, and autolock."""

@@ -1,9 +1,9 @@
-"""Who may call what: decided for every call, from the replicated state as this manager has it.
+"""Authorization of every RPC against this manager's copy of the replicated state.
 
-A certificate says who calls and can only narrow what is allowed. A node may call if it is a member of the cluster and its role,
-in the state and in its certificate, is the one that the method asks for; a person, if there is a record of that name and its
-role and the certificate's both reach as far. Managers may name whom they call for; then it is that one who is looked at.
-When the state takes a right away, what is still being streamed on the strength of it ends at once.
+A certificate identifies the caller and can only narrow its permissions. A node must be a cluster member, and both its stored
+role and its certificate's role must match the method. A user must have a user record, and both the record's role and the
+certificate's role must be sufficient. When a manager forwards a call, the original caller is checked. Revoking a permission
+ends the open streams that depend on it immediately.
 """
 
 from __future__ import annotations
@@ -29,19 +29,21 @@ from stackd.security.identity import NodeIdentity, UserIdentity
 log = logging.getLogger(__name__)
 
 STREAMS_PER_PERSON = 64
-"""Streams that one user may have open: each `--follow`, and each command that waits, holds one."""
+"""Maximum number of open streams per user. Each `--follow` and each waiting command holds one."""
 
 
 class Access:
-    """The rights of those who reach this manager over the network. Have `notice` told of each applied entry."""
+    """Authorizer of remote callers. Call `notice` with each applied entry."""
 
     def __init__(self, view: Callable[[], View]) -> None:
         self._view = view
         self._open: dict[asyncio.Timeout, tuple[Caller, AnyMethod]] = {}
 
     def identify(self, peer: Peer, named: Caller | None = None) -> Caller:
-        """Who calls, by the certificate; `named` is whom a manager calls for. Raises Refused("api.access.denied"), and
-        Unavailable("manager.no_leader") while this manager knows nothing yet."""
+        """Identify the caller from its certificate. `named` is the original caller of a call that a manager forwards.
+
+        Raises Refused("api.access.denied"), or Unavailable("manager.no_leader") while this manager has no state yet.
+        """
         identity = peer.presented.identity
         self._check_cluster(identity.cluster)
         if named is not None:
@@ -59,12 +61,12 @@ class Access:
                 assert_never(other)
 
     def check(self, caller: Caller, method: AnyMethod) -> None:
-        """Raises Refused("api.access.denied") if the caller may not call the method."""
+        """Raise Refused("api.access.denied") if the caller may not call the method."""
         with _logged(caller, method):
             self._check(caller, method)
 
     def agent(self, peer: Peer) -> NodeId:
-        """The node whose agent opens a stream. Raises Refused("api.access.denied")."""
+        """Return the ID of the node whose agent is opening a stream. Raises Refused("api.access.denied")."""
         node = self._node_of(peer)
         if node is None:
             log.warning("agent refused: who=%s from=%s", peer.presented.name, peer.address)
@@ -73,8 +75,11 @@ class Access:
 
     @asynccontextmanager
     async def scope(self, caller: Caller, method: AnyMethod) -> AsyncIterator[None]:
-        """What a stream lives in; raises Refused("api.access.denied") when the caller's right ends, and at once with
-        api.streams.too_many."""
+        """Guard a streaming call for as long as it is open.
+
+        Raises Refused("api.access.denied") when the caller's permission is revoked, and Refused("api.streams.too_many") on
+        entry if a stream limit is reached.
+        """
         with _logged(caller, method):
             self._check_streams(caller.principal)
         try:
@@ -87,10 +92,10 @@ class Access:
         except TimeoutError:
             if not limit.expired():
                 raise
-            raise _denied(f"{caller.principal.name} may not call {method.name} any more") from None
+            raise _denied(f"{caller.principal.name} is no longer allowed to call {method.name}") from None
 
     def notice(self, changes: Changes) -> None:
-        """An entry was applied: cut what nobody has a right to any more."""
+        """End the open streams whose caller lost permission in an applied entry."""
         touched = any(isinstance(row, Node | User) for row in changes.puts)
         if not touched and not any(table in ("nodes", "users") for table, _ in changes.deletes):
             return
@@ -98,28 +103,28 @@ class Access:
             try:
                 self._check(caller, method)
             except Refused:
-                log.warning("cut off: who=%s method=%s", caller.principal, method.name)
+                log.warning("permission revoked, closing stream: who=%s method=%s", caller.principal, method.name)
                 limit.reschedule(asyncio.get_running_loop().time())
 
     def _reach(self, principal: Principal, role: UserRole) -> UserRole:
-        """How far a person's record and certificate, which says `role`, both reach."""
+        """Return the lesser of the certificate's `role` and the role in the user's record."""
         user = self._view().users.get(principal.name) if principal.kind is PrincipalKind.CERTIFICATE else None
         return role.within(user.role) if user is not None else role
 
     def _check(self, caller: Caller, method: AnyMethod) -> None:
-        """Whether state and certificate let the caller call the method."""
+        """Raise Refused unless both the stored state and the certificate allow the call."""
         principal = caller.principal
         match principal.kind:
             case PrincipalKind.LOCAL_USER:
                 return
             case PrincipalKind.CERTIFICATE:
                 if principal.name not in self._view().users:
-                    raise _denied(f"there is no user {principal.name}", "`stackd cluster ca user` lets one in")
+                    raise _denied(f"user {principal.name} does not exist", "run `stackd cluster ca user` to add the user")
                 if method.nodes is not None:
-                    raise _denied(f"{principal.name} is not a node, and only nodes call {method.name}")
+                    raise _denied(f"only nodes may call {method.name}, and {principal.name} is not a node")
                 if not (role := self._reach(principal, caller.role)).allows(method.needs):
                     why = f"{principal.name} has the role {role}, and {method.name} needs {method.needs}"
-                    raise _denied(why, "ask an admin of the cluster")
+                    raise _denied(why, "ask a cluster admin for access")
             case PrincipalKind.NODE:
                 node = self._view().nodes.get(principal.name)
                 if node is None:
@@ -128,17 +133,17 @@ class Access:
                 if method.nodes is None or (method.nodes is Role.MANAGER and not is_manager):
                     raise _denied(f"node {principal.name} may not call {method.name}")
             case PrincipalKind.SOURCE | PrincipalKind.SYSTEM:
-                raise _denied(f"{principal} is nobody who calls")
+                raise _denied(f"{principal} is an internal identity and cannot call the API")
             case other:
                 assert_never(other)
 
     def _check_streams(self, principal: Principal) -> None:
-        """Whether the person may have one more stream: what nodes need must not be used up by a script."""
+        """Raise Refused if a user has too many streams, so that a script cannot use up the capacity that nodes need."""
         people = [caller.principal for caller, _ in self._open.values() if caller.principal.kind is not PrincipalKind.NODE]
         if principal.kind is PrincipalKind.CERTIFICATE and people.count(principal) >= STREAMS_PER_PERSON:
-            raise _crowded(f"{principal.name} has {STREAMS_PER_PERSON} streams open, and one user may have no more")
+            raise _crowded(f"{principal.name} has reached the limit of {STREAMS_PER_PERSON} open streams per user")
         if principal.kind is not PrincipalKind.NODE and len(people) >= STREAMS_OF_PEOPLE:
-            raise _crowded(f"users have {STREAMS_OF_PEOPLE} streams open, and a manager serves no more")
+            raise _crowded(f"this manager has reached its limit of {STREAMS_OF_PEOPLE} open user streams")
 
     def _check_manager(self, peer: Peer) -> None:
         node = self._node_of(peer)
@@ -151,27 +156,33 @@ class Access:
         return self._view().nodes.get(identity.node_id) if isinstance(identity, NodeIdentity) else None
 
     def _check_cluster(self, named: str) -> None:
-        """A root that people bring may have signed for other clusters as well. Raises also Unavailable("manager.no_leader")
-        while this manager knows nothing yet."""
+        """Raise Refused if the certificate names another cluster, because a user-supplied root CA may sign for several.
+
+        Raises Unavailable("manager.no_leader") while this manager has no state yet.
+        """
         authority = self._view().authority
         if authority is None:
-            raise Unavailable("manager.no_leader", "this manager has not caught up yet", hint="try again in a moment")
+            raise Unavailable(
+                "manager.no_leader", "this manager has not loaded the cluster state yet", hint="try again in a moment"
+            )
         if authority.cluster != named:
             raise _denied("the certificate is for another cluster")
 
 
 @contextmanager
 def _logged(caller: Caller, method: AnyMethod) -> Iterator[None]:
-    """Whoever is refused in here stands in the log."""
+    """Log any call that is refused inside the block."""
     try:
         yield
     except Refused:
-        log.warning("refused: who=%s from=%s method=%s", caller.principal, caller.address or "here", method.name)
+        log.warning("call refused: who=%s from=%s method=%s", caller.principal, caller.address or "here", method.name)
         raise
 
 
 def _crowded(why: str) -> Refused:
-    return Refused("api.streams.too_many", why, hint="end commands that follow logs or events, or that wait")
+    return Refused(
+        "api.streams.too_many", why, hint="stop some commands that follow logs or events, or that wait for a rollout"
+    )
 
 
 def _denied(why: str, hint: str | None = None) -> Refused:

@@ -1,8 +1,8 @@
-"""The unlock key: one for all managers, in the replicated state, sealed with the cluster's key.
+"""Autolock: one unlock key for all managers, kept in the replicated state and sealed with the cluster key.
 
-Every manager follows: as soon as the state says another one, it wraps the keys on its own disk with that. One that was away
-while the key changed needs the old one to start, and follows when it has caught up. A manager that starts reads how the cluster
-was before: it follows nothing of that, or its keys would lie open on the disk until it is through.
+When the stored key changes, each manager re-wraps its key file with the new key. A manager that was offline during the change
+needs the old key to start, and re-wraps after catching up. Old entries replayed at startup are ignored, because following them
+could leave the keys unlocked on disk until the replay ends.
 """
 
 from __future__ import annotations
@@ -24,20 +24,22 @@ _LABEL = b"unlock key"
 
 
 class KeyFile(Protocol):
-    """This manager's own keys on disk (`security.keyring.NodeKeys`)."""
+    """This manager's key file on disk (`security.keyring.NodeKeys`)."""
 
     def follow(self, unlock_key: str) -> bool:
-        """Lock with this key, or not at all (""); whether that is new. Raises StackdError."""
+        """Lock the file with `unlock_key`, or unlock it for "". Return True if the file changed. Raises StackdError."""
         ...
 
     def copy(self) -> bytes:
-        """Its content, as a backup carries it."""
+        """Return the file's content for inclusion in a backup."""
         ...
 
 
 class Autolock:
-    """`sealer` is that of the cluster key for `Purpose.AUTHORITY`; `log_end` is the index of the last entry that this manager
-    has. Have `notice` told of each applied entry."""
+    """Keeps this manager's key file locked with the cluster's current unlock key. Call `notice` with each applied entry.
+
+    `sealer` is the cluster key's sealer for `Purpose.AUTHORITY`. `log_end` returns the index of this manager's last log entry.
+    """
 
     def __init__(self, view: Callable[[], View], sealer: Sealer, keys: KeyFile, log_end: Callable[[], int]) -> None:
         self._view = view
@@ -45,16 +47,16 @@ class Autolock:
         self._keys = keys
         self._log_end = log_end
         self._is_due = True
-        """The key file may not be as the state says: at first, since this manager may have been away."""
+        """True if the key file may be out of date. Initially true, because this manager may have been offline."""
 
     def opened(self) -> str:
-        """The unlock key, "" if managers start without. Raises StackdError("security.seal.broken")."""
+        """Return the unlock key, or "" if autolock is off. Raises StackdError("security.seal.broken")."""
         cluster = self._view().cluster
         sealed = cluster.sealed_unlock_key if cluster is not None else b""
         return self._sealer.open(sealed, _LABEL).decode() if sealed else ""
 
     def sealed(self, *, on: bool, rotate: bool) -> bytes:
-        """What the state is to hold next: the present key, if there is one and it stays, else a new one; b"" for none."""
+        """Return the sealed unlock key to store: b"" to turn autolock off, else the current key or a new one."""
         cluster = self._view().cluster
         if not on:
             return b""
@@ -63,17 +65,19 @@ class Autolock:
         return self._sealer.seal(new_unlock_key().encode(), _LABEL)
 
     def notice(self, changes: Changes) -> None:
-        """Follow what an entry has changed, unless there are further ones that may change it again."""
+        """Update the key file after an applied entry, unless later entries are still to be applied."""
         self._is_due = self._is_due or any(isinstance(row, Cluster) for row in changes.puts)
         if self._is_due and changes.index >= self._log_end() and self._view().cluster is not None:
             self._is_due = False
             self._follow()
 
     def _follow(self) -> None:
-        """Bring this manager's key file into line with the state. What can't be written now is written at the next change or
-        start: until then it opens with the key before."""
+        """Re-wrap the key file with the stored unlock key.
+
+        A failed write is retried at the next change or restart. Until then the previous key unlocks the file.
+        """
         try:
             if self._keys.follow(self.opened()):
-                log.info("key file wrapped anew: locked=%s", bool(self.opened()))
+                log.info("key file re-wrapped: locked=%s", bool(self.opened()))
         except StackdError as error:
-            log.error("key file not brought up to date: code=%s reason=%s", error.code, error.message)
+            log.error("failed to update the key file: code=%s reason=%s", error.code, error.message)

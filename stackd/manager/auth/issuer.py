@@ -1,9 +1,8 @@
-"""The certificate authority as a manager uses it: it opens what the replicated state holds sealed, signs, and makes what the
-state is to hold next.
+"""The cluster's certificate authority (CA): unseals the stored root key, signs certificates, and prepares rotations.
 
-Every manager can sign, since every manager has the cluster's key: that is how one whose certificate has expired while the
-cluster was off renews it before it talks to anybody (`Issuer.issue_node` asks nobody). Which role a node's certificate gives
-follows what the state says, never what the node asks for.
+Every manager has the cluster key and can therefore sign. This lets a manager whose certificate expired while the cluster was
+off renew it before contacting any peer (see `Issuer.issue_node`). The role in a node's certificate always comes from the store,
+never from the node's request.
 """
 
 from __future__ import annotations
@@ -30,7 +29,7 @@ _SECRETS = b"join secrets"
 
 
 class _Secrets(Record):
-    """The join secrets as they are sealed."""
+    """The join secrets in the form in which they are sealed."""
 
     worker: str
     manager: str
@@ -40,76 +39,83 @@ _decode_secrets = decoder(_Secrets).decode
 
 
 class Issuer:
-    """Signs with what `row` says now. `sealer` is that of the cluster key for `Purpose.AUTHORITY`."""
+    """Signs certificates with the CA record that `row` returns. `sealer` is the cluster key's for `Purpose.AUTHORITY`."""
 
     def __init__(self, row: Callable[[], Authority | None], sealer: Sealer, clock: Clock) -> None:
         self._row = row
         self._sealer = sealer
         self._clock = clock
         self._signer: tuple[bytes, Signer] | None = None
-        """The one that was opened last, with what it was sealed as: opening costs more than signing."""
+        """The last unsealed signer and its sealed key. Cached because unsealing costs more than signing."""
 
     @property
     def row(self) -> Authority:
-        """Raises Refused("cluster.authority.missing") while the cluster has no certificates."""
+        """Return the CA record. Raises Refused("cluster.authority.missing") if the cluster has no CA yet."""
         row = self._row()
         if row is None:
-            hint = "`stackd cluster init` on this node makes them"
+            hint = "run `stackd cluster init` on this node to create them"
             raise Refused("cluster.authority.missing", "the cluster has no certificates yet", hint=hint)
         return row
 
     @property
     def roots(self) -> bytes:
-        """What nodes trust now (PEM): the root that join tokens name, then the one that takes its place, if any."""
+        """Return the trusted roots (PEM): the root that join tokens name, then its successor during a rotation."""
         return roots_of(self.row)
 
     def token(self, role: Role) -> JoinToken:
-        """The join token of a role. Raises StackdError("security.seal.broken")."""
+        """Return the join token for a role. Raises StackdError("security.seal.broken")."""
         row = self.row
         secrets = self._secrets(row)
         return JoinToken(Root(row.root_pem).digest, secrets.manager if role is Role.MANAGER else secrets.worker)
 
     def role_of(self, secret: str) -> Role | None:
-        """The role that a token's secret gives; None for a wrong one."""
+        """Return the role that a join secret grants, or None if the secret is wrong."""
         return self._secrets(self.row).role_of(secret)
 
     def issue_node(self, request: bytes, node_id: NodeId, role: Role) -> bytes:
-        """A node's certificate (PEM, with the intermediate behind it if there is one). Raises StackdError
-        ("security.request.bad"), and Refused("cluster.root.no_key") if only the root's certificate is in the cluster."""
+        """Issue a node certificate (PEM, followed by the intermediate if there is one).
+
+        Raises StackdError("security.request.bad"), or Refused("cluster.root.no_key") if the cluster lacks the root's private
+        key.
+        """
         row = self.row
         identity = NodeIdentity(node_id, role, row.cluster)
         return self._open(row).issue(request, identity, self._clock.now(), row.certificate_life_ns)
 
     def issue_listener(self, request: bytes, node_id: NodeId, places: Sequence[str], life_ns: Duration) -> bytes:
-        """A certificate for a port of this manager, at which people look for these addresses and names. Raises the same."""
+        """Issue a server certificate for a listener of this manager, valid for these addresses and names. Raises as
+        `issue_node`.
+        """
         row = self.row
         identity = NodeIdentity(node_id, Role.MANAGER, row.cluster)
         return self._open(row).issue(request, identity, self._clock.now(), life_ns, places)
 
     def issue_user(self, request: bytes, name: str, role: UserRole, life_ns: Duration) -> bytes:
-        """A person's certificate. Raises the same."""
+        """Issue a client certificate for a user. Raises as `issue_node`."""
         row = self.row
         return self._open(row).issue(request, UserIdentity(name, role, row.cluster), self._clock.now(), life_ns)
 
-    # What the state is to hold next.
+    # New values for the CA record.
 
     def with_new_token(self, role: Role) -> bytes:
-        """Sealed join secrets, that of `role` being new."""
+        """Return sealed join secrets with a new secret for `role`."""
         old = self._secrets(self.row)
         worker = new_secret() if role is Role.WORKER else old.worker
         return _seal_secrets(self._sealer, JoinSecrets(worker, new_secret() if role is Role.MANAGER else old.manager))
 
     def with_new_tokens(self) -> bytes:
-        """Sealed join secrets, both new: tokens name the root, so they change with it."""
+        """Return sealed join secrets with both secrets replaced. Tokens name the root, so they change with it."""
         return _seal_secrets(self._sealer, _new_secrets())
 
     def rotation_to(self, root: bytes, key: bytes) -> RootRotation:
-        """What begins to replace the root by the given one (PEM), or by a new one (b""). Raises what reading it raises, and
-        Refused("cluster.root.same") if that is the present one."""
+        """Prepare a rotation to the given root (PEM), or to a newly generated root for b"".
+
+        Raises the errors of parsing the root, or Refused("cluster.root.same") if it is the current root.
+        """
         row, now = self.row, self._clock.now()
         new = _given_or_new(root, key, now)
         if new.root.public_key_id == row.issuer:
-            raise Refused("cluster.root.same", "that is the root that the cluster has")
+            raise Refused("cluster.root.same", "the cluster already uses this root certificate")
         crossed = self._load(row.root_pem, row.sealed_key, row.issuer, b"").cross_sign(new)
         return RootRotation(
             root_pem=new.root.pem,
@@ -120,7 +126,7 @@ class Issuer:
         )
 
     def _open(self, row: Authority) -> Signer:
-        """Who signs now: during a rotation the new root, with itself as signed by the old one."""
+        """Return the current signer. During a rotation this is the new root, cross-signed by the old root."""
         new = row.rotation
         if new is not None:
             return self._load(new.root_pem, new.sealed_key, new.issuer, new.crossed_pem)
@@ -130,8 +136,8 @@ class Issuer:
         if not sealed_key:
             raise Refused(
                 "cluster.root.no_key",
-                "the cluster doesn't have the key of its root certificate, so it can't sign",
-                hint="replace the root: `stackd cluster ca rotate`",
+                "cannot sign certificates: the cluster does not have the private key of its root certificate",
+                hint="run `stackd cluster ca rotate` to replace the root",
             )
         if self._signer is None or self._signer[0] != sealed_key or self._signer[1].intermediate != crossed:
             key = self._sealer.open(sealed_key, _ROOT_KEY + issuer.encode())
@@ -143,13 +149,15 @@ class Issuer:
         try:
             secrets: _Secrets = _decode_secrets(opened)
         except msgspec.DecodeError as exc:
-            raise StackdError("security.seal.broken", "the join secrets can't be read") from exc
+            raise StackdError("security.seal.broken", "cannot decode the join secrets") from exc
         return JoinSecrets(worker=secrets.worker, manager=secrets.manager)
 
 
 def new_authority(sealer: Sealer, cluster: str, now: Instant, *, root: bytes = b"", key: bytes = b"") -> Authority:
-    """What makes a cluster one that others can join: with the given root and key (PEM), or with new ones. Raises StackdError
-    as `Signer.given` does."""
+    """Create the CA record that lets nodes join, from the given root and key (PEM) or from new ones.
+
+    Raises StackdError as `Signer.given` does.
+    """
     signer = _given_or_new(root, key, now)
     return Authority(
         cluster=cluster,
@@ -163,18 +171,20 @@ def new_authority(sealer: Sealer, cluster: str, now: Instant, *, root: bytes = b
 
 
 def check_root(root: bytes, key: bytes, now: Instant) -> None:
-    """See that a root and its key (PEM) can be taken, before anything is done. Raises as `new_authority`."""
+    """Validate a root certificate and its key (PEM) before any change is made. Raises as `new_authority` does."""
     Signer.given(root, key, now)
 
 
 def roots_of(row: Authority) -> bytes:
-    """The roots that nodes trust while the authority is this, that of the join tokens first."""
+    """Return the trusted roots (PEM) of a CA record, starting with the root that join tokens name."""
     return row.root_pem + (row.rotation.root_pem if row.rotation is not None else b"")
 
 
 def role_now(view: View, node_id: NodeId) -> Role | None:
-    """The role that a node's next certificate gives: a manager that was demoted stays one until consensus has let go of it.
-    None for a node that is no member of the cluster."""
+    """Return the role for a node's next certificate, or None if the node is not a cluster member.
+
+    A demoted manager keeps the manager role until it has been removed from Raft.
+    """
     node, status = view.nodes.get(node_id), view.node_statuses.get(node_id)
     if node is None:
         return None

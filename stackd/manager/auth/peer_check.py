@@ -1,8 +1,8 @@
-"""Which other managers this one's member of consensus hears: the check behind `raft.credentials.Credentials.name_of`.
+"""Authorization of Raft peers, used as `raft.credentials.Credentials.name_of`.
 
-TLS has verified the certificate; here it is compared with the state. A member has to hear managers that it doesn't know yet,
-since the leader may have come while it was away. What tells these from one that was removed is when the certificate was
-issued: whatever is older than the state as this manager has it would be known if it were still good.
+TLS has already verified the certificate, and this module compares it with the store. A member must accept managers that it does
+not know yet, because the leader may have joined while the member was offline. The issue time tells such a manager from a
+removed one: a manager whose certificate is older than the local state would be known if it were still a member.
 """
 
 from __future__ import annotations
@@ -20,15 +20,17 @@ from stackd.security.tls import read_verified
 
 
 class PeerCheck:
-    """The managers of `cluster`, as far as the state has been applied. May be asked from any thread."""
+    """Checks that a Raft peer is a manager of `cluster`, according to the applied state. Thread-safe."""
 
     def __init__(self, view: Callable[[], View], cluster: str) -> None:
         self._view = view
         self._cluster = cluster
 
     def name_of(self, certificate: Mapping[str, Any]) -> str:
-        """The id of the manager whose certificate this is, in the form of `ssl.SSLSocket.getpeercert`. Raises ValueError if
-        it is not one of this cluster's."""
+        """Return the node ID in a certificate from `ssl.SSLSocket.getpeercert`.
+
+        Raises ValueError if the certificate does not belong to a manager of this cluster.
+        """
         try:
             presented = read_verified(certificate)
         except StackdError as error:
@@ -37,9 +39,9 @@ class PeerCheck:
         if identity.cluster != self._cluster:
             raise ValueError(f"{presented.name} belongs to another cluster")
         if not isinstance(identity, NodeIdentity) or identity.role is not Role.MANAGER:
-            raise ValueError(f"{presented.name} has no manager's certificate")
+            raise ValueError(f"{presented.name} does not have a manager certificate")
         view = self._view()
         is_known = role_now(view, identity.node_id) is Role.MANAGER
         if not is_known and presented.not_before + BACKDATED_NS <= view.now:
-            raise ValueError(f"{presented.name} is not a manager of this cluster any more")
+            raise ValueError(f"{presented.name} is no longer a manager of this cluster")
         return identity.node_id

@@ -1,7 +1,7 @@
-"""Ends a rotation of the root certificate: when every node uses a certificate that the new root has signed.
+"""Completion of a root CA rotation, once every node uses a certificate signed by the new root.
 
-The nodes are told by the dispatcher (`standing.py`) and renew by themselves. A node that is down holds the rotation up until
-it has come back or was removed, since the old root is all that it knows (semantics 20).
+The dispatcher sends the new root to the nodes (`dispatcher/node_config.py`), which then renew their certificates. A node that
+is down trusts only the old root, so it blocks the rotation until it returns or is removed (semantics 20).
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ log = logging.getLogger(__name__)
 
 
 class RootRotation:
-    """`look` is one pass, to be made by the leader alone."""
+    """Reconciler that finishes a root CA rotation. Runs only on the leader."""
 
     def __init__(self, view: Callable[[], View], submit: Submit, issuer: Issuer) -> None:
         self._view = view
@@ -28,7 +28,7 @@ class RootRotation:
         self._issuer = issuer
 
     async def look(self) -> None:
-        """Raises Refused if something has changed meanwhile; the next pass begins anew."""
+        """Finish the rotation if all nodes have renewed. Raises Refused on a concurrent change; the next pass retries."""
         authority = self._view().authority
         if authority is None or authority.rotation is None or nodes_behind(self._view()):
             return

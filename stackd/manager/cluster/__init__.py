@@ -1,1 +1,1 @@
-"""TODO: say in one sentence what this package does."""
+"""Cluster membership and administration: joining, promotion and demotion, and backups of the cluster state."""

@@ -1,6 +1,6 @@
-"""The leader's duty to back up the cluster's own state, where volumes are backed up as well.
+"""Scheduled backups of the cluster state to a volume backup target.
 
-Whoever can open the target has the cluster's key then, unless autolock is on: it is in each backup.
+Each backup contains the cluster key, so unless autolock is on, access to the target gives access to the key.
 """
 
 from __future__ import annotations
@@ -29,13 +29,13 @@ log = logging.getLogger(__name__)
 LOOK_SECONDS = 20.0
 
 LABEL = "@cluster"
-"""No volume has this name."""
+"""Snapshot label of cluster backups. It is not a valid volume name, so it cannot collide with one."""
 
 FOLDER, FILE = "cluster", "state.backup"
 
 
 class ClusterBackups:
-    """`run` does it until cancelled. `states` reads the state, `targets` opens where it goes."""
+    """Controller for scheduled cluster backups. `states` reads the cluster state and `targets` opens the backup target."""
 
     def __init__(self, writer: Writer, states: Backups, targets: VolumeBackups, clock: Clock) -> None:
         self._writer = writer
@@ -54,7 +54,7 @@ class ClusterBackups:
                 await self._note(cluster.backup, await self._back_up(cluster.backup))
         except (StackdError, OSError) as error:
             text = error.message if isinstance(error, StackdError) else str(error)
-            log.warning("the cluster's state is not backed up: error=%s", text)
+            log.warning("failed to back up the cluster state: error=%s", text)
             await self._note(cluster.backup, None, text)
 
     async def _back_up(self, settings: BackupSettings) -> Made:
@@ -69,8 +69,8 @@ class ClusterBackups:
             if ids := to_forget(await restic.snapshots(LABEL), settings.keep, self._clock.now()):
                 try:
                     await restic.forget(*ids)
-                except StackdError as error:  # they go after the next backup
-                    log.info("old backups of the cluster stay for now: error=%s", error.message)
+                except StackdError as error:  # retried after the next backup
+                    log.info("failed to remove old cluster backups: error=%s", error.message)
             return made
 
     async def _note(self, settings: BackupSettings, made: Made | None, error: str = "") -> None:

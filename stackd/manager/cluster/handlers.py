@@ -1,7 +1,7 @@
-"""What people and nodes ask of the cluster as such: the handler of `stackd.v1.Cluster`.
+"""RPC handlers of the `stackd.v1.Cluster` service, which users and nodes call.
 
-Nothing is decided here but what only consensus knows (whether the managers can go on without one of them) and what only keys
-can do (signing). Whether the caller may ask at all was looked at before (`access.py`).
+The handlers only sign certificates and check the Raft quorum before a demotion; the engine decides everything else. Callers
+have already been authorized (`auth/authorization.py`).
 """
 
 from __future__ import annotations
@@ -48,23 +48,23 @@ from stackd.security.authority import Root
 log = logging.getLogger(__name__)
 
 USER_LIFE = Duration(365 * DAY)
-"""Of a person's certificate, unless another one is asked for. Taking the user away ends it at any time."""
+"""Default lifetime of a user certificate. Removing the user revokes it at any time."""
 
 
 class UnlockKeys(Protocol):
-    """What managers need to start, as the state holds it sealed."""
+    """Access to the sealed unlock key that managers need to start when autolock is on."""
 
     def opened(self) -> str:
-        """The unlock key, "" if there is none."""
+        """Return the unlock key, or "" if autolock is off."""
         ...
 
     def sealed(self, *, on: bool, rotate: bool) -> bytes:
-        """What the state is to hold next; b"" for none."""
+        """Return the sealed unlock key to store, or b"" to turn autolock off."""
         ...
 
 
 class ClusterControl:
-    """Answers the calls of `api.cluster`. `cluster_key` is the one that a new manager is given."""
+    """RPC handlers for the methods in `api.cluster`. `cluster_key` returns the key that a new manager receives."""
 
     def __init__(
         self,
@@ -100,11 +100,11 @@ class ClusterControl:
             next_root_digest=Root(authority.rotation.root_pem).digest if authority and authority.rotation else "",
         )
 
-    # Nodes, as people change them.
+    # Node administration.
 
     @answers(cluster.UPDATE_NODE)
     async def update_node(self, request: cluster.UpdateNodeRequest, caller: Caller) -> NodeView:
-        """Raises Refused with node.demote.last or node.demote.quorum."""
+        """Change a node's role, availability or labels. Raises Refused with node.demote.last or node.demote.quorum."""
         node = node_of(self._view, request.name)
         if request.role is Role.WORKER:
             await self._check_dismissal(node.id)
@@ -134,7 +134,7 @@ class ClusterControl:
 
     @answers(cluster.ROTATE_TOKEN)
     async def rotate_token(self, request: cluster.JoinTokenRequest, caller: Caller) -> cluster.JoinTokenResponse:
-        """Raises Refused("cluster.authority.stale") if somebody else was quicker (so also `rotate_root`)."""
+        """Replace a join token. Like `rotate_root`, raises Refused("cluster.authority.stale") on a concurrent change."""
         secrets, version = self._issuer.with_new_token(request.role), self._issuer.row.version
         await self._carry_out(
             RotateToken(role=request.role, sealed_secrets=secrets, version=version, principal=caller.principal)
@@ -165,7 +165,7 @@ class ClusterControl:
     async def unlock_key(self, request: Empty, caller: Caller) -> cluster.UnlockKeyResponse:
         return cluster.UnlockKeyResponse(key=self._unlock_keys.opened())
 
-    # People who call from afar.
+    # Remote users.
 
     @answers(cluster.ISSUE_USER)
     async def issue_user(self, request: cluster.IssueUserRequest, caller: Caller) -> cluster.IssuedUser:
@@ -186,11 +186,11 @@ class ClusterControl:
 
     @answers(cluster.BACKUP)
     async def backup(self, request: Empty, caller: Caller) -> AsyncIterator[cluster.BackupPiece]:
-        log.warning("backup taken: who=%s", caller.principal)
+        log.warning("cluster backup requested: who=%s", caller.principal)
         async for data in self._backups.read():
             yield cluster.BackupPiece(data=data)
 
-    # What nodes ask in their own name.
+    # Calls that a node makes about itself.
 
     @answers(cluster.RENEW)
     async def renew(self, request: cluster.RenewRequest, caller: Caller) -> cluster.RenewResponse:
@@ -203,7 +203,7 @@ class ClusterControl:
 
     @answers(cluster.BECOME_MANAGER)
     async def become_manager(self, request: cluster.BecomeManagerRequest, caller: Caller) -> cluster.BecomeManagerResponse:
-        """Makes the node a member before it starts one: until it does, it is a learner that nobody waits for."""
+        """Add the calling node to Raft before it starts its member. Until then it is a learner and does not affect quorum."""
         node_id, address = _node_that_calls(caller), ManagerAddress.parse(request.address)
         membership = await self._consensus.add(node_id, address.consensus)
         return cluster.BecomeManagerResponse(
@@ -215,17 +215,17 @@ class ClusterControl:
 
     @answers(cluster.MOVE_MANAGER)
     async def move_manager(self, request: cluster.MoveManagerRequest, caller: Caller) -> Empty:
-        """Consensus finds the manager at the new address; the role manager tells the nodes."""
+        """Update a manager's address in Raft. The role manager then publishes the address to the nodes."""
         node_id, address = _node_that_calls(caller), ManagerAddress.parse(request.address)
         if self._managers.address_of(node_id) is None:
-            raise Refused("api.access.denied", f"node {node_id} is no manager at present")
+            raise Refused("api.access.denied", f"node {node_id} is not currently a manager")
         await self._consensus.add(node_id, address.consensus)
-        log.info("manager moved: node=%s address=%s", node_id, address)
+        log.info("manager address changed: node=%s address=%s", node_id, address)
         return Empty()
 
     @answers(cluster.NAME_SOURCE)
     async def name_source(self, request: cluster.NameSourceRequest, caller: Caller) -> Empty:
-        """The cluster follows this source from now on."""
+        """Add or update the source that was given to `stackd up` on the calling node."""
         kind = SourceKind(request.kind)
         source = Source(
             name=request.name,
@@ -242,7 +242,7 @@ class ClusterControl:
 
     @answers(cluster.LEAVE)
     async def leave(self, request: cluster.LeaveRequest, caller: Caller) -> Empty:
-        """Raises Refused with node.demote.last or node.demote.quorum."""
+        """Let the calling node leave the cluster. Raises Refused with node.demote.last or node.demote.quorum."""
         node_id = _node_that_calls(caller)
         await self._check_dismissal(node_id)
         await self._carry_out(LeaveCluster(id=node_id, principal=caller.principal))

@@ -1,8 +1,7 @@
-"""Takes joiners in: from a join token to a member of the cluster with a certificate (`api.transport.join_protocol.JoinHandler`).
+"""Node admission: exchanges a join token for a certificate (`api.transport.join_protocol.JoinHandler`).
 
-A node is named by its key, so one that asks again because it never heard the answer is the same node and gets the same
-place. The token only counts when a node comes for the first time; after that its certificate says who it is, and one that has
-expired still does, for a node that holds its key.
+A node's ID derives from its key, so a node that retries after a lost response keeps the same identity. The token is needed only
+for the first join. After that the certificate identifies the node, even when expired, provided that the node holds its key.
 """
 
 from __future__ import annotations
@@ -27,7 +26,7 @@ log = logging.getLogger(__name__)
 
 
 class Joiners:
-    """Joiners of this manager. One that doesn't lead sends them on."""
+    """Handlers for join and renewal requests. A manager that is not the leader redirects them."""
 
     def __init__(self, view: Callable[[], View], submit: Submit, issuer: Issuer, managers: Managers) -> None:
         self._view = view
@@ -36,27 +35,31 @@ class Joiners:
         self._managers = managers
 
     def roots(self) -> bytes:
-        """See JoinHandler."""
+        """Return the trusted root certificates (PEM)."""
         return self._issuer.roots
 
     async def join(self, request: JoinRequest) -> JoinAnswer | Redirect:
-        """See JoinHandler. Raises Refused with cluster.token.wrong or cluster.availability.bad; NotLeader; what the state or
-        the authority refuses."""
+        """Admit a node that presents a join token.
+
+        Raises Refused with cluster.token.wrong or cluster.availability.bad, NotLeader, or the error of the engine or the CA.
+        """
         if (leader := self._managers.elsewhere()) is not None:
             return Redirect(address=leader.joiners)
         role = self._issuer.role_of(request.secret)
         if role is None:
             raise Refused(
                 "cluster.token.wrong",
-                "the join token is not valid any more",
-                hint="print it again on a manager: stackd cluster join-token worker",
+                "the join token is invalid or has been rotated",
+                hint="run `stackd cluster join-token worker` on a manager to get the current token",
             )
         node_id = node_id_of(request.request)
         return self._answer(node_id, await self._admit(node_id, role, request), request.peer)
 
     async def renew(self, request: RenewalRequest) -> JoinAnswer | Redirect:
-        """See JoinHandler: a node that was off until its certificate expired has its place as long as it is a member. Raises
-        also what a certificate that isn't of this cluster does."""
+        """Renew the expired certificate of a node that was offline, provided that it is still a cluster member.
+
+        Also raises the verification error for a certificate from another cluster.
+        """
         if (leader := self._managers.elsewhere()) is not None:
             return Redirect(address=leader.joiners)
         presented = read_certificate(request.certificate)
@@ -64,7 +67,11 @@ class Joiners:
         node_id, role = presented.node.node_id, role_now(self._view(), presented.node.node_id)
         is_ours = presented.node.cluster == self._issuer.row.cluster
         if role is None or not is_ours or not same_key(request.request, request.certificate):
-            raise Refused("api.access.denied", f"{presented.name} is not a node of this cluster", hint="let it join anew")
+            raise Refused(
+                "api.access.denied",
+                f"{presented.name} is not a node of this cluster",
+                hint="join the node to the cluster again",
+            )
         log.info("expired certificate renewed: node=%s role=%s", node_id, role)
         return self._answer(node_id, self._issuer.issue_node(request.request, node_id, role))
 
@@ -79,7 +86,7 @@ class Joiners:
         )
 
     async def _admit(self, node_id: NodeId, role: Role, request: JoinRequest) -> bytes:
-        """The certificate is made first: a request that can't be signed must leave no node behind."""
+        """Store the node and return its certificate. Signing comes first, so that a bad request leaves no node behind."""
         certificate = self._issuer.issue_node(request.request, node_id, role)
         node = Node(id=node_id, created_at=Instant(0), role=role, availability=_availability(request.availability))
         reply = await self._submit(AdmitNode(node=node, hostname=request.hostname))
@@ -87,7 +94,7 @@ class Joiners:
             raise Refused(reply.code, reply.message, hint=reply.hint or None)
         present = role_now(self._view(), node_id)
         if present is None:
-            raise StackdError("node.unknown", f"node {node_id} was removed in the same moment")
+            raise StackdError("node.unknown", f"node {node_id} was removed while it was joining")
         return certificate if present is role else self._issuer.issue_node(request.request, node_id, present)
 
 
@@ -96,4 +103,4 @@ def _availability(word: str) -> Availability:
         return Availability(word)
     except ValueError:
         words = ", ".join(Availability)
-        raise Refused("cluster.availability.bad", f'"{word}" is no availability', hint=f"one of: {words}") from None
+        raise Refused("cluster.availability.bad", f'invalid availability "{word}"', hint=f"use one of: {words}") from None

@@ -1,12 +1,12 @@
-"""The role manager: brings the members of consensus into line with the roles that are wanted of nodes (semantics 23).
+"""Reconciliation of Raft membership with the desired roles of nodes (semantics 23).
 
-    promoted    the node gets a manager's certificate, asks to become a member (`Cluster.add`), and starts one: first a learner,
-                then with a vote as soon as it has caught up
-    demoted     consensus lets go of it: at once if another manager leads; a leader first hands the leadership on, and the next
-                one goes on from there. Only then does its next certificate make it a worker
+- A promoted node gets a manager certificate, asks to be added (`Cluster.add`) and starts its member. It is a learner until it
+  has caught up, and then a voter.
+- A demoted node is removed from Raft. A demoted leader first transfers leadership, and its successor removes it. Only then does
+  the node's next certificate make it a worker.
 
-Both are read off the state and the members each time, so it doesn't matter at which point a leader goes away. A member is only
-let go if those that stay can agree on something without it.
+Each pass reads the store and the membership afresh, so a change of leader is safe at any point. A member is removed only if the
+remaining members have a quorum.
 """
 
 from __future__ import annotations
@@ -23,12 +23,14 @@ from stackd.manager.core.peers import Managers, address_in_consensus
 from stackd.raft.consensus import Cluster, Member
 
 MEMBERS_SECONDS = 1.0
-"""How soon it shows that a manager can't be reached, which no entry tells."""
+"""Poll interval for Raft members. No log entry announces that a manager has become unreachable."""
 
 
 class RoleManager:
-    """`look` is one pass, to be made by the leader alone: it reports how the members are and what all of
-    them can read, and takes at most one step."""
+    """Reconciler that stores the members' status and common feature level, and makes at most one membership change per pass.
+
+    Runs only on the leader.
+    """
 
     def __init__(self, view: Callable[[], View], submit: Submit, consensus: Cluster, managers: Managers) -> None:
         self._view = view
@@ -37,7 +39,7 @@ class RoleManager:
         self._managers = managers
 
     async def look(self) -> None:
-        """Raises what consensus raises; the next pass begins anew."""
+        """Run one pass. Raises Raft's errors; the next pass retries."""
         members = await self._consensus.members()
         await self._report(members)
         await self._follow_level()
@@ -51,12 +53,12 @@ class RoleManager:
             await self._consensus.transfer_leadership()
 
     def _is_unwanted(self, node_id: NodeId) -> bool:
-        """The first manager of all leads before its agent has registered its node."""
+        """Return True if a member must leave Raft. The first manager is leader before its node is registered, and stays."""
         node = self._view().nodes.get(node_id)
         return node.role is not Role.MANAGER if node is not None else node_id != self._managers.me
 
     async def _follow_level(self) -> None:
-        """Let the state use what all managers can read by now."""
+        """Raise the cluster's feature level to the highest that all managers support."""
         cluster, level = self._view().cluster, self._consensus.feature_level()
         if cluster is not None and cluster.feature_level < level:
             await self._submit(RaiseLevel(level=level))
@@ -69,7 +71,7 @@ class RoleManager:
 
 
 def status_of(member: Member) -> ManagerStatus:
-    """A member as the state holds it."""
+    """Convert a Raft member to its stored status."""
     address = address_in_consensus(member.address)
     return ManagerStatus(
         address=str(address) if address is not None else "",
@@ -80,20 +82,22 @@ def status_of(member: Member) -> ManagerStatus:
 
 
 def check_dismissal(members: Sequence[Member], node: NodeId, name: str) -> None:
-    """See that the others can go on without this manager, before anybody acts on it. `members` are as the leader sees them.
-    Raises Refused with node.demote.last or node.demote.quorum."""
+    """Check that the other managers keep a quorum without this one. `members` is the leader's view of the membership.
+
+    Raises Refused with node.demote.last or node.demote.quorum.
+    """
     voters = {member.node: member for member in members if member.is_voter}
     if node not in voters:
         return
     remaining = [member for member in voters.values() if member.node != node]
     if not remaining:
-        hint = "promote another node first; to end the cluster, `stackd cluster leave --force` there"
+        hint = "promote another node first, or run `stackd cluster leave --force` on this manager to dissolve the cluster"
         raise Refused("node.demote.last", f"{name} is the only manager", hint=hint)
     reachable = [member for member in remaining if member.is_connected]
     if 2 * len(reachable) <= len(remaining):
         raise Refused(
             "node.demote.quorum",
-            f"without {name} only {len(reachable)} of the {len(remaining)} managers left would be reachable, and they could "
-            "not agree on anything",
+            f"without {name}, only {len(reachable)} of the {len(remaining)} remaining managers would be reachable, which "
+            "is not a quorum",
             hint="bring the unreachable managers back first, or demote one of those instead (`stackd node ls`)",
         )

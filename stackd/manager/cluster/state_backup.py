@@ -1,7 +1,7 @@
-"""Backups of a running cluster: the state as this manager has it, read while it goes on changing.
+"""Online backups of the cluster state.
 
-What is read is a frozen view, so a backup is the state of one moment however long it takes to send. It carries a copy of this
-manager's key file: who has the backup has the cluster's key, unless autolock is on.
+A backup reads a frozen view, so it is consistent however long the transfer takes. It includes this manager's key file, so
+unless autolock is on, the backup reveals the cluster key.
 """
 
 from __future__ import annotations
@@ -16,7 +16,7 @@ from stackd.raft.sealing import Sealer
 
 
 class Backups:
-    """`sealer` is that of the cluster key for `Purpose.BACKUP`; `key_file` gives the content of the key file."""
+    """Reader of cluster state backups. `sealer` is the cluster key's for `Purpose.BACKUP`; `key_file` returns the key file."""
 
     def __init__(self, writer: Writer, consensus: Cluster, sealer: Sealer, key_file: Callable[[], bytes]) -> None:
         self._writer = writer
@@ -25,8 +25,10 @@ class Backups:
         self._key_file = key_file
 
     async def read(self) -> AsyncIterator[bytes]:
-        """The bytes of a backup, with every write in it that was acknowledged before. Raises NotLeader, StorageFailed, or
-        Unavailable("raft.backup.moved")."""
+        """Yield a backup that includes every write acknowledged so far.
+
+        Raises NotLeader, StorageFailed or Unavailable("raft.backup.moved").
+        """
         await self._writer.applied.wait_for(await self._consensus.read_barrier())
         frozen = self._writer.store.freeze()
         content = await self._consensus.content(SnapshotView(index=frozen.index, chunks=frozen.chunks))

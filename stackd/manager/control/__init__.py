@@ -1,1 +1,1 @@
-"""TODO: say in one sentence what this package does."""
+"""RPC handlers of the Control service that belong to no feature package, and the wiring of all handlers."""

@@ -43,7 +43,7 @@ async def _no_contents(contents: Collection[str]) -> None:
 
 
 class Control(DaemonHandlers):
-    """`handlers` are those of the whole service, with what other modules see to."""
+    """The complete Control service. `handlers` maps each RPC to its handler."""
 
     def __init__(
         self,
@@ -59,9 +59,11 @@ class Control(DaemonHandlers):
         have_contents: HaveContents = _no_contents,
         tags: Tags | None = None,
     ) -> None:
-        """`node_idle` returns once this node's agent has removed everything, `stop` ends the daemon. `off_loop` calls a
-        function where it doesn't hold up the loop; a simulation, which has no threads, calls it at once. `tags` knows
-        images."""
+        """`node_idle` waits until the local agent has removed all tasks, and `stop` shuts the daemon down.
+
+        `off_loop` runs a blocking function in a thread; the simulator, which has no threads, calls it directly. `tags` resolves
+        image tags to digests.
+        """
         super().__init__(identity, writer, sources, node_idle, stop)
         tags = tags or Tags(lambda: writer.view)
         view, execute = (lambda: writer.view), writer.execute

@@ -1,7 +1,7 @@
-"""Keeps one picture of the cluster for all who watch it.
+"""A single dashboard snapshot of the cluster, shared by all viewers.
 
-A look costs what has changed: it reads only the tasks that entries have named, and services and nodes whose rows differ.
-Nothing is looked at while nobody watches, and looking takes a small share of the manager's time however large the cluster is.
+Refreshes are incremental: they read only the tasks that log entries changed, and the services and nodes whose rows differ.
+Nothing is refreshed without a viewer, and refreshing uses a small, bounded share of the manager's time at any cluster size.
 """
 
 from __future__ import annotations
@@ -37,16 +37,16 @@ from stackd.manager.core.lookup import node_name
 from stackd.manager.core.writer import Writer
 
 REST_SECONDS = 0.4
-"""Between two looks at least: each look costs a message to every viewer. A change after a quiet time is told at once."""
+"""Minimum time between refreshes, each of which sends a message to every viewer. A change after idle time is sent at once."""
 
 REST = 24
-"""Looking takes at most one part in so many of the time."""
+"""Ratio of pause to refresh time, which bounds the share of the event loop that the dashboard uses."""
 
 LOOK_SECONDS = 10.0
-"""What no entry tells of (when a source was last looked at) is at most this old."""
+"""Maximum age of data that is not in the log, such as the time of a source's last poll."""
 
 ALIVE_SECONDS = 15.0
-"""Something is said at least this often, so that a page notices when nobody is there any more."""
+"""Keepalive interval, which lets the dashboard detect a lost connection."""
 
 
 class _KnownService(NamedTuple):
@@ -63,7 +63,7 @@ class _KnownNode(NamedTuple):
 
 
 class PictureDesk:
-    """Belongs to the manager's loop. `status` makes the status of the cluster from what troubles its services."""
+    """RPC handler that streams dashboard snapshots. `status` builds the cluster status from the services' problems."""
 
     def __init__(self, writer: Writer, node_id: NodeId, status: Callable[[present.Troubles], StatusView]) -> None:
         self._writer = writer
@@ -74,10 +74,10 @@ class PictureDesk:
         self._looked_at = self._rests_until = 0.0
         self._turn = asyncio.Lock()
         self._said: dict[int, bytes] = {}
-        """What leads to the present picture, by the identity of the one before."""
+        """Encoded deltas to the current snapshot, by the `id()` of the previous snapshot."""
         self._tasks: dict[TaskId, Task] = {}
         self._named: set[TaskId] | None = None
-        """The tasks that entries have named since the last look. None: all have to be looked at."""
+        """Tasks changed since the last refresh, or None if all tasks must be refreshed."""
         self._services: dict[str, _KnownService] = {}
         self._nodes: dict[str, _KnownNode] = {}
         writer.listen(self._notice)
@@ -87,13 +87,12 @@ class PictureDesk:
             return
         self._named.update(row.id for row in changes.puts if isinstance(row, Task | TaskStatus))
         self._named.update(TaskId(key) for name, key in changes.deletes if name == "tasks")
-        if len(self._named) > len(self._tasks):  # so it doesn't grow while nobody watches
+        if len(self._named) > len(self._tasks):  # bounds memory while there is no viewer
             self._named = None
 
     @answers(PICTURE)
     async def picture(self, request: Empty, caller: Caller) -> AsyncIterator[PictureNews]:
-        """All there is, then what is new since whoever watches was last told something: one that is slow gets several changes
-        at once."""
+        """Stream a full snapshot and then deltas. A slow viewer receives several changes in one delta."""
         seen: Picture = {}
         while True:
             shown = await self._other_than(seen)
@@ -101,7 +100,9 @@ class PictureDesk:
             seen = shown
 
     async def _other_than(self, seen: Picture) -> Picture:
-        """The next picture that isn't `seen`; that one again if nothing changes for a while."""
+        """Wait for a snapshot other than `seen`. Return the current snapshot if nothing changes within the keepalive
+        interval.
+        """
         time = asyncio.get_running_loop().time
         until = time() + ALIVE_SECONDS
         while time() < until:
@@ -116,7 +117,7 @@ class PictureDesk:
         return self._picture
 
     async def _renew(self, seen: Picture) -> None:
-        """Look again, unless somebody else has since `seen`, or nothing can have changed."""
+        """Refresh the snapshot, unless another viewer has done so since `seen` or nothing can have changed."""
         time = asyncio.get_running_loop().time
         async with self._turn:
             is_present = self._index == self._writer.applied.index and time() < self._looked_at + LOOK_SECONDS
@@ -158,7 +159,7 @@ class PictureDesk:
             self._said = {}
 
     def _look_at_tasks(self, view: View) -> tuple[Table, list[Task]]:
-        """The table of tasks, and those that are new, different or gone: as they were, and as they are."""
+        """Return the task table, and the old and new rows of tasks that were added, changed or removed."""
         shown: dict[str, TaskView | None] = {}
         touched: list[Task] = []
         for id in self._stale_tasks(view):
@@ -171,7 +172,7 @@ class PictureDesk:
         return amended(self._picture.get("tasks", {}), shown), touched
 
     def _stale_tasks(self, view: View) -> Iterable[TaskId]:
-        """A task also shows the names of its service and its node, and whether it has the service's spec."""
+        """Return the tasks to refresh. A task's view also depends on its service's name and spec, and on its node's name."""
         if self._named is None:
             return dict.fromkeys((*self._tasks, *(task.id for task in view.tasks.values())))
         stale = set(self._named)
@@ -184,7 +185,9 @@ class PictureDesk:
         return sorted(stale)
 
     def _look_at_services(self, view: View, touched: set[str]) -> None:
-        """One that is well stays so until something of it changes, or a node: the others change with time alone."""
+        """Refresh the service views. A healthy service changes only with its rows or a node; an unhealthy one also with
+        time.
+        """
         has_nodes_of_before = len(self._nodes) == len(view.nodes) and all(
             view.nodes.get(known.node.id) is known.node and view.node_statuses.get(known.node.id) is known.status
             for known in self._nodes.values()

@@ -1,4 +1,4 @@
-"""Answers Docker's clients on the manager that leads: reads from the live state, and writes as inputs like any other."""
+"""The leader's side of the Docker-compatible API. Reads use the live view, and writes go through the writer loop."""
 
 from __future__ import annotations
 
@@ -28,10 +28,10 @@ from stackd.spec.docker.body import Body
 
 
 class DockerDesk:
-    """`node_id` is this manager."""
+    """RPC handlers for forwarded Docker API requests. `node_id` is this manager's node."""
 
     def __init__(self, writer: Writer, node_id: NodeId, command: Command, objects: Objects, tags: Tags) -> None:
-        """`command` has inputs decided on, `objects` makes configs and secrets, `tags` knows images."""
+        """`command` submits inputs, `objects` creates configs and secrets, and `tags` resolves image tags."""
         self._writer = writer
         self._node_id = node_id
         self._tags = tags
@@ -53,11 +53,13 @@ class DockerDesk:
             return DockerAnswer(status=error.status, body=error_body(error))
 
     async def _image(self, name: str, caller: Caller) -> Body:
-        """What Docker's command asks before it makes a service. The cluster's logins are for those who may deploy. Raises
-        HttpError."""
+        """Serve the image digest lookup that the Docker CLI makes before it creates a service. Raises HttpError.
+
+        Only deployers get a result, because the lookup uses the cluster's registry logins.
+        """
         digest = await self._tags.digest(name) if caller.role.allows(UserRole.DEPLOYER) else ""
         if not digest:
-            raise HttpError(404, f"no registry says what {name} is")
+            raise HttpError(404, f"cannot resolve image {name} in its registry")
         descriptor = {"mediaType": "application/vnd.oci.image.index.v1+json", "digest": digest, "size": 0}
         return {"Descriptor": descriptor, "Platforms": []}
 
@@ -70,7 +72,7 @@ class DockerDesk:
 
     @answers(FOLLOW_DOCKER)
     async def follow(self, request: DockerRequest, caller: Caller) -> AsyncIterator[DockerAnswer]:
-        """Raises HttpError for filters that make no sense: who asks has looked at them."""
+        """Stream Docker events. Raises HttpError for invalid filters, which the caller has already validated."""
         asked, applied, happenings = self._asked(request, caller), self._writer.applied, self._happenings
         filters, since, until = Filters(asked, *FILTERS), asked.moment("since"), asked.moment("until")
         number = 0 if since else happenings.number

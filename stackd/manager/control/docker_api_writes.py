@@ -1,4 +1,4 @@
-"""What Docker's clients change in the cluster, as inputs of the writer loop."""
+"""Translation of Docker API write requests into inputs of the writer loop."""
 
 from __future__ import annotations
 
@@ -49,13 +49,11 @@ from stackd.spec.docker.body import NAMESPACE_LABEL
 from stackd.spec.stack import ExternalKind, ServiceSettings, TaskSpec
 from stackd.takeover import answers as docker
 
-NO_LOGIN = (
-    "the credentials of this client aren't kept: `stackd registry login` gives every node those that the cluster pulls with"
-)
+NO_LOGIN = "this client's registry credentials are not stored: run `stackd registry login` to set credentials for all nodes"
 
 
 class DockerWrites:
-    """`command` has inputs decided on, `objects` makes configs and secrets, `tags` knows images."""
+    """Router for Docker API writes. `command` submits inputs, `objects` creates configs and secrets, `tags` resolves tags."""
 
     def __init__(self, view: Callable[[], View], command: Command, objects: Objects, tags: Tags) -> None:
         self._present = view
@@ -64,7 +62,7 @@ class DockerWrites:
         self._tags = tags
 
     async def answer(self, request: DockerRequest, caller: Caller) -> DockerAnswer:
-        """Raises HttpError and StackdError."""
+        """Handle one write request. Raises HttpError or StackdError."""
         match request.method, request.path:
             case "POST", ("services", "create"):
                 return await self._create_service(request, caller)
@@ -115,13 +113,15 @@ class DockerWrites:
         return _answer(201, {"ID": service_named(self._view, name).id, "Warnings": self._warnings(request)})
 
     async def _update_service(self, request: DockerRequest, caller: Caller, word: str) -> DockerAnswer:
-        """Only what the client has changed of what it was shown is written. Nothing changed: no task is replaced."""
+        """Apply only the fields that differ from the spec that the client was shown, so that a no-op update replaces no
+        task.
+        """
         view, principal, override = self._view, caller.principal, request.override
         service = service_named(view, word)
         if Asked(path=request.path, query=request.query).number("version") != service.version:
             raise HttpError(500, OUT_OF_SEQUENCE)
         if request.query.get("registryAuthFrom", "") not in ("", "spec", "previous-spec"):
-            raise HttpError(400, "unsupported registryAuthFrom value: it is spec or previous-spec")
+            raise HttpError(400, "unsupported registryAuthFrom value: use spec or previous-spec")
         match request.query.get("rollback", ""):
             case "previous":
                 await self._command(
@@ -138,7 +138,7 @@ class DockerWrites:
                 if inputs:
                     await self._command(*inputs)
             case other:
-                raise HttpError(400, f'invalid rollback "{other}": it is "previous" or "none"')
+                raise HttpError(400, f'invalid rollback "{other}": use "previous" or "none"')
         return _answer(200, {"Warnings": self._warnings(request)})
 
     def _warnings(self, request: DockerRequest) -> list[str] | None:
@@ -155,7 +155,7 @@ class DockerWrites:
     async def _create_file(self, kind: ExternalKind, request: DockerRequest, caller: Caller) -> DockerAnswer:
         told = formed(told_in(request.body), docker.ObjectSpec)
         if told.driver.name:
-            raise HttpError(400, f"no node has a driver for {kind}s: give the content")
+            raise HttpError(400, f"{kind} drivers are not supported: provide the content instead")
         labels = dict(told.labels)
         stack = labels.pop(NAMESPACE_LABEL, "")
         file = FileRequest(name=told.name, data=told.data, labels=labels, template=told.templating.name, stack=stack)
@@ -164,7 +164,7 @@ class DockerWrites:
         return _answer(201, {"ID": file_named(self._view, kind, told.name).id})
 
     async def _prune_networks(self, request: DockerRequest, caller: Caller) -> DockerAnswer:
-        """Remove those that nothing uses; those of a stack go with it."""
+        """Remove unused networks. Networks of a stack are skipped, because they are removed with the stack."""
         asked = Asked(path=request.path, query=request.query)
         filters, before, gone = Filters(asked, "label", "label!"), asked.moment("until"), []
         for network in list(self._view.networks.values()):
@@ -174,20 +174,20 @@ class DockerWrites:
             )
             if network.stack or network.removing or not is_chosen or (before and network.created_at >= before):
                 continue
-            with suppress(StackdError):  # something uses it
+            with suppress(StackdError):  # the network is in use
                 await self._command(RemoveObject(kind=ExternalKind.NETWORK, name=network.name, principal=caller.principal))
                 gone.append(network.name)
         return _answer(200, gone)
 
     async def _relabel_file(self, kind: ExternalKind, word: str, request: DockerRequest, caller: Caller) -> DockerAnswer:
-        """Only the labels can be changed. `docker stack deploy` sends every config and secret again."""
+        """Update the labels of a config or secret; nothing else may change. `docker stack deploy` resends all of them."""
         row, told = file_named(self._view, kind, word), formed(told_in(request.body), docker.ObjectSpec)
         version = Asked(path=request.path, query=request.query).number("version")
         labels = dict(told.labels)
         if told.name != row.name or labels.pop(NAMESPACE_LABEL, "") != row.stack:
-            raise HttpError(400, f"only the labels of a {kind} can be changed, not its name and its stack")
+            raise HttpError(400, f"cannot change the name or stack of a {kind}: only its labels can be updated")
         if told.data and self._objects.digest_of(kind, told.data) != row.digest:
-            hint = f"`stackd {kind} update` gives it another content, and updates the services that use it"
+            hint = f"run `stackd {kind} update` to replace the content and update the services that use it"
             raise HttpError(400, f"only updates to Labels are allowed: {hint}")
         relabel = RelabelFile(
             kind=kind,
@@ -206,16 +206,16 @@ class DockerWrites:
 
 
 def _changes(view: View, service: Service, sent: Wanted, caller: Caller, *, override: bool) -> list[Input]:
-    """What makes the service what the client wants. Raises HttpError."""
+    """Return the inputs that apply the client's spec to the service. Raises HttpError."""
     present, row = service.submitted, view.specs.get(service.submitted.spec)
     if row is None:
-        raise StackdError("service.spec.missing", f"the spec of {service.name} is not in the state")
+        raise StackdError("service.spec.missing", f"the spec of {service.name} is missing from the store")
     shown = wanted_service(view, service_spec(view, service.name, service.stack, row.spec, present.settings))
     _check_sense(sent, shown)
     if sent.name != service.name:
         raise HttpError(501, "renaming services is not supported")
     if sent.stack != shown.stack:
-        raise HttpError(400, f"a service stays in its stack: leave its label {NAMESPACE_LABEL} as it is")
+        raise HttpError(400, f"cannot move a service to another stack: leave the label {NAMESPACE_LABEL} unchanged")
     shown = replace(shown, spec=with_digest(shown.spec, row.spec.container.digest))
     spec, settings = merged(row.spec, shown.spec, sent.spec), merged(present.settings, shown.settings, sent.settings)
     who: dict[str, Any] = {"name": service.name, "principal": caller.principal, "version": service.version}
@@ -231,7 +231,7 @@ def _changes(view: View, service: Service, sent: Wanted, caller: Caller, *, over
 
 
 def _check_sense(sent: Wanted, shown: Wanted | None = None) -> None:
-    """Raises HttpError(400) for what can't work and wasn't there."""
+    """Raise HttpError(400) for an invalid setting that the existing spec did not already have."""
     known = nonsense_in(shown.spec) if shown is not None else ()
     for sentence in nonsense_in(sent.spec):
         if sentence not in known:

@@ -1,4 +1,4 @@
-"""Commands that people run in tasks, and what else they ask of them. Each is an event that says who has done what."""
+"""Exec sessions and other requests to running tasks. Commands are recorded as audit events that name the user."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ from stackd.manager.dispatcher.session import SessionLookup
 
 
 class ExecDesk:
-    """The part of the control service that runs commands. `command` has inputs decided on."""
+    """RPC handlers that run commands in tasks. `command` submits inputs to the writer."""
 
     def __init__(self, view: Callable[[], View], command: Command, session_of: SessionLookup) -> None:
         self._present = view
@@ -41,15 +41,17 @@ class ExecDesk:
     @answers(EXEC)
     async def run(self, request: ExecRequest, caller: Caller) -> AsyncIterator[ExecPiece]:
         if not request.request and not (request.command and request.command[0]):
-            raise Refused("exec.command", "there is no command to run")
-        deed = read_request(request.request).deed if request.request else f"{request.command[0]} is run in it"
+            raise Refused("exec.command", "no command was given")
+        deed = read_request(request.request).deed if request.request else f"exec of {request.command[0]}"
         task = self._task(request.name)
         name = present.task_view(self._view, task).name
         status = self._view.node_statuses.get(task.node_id)
         needed = OPENS_TASKS if request.request or request.detached else RUNS_COMMANDS
         if status is None or needed not in status.description.features:
             where = node_name(self._view, task.node_id)
-            raise Refused("exec.node", f"{where} can't do this in tasks yet", hint="bring its stackd up to date")
+            raise Refused(
+                "exec.node", f"the agent on {where} does not support this operation", hint="upgrade stackd on that node"
+            )
         commands = self._session_of(task.node_id).commands
         if deed:
             await self._command(NoteCommand(task=task.id, deed=deed, principal=caller.principal))
@@ -87,14 +89,14 @@ class ExecDesk:
     async def give(self, request: ExecInputRequest, caller: Caller) -> Empty:
         commands, running, principal = self._open.get(request.session, (None, None, None))
         if commands is None or running is None or principal != caller.principal:
-            raise NotFound("exec.over", "the command is over")
+            raise NotFound("exec.over", "the command has already exited")
         await commands.send(
             running, CommandInput(data=request.data, end=request.end, rows=request.rows, columns=request.columns)
         )
         return Empty()
 
     def _task(self, name: str) -> Task:
-        """The running task of this name, id or beginning of an id; of a service the first. Raises NotFound, Refused."""
+        """Return the running task with this name, ID or ID prefix, or a service's first task. Raises NotFound or Refused."""
         view = self._view
         service = view.service_named(name) or view.services.get(name)
         if service is not None:
@@ -109,5 +111,5 @@ class ExecDesk:
             raise no_service(view, name)
         running = [task for task in found if view.status_of(task.id).state is TaskState.RUNNING]
         if not running:
-            raise Refused("exec.not_running", f"nothing of {name} runs", hint="`stackd ps` lists what runs")
+            raise Refused("exec.not_running", f"{name} has no running task", hint="run `stackd ps` to list running tasks")
         return min(running, key=lambda task: (task.slot, task.node_id, task.id))

@@ -1,7 +1,7 @@
-"""Logs as they are written, of the tasks that are there and of those that start later.
+"""Live log streaming for existing tasks and for tasks that start later.
 
-Following ends when nothing is left that could write, and says so unless everything has completed. A node that is lost and comes
-back goes on where it was cut off.
+The stream ends when no task can write any more, with a warning unless all tasks completed. When a node reconnects, its logs
+resume where they were interrupted.
 """
 
 from __future__ import annotations
@@ -24,20 +24,22 @@ from stackd.manager.control.logs import Block, Origin, reason_of, tail_logs
 from stackd.manager.dispatcher.session import SessionLookup
 
 QUEUE_LIMIT = 16
-"""Blocks waiting for a slow client; the tasks' streams wait with it."""
+"""Maximum number of blocks buffered for a slow client. A full queue applies backpressure to the tasks' streams."""
 
 RETRY_SECONDS = 2.0
-"""Pause before the log of a task that still runs is asked for again."""
+"""Delay before the log of a running task is requested again."""
 
 Find = Callable[[], Sequence[Task]]
-"""The tasks to follow, as they are now. Raises NotFound once nothing has the name that was asked for."""
+"""Returns the current tasks to follow. Raises NotFound once the requested service or task no longer exists."""
 
 
 async def follow_logs(
     view: View, session_of: SessionLookup, find: Find, moved: Callable[[], Awaitable[None]], request: LogsRequest
 ) -> AsyncGenerator[Block, None]:
-    """Lines as they arrive. `moved` returns when there may be other tasks than before. Raises Unavailable
-    ("manager.no_leader") when another manager leads."""
+    """Yield log lines as they arrive. `moved` waits until the set of tasks may have changed.
+
+    Raises Unavailable("manager.no_leader") when this manager is no longer the leader.
+    """
     following = _Following(view, session_of, request)
     running = asyncio.ensure_future(following.run(find, moved))
     try:
@@ -65,28 +67,28 @@ class _Following:
             if last_word:
                 await self.blocks.put([Origin(self._request.name, "").warning(last_word)])
         except Exception:
-            await self.blocks.put(None)  # not when it is cancelled: then nobody reads any more
+            await self.blocks.put(None)  # skipped on cancellation, when there is no reader
             raise
         await self.blocks.put(None)
 
     async def _attend(self, group: asyncio.TaskGroup, find: Find, moved: Callable[[], Awaitable[None]]) -> str:
-        """Read the log of every task that comes to a node, until there is nothing to come; returns why, "" if all is done."""
+        """Start a reader for each task until no more can follow. Return the reason for ending, or "" if all completed."""
         known: set[TaskId] = set()
         request = self._request
         while True:
             try:
                 tasks = find()
             except NotFound:
-                return "it was removed"
+                return "the service or task was removed"
             for task in tasks:
-                if task.id not in known and self._state(task) >= TaskState.READY:  # there is no log before
+                if task.id not in known and self._state(task) >= TaskState.READY:  # no log exists before READY
                     known.add(task.id)
                     group.create_task(self._read(task, request))
             known &= {task.id for task in tasks}
             if all(is_terminal(self._state(task)) for task in tasks if is_live(task)):
                 has_completed = tasks and self._state(max(tasks, key=_age)) is TaskState.COMPLETE
-                return "" if has_completed else "nothing of it runs"
-            request = msgspec.structs.replace(request, tail=-1, since_ns=0)  # what starts later is shown from its beginning
+                return "" if has_completed else "no task is running"
+            request = msgspec.structs.replace(request, tail=-1, since_ns=0)  # show later tasks from their first line
             await moved()
 
     async def _read(self, task: Task, request: LogsRequest) -> None:
@@ -101,7 +103,7 @@ class _Following:
                             tail, since, said = -1, Instant(block[-1].at + 1), ""
             except Exception as error:
                 if isinstance(error, StackdError) and error.code == "manager.no_leader":
-                    raise  # whoever leads now has the logs, and the caller gets there by asking again
+                    raise  # the client retries and reaches the new leader
                 why = reason_of(error, task)
                 if why != said:
                     await self.blocks.put([origin.warning(why)])

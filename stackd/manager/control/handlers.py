@@ -18,25 +18,27 @@ from stackd.manager.core.writer import Writer
 
 
 class SourceControl(Protocol):
-    """The sources this manager runs, as control needs them."""
+    """Interface to this manager's source pollers, as the RPC handlers use it."""
 
     async def sync_now(self, source: str, *, approve_prune: bool, adopt: bool, insist: bool) -> None:
-        """Look at the source ("" is all) and propose what it says, with `insist` also if that is nothing new. Raises NotFound,
-        or the source's own error."""
+        """Poll a source ("" for all) and submit its stacks. With `insist`, submit them even if they are unchanged.
+
+        Raises NotFound, or the source's own error.
+        """
         ...
 
     def last_looks(self) -> Mapping[str, Instant]:
-        """When this manager last looked at each source."""
+        """Return the time of this manager's last poll of each source."""
         ...
 
     async def stop_sources(self) -> None:
-        """Follow no source any more (before everything is taken down)."""
+        """Stop polling all sources, before the stacks are taken down."""
         ...
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Identity:
-    """Who this manager is."""
+    """Node ID and process details of this manager."""
 
     node_id: NodeId
     version: str
@@ -78,7 +80,7 @@ class DaemonHandlers:
 
     @answers(control.DOWN)
     async def down(self, request: control.DownRequest, caller: Caller) -> AsyncIterator[control.DownProgress]:
-        """Stop following sources, remove all stacks, wait until no task is left, then end the daemon."""
+        """Stop polling sources, remove all stacks, wait until no task is left, and shut the daemon down."""
         await self._sources.stop_sources()
         if request.remove:
             async for progress in self._remove_everything(caller):

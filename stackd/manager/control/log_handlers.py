@@ -19,7 +19,7 @@ from stackd.manager.core.writer import Writer
 from stackd.manager.dispatcher.session import SessionLookup
 
 LOOK_SECONDS = 0.2
-"""Whoever follows the logs of a service looks for new tasks no more often than this."""
+"""Minimum interval between checks for new tasks while following a service's logs."""
 
 
 class LogHandlers:
@@ -49,14 +49,16 @@ class LogHandlers:
                     yield line
 
     async def _moved(self) -> None:
-        """Returns when the state has changed, but not at every change of a busy cluster."""
+        """Wait for a state change, rate-limited for a busy cluster."""
         index = self._writer.applied.index
         await asyncio.sleep(LOOK_SECONDS)
         await self._writer.applied.wait_past(index)
 
     def _tasks_for_logs(self, name: str) -> tuple[Task, ...]:
-        """The tasks of a service, without those whose node has left the cluster and taken their logs along; or the one task
-        whose id is (or begins with) `name`."""
+        """Return the tasks of the service `name`, or the single task whose ID starts with `name`.
+
+        Tasks on removed nodes are omitted, because their logs left with the node.
+        """
         view = self._view
         if (service := known_service(self._view, name)) is not None:
             return tuple(task for task in view.tasks_of_service(service.id) if not task.node_id or task.node_id in view.nodes)

@@ -1,7 +1,7 @@
-"""Logs of several tasks as one: what is there by now, in order of time. `manager.control.follow_logs` has those to come.
+"""Merging of the existing logs of several tasks in time order. See `follow_logs.py` for live streaming.
 
-However much there is to read, only a window of lines per task is held: a slow reader slows the nodes' streams. Lines travel in
-blocks, which are merged line by line and go on whenever one of them is used up, or there are as many as a message may have.
+Only a window of lines per task is buffered, so a slow reader applies backpressure to the nodes. Blocks are merged line by line.
+A merged block is emitted when an input block is used up or the message size limit is reached.
 """
 
 from __future__ import annotations
@@ -27,12 +27,12 @@ from stackd.manager.dispatcher.session import SessionLookup
 log = logging.getLogger(__name__)
 
 ANSWER_SECONDS = 5.0
-"""How long a node that doesn't answer holds up the lines of the others; it may be a while until it is known to be away."""
+"""Maximum time that an unresponsive node delays the logs of other nodes. Detecting that a node is down can take longer."""
 
 Block = Sequence[LogLineView]
 
 _Timed = tuple[int, LogLineView]
-"""A line with its time in nanoseconds, which orders it; warnings have 0 and go first."""
+"""A log line with its sort key, the time in nanoseconds. Warnings have 0 and sort first."""
 
 
 def tail_logs(
@@ -44,13 +44,13 @@ def tail_logs(
     except Unavailable as error:
         if error.code != "manager.node.silent":
             raise
-        reason = f"node {task.node_id} is not connected" if task.node_id else "the task is not on any node yet"
+        reason = f"node {task.node_id} is not connected" if task.node_id else "the task is not assigned to a node yet"
         raise Unavailable("manager.logs.unavailable", reason) from None
 
 
 @dataclass(frozen=True, slots=True)
 class Origin:
-    """Where lines come from, as people know it."""
+    """Display names of the task and node that a log line comes from."""
 
     task: str
     node: str
@@ -70,17 +70,17 @@ class Origin:
 
 
 def reason_of(error: Exception, task: Task) -> str:
-    """Why a log can't be read (on). A fault of ours with one task's log must not hide the others."""
+    """Return the warning text for a failed log stream. A bug that affects one task's log must not hide the other logs."""
     if isinstance(error, StackdError):
         return error.message
-    log.error("log stream broke: task=%s", task.id, exc_info=error)
+    log.error("log stream failed: task=%s", task.id, exc_info=error)
     return f"internal error: {type(error).__name__}: {error}"
 
 
 async def merge_logs(
     view: View, session_of: SessionLookup, tasks: Sequence[Task], request: LogsRequest
 ) -> AsyncGenerator[Block, None]:
-    """The lines of all `tasks` in order of time. A node that is away costs one warning, not the rest."""
+    """Yield the lines of all `tasks` in time order. An unreachable node produces one warning and does not affect the rest."""
     warned: set[tuple[str, str]] = set()
     streams = [_lines(view, session_of, task, request, warned) for task in tasks]
     async with AsyncExitStack() as closing:
@@ -94,7 +94,7 @@ async def merge_logs(
 async def _lines(
     view: View, session_of: SessionLookup, task: Task, request: LogsRequest, warned: set[tuple[str, str]]
 ) -> AsyncGenerator[Sequence[_Timed], None]:
-    """The lines of one task, no block empty; whatever goes wrong becomes a warning among them."""
+    """Yield one task's log in non-empty blocks. Any error becomes a warning line."""
     origin = Origin.of(view, task, request)
     try:
         reading = tail_logs(session_of, task, follow=False, tail=request.tail, since=Instant(request.since_ns))
@@ -110,16 +110,16 @@ async def _lines(
 
 
 async def _next(blocks: AsyncGenerator[Sequence[LogLine], None]) -> Sequence[LogLine] | None:
-    """What the node sends next. Raises Unavailable if one that has all of it keeps us waiting."""
+    """Return the next block, or None at the end. Raises Unavailable if the node does not send it in time."""
     try:
         async with asyncio.timeout(ANSWER_SECONDS):
             return await anext(blocks, None)
     except TimeoutError:
-        raise Unavailable("manager.logs.unavailable", f"the node has not answered for {ANSWER_SECONDS:.0f} s") from None
+        raise Unavailable("manager.logs.unavailable", f"the node has not responded for {ANSWER_SECONDS:.0f} s") from None
 
 
 async def _in_order(streams: Sequence[AsyncGenerator[Sequence[_Timed], None]]) -> AsyncGenerator[Block, None]:
-    """One line of each stream is looked at; the earliest goes next. Each stream is in order by itself."""
+    """Merge streams that are each sorted by time, using a heap of their first lines."""
     heads: list[tuple[int, int, LogLineView]] = []
     rests: list[Iterator[_Timed]] = [iter(()) for _ in streams]
 

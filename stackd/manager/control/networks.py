@@ -1,6 +1,6 @@
-"""How networks are on all nodes, compared with what they are to be: for `network inspect --verbose` and `doctor`.
+"""Comparison of each node's actual networks with the desired state, for `network inspect --verbose` and `doctor`.
 
-Each node looks at its own kernel; here is compared whether all of them lead to the tasks that there are.
+Each node inspects its own kernel. This module checks that every node routes to exactly the running tasks.
 """
 
 from __future__ import annotations
@@ -25,11 +25,11 @@ from stackd.net.overlay.load_balancer import Presence, as_found, balance_of
 ADDRESSES_TOLD = 3
 
 AGAIN_SECONDS = 1.0
-"""What is wrong is looked at once more after this: tasks come and go meanwhile."""
+"""Delay before faults are checked again. Tasks that are starting or stopping cause transient faults."""
 
 
 class NetworkDesk:
-    """The part of the control service that asks nodes about their networks."""
+    """RPC handler that queries nodes for the state of their networks."""
 
     def __init__(self, view: Callable[[], View], session_of: SessionLookup) -> None:
         self._present = view
@@ -37,17 +37,19 @@ class NetworkDesk:
 
     @answers(control.NETWORK_NODES)
     async def network_nodes(self, request: control.NameRequest, caller: Caller) -> control.NetworkNodes:
-        """Each node that has tasks on the network; on any of them if none is named."""
+        """Return the status of a network on each node that has tasks on it, or of all networks if no name is given."""
         view = self._present()
         if request.name and request.name not in view.networks:
-            raise NotFound("object.unknown", f'no network named "{request.name}"', hint="`stackd network ls` lists them")
+            raise NotFound(
+                "object.unknown", f'no network named "{request.name}"', hint="run `stackd network ls` to list networks"
+            )
         nodes = [status.id for status in view.node_statuses.values() if status.state is NodeState.READY]
         found = await asyncio.gather(*(self._look(node, request.name) for node in nodes))
         items = sorted((one for several in found for one in several), key=lambda one: (one.network, one.node))
         return control.NetworkNodes(items=tuple(items))
 
     async def _look(self, node: NodeId, name: str) -> list[NetworkNodeView]:
-        """What isn't right is only told if it is still so a moment later."""
+        """Check a node's networks, reporting only the faults that persist in a second check."""
         first = await self._look_once(node, name)
         if not any(one.faults for one in first):
             return first
@@ -83,7 +85,7 @@ class NetworkDesk:
         return [self._compared(node, network, sights.get(network.id), silence) for network in networks]
 
     def _has_engines(self, node: NodeId) -> bool:
-        """Whether networks may be those of the node's engine, of which it says nothing: then they don't lead to other nodes."""
+        """Return True if Docker Engine may manage the node's networks. Those are node-local and are not reported."""
         status = self._present().node_statuses.get(node)
         return status is not None and "docker" in status.description.executors and not host_of(status)
 
@@ -92,20 +94,20 @@ class NetworkDesk:
         own = [member.task_id for service in network.services for member in service.members if not member.host]
         on_it = frozenset({network.id})
         found = as_found(network, {task: Presence(is_running(view, task), on_it) for task in own})
-        faults = (silence or "the network isn't there",) if sight is None else (*sight.faults, *_astray(found, sight))
+        faults = (silence or "the network is missing",) if sight is None else (*sight.faults, *_astray(found, sight))
         return NetworkNodeView(network=network.name, node=node_name(view, node), tasks=len(own), faults=faults)
 
 
 def _astray(network: NetworkIntent, sight: NetworkSight) -> Iterator[str]:
-    """Where the node's virtual addresses don't lead, or shouldn't."""
+    """Yield a fault for each virtual IP that has missing or stale backends on the node."""
     names = {address: service.name for service in network.services for address in (service.v4, service.v6) if address}
     leads = dict(sight.leads)
     for address, tasks in balance_of(network).items():
         present = set(leads.get(address, ()))
         if missing := set(tasks) - present:
-            yield f"{names[address]} doesn't lead to {_first(missing)}"
+            yield f"{names[address]} does not route to {_first(missing)}"
         if wrong := present - set(tasks):
-            yield f"{names[address]} leads to {_first(wrong)}, where it has no running task"
+            yield f"{names[address]} routes to {_first(wrong)}, where it has no running task"
 
 
 def _first(addresses: set[str]) -> str:

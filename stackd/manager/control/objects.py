@@ -1,6 +1,6 @@
-"""Networks, configs and secrets for clients: the lists they see, and what they make and remove by hand.
+"""Handlers that list, create and remove networks, configs and secrets.
 
-The content of a secret goes one way: it is sealed here and never leaves again; nothing that lists or logs can show it.
+Secret content is write-only: it is sealed here, and no response or log line contains it.
 """
 
 from __future__ import annotations
@@ -37,7 +37,7 @@ T = TypeVar("T", Network, Config, Secret)
 
 
 class Objects:
-    """The part of the control service that is about networks, configs and secrets."""
+    """RPC handlers for networks, configs and secrets."""
 
     def __init__(self, view: Callable[[], View], command: Command, keeper: SecretKeeper) -> None:
         self._present = view
@@ -72,7 +72,7 @@ class Objects:
         row = self._view.configs.get(request.name)
         blob = self._view.blobs.get(row.digest) if row is not None else None
         if row is None or blob is None:
-            raise NotFound("object.unknown", f'no config named "{request.name}"', hint="`stackd config ls` lists them")
+            raise NotFound("object.unknown", f'no config named "{request.name}"', hint="run `stackd config ls` to list configs")
         return control.ConfigDetail(config=config_view(self._view, row, Users(self._view, ExternalKind.CONFIG)), data=blob.data)
 
     @answers(control.CREATE_NETWORK)
@@ -116,7 +116,7 @@ class Objects:
 
     @answers(control.UPDATE_CONTENT)
     async def update_content(self, request: control.ContentRequest, caller: Caller) -> control.Services:
-        """The services that use it, which are updated now."""
+        """Replace the content of a config or secret, and return the services that are updated as a result."""
         kind, data = request.kind, request.data
         if kind is ExternalKind.NETWORK:
             raise Refused("object.unknown", "a network has no content")
@@ -129,7 +129,7 @@ class Objects:
         return control.Services(items=tuple(service_view(view, service) for service in users))
 
     def digest_of(self, kind: ExternalKind, data: bytes) -> BlobDigest:
-        """What names this content."""
+        """Return the digest under which the content of a config or secret is stored."""
         return blob_digest(data) if kind is ExternalKind.CONFIG else self._keeper.name_secret(data)
 
     def _blob(self, kind: ExternalKind, data: bytes) -> Blob:
@@ -148,11 +148,11 @@ class Objects:
 def _check_size(kind: ExternalKind, data: bytes, most: int) -> None:
     """Refuse content that is empty or too large (semantics 26)."""
     if not 0 < len(data) <= most:
-        raise Refused("object.size", f"a {kind} holds 1 to {most} bytes, and this one {len(data)}")
+        raise Refused("object.size", f"a {kind} must be 1 to {most} bytes long, not {len(data)}")
 
 
 class Users:
-    """Which services use what, found in one pass over all of them."""
+    """Index of the services that use each network, config or secret, built in one pass over all services."""
 
     def __init__(self, view: View, kind: ExternalKind) -> None:
         self._services: dict[str, list[str]] = {}
@@ -192,7 +192,7 @@ def network_view(view: View, network: Network, users: Users) -> NetworkView:
 
 
 def network_keys_view(view: View) -> NetworkKeysView:
-    """A node that is down gets its new key when it is back."""
+    """Return the progress of a network key rotation. Down nodes are omitted: they get a new key when they return."""
     key_round = view.cluster.key_round if view.cluster is not None else 0
     nodes = [status for status in encrypting(view) if status.state is not NodeState.DOWN]
     waiting = (node_name(view, status.id) for status in nodes if round_of(status) < key_round)

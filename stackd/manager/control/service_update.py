@@ -1,4 +1,4 @@
-"""What `stackd service update` makes of a service: its spec and settings with some fields changed. Pure."""
+"""Pure functions that apply the options of `stackd service update` to a service's spec and settings."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from stackd.spec.stack import ServiceSettings, TaskSpec, UpdateOrder
 
 
 def changed_spec(spec: TaskSpec, request: UpdateRequest) -> TaskSpec:
-    """`spec` with what the request changes; `force` counts up so that equal specs are replaced as well."""
+    """Return `spec` with the requested changes. `force` increments a counter, so that unchanged tasks are replaced too."""
     container = spec.container
     if request.image is not None:
         digest = container.digest if request.image == container.image else ""
@@ -25,7 +25,7 @@ def changed_spec(spec: TaskSpec, request: UpdateRequest) -> TaskSpec:
 
 
 def changed_settings(settings: ServiceSettings, request: UpdateRequest) -> ServiceSettings:
-    """`settings` with what the request changes. Raises Refused for an update order that there isn't."""
+    """Return `settings` with the requested changes. Raises Refused for an invalid update order."""
     update = settings.update
     if request.parallelism is not None:
         update = msgspec.structs.replace(update, parallelism=request.parallelism)
@@ -34,5 +34,5 @@ def changed_settings(settings: ServiceSettings, request: UpdateRequest) -> Servi
             update = msgspec.structs.replace(update, order=UpdateOrder(request.order))
         except ValueError:
             words = ", ".join(order.value for order in UpdateOrder)
-            raise Refused("service.order.bad", f'"{request.order}" is no update order', hint=f"one of: {words}") from None
+            raise Refused("service.order.bad", f'invalid update order "{request.order}"', hint=f"use one of: {words}") from None
     return msgspec.structs.replace(settings, update=update)

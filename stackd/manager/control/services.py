@@ -34,8 +34,9 @@ from stackd.manager.deploy.image_tags import Tags, with_digest
 from stackd.spec.digest import spec_digest
 
 WATCH_REST = 9
-"""A watcher rests this many times as long as it took to look: watching a large cluster while much moves takes at most a
-tenth of the loop, and a small one is seen without delay."""
+"""Ratio of pause to work for a service watcher. Watching a large, busy cluster uses at most a tenth of the event loop, and a
+small cluster has no noticeable delay.
+"""
 
 
 class ServiceHandlers:
@@ -55,7 +56,7 @@ class ServiceHandlers:
 
     @answers(control.WATCH)
     async def watch(self, request: control.ListRequest, caller: Caller) -> AsyncIterator[control.Services]:
-        """The services now, and again whenever one of them looks different: pushed, coalesced while the client is slow."""
+        """Stream the services now and after each visible change. Changes are coalesced for a slow client."""
         time = asyncio.get_running_loop().time
         last: control.Services | None = None
         while True:
@@ -79,7 +80,7 @@ class ServiceHandlers:
         if request.names:
             return [service for name in request.names if (service := known_service(self._view, name)) is not None]
         if request.stack and request.stack not in self._view.stacks:
-            raise NotFound("stack.unknown", f'no stack named "{request.stack}"', hint="`stackd stack ls` lists them")
+            raise NotFound("stack.unknown", f'no stack named "{request.stack}"', hint="run `stackd stack ls` to list stacks")
         services: Iterable[Service] = (
             self._view.services_of_stack(request.stack) if request.stack else self._view.services.values()
         )
@@ -87,7 +88,7 @@ class ServiceHandlers:
 
     @answers(control.TASKS)
     async def tasks(self, request: control.ListRequest, caller: Caller) -> control.Tasks:
-        """Tasks by service and slot, the newest of a slot first."""
+        """List tasks by service and slot, with the newest task of a slot first."""
         view = self._view
         found: list[Task] = [task for service in self._select(request) for task in view.tasks_of_service(service.id)]
         if request.node:
@@ -121,11 +122,11 @@ class ServiceHandlers:
 
     @answers(control.UPDATE)
     async def update(self, request: control.UpdateRequest, caller: Caller) -> ServiceView:
-        """Raises Refused("service.stale") if somebody else changes the service at the same moment."""
+        """Update a service. Raises Refused("service.stale") on a concurrent change."""
         service = find_service(self._view, request.name)
         row = self._view.specs.get(service.spec)
         if row is None:
-            raise StackdError("service.spec.missing", f"the spec of {service.name} is not in the state")
+            raise StackdError("service.spec.missing", f"the spec of {service.name} is missing from the store")
         spec = changed_spec(row.spec, request)
         if request.image is not None and not request.as_written and (digest := await self._tags.of(spec)):
             spec = with_digest(spec, digest)
@@ -133,7 +134,7 @@ class ServiceHandlers:
         if spec == row.spec and settings == service.settings:
             return present.service_view(self._view, service)
         unforced = msgspec.structs.replace(spec, force=row.spec.force)
-        if unforced == row.spec and settings == service.settings:  # nothing but --force, which nobody's file contradicts
+        if unforced == row.spec and settings == service.settings:  # only --force: no conflict with a source
             return await self._change(service.name, ForceUpdate(name=service.name, principal=caller.principal))
         digest = spec_digest(spec)
         stage = StageContent(specs=(SpecRow(digest=digest, spec=spec),))
@@ -159,7 +160,7 @@ class ServiceHandlers:
         return await self._change(name, PauseService(name=name, principal=caller.principal, resume=request.resume))
 
     async def _change(self, name: str, *inputs: Input) -> ServiceView:
-        """Carry out a command (what is staged for it goes before it) and show what became of the service."""
+        """Submit a command, preceded by any staged content, and return the updated service."""
         await self._writer.execute(*inputs)
         return present.service_view(self._view, find_service(self._view, name))
 

@@ -28,7 +28,7 @@ from stackd.spec.cron import schedule_of
 from stackd.spec.stack import BackupSettings, Keep
 
 CLUSTER_SCHEDULE, CLUSTER_KEEP = "0 4 * * *", Keep(daily=7, weekly=4)
-"""How the cluster's state is backed up if only the target is named."""
+"""Default schedule and retention of cluster state backups."""
 
 
 class StatusHandlers:
@@ -69,7 +69,7 @@ class StatusHandlers:
 
     @answers(control.EVENTS)
     async def events(self, request: control.EventsRequest, caller: Caller) -> AsyncIterator[EventView]:
-        """With `after` all that the ring has beyond it, else the last `limit`; then, if asked to follow, those to come."""
+        """Stream the retained events after `after`, or else the last `limit`. With `follow`, also stream new events."""
         index, after = self._writer.applied.index, self._view.event_seq
         wanted = [event for event in self._view.events_after(request.after) if _is_asked_for(event, request)]
         for event in wanted if request.after else wanted[-max(request.limit, 1) :]:
@@ -106,7 +106,7 @@ class StatusHandlers:
         return present.cluster_view(self._view)
 
     def _cluster_backup(self, request: control.ClusterRequest) -> BackupSettings | None:
-        """When the state is to be backed up from now on; None if nothing is said of it."""
+        """Return the new settings for cluster state backups, or None if the request sets none."""
         if request.backup_to == "" or (request.backup_to is None and request.backup_schedule is None):
             return None
         known = self._view.cluster.backup if self._view.cluster is not None else None

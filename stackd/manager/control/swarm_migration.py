@@ -1,4 +1,4 @@
-"""Moving stacks from a swarm: has the nodes take its steps, all at once, and gathers what they say."""
+"""Migration from Docker Swarm: runs one step on all nodes concurrently and collects the results."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ from stackd.manager.dispatcher.session import SessionLookup
 
 
 class SwarmDesk:
-    """The part of the control service that asks nodes about a swarm of theirs."""
+    """RPC handler that forwards Swarm migration steps to nodes."""
 
     def __init__(self, view: Callable[[], View], session_of: SessionLookup) -> None:
         self._present = view
@@ -26,7 +26,7 @@ class SwarmDesk:
 
     @answers(SWARM)
     async def swarm(self, request: SwarmRequest, caller: Caller) -> SwarmViews:
-        """Each node that can do it, and runs. Raises the first refusal, when all have answered."""
+        """Run a step on each ready node that supports migration. Raises the first error after all nodes have responded."""
         nodes = [
             status.id
             for status in self._present().node_statuses.values()

@@ -1,4 +1,4 @@
-"""Answers why a service or a task is as it is."""
+"""Handler for `stackd why`, which explains the state of a service or task."""
 
 from __future__ import annotations
 
@@ -16,28 +16,28 @@ from stackd.manager.views.why import why_view
 
 
 class WhyDesk:
-    """`view` gives the present state."""
+    """RPC handler that explains the state of a service or task. `view` returns the current state."""
 
     def __init__(self, view: Callable[[], View]) -> None:
         self._view = view
 
     @answers(WHY)
     async def why(self, request: WhyRequest, caller: Caller) -> WhyView:
-        """Raises NotFound("service.unknown")."""
+        """Explain a service or task. Raises NotFound("service.unknown")."""
         view = self._view()
         service, task = _subject(view, request.name)
         return why_view(view, service, task)
 
 
 def _subject(view: View, name: str) -> tuple[Service, Task | None]:
-    """The service that is meant, or the task: of a slot the one that was made last."""
+    """Resolve a name to a service and an optional task. A slot name resolves to the slot's newest task."""
     if (service := view.service_named(name) or view.services.get(name)) is not None:
         return service, None
     if (service := view.service_named(name.partition(".")[0])) is not None:
         found = [task for task in view.tasks_of_service(service.id) if named(view, service.name, task) == name]
         if found:
             return service, max(found, key=lambda task: task.version)
-        hint = f"`stackd service ps {service.name}` lists its tasks"
+        hint = f"run `stackd service ps {service.name}` to list its tasks"
         raise NotFound("service.unknown", f'{service.name} has no task "{name}"', hint=hint)
     matches = [task for task in view.tasks.values() if task.id.startswith(name)] if len(name) >= PREFIX_LENGTH else []
     owner = view.services.get(matches[0].service_id) if len(matches) == 1 else None

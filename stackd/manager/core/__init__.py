@@ -1,1 +1,1 @@
-"""TODO: say in one sentence what this package does."""
+"""The writer loop, the controller loop, and interfaces that the manager's other packages share."""

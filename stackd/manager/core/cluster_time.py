@@ -1,14 +1,14 @@
-"""Cluster time: what everything that is due is measured by, and what entries and records are stamped with.
+"""Cluster time: the monotonic clock used for all deadlines, and for the timestamps of entries and records.
 
-It goes on from the latest entry by a clock that nobody sets, and draws near to the leader's wall clock slowly: at least half as
-fast as time itself, and at most half as fast again. So no host's wall clock, and no change of leaders between clocks that
-differ, makes a span shorter than two thirds of what it is, or longer than twice. It never goes back.
+Cluster time advances from the latest entry by a monotonic clock, and slews towards the leader's wall clock at between 0.5 and
+1.5 times real time. A wall clock jump or a change of leader therefore cannot make a duration shorter than two thirds or longer
+than twice its true length. Cluster time never goes backwards.
 
-A fence is more than a span: if it ends early a task runs twice. While one is waited for, cluster time is never faster than time
-itself, so that the wait is as long as it says or longer (`orchestrate.fence`). A node's lease runs by a clock of the same kind.
+A fence that ends early lets a task run twice. While a fence is pending, cluster time never runs faster than real time, so the
+wait is at least as long as specified (`engine.slots.fence`). A node's lease uses the same kind of clock.
 
-The wall clock is taken at once by a manager that has nothing else to go by: one that leads and, since it was started, has heard
-of no entry from another leader (a cluster of one that starts; all managers were off). Also then it lets the fences end first.
+A leader jumps to its wall clock only if it has received no entry from another leader since it started, as when a single-node
+cluster starts or all managers were off. Even then, pending fences end first.
 """
 
 from __future__ import annotations
@@ -21,17 +21,17 @@ from stackd.engine.slots.fence import fence_end
 from stackd.engine.state.view import View
 
 SLOWEST, FASTEST = 0.5, 1.5
-"""How fast cluster time goes at least and at most, of time itself, until it is what the wall clock says."""
+"""Minimum and maximum rate of cluster time, relative to real time, while it slews towards the wall clock."""
 
 NEAR = Duration(50 * MILLISECOND)
-"""A wall clock that is ahead by less isn't worth catching up with: clocks that are kept right are never much nearer."""
+"""Offset below which cluster time does not catch up with the wall clock. Synchronized clocks are rarely much closer."""
 
 IsFencing = Callable[[Instant], bool]
-"""Whether, at this cluster time, a fence is waited for. Asked only where the answer matters; it costs a look at all tasks."""
+"""Returns True if a fence is pending at the given cluster time. It scans all tasks, so it is called only when needed."""
 
 
 class ClusterTime:
-    """As one manager tells it, from its start on. Asked in the event loop."""
+    """One manager's source of cluster time. Use it only from the event loop."""
 
     def __init__(self, clock: SteadyClock) -> None:
         self._clock = clock
@@ -41,11 +41,11 @@ class ClusterTime:
         self._hurries = False
 
     def heard(self, latest: Instant) -> None:
-        """An entry with this time has just come from another leader: cluster time is that, but for the way here."""
+        """Set cluster time to the timestamp of an entry just received from another leader, ignoring network delay."""
         self._told, self._told_at, self._has_base = latest, self._clock.elapsed(), True
 
     def now(self, latest: Instant, is_fencing: IsFencing) -> Instant:
-        """The time for the next entry; `latest` is that of the latest one."""
+        """Return the timestamp for the next entry. `latest` is the timestamp of the latest entry."""
         at = self._clock.elapsed()
         if latest > self._told:
             self._told, self._told_at = latest, at
@@ -54,17 +54,17 @@ class ClusterTime:
         return self._told
 
     def seconds_until(self, instant: Instant) -> float:
-        """How long to wait, from when the time was last told, before `instant` can have come."""
+        """Return the minimum number of seconds from the last reading until cluster time can reach `instant`."""
         left = max(0, instant - self._told) / SECOND
         return left / FASTEST if self._hurries else left
 
     def _advance(self, passed: Duration, is_fencing: IsFencing) -> int:
-        """How far cluster time goes on while so much time has passed."""
+        """Return how far cluster time advances while `passed` real time elapses."""
         wanted = self._clock.now() - self._told
         self._hurries = False
         if wanted <= passed:
             self._has_base = True
-            return max(wanted, ceil(passed * SLOWEST))  # rounded down, the last nanosecond to a deadline would never pass
+            return max(wanted, ceil(passed * SLOWEST))  # round up, or a deadline 1 ns away would never be reached
         if (self._has_base and wanted <= passed + NEAR) or is_fencing(self._told):
             return passed
         if not self._has_base:
@@ -75,7 +75,7 @@ class ClusterTime:
 
 
 def is_fencing(view: View, now: Instant) -> bool:
-    """Whether any task that is to be fenced is out of reach, and not yet certain to have stopped."""
+    """Return True if a task that requires fencing is unreachable and may still be running."""
     fenced = {row.digest for row in view.specs.values() if row.spec.fence}
     if not fenced:
         return False

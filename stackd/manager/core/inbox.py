@@ -1,7 +1,7 @@
-"""What waits for the writer loop, and how much of it is decided together.
+"""The writer loop's input queue and its batching.
 
-A batch is bounded by its encoded size as well as by its number: what clients stage and nodes report goes into the entry as
-it is, and an entry has a limit. Whoever waits for an answer gets exactly one, replies or an error.
+A batch is limited by encoded size as well as by count, because staged content and status reports go into the log entry
+unchanged and an entry has a maximum size. Each submitter gets exactly one result: its replies or an error.
 """
 
 from __future__ import annotations
@@ -17,19 +17,20 @@ from stackd.engine.admit.inputs import OBSERVATIONS, Input, Reply
 from stackd.util.retry import wait_event
 
 INBOX_LIMIT = 10_000
-"""Waiting at once; beyond that a submitter is told to come back, so that a flood can't eat the memory."""
+"""Maximum number of queued submissions. Further submitters must retry, so that a flood cannot exhaust memory."""
 
 BATCH_LIMIT = 400
-"""Decided together: bounds how long one decision holds the loop."""
+"""Maximum number of submissions per batch, which bounds how long one decision blocks the event loop."""
 
 BATCH_BYTES = 300 * 1024
-"""Encoded inputs decided together: leaves room in an entry (1 MiB) for what the engine decides on them. What is larger by
-itself is decided alone."""
+"""Maximum encoded size of a batch. It leaves room for the engine's changes in a 1 MiB entry. A larger submission is decided
+alone.
+"""
 
 
 @dataclass(slots=True)
 class Pending:
-    """Inputs that belong together (they are decided in one step, in order) and who waits for their replies."""
+    """A submission: inputs that are decided in order in one step, and the future for their replies."""
 
     inputs: tuple[Input, ...]
     answer: asyncio.Future[tuple[Reply, ...]] | None = None
@@ -40,7 +41,7 @@ class Pending:
 
     @property
     def is_observation(self) -> bool:
-        """Whether this says what is so, and not what somebody wants: it stays true when it could not be stored."""
+        """Return True if the inputs are reports rather than commands. A report remains valid after a failed write."""
         return all(isinstance(one, OBSERVATIONS) for one in self.inputs)
 
     def reply(self, replies: Sequence[Reply]) -> None:
@@ -53,7 +54,7 @@ class Pending:
 
 
 class Inbox:
-    """Pending inputs in the order in which they came."""
+    """FIFO queue of submissions for the writer loop."""
 
     def __init__(self) -> None:
         self._waiting: deque[Pending] = deque()
@@ -71,19 +72,19 @@ class Inbox:
         self._arrived.set()
 
     def put_back(self, pendings: Sequence[Pending]) -> None:
-        """Put these before all others, in their order."""
+        """Put submissions back at the front of the queue, keeping their order."""
         self._waiting.extendleft(reversed(pendings))
         self._arrived.set()
 
     async def wait(self, seconds: float | None) -> None:
-        """Return once something is there, or when the time is over (None: never)."""
+        """Wait until the queue is not empty, for at most `seconds` (None: no limit)."""
         if self._waiting:
             return
         self._arrived.clear()
         await wait_event(self._arrived, seconds)  # the caller checks what is due
 
     def take_batch(self) -> list[Pending]:
-        """Remove and return what is decided next: all that is there, up to the limits, and at least one if there is any."""
+        """Remove and return the next batch: as many submissions as the limits allow, and at least one if any is queued."""
         batch: list[Pending] = []
         size = 0
         while self._waiting and len(batch) < BATCH_LIMIT:
@@ -94,18 +95,18 @@ class Inbox:
         return batch
 
     def fail_commands(self, error: StackdError) -> None:
-        """Remove what somebody wants: whoever waits gets `error`. What is so stays, in its order."""
+        """Remove the queued commands and fail them with `error`. Observations stay queued in order."""
         commands = [pending for pending in self._waiting if not pending.is_observation]
         self._waiting = deque(pending for pending in self._waiting if pending.is_observation)
         fail(commands, error)
 
     def fail_all(self, error: StackdError) -> None:
-        """Empty the inbox; whoever waits gets `error`."""
+        """Remove all queued submissions and fail them with `error`."""
         waiting, self._waiting = self._waiting, deque()
         fail(waiting, error)
 
 
 def fail(pendings: Iterable[Pending], error: StackdError) -> None:
-    """Answer everyone who still waits with `error`."""
+    """Fail each unanswered submission with `error`."""
     for pending in pendings:
         pending.fail(error)

@@ -14,7 +14,7 @@ Submit = Callable[[Input], Awaitable[Reply]]
 
 
 Command = Callable[..., Awaitable[None]]
-"""Has inputs decided on, one after the other; raises Refused or NotFound if one of them is refused."""
+"""Submits inputs to the writer in order. Raises Refused or NotFound if one of them is rejected."""
 
 
 OpenBlob = Callable[[bytes, BlobDigest], bytes]
@@ -22,7 +22,7 @@ OpenBlob = Callable[[bytes, BlobDigest], bytes]
 
 
 class SecretKeeper(Protocol):
-    """What intake needs of the cluster's keys."""
+    """The cluster key operations needed to store a secret."""
 
     def name_secret(self, data: bytes) -> BlobDigest: ...
 
@@ -30,7 +30,7 @@ class SecretKeeper(Protocol):
 
 
 class FileKeeper(SecretKeeper, Protocol):
-    """What this needs of the cluster's keys."""
+    """The cluster key operations needed to seal and unseal stored data."""
 
     def open_blob(self, sealed: bytes, digest: BlobDigest) -> bytes: ...
 

@@ -1,4 +1,4 @@
-"""Nodes and services by what people call them."""
+"""Lookup of nodes and services by name or ID."""
 
 from __future__ import annotations
 
@@ -10,26 +10,25 @@ from stackd.engine.state.model import Node, Service
 from stackd.engine.state.view import View
 
 PREFIX_LENGTH = 4
-"""Characters of an id that are enough, if no other node's id begins so."""
+"""Minimum length of an ID prefix that can identify a node or task."""
 
 
 def node_of(view: View, name: str) -> Node:
-    """The node with this id, this hostname, or an id that begins so. Raises NotFound("node.unknown"), or
-    Refused("node.ambiguous") if there are several."""
+    """Return the node with this ID, host name or ID prefix. Raises NotFound("node.unknown") or Refused("node.ambiguous")."""
     if (node := view.nodes.get(name)) is not None:
         return node
     named = [node for node in view.nodes.values() if _hostname(view, node) == name]
     if not named and len(name) >= PREFIX_LENGTH:
         named = [node for node in view.nodes.values() if node.id.startswith(name)]
     if not named:
-        raise NotFound("node.unknown", f'no node named "{name}"', hint="`stackd node ls` lists them")
+        raise NotFound("node.unknown", f'no node named "{name}"', hint="run `stackd node ls` to list nodes")
     if len(named) > 1:
         raise several_nodes(name, ((node.id, _state(view, node)) for node in named))
     return named[0]
 
 
 def no_service(view: View, name: str, what: str = "service or task") -> NotFound:
-    """The error for a name that no service has."""
+    """Return the NotFound error for an unknown service name."""
     return NotFound("service.unknown", f'no {what} named "{name}"', hint=hint_for_service(view, name))
 
 
@@ -44,7 +43,7 @@ def _hostname(view: View, node: Node) -> str:
 
 
 def node_name(view: View, node: NodeId) -> str:
-    """A node's host name, its id where that isn't known, "" for none."""
+    """Return a node's host name, its ID if the name is unknown, or "" for no node."""
     status = view.node_statuses.get(node)
     return (status.description.hostname or node) if status else node
 

@@ -1,6 +1,6 @@
-"""Who the managers are, which of them leads and where they are reached, as this manager knows at the moment.
+"""This manager's current view of the managers, their addresses and the leader.
 
-It asks consensus each time and keeps nothing, so there is nothing to bring up to date after an election.
+Every call queries Raft and nothing is cached, so an election requires no update.
 """
 
 from __future__ import annotations
@@ -10,11 +10,13 @@ from stackd.base.errors import StackdError, Unavailable
 from stackd.base.ids import NodeId
 from stackd.raft.consensus import Cluster
 
-_NO_LEADER_HINT = "try again in a moment; if it stays so, see on a manager with `stackd cluster info` which it reaches"
+_NO_LEADER_HINT = (
+    "try again in a moment; if this persists, run `stackd cluster info` on a manager to see which managers it reaches"
+)
 
 
 class Managers:
-    """The managers as the manager `me` sees them."""
+    """The cluster's managers, as seen by the manager `me`."""
 
     def __init__(self, me: NodeId, consensus: Cluster) -> None:
         self.me = me
@@ -22,7 +24,7 @@ class Managers:
 
     @property
     def leader(self) -> NodeId:
-        """The node that leads, "" if nobody is known to."""
+        """Return the leader's node ID, or "" if no leader is known."""
         return NodeId(self._consensus.known_leader)
 
     @property
@@ -31,29 +33,29 @@ class Managers:
 
     @property
     def follows(self) -> bool:
-        """Whether another manager leads, and this one is in touch with it."""
+        """Return True if this manager is in contact with another manager that is the leader."""
         return self.leader not in ("", self.me)
 
     @property
     def leader_address(self) -> str:
-        """Where the leader serves nodes; "" if there is none, or it serves nobody."""
+        """Return the address at which the leader serves nodes, or "" if there is no leader or it has no listener."""
         address = self.address_of(self.leader)
         return str(address) if address is not None else ""
 
     def elsewhere(self) -> ManagerAddress | None:
-        """The leader's address if that is another manager, None if it is this one. Raises Unavailable("manager.no_leader")."""
+        """Return the leader's address, or None if this manager is the leader. Raises Unavailable("manager.no_leader")."""
         if self.leads:
             return None
         address = self.address_of(self.leader)
         if address is None:
-            raise Unavailable("manager.no_leader", "no manager leads at the moment", hint=_NO_LEADER_HINT)
+            raise Unavailable("manager.no_leader", "the cluster currently has no leader", hint=_NO_LEADER_HINT)
         return address
 
     def address_of(self, node: NodeId) -> ManagerAddress | None:
         return address_in_consensus(self._consensus.known_addresses.get(node, ""))
 
     def addresses(self) -> tuple[ManagerAddress, ...]:
-        """Of all managers that serve others, the leader's first."""
+        """Return the addresses of all managers that have a listener, with the leader first."""
         known = self._consensus.known_addresses
         ordered = sorted(known, key=lambda node: (node != self.leader, node))
         found = (address_in_consensus(known[node]) for node in ordered)
@@ -61,7 +63,7 @@ class Managers:
 
 
 def address_in_consensus(text: str) -> ManagerAddress | None:
-    """The address of the manager that consensus knows at `text`; a manager that is alone has none there."""
+    """Return the manager address for a Raft address, or None for a standalone manager, which has none."""
     try:
         return ManagerAddress.of_consensus(text) if text else None
     except StackdError:

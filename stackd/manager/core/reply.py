@@ -1,4 +1,4 @@
-"""The writer's replies as those who call over the API see them."""
+"""Conversion of the writer's replies into API errors."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ from stackd.engine.admit.inputs import Applied, Rejected, Reply
 
 
 def accepted(reply: Reply) -> Applied:
-    """The reply of a command that was carried out. Raises what a rejected one is for the client: NotFound or Refused."""
+    """Return the reply of an applied command. Raises NotFound or Refused if the command was rejected."""
     match reply:
         case Applied():
             return reply

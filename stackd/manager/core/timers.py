@@ -1,4 +1,4 @@
-"""When which service has to be looked at again. Nothing fires here: the writer loop asks what is due."""
+"""Wake-up times of services. Timers do not fire by themselves: the writer loop polls for those that are due."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from stackd.base.time import Instant
 
 
 class Timers:
-    """Holds the earliest instant per service; an entry that an earlier one has overtaken is skipped."""
+    """Heap of the earliest wake-up time of each service. Superseded entries are skipped."""
 
     def __init__(self) -> None:
         self._heap: list[tuple[Instant, ServiceId]] = []
@@ -22,13 +22,13 @@ class Timers:
             heapq.heappush(self._heap, (at, service))
 
     def next_at(self) -> Instant | None:
-        """The earliest instant that still counts."""
+        """Return the earliest pending wake-up time, or None."""
         while self._heap and self._earliest.get(self._heap[0][1]) != self._heap[0][0]:
             heapq.heappop(self._heap)
         return self._heap[0][0] if self._heap else None
 
     def take_due(self, now: Instant) -> tuple[ServiceId, ...]:
-        """Remove and return every service whose instant has come, the earliest first."""
+        """Remove and return the services that are due, earliest first."""
         due: list[ServiceId] = []
         while (at := self.next_at()) is not None and at <= now:
             _, service = heapq.heappop(self._heap)

@@ -1,6 +1,6 @@
-"""Lets many readers wait for the state to move, without polling and without a queue per reader.
+"""Lets many readers wait for state changes, without polling or a queue per reader.
 
-A reader that is slow sees one newer state instead of many old ones: that is what level-triggered readers want.
+A slow reader sees the latest state once instead of every intermediate state, which suits level-triggered readers.
 """
 
 from __future__ import annotations
@@ -9,24 +9,24 @@ import asyncio
 
 
 class Watermark:
-    """A number that only grows, and that coroutines can wait on."""
+    """A monotonically increasing index that coroutines can wait on."""
 
     def __init__(self, index: int = 0) -> None:
         self.index = index
         self._moved = asyncio.Event()
 
     def advance(self, index: int) -> None:
-        """The state has reached `index`: wake everyone who waits for it."""
+        """Set the index and wake all waiters."""
         self.index = index
         self._moved.set()
         self._moved = asyncio.Event()
 
     async def wait_for(self, index: int) -> int:
-        """Return once the state has reached `index`, with the index it has then."""
+        """Wait until the watermark reaches `index`, and return its current value."""
         while self.index < index:
             await self._moved.wait()
         return self.index
 
     async def wait_past(self, index: int) -> int:
-        """Return once the state has moved beyond `index`, with the index it has then."""
+        """Wait until the watermark exceeds `index`, and return its current value."""
         return await self.wait_for(index + 1)

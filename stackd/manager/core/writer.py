@@ -1,12 +1,12 @@
-"""The writer loop: the only place from which the replicated state changes.
+"""The writer loop, which is the only code that changes the replicated state.
 
-It drains all inputs that have gathered (client commands, reports, due timers), lets `engine.step` decide on them, proposes
-one entry, waits until that entry is durable and applied, answers, and goes on. Nothing moves under a decision, so there
-are no version conflicts to retry. While one entry is on its way to the disk the next batch gathers by itself: the batch
-is as large as the disk is slow, with no timer anywhere.
+The loop takes the queued inputs (client commands, reports, due timers), runs `engine.step` on them, proposes one log entry,
+waits until the entry is durable and applied, and replies. The state cannot change during a decision, so there are no version
+conflicts to retry. The next batch accumulates while an entry is being written, so batch size adapts to disk latency without a
+timer.
 
-A client's command that can't be stored is answered with the error. Observations (reports, timers) are not lost: they are
-decided again once the log can be written.
+A command that cannot be stored fails with the storage error. Observations (reports, timers) are kept and decided again once the
+log is writable.
 """
 
 from __future__ import annotations
@@ -33,7 +33,7 @@ from stackd.raft.entry import StorageFailed
 log = logging.getLogger(__name__)
 
 STORAGE_RETRY_SECONDS = 1.0
-"""Pause before observations are decided again after the log could not be written (a full disk)."""
+"""Delay before observations are decided again after a failed log write, for example on a full disk."""
 
 Listener = Callable[[Changes], None]
 
@@ -41,18 +41,18 @@ Decide = Callable[[Tables, Sequence[Input], Instant, Entropy], Decision]
 
 
 class Meter(Protocol):
-    """Who wants to know how the loop is doing. Calls are quick and don't raise; times are in seconds."""
+    """Receiver of the manager's metrics. Methods must be fast and must not raise. Times are in seconds."""
 
     def stepped(self, seconds: float, inputs: int) -> None:
-        """The engine has decided on so many inputs."""
+        """Record the duration and the number of inputs of an engine step."""
         ...
 
     def committed(self, seconds: float) -> None:
-        """An entry has been stored and applied."""
+        """Record the time taken to store and apply an entry."""
         ...
 
     def not_stored(self, code: str) -> None:
-        """A decision could not be stored."""
+        """Count a decision that could not be stored."""
         ...
 
     def controller_failed(self, controller: str) -> None:
@@ -61,8 +61,10 @@ class Meter(Protocol):
 
 
 class Writer:
-    """Owns the store. `run()` applies what is committed and, while this member leads, decides. `decide` is `step`, or
-    `step` with somebody looking on."""
+    """Owner of the store. `run` applies committed entries and, on the leader, decides on inputs.
+
+    `decide` is `engine.step`, or an instrumented wrapper of it.
+    """
 
     def __init__(
         self,
@@ -76,8 +78,9 @@ class Writer:
         cluster_id: str = "",
         follows: Callable[[], bool] = lambda: False,
     ) -> None:
-        """`cluster_id` names a cluster that is new ("": a name is made). `follows` says whether this member is in touch with
-        another one that leads."""
+        """`cluster_id` is the ID for a new cluster ("" generates one). `follows` returns True while this member is in contact
+        with another member that is the leader.
+        """
         self.store = store
         self._cluster_id = cluster_id
         self.applied = Watermark(store.index)
@@ -100,26 +103,31 @@ class Writer:
 
     @property
     def waiting(self) -> int:
-        """How many submissions wait to be decided on."""
+        """Return the number of queued submissions."""
         return len(self._inbox)
 
     def listen(self, listener: Listener) -> None:
-        """Call `listener` with what each applied entry changed, in order, in the loop. It must be quick and not raise: one
-        that has missed an entry would be wrong from then on without knowing it, so its error ends the writer."""
+        """Call `listener` with the changes of each applied entry, in order, on the event loop.
+
+        A listener must be fast and must not raise. One that missed an entry would silently diverge, so its exception stops the
+        writer.
+        """
         self._listeners.append(listener)
 
     async def wait_ready(self) -> None:
-        """Return once this member leads and has made its first full pass."""
+        """Wait until this member is the leader and has completed its first full pass."""
         await self._ready.wait()
 
     @property
     def leads(self) -> bool:
-        """Whether this member leads, and its state has everything that was acknowledged before it did."""
+        """Return True if this member is the leader and has applied all entries acknowledged before its election."""
         return self._leading
 
     async def submit(self, command: Input) -> Reply:
-        """Decide on one input; returns once the outcome is durable and applied. Raises Unavailable, NotLeader or
-        StorageFailed; then nothing has changed (OutcomeUnknown: it may have)."""
+        """Submit one input and return its reply once the result is durable and applied.
+
+        Raises Unavailable, NotLeader or StorageFailed if nothing changed, or OutcomeUnknown if the state may have changed.
+        """
         (reply,) = await self.submit_all((command,))
         return reply
 
@@ -129,23 +137,23 @@ class Writer:
             accepted(reply)
 
     async def submit_all(self, inputs: Sequence[Input]) -> tuple[Reply, ...]:
-        """Like `submit`, for inputs that are decided in one step, in order."""
+        """Like `submit`, for several inputs that are decided in order in one step."""
         if not self._leading:
-            await self._consensus.read_barrier()  # the log may know better why nothing can be written
+            await self._consensus.read_barrier()  # may raise a more specific storage error
             raise NotLeader
         if self._inbox.is_full:
-            raise Unavailable("manager.overloaded", "the manager has too much to do", hint="try again in a moment")
+            raise Unavailable("manager.overloaded", "the manager is overloaded", hint="try again in a moment")
         answer: asyncio.Future[tuple[Reply, ...]] = asyncio.get_running_loop().create_future()
         self._inbox.put(Pending(tuple(inputs), answer))
         return await answer
 
     async def run(self) -> None:
-        """Apply and decide until cancelled. An error of the log's stream ends it: the daemon must not go on without."""
+        """Apply entries and decide on inputs until cancelled. A log error propagates, because the daemon cannot continue."""
         async with asyncio.TaskGroup() as group:
             group.create_task(self._apply_committed(group), name="apply")
             group.create_task(self._follow_leadership(group), name="follow leadership")
 
-    # Applying.
+    # Applying committed entries.
 
     async def _apply_committed(self, group: asyncio.TaskGroup) -> None:
         async for entry in self._consensus.committed():
@@ -168,14 +176,14 @@ class Writer:
         try:
             await self._consensus.take_snapshot(SnapshotView(index=frozen.index, chunks=frozen.chunks))
         except StackdError as error:
-            log.warning("snapshot failed, the log is kept: index=%d error=%s", frozen.index, error)
+            log.warning("failed to take a snapshot, keeping the log: index=%d error=%s", frozen.index, error)
         finally:
             self._snapshotting = False
 
-    # Leading.
+    # Deciding as the leader.
 
     async def _follow_leadership(self, group: asyncio.TaskGroup) -> None:
-        """Lead while this member is the leader; what is under way when that ends is given up at once."""
+        """Run the decision loop while this member is the leader, and cancel it as soon as leadership ends."""
         present: asyncio.Task[None] | None = None
         async for change in self._consensus.leadership():
             if present is not None:
@@ -184,7 +192,7 @@ class Writer:
             present = group.create_task(self._lead(change.term), name="lead") if change.is_leader else None
 
     async def _lead(self, term: int) -> None:
-        """Decide for as long as this member leads `term`. Starts with a full pass over a state that has every entry."""
+        """Decide on batches during `term`, starting with a full pass once all earlier entries are applied."""
         try:
             await self.applied.wait_for(await self._consensus.read_barrier())
             self._timers.clear()
@@ -194,7 +202,7 @@ class Writer:
                 batch, now = await self._next_batch()
                 await self._decide(batch, now, term)
                 self._ready.set()
-        except StackdError as error:  # also: nothing can be written, or the member ends; then whoever watches it knows why
+        except StackdError as error:  # also a storage failure or shutdown, which the member's owner reports
             log.info("leadership lost: term=%d reason=%s", term, error.message)
         finally:
             self._leading = False
@@ -202,7 +210,7 @@ class Writer:
             self._inbox.fail_all(NotLeader())
 
     async def _next_batch(self) -> tuple[list[Pending], Instant]:
-        """What has gathered, and the time, by which every due timer is in it; waits for the first input or timer."""
+        """Wait for an input or timer. Return the next batch, including all due timers, and the current cluster time."""
         while True:
             now = self._now()
             if due := self._timers.take_due(now):
@@ -216,7 +224,7 @@ class Writer:
         return self._time.now(self.view.now, lambda now: is_fencing(self.view, now))
 
     async def _decide(self, batch: list[Pending], now: Instant, term: int) -> None:
-        """Decide on the batch, store the decision, answer. Whatever happens, nobody in the batch is left waiting."""
+        """Decide on a batch, store the decision and reply. No submitter is left waiting, whatever the outcome."""
         inputs = [one for pending in batch for one in pending.inputs]
         try:
             decision = self._decision_on(inputs, now)
@@ -225,7 +233,7 @@ class Writer:
             await self._not_stored(batch, now, term, error)
             return
         except BaseException:
-            fail(batch, OutcomeUnknown("the manager stopped leading while this was being decided"))
+            fail(batch, OutcomeUnknown("the manager lost leadership while processing the request"))
             raise
         for at, service in decision.wakeups:
             self._timers.add(at, service)
@@ -234,14 +242,15 @@ class Writer:
         _answer(batch, decision.replies)
 
     def _decision_on(self, inputs: Sequence[Input], now: Instant) -> Decision:
-        """What the engine makes of the inputs. It contains its own faults; should one get through, then the input at fault is
-        refused, and the loop goes on."""
+        """Run the engine on the inputs. An exception that escapes the engine fails the offending input, but not the loop."""
         began = _loop_time()
         try:
             return self._decide_on(self.store.view, inputs, now, self._entropy)
         except Exception as exc:
             log.exception("the engine failed: inputs=%d", len(inputs))
-            raise StackdError("engine.fault", f"stackd failed to decide on this: {type(exc).__name__}: {exc}") from exc
+            raise StackdError(
+                "engine.fault", f"internal error while processing the request: {type(exc).__name__}: {exc}"
+            ) from exc
         finally:
             if self._meter is not None:
                 self._meter.stepped(_loop_time() - began, len(inputs))
@@ -255,13 +264,14 @@ class Writer:
             self._meter.committed(_loop_time() - began)
 
     async def _append(self, data: bytes, term: int) -> None:
-        """Return once the entry is durable and applied."""
+        """Propose an entry and wait until it is durable and applied."""
         await self.applied.wait_for(await self._consensus.propose(data, term))
 
     async def _not_stored(self, batch: list[Pending], now: Instant, term: int, error: StackdError) -> None:
-        """The decision came to nothing. What could never be stored is set aside; else the clients are told, and the
-        observations are kept and decided again after a little rest."""
-        log.error("decision not stored: inputs=%d error=%s", len(batch), error)
+        """Handle a failed commit. After a permanent error, isolate the offending input. Otherwise fail the commands, and retry
+        the observations after a delay.
+        """
+        log.error("failed to store a decision: inputs=%d error=%s", len(batch), error)
         if self._meter is not None:
             self._meter.not_stored(error.code)
         if error.retry is Retry.NEVER:
@@ -272,13 +282,13 @@ class Writer:
         if isinstance(error, NotLeader):
             raise error
         if isinstance(error, StorageFailed):
-            self._inbox.fail_commands(error)  # they would wait for room behind the observations that wait for it
+            self._inbox.fail_commands(error)  # they would queue behind observations that wait for disk space
         await asyncio.sleep(STORAGE_RETRY_SECONDS)
         if isinstance(error, OutcomeUnknown):
             await self._fence(term)
 
     async def _set_aside(self, batch: list[Pending], now: Instant, term: int, error: StackdError) -> None:
-        """Decide each of the batch by itself, so that the one at fault (an entry too large) doesn't stop the others."""
+        """Decide on each submission separately, so that a bad one (such as an oversized entry) does not fail the others."""
         if len(batch) == 1:
             fail(batch, error)
             return
@@ -290,8 +300,10 @@ class Writer:
                 raise
 
     async def _fence(self, term: int) -> None:
-        """Return once an empty entry is applied: then nothing proposed before can still come and move the state under a
-        decision. Raises NotLeader."""
+        """Commit an empty entry as a barrier, so that no earlier proposal can be applied during a later decision.
+
+        Raises NotLeader.
+        """
         while True:
             try:
                 await self._append(b"", term)
@@ -299,7 +311,7 @@ class Writer:
             except NotLeader:
                 raise
             except StackdError as error:
-                log.error("still not sure what the log holds: error=%s", error)
+                log.error("failed to confirm the outcome of a log write: error=%s", error)
             await asyncio.sleep(STORAGE_RETRY_SECONDS)
 
 

@@ -1,1 +1,1 @@
-"""TODO: say in one sentence what this package does."""
+"""Deployment of stacks: apply, plan, revisions, image tag resolution, SOPS secrets and content staging."""

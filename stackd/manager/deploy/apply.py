@@ -1,4 +1,4 @@
-"""Deploying by hand: what people apply, and what would come of it."""
+"""Handlers for manual deployments: `stackd apply` and `stackd plan`."""
 
 from __future__ import annotations
 
@@ -32,7 +32,7 @@ OffLoop = Callable[..., Awaitable[PlanView]]
 
 
 class DeployDesk:
-    """The part of the control service that takes stack files. `off_loop` calls a function where it doesn't hold up the loop."""
+    """RPC handlers that apply and plan stack files. `off_loop` runs a blocking function in a thread."""
 
     def __init__(self, writer: Writer, keeper: FileKeeper, off_loop: OffLoop, tags: Tags) -> None:
         self._writer = writer
@@ -41,7 +41,7 @@ class DeployDesk:
         self._off_loop = off_loop
         self._tags = tags
         self._planning = asyncio.Lock()
-        """One forecast at a time: each keeps a thread busy, and the interpreter with it."""
+        """Serializes plans, because each one occupies a thread and competes for the GIL."""
 
     @property
     def _view(self) -> View:
@@ -50,8 +50,8 @@ class DeployDesk:
     @answers(APPLY)
     async def apply(self, request: ApplyRequest, caller: Caller) -> ApplyResponse:
         if any(any(contents_of(service.task)) for stack in request.stacks for service in stack.services):
-            message = "only a source can name files that nodes fetch from the managers"
-            raise Refused("deploy.mount.content", message, hint="follow the repository: `stackd source add`")
+            message = "cannot mount repository files in a manual deployment: only a source can distribute them to nodes"
+            raise Refused("deploy.mount.content", message, hint="run `stackd source add` to deploy from the repository")
         owners = [Owner(file=file) for file in request.files]
         prepared = self._prepared(request.stacks, owners)
         prepared = self._tags.known(prepared) if request.as_written else await self._tags.settled(prepared)
@@ -70,7 +70,7 @@ class DeployDesk:
         return ApplyResponse(revision=reply.revision, changed=reply.changed, services=tuple(names), submissions=submissions)
 
     def _submission(self, name: str, reply: Applied) -> int:
-        """The submission with which the service is as the deployment said; 0 if another one came in the same moment."""
+        """Return the service's spec version after this deployment, or 0 if a concurrent deployment superseded it."""
         service, revision = self._view.service_named(name), self._view.revisions.get(reply.revision)
         if service is None:
             return 0
@@ -94,8 +94,9 @@ class DeployDesk:
 
     @answers(PLAN)
     async def plan(self, request: PlanRequest, caller: Caller) -> PlanView:
-        """What deploying would do. A stack that a source owns is planned as that source's next revision: that is what the
-        edited file will become."""
+        """Preview a deployment. A stack that a source owns is planned as the source's next revision, as if it were
+        committed.
+        """
         owners = [self._planned_owner(stack, file) for stack, file in zip(request.stacks, request.files, strict=True)]
         prepared = self._tags.known(self._prepared(request.stacks, owners))
         command = self._deployment(prepared, caller, adopt=request.adopt)

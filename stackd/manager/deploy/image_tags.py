@@ -1,7 +1,8 @@
-"""What tags of images stand for. A registry is asked once, when a service is defined or changed, so that all its tasks run the
-same bytes, and no other deployment replaces them. Now and then the leader looks whether there is something newer.
+"""Resolution of image tags to digests.
 
-Nobody waits long for a registry: an image whose digest can't be told runs by its tag, as nodes have it or pull it.
+A tag is resolved once, when a service is created or changed, so that all its tasks run the same image and unrelated deployments
+do not replace them. The leader periodically checks for newer images. Registry lookups time out quickly: an unresolved image
+runs by its tag, using the node's cached or pulled copy.
 """
 
 from __future__ import annotations
@@ -26,17 +27,17 @@ log = logging.getLogger(__name__)
 
 DOCKER = "docker"
 LEVEL = 4
-"""The feature level from which on managers keep digests."""
+"""Feature level at which managers start to store image digests."""
 
 ANSWER_SECONDS = 4.0
-"""How long a deployment waits for registries at most. A close one answers in a tenth of a second."""
+"""Maximum time that a deployment waits for registries. A nearby registry responds in about 0.1 s."""
 
 FIRST_LOOK_SECONDS = 60.0
 LOOK_SECONDS = 6 * 3600.0
-"""Between two looks for newer images."""
+"""Interval between checks for newer images."""
 
 Ask = Callable[[str], Awaitable[str]]
-"""What an image's name stands for now, `sha256:...`; "" if that can't be told, or if the image is known here alone."""
+"""Returns an image's current digest (`sha256:...`), or "" if the lookup fails or the image exists only locally."""
 
 
 async def nobody_knows(image: str) -> str:
@@ -44,23 +45,23 @@ async def nobody_knows(image: str) -> str:
 
 
 class Tags:
-    """`view` gives the present state. `ask` has limits of its own and raises nothing."""
+    """Pins image tags to digests. `view` returns the current state. `ask` applies its own timeouts and never raises."""
 
     def __init__(self, view: Callable[[], View], ask: Ask = nobody_knows) -> None:
         self._present = view
         self._ask = ask
         self._latest: dict[str, str] = {}
-        """What there was at the last look, by image."""
+        """Digests found by the last check for newer images, by image name."""
         self.controller = Controller("image-tags", self.look, (), LOOK_SECONDS, delay_seconds=FIRST_LOOK_SECONDS)
 
-    # When services are defined
+    # Pinning digests at deployment
 
     def known(self, prepared: Prepared) -> Prepared:
-        """With the digests that services have already whose definition hasn't changed. Nobody is asked."""
+        """Pin the existing digests of unchanged services, without contacting a registry."""
         return _with_digests(prepared, self._kept(prepared))
 
     async def settled(self, prepared: Prepared) -> Prepared:
-        """The same, and with those of the services that are new or changed."""
+        """Pin the existing digests of unchanged services, and resolve the tags of new and changed services."""
         view, kept = self._present(), self._kept(prepared)
         specs = {row.digest: row.spec for row in prepared.specs}
         asked = {
@@ -73,23 +74,25 @@ class Tags:
         return _with_digests(prepared, kept | {key: digest for key, image in asked.items() if (digest := found.get(image))})
 
     async def of(self, spec: TaskSpec) -> str:
-        """The digest for one service that is changed by hand; "" for none."""
+        """Return the digest to pin for a manually updated service, or "" for none."""
         return await self.digest(spec.container.image) if _has_tag(self._present(), spec) else ""
 
     async def digest(self, image: str) -> str:
-        """What a name stands for at the moment; "" if nobody can tell."""
+        """Return an image's current digest, or "" if it cannot be resolved."""
         return (await self._answers([image])).get(image, "")
 
     async def exact(self, spec: TaskSpec) -> TaskSpec:
-        """A service's spec with the digest of its image. Docker's clients write what they were told behind the tag: that is
-        taken apart again, so that newer images are noticed."""
+        """Return the spec with its image's digest pinned.
+
+        Docker clients send `tag@digest`. That is split again if the digest is current, so that newer images are still detected.
+        """
         name, at, digest = spec.container.image.partition("@")
         if at and _has_tag(self._present(), _of_image(spec, name)) and await self.digest(name) == digest:
             return with_digest(_of_image(spec, name), digest)
         return with_digest(spec, await self.of(spec))
 
     def _kept(self, prepared: Prepared) -> dict[tuple[str, str], str]:
-        """The digest of each service that is defined as before, by stack and name; "" is one, too."""
+        """Return the stored digest, possibly "", of each unchanged service, by stack and service name."""
         view = self._present()
         specs = {row.digest: row.spec for row in prepared.specs}
         kept = {}
@@ -102,7 +105,7 @@ class Tags:
         return kept
 
     async def _answers(self, images: Iterable[str]) -> dict[str, str]:
-        """What is known in time."""
+        """Resolve images concurrently, and return the results that arrive before the timeout."""
         asking = {image: asyncio.ensure_future(self._ask(image)) for image in dict.fromkeys(images)}
         if not asking:
             return {}
@@ -111,14 +114,14 @@ class Tags:
             one.cancel()
         return {image: answer.result() for image, answer in asking.items() if answer in done}
 
-    # Newer images
+    # Checking for newer images
 
     async def look(self) -> None:
         images = sorted({spec.container.image for _, spec in self._pinned()})
         self._latest = {image: digest for image in images if (digest := await self._ask(image))}
 
     def newer(self) -> Mapping[str, tuple[str, ...]]:
-        """The images of which there is a newer one, each with the services that run the older."""
+        """Return the images that have a newer digest, each with the services that still run the old one."""
         found: dict[str, tuple[str, ...]] = {}
         for service, spec in self._pinned():
             image = spec.container.image
@@ -134,11 +137,11 @@ class Tags:
 
 
 def _has_tag(view: View, spec: TaskSpec) -> bool:
-    """Whether the image is one that nodes would pull by a name which may come to mean something else."""
+    """Return True if nodes would pull the image by a mutable tag."""
     image, cluster = spec.container.image, view.cluster
     if cluster is None or cluster.feature_level < LEVEL or "@" in image or image.startswith("sha256:"):
         return False
-    if spec.container.pull_policy not in ("", "missing"):  # these say themselves when to look for another one
+    if spec.container.pull_policy not in ("", "missing"):  # other pull policies control updates themselves
         return False
     runs_images = spec.executor == CONTAINER or any(
         DOCKER in status.description.executors for status in view.node_statuses.values()
@@ -147,8 +150,11 @@ def _has_tag(view: View, spec: TaskSpec) -> bool:
 
 
 def _is_same(present: TaskSpec, wanted: TaskSpec) -> bool:
-    """Whether a service that was defined as `wanted` is what there is. Updates by force don't count, nor what its tag stood
-    for, nor the contents of what its stack doesn't own, which are filled in later."""
+    """Return True if the stored spec matches the submitted one.
+
+    The comparison ignores forced updates, the pinned image digest, and digests of external configs and secrets, which are
+    filled in later.
+    """
     here, there = present.container, wanted.container
     container = msgspec.structs.replace(
         here, digest=there.digest, configs=_unfilled(here.configs, there), secrets=_unfilled(here.secrets, there)
@@ -177,7 +183,7 @@ def with_digest(spec: TaskSpec, digest: str) -> TaskSpec:
 
 
 def _with_digests(prepared: Prepared, digests: Mapping[tuple[str, str], str]) -> Prepared:
-    """The same stacks with these digests, by stack and service; the very same object if there is none to add."""
+    """Return the stacks with these digests pinned, or `prepared` itself if there are none. Keys are (stack, service)."""
     if not any(digests.values()):
         return prepared
     specs: dict[SpecDigest, SpecRow] = {row.digest: row for row in prepared.specs}

@@ -1,4 +1,4 @@
-"""`stackd plan`: the forecast of a deployment as people read it."""
+"""Conversion of a deployment forecast into the output of `stackd plan`."""
 
 from __future__ import annotations
 
@@ -28,13 +28,16 @@ from stackd.spec.hiding import without_values
 from stackd.spec.stack import CONTAINER
 
 STEPS_SHOWN = 500
-"""Steps per service in a plan: more says nothing more to anybody."""
+"""Maximum number of steps shown per service. A longer list adds no useful information."""
 
 
 @dataclass(frozen=True, slots=True)
 class Asked:
-    """How much is to be told. Without `values` a plan shows no password that is in the cluster alone; a `brief` one only says
-    what changes, and nothing is run forward for it."""
+    """Level of detail of a plan.
+
+    Without `values`, the plan hides passwords that exist only in the cluster. A `brief` plan lists the changes without
+    simulating the rollout.
+    """
 
     values: bool = True
     brief: bool = False
@@ -51,8 +54,10 @@ def make_plan(
     abandoned: Callable[[], bool] = lambda: False,
     asked: Asked = ALL,
 ) -> PlanView:
-    """Run `command` forward on `copy`, a fork of the state that `before` shows, unless it is `abandoned` on the way. Neither
-    may be the live state: this runs in a thread of its own, since on a large cluster it takes many seconds."""
+    """Simulate `command` on `copy`, a fork of the state `before`, stopping early if `abandoned` returns True.
+
+    Neither argument may be the live state. This function runs in a thread, because it takes many seconds on a large cluster.
+    """
     stage = StageContent(specs=prepared.specs, blobs=prepared.blobs)
     result = forecast(copy, (stage, command), before.now, abandoned=abandoned, ahead=not asked.brief)
     match next((reply for reply in result.replies if isinstance(reply, Rejected)), None):
@@ -89,7 +94,7 @@ def _service_plans(before: View, result: Forecast, stacks: set[str], asked: Aske
 
 
 def _services(view: View, stacks: set[str]) -> dict[str, Service]:
-    """The services of the stacks by name; those already being removed have lost theirs."""
+    """Return the stacks' services by name. Services that are being removed have released their names and are omitted."""
     return {row.name: row.submitted for stack in stacks for row in view.services_of_stack(stack) if not row.removing}
 
 
@@ -101,7 +106,7 @@ def _service_plan(
     moments: dict[ServiceId, list[Moment]],
     asked: Asked,
 ) -> ServicePlanView:
-    """What happens under one name. A service whose mode changes is another one: then there are two of that name."""
+    """Return the plan for one service name. A change of mode replaces the service, so two services can share the name."""
     services = list({service.id: service for service in (old, new) if service is not None})
     seen = sorted((moment for service in services for moment in moments.get(service, ())), key=lambda moment: moment.after)
     counts = Counter(moment.action for moment in seen)
@@ -128,17 +133,17 @@ def _service_plan(
 
 
 def _lowest(before: View, result: Forecast, service: Service) -> int:
-    """The lowest number of running tasks the service came to; that of now if none starts or ends."""
+    """Return the service's minimum number of running tasks during the rollout, or the current number if nothing changes."""
     running = sum(before.status_of(task.id).state is TaskState.RUNNING for task in before.tasks_of_service(service.id))
     return result.lowest.get(service.id, running)
 
 
 def _blocked(result: Forecast, service: Service) -> str:
-    """Why the service isn't as wanted at the end."""
+    """Return the reason why the service has not converged at the end of the forecast, or ""."""
     _, converged, message = service_health(result.view, service)
     if converged:
         return ""
-    return message if result.complete else f"not over where the forecast ends: {message}"
+    return message if result.complete else f"still in progress at the end of the forecast: {message}"
 
 
 def _action(old: Service | None, new: Service | None, changes: list[ChangeView]) -> str:
@@ -147,12 +152,12 @@ def _action(old: Service | None, new: Service | None, changes: list[ChangeView])
     if new is None:
         return "remove"
     if not changes:
-        return "unchanged" if old.iteration == new.iteration else "update"  # a job that runs with each deployment
+        return "unchanged" if old.iteration == new.iteration else "update"  # a job that reruns on every deployment
     return "scale" if all(change.field == "replicas" for change in changes) else "update"
 
 
 def _changes(before: View, after: View, old: Service | None, new: Service | None, values: bool) -> list[ChangeView]:
-    """Changed fields; a service that comes or goes has none worth listing."""
+    """Return the changed fields of a service. Created and removed services list none."""
     if old is None or new is None:
         return []
     old_spec = row.spec if (row := before.specs.get(old.spec)) else None
@@ -164,7 +169,7 @@ def _changes(before: View, after: View, old: Service | None, new: Service | None
 
 
 def _on_node_files(view: View, service: Service) -> tuple[str, ...]:
-    """The nodes without an engine that a service is on which doesn't ask for its image."""
+    """Return the nodes where the service would run as a host process, on the node's files instead of its image."""
     row = view.specs.get(service.spec)
     if row is None or row.spec.executor == CONTAINER:
         return ()
@@ -185,7 +190,7 @@ def _step(after: View, service: str, moment: Moment) -> PlanStepView:
 
 
 def _placement(view: View, service: ServiceId) -> dict[str, int]:
-    """Tasks per node at the end."""
+    """Return the number of tasks per node at the end of the forecast."""
     return dict(
         Counter(node_name(view, task.node_id) for task in view.tasks_of_service(service) if task.node_id and is_live(task))
     )

@@ -1,4 +1,4 @@
-"""Comparing revisions, and the way back to one: over all stacks of a commit at once, from the manifests that are kept."""
+"""Diff and rollback of revisions. A rollback redeploys all stacks of a commit at once, from the stored manifests."""
 
 from __future__ import annotations
 
@@ -22,19 +22,19 @@ from stackd.spec.changes import changed_fields, told_change
 from stackd.spec.mounts import contents_of
 
 SHORTEST_NAME = 4
-"""Characters of a commit that name it, if no other begins so."""
+"""Minimum length of a commit prefix that can identify a revision."""
 
-_LIST_HINT = "`stackd history` lists the latest"
+_LIST_HINT = "run `stackd history` to list recent revisions"
 
 
 HaveContents = Callable[[Collection[str]], Awaitable[None]]
 
 
 class RevisionDesk:
-    """The part of the control service that looks at earlier revisions and goes back to them."""
+    """RPC handlers that compare revisions and roll back to an earlier one."""
 
     def __init__(self, writer: Writer, have_contents: HaveContents) -> None:
-        """`have_contents` returns once nodes can fetch these contents from here (`contents.Contents`)."""
+        """`have_contents` waits until nodes can fetch the given content from this manager (see `ContentReplicator`)."""
         self._writer = writer
         self._have_contents = have_contents
 
@@ -46,17 +46,20 @@ class RevisionDesk:
     async def diff(self, request: DiffRequest, caller: Caller) -> DiffView:
         before = revision_named(self._view, request.before) if request.before else _last_good(self._view, "")
         after = revision_named(self._view, request.after) if request.after else latest_of(self._view, before.source)
-        assert after is not None  # there is `before`
+        assert after is not None  # at least `before` exists
         old, new = (_manifests(self._view, row) for row in (before, after))
-        if not (before.source and before.source == after.source):  # what people apply is no whole
+        if not (before.source and before.source == after.source):  # a manual deployment covers only some stacks
             old, new = {name: old[name] for name in old if name in new}, {name: new[name] for name in new if name in old}
         changes = tuple(change for name in sorted(old | new) for change in _changes(self._view, old.get(name), new.get(name)))
         return DiffView(before=revision_view(self._view, before), after=revision_view(self._view, after), changes=changes)
 
     @answers(GO_BACK)
     async def go_back(self, request: GoBackRequest, caller: Caller) -> GoneBack:
-        """Raises NotFound("revision.unknown"), or Refused where it isn't kept or most stacks would go; Unavailable if the files
-        that it mounts are gone."""
+        """Roll back to a revision.
+
+        Raises NotFound("revision.unknown"), Refused if its manifests are gone or most stacks would be removed, or Unavailable
+        if the files that it mounts are gone.
+        """
         view = self._view
         name, source = request.revision, request.source
         target = revision_named(view, name, source) if name else _last_good(view, source)
@@ -65,13 +68,16 @@ class RevisionDesk:
         gone = tuple(sorted(owned - manifests.keys()))
         reason = reason_to_hold(len(gone), len(owned), len(manifests), has_moved=False)
         if reason and not request.approve_prune:
-            what = f"{target.label[:12]} lacks {len(gone)} of the {len(owned)} stacks that run: {', '.join(gone)}"
-            raise Refused("revision.prune", what, hint="--approve-prune removes them (volumes stay)")
+            what = (
+                f"rolling back to {target.label[:12]} would remove {len(gone)} of {len(owned)} running stacks: "
+                f"{', '.join(gone)}"
+            )
+            raise Refused("revision.prune", what, hint="pass --approve-prune to remove them (volumes are kept)")
         services = tuple(
             view.called(stack.name, service.name)
             for stack in manifests.values()
             for service in stack.services
-            if service.settings.mode not in JOBS  # they stay as they are
+            if service.settings.mode not in JOBS  # jobs are left unchanged
         )
         kept = {view.called(stack.name, service.name) for stack in manifests.values() for service in stack.services}
         leaving = {service.name for stack in (*gone, *manifests) for service in view.services_of_stack(stack)} - kept
@@ -106,21 +112,21 @@ class RevisionDesk:
 
 
 def revision_named(view: View, name: str, source: str = "") -> Revision:
-    """The latest revision whose id or commit begins so. Raises NotFound, or Refused for several commits."""
+    """Return the latest revision whose ID or commit starts with `name`. Raises NotFound, or Refused if ambiguous."""
     if (row := view.revisions.get(name)) is not None:
         return row
     rows = [row for row in view.revisions.values() if source in ("", row.source)]
     found = [row for row in rows if row.label.startswith(name)] or [row for row in rows if row.id.startswith(name)]
     if not found or (len(name) < SHORTEST_NAME and all(row.label != name for row in found)):
-        hint = f"{_LIST_HINT}; `stackd service rollback` is for one service"
-        raise NotFound("revision.unknown", f'no revision "{name}" is on record', hint=hint)
+        hint = f"{_LIST_HINT}, or use `stackd service rollback` for a single service"
+        raise NotFound("revision.unknown", f'revision "{name}" not found', hint=hint)
     if len({row.label for row in found}) > 1:
-        raise Refused("revision.ambiguous", f'several commits begin with "{name}"', hint="name more of it")
+        raise Refused("revision.ambiguous", f'several commits begin with "{name}"', hint="use a longer prefix")
     return max(found, key=lambda row: (bool(row.manifests), row.created_at, row.id))
 
 
 def _present_commit(view: View, source: str) -> str:
-    """What the source has at present, as far as anybody has looked."""
+    """Return the source's current commit, as of its last poll."""
     row, status, latest = view.sources.get(source), view.source_statuses.get(source), latest_of(view, source)
     if row is not None and row.hold is not None and (status is None or status.seen in ("", row.hold.commit)):
         return row.hold.commit
@@ -128,32 +134,32 @@ def _present_commit(view: View, source: str) -> str:
 
 
 def _last_good(view: View, source: str) -> Revision:
-    """The last revision before the present one that had converged. Going back again leads further back."""
+    """Return the last converged revision before the current one. Repeated rollbacks go further back."""
     sources = {row.source for row in view.revisions.values() if row.source} if not source else {source}
     if len(sources) != 1:
         names = ", ".join(sorted(sources))
         why = f"there are revisions of several sources: {names}" if sources else "no source has deployed anything"
-        raise Refused("revision.whose", why, hint=f"name one with --source, or a revision: {_LIST_HINT}")
+        raise Refused("revision.whose", why, hint=f"choose a source with --source, or specify a revision: {_LIST_HINT}")
     (source,) = sources
     good = last_good(view, source)
     if good is None:
-        why = f"no earlier revision of {source} that had converged is kept"
-        raise NotFound("revision.unknown", why, hint=f"name one: {_LIST_HINT}")
+        why = f"source {source} has no earlier converged revision to roll back to"
+        raise NotFound("revision.unknown", why, hint=f"specify a revision: {_LIST_HINT}")
     return good
 
 
 def _manifests(view: View, revision: Revision) -> dict[str, StackManifest]:
-    """The stacks of a revision by name. Raises Refused("revision.gone") if they aren't kept."""
+    """Return a revision's stacks by name. Raises Refused("revision.gone") if they are no longer stored."""
     rows = [view.manifests.get(digest) for digest in revision.manifests]
     found = {row.stack.name: row.stack for row in rows if row is not None}
     if len(found) != len(revision.stacks):
-        why = f"what {revision.label[:12]} deployed isn't kept any more"
-        raise Refused("revision.gone", why, hint="the cluster keeps the last 50; git has the others: revert to it there")
+        why = f"the stacks of revision {revision.label[:12]} are no longer stored"
+        raise Refused("revision.gone", why, hint="the cluster keeps the last 50 revisions; revert to older commits in git")
     return found
 
 
 def _changes(view: View, old: StackManifest | None, new: StackManifest | None) -> Iterator[RevisionChangeView]:
-    """What differs in one stack."""
+    """Yield the differences between two versions of a stack."""
     stack = old or new
     assert stack is not None
     before = {one.name: one for one in old.services} if old else {}

@@ -1,7 +1,6 @@
-"""Secrets that came encrypted by SOPS: opened by the manager that leads, in its memory, before anything else looks at them.
+"""Decryption of SOPS-encrypted secrets, in the leader's memory and before any other processing.
 
-What a file says is sealed again at once, with the cluster's key. Nothing else of it is kept: not in the mirror of a repository,
-not in a message, not in the log.
+The plaintext is immediately sealed with the cluster key. It is never written to a repository mirror, a message or the log.
 """
 
 from __future__ import annotations
@@ -25,11 +24,11 @@ from stackd.spec.nodes import nearest
 from stackd.spec.stack import SecretSpec, StackSpec
 
 REMEMBERED = 4096
-"""Opened files that are known again, sealed, at the next look at their source: opening one takes a millisecond."""
+"""Size of the cache of decrypted and resealed files. Decrypting a file takes about 1 ms and would repeat at every poll."""
 
 
 class SecretFiles:
-    """Opens the secrets of stacks with the keys that the cluster has at that moment."""
+    """Decrypts the SOPS secrets of stacks with the cluster's current age keys."""
 
     def __init__(self, view: Callable[[], View], keeper: FileKeeper) -> None:
         self._view = view
@@ -37,7 +36,7 @@ class SecretFiles:
         self._known: OrderedDict[bytes, tuple[BlobDigest, bytes]] = OrderedDict()
 
     def opened(self, stacks: Iterable[StackSpec]) -> tuple[StackSpec, ...]:
-        """The stacks with all secrets in the clear. Raises SpecErrors with everything that can't be opened."""
+        """Return the stacks with all secrets decrypted. Raises SpecErrors that lists every failure."""
         problems: list[Problem] = []
         found = tuple(self._stack(stack, problems) for stack in stacks)
         if problems:
@@ -58,7 +57,7 @@ class SecretFiles:
         return msgspec.structs.replace(stack, secrets=tuple(secrets))
 
     def _remembered(self, secret: SecretSpec) -> bytes:
-        """What the secret holds. Whatever could lead to another result is part of what it is remembered by."""
+        """Return a secret's plaintext. The cache key covers every input that affects the result."""
         keys = file_keys(self._view())
         said = (secret.encrypted, *(key.recipient for key in keys))
         name = hashlib.sha256("\0".join(said).encode(errors="surrogateescape") + b"\0" + secret.data).digest()
@@ -79,7 +78,7 @@ def file_keys(view: View) -> tuple[FileKey, ...]:
 
 
 def identities(keys: Iterable[FileKey], keeper: FileKeeper) -> tuple[str, ...]:
-    """The private keys, the one in use first. Raises StackdError("security.seal.broken")."""
+    """Return the age private keys, current key first. Raises StackdError("security.seal.broken")."""
     sealer = keeper.sealer(Purpose.FILE_KEY)
     return tuple(reversed([sealer.open(key.sealed, key.recipient.encode()).decode() for key in keys]))
 
@@ -94,21 +93,21 @@ def _content(secret: SecretSpec, identities: Sequence[str]) -> bytes:
     data = opened.values.get(value) if value else opened.content
     if data is None:
         close = nearest(value, opened.values)
-        hint = f'did you mean "{close}"?' if close else "names are joined by dots: db.password"
-        raise StackdError("secret.file.value", f'there is no single value "{value}" in it', hint=hint)
+        hint = f'did you mean "{close}"?' if close else "separate nested keys with dots, as in db.password"
+        raise StackdError("secret.file.value", f'the encrypted file has no scalar value "{value}"', hint=hint)
     if not data:
-        raise StackdError("spec.file.empty", "it holds nothing", hint="a secret holds at least one byte")
+        raise StackdError("spec.file.empty", "the decrypted secret is empty", hint="a secret must contain at least one byte")
     if len(data) > MAX_SECRET_BYTES:
-        raise StackdError("spec.file.too_large", f"it holds {len(data)} bytes; the limit is {MAX_SECRET_BYTES}")
+        raise StackdError("spec.file.too_large", f"the decrypted secret has {len(data)} bytes; the limit is {MAX_SECRET_BYTES}")
     return data
 
 
 def _no_key(file: EncryptedFile, *, has_keys: bool) -> StackdError:
     names = ", ".join(file.about.recipients[:3])
-    why = "another key than the cluster has" if has_keys else "the cluster has no key for files yet"
+    why = "the cluster has a different key" if has_keys else "the cluster has no decryption key yet"
     hint = (
-        "`stackd secret keygen --show` prints the cluster's key, and `stackd secret keygen --import FILE` gives it yours"
+        ("run `stackd secret keygen --show` to print the cluster's key, or `stackd secret keygen --import FILE` to add yours")
         if has_keys
-        else "`stackd secret keygen` makes one, and with `--import FILE` takes yours"
+        else "run `stackd secret keygen` to create a key, or add `--import FILE` to import yours"
     )
-    return StackdError("secret.file.no_key", f"it is encrypted for {names}: {why}", hint=hint)
+    return StackdError("secret.file.no_key", f"cannot decrypt a file that is encrypted for {names}: {why}", hint=hint)

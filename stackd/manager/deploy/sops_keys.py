@@ -1,6 +1,6 @@
-"""The keys that files in sources are encrypted for, as people make and use them.
+"""Handlers for the age keys that SOPS files in sources are encrypted for.
 
-The private halves stay in the replicated state, sealed. A person who edits a file is given the key of that file alone.
+Private keys stay sealed in the replicated state. A user who edits a file receives only that file's data key.
 """
 
 from __future__ import annotations
@@ -25,7 +25,7 @@ log = logging.getLogger(__name__)
 
 
 class FileKeyDesk:
-    """The part of the control service that is about keys of files. `command` has an input decided on, and raises Refused."""
+    """RPC handlers for SOPS keys. `command` submits an input and raises Refused if it is rejected."""
 
     def __init__(self, view: Callable[[], View], command: Callable[[AddFileKey], Awaitable[None]], keeper: FileKeeper) -> None:
         self._view = view
@@ -41,7 +41,7 @@ class FileKeyDesk:
 
     @answers(control.ADD_FILE_KEY)
     async def add_file_key(self, request: control.AddFileKeyRequest, caller: Caller) -> control.FileKeys:
-        """Raises StackdError("security.age.key") for an identity that is none."""
+        """Generate or import an age key. Raises StackdError("security.age.key") for an invalid identity."""
         identity = request.identity or age.new_identity()
         recipient = age.recipient_of(identity)
         sealed = self._keeper.sealer(Purpose.FILE_KEY).seal(identity.encode(), recipient.encode())
@@ -53,7 +53,7 @@ class FileKeyDesk:
     async def open_file_key(self, request: control.OpenFileKeyRequest, caller: Caller) -> control.OpenedFileKey:
         key = age.decrypt(request.messages, identities(file_keys(self._view()), self._keeper))
         if key is None:
-            hint = "`stackd secret keygen --show` prints the keys that the cluster has"
-            raise Refused("secret.file.no_key", "the cluster has none of the keys that open this file", hint=hint)
-        log.info("key of an encrypted file opened: who=%s", caller.principal)
+            hint = "run `stackd secret keygen --show` to print the cluster's keys"
+            raise Refused("secret.file.no_key", "cannot decrypt the file: the cluster has none of its keys", hint=hint)
+        log.info("decrypted the data key of a SOPS file: who=%s", caller.principal)
         return control.OpenedFileKey(key=key)

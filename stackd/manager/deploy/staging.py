@@ -1,8 +1,8 @@
-"""Turns loaded stacks into what the writer loop takes: staged content, then one small manifest.
+"""Conversion of loaded stacks into writer inputs: staged content, followed by one small manifest.
 
-Specs and contents are content-addressed and staged ahead in pieces that fit an entry; what the state already holds is not
-sent again. The manifest flips the whole revision or nothing. Secrets are named by an HMAC under the cluster's key and
-sealed before they leave this module; their plain content is in no input.
+Specs and blobs are content-addressed and are staged in pieces that fit a log entry. Content that is already stored is skipped.
+The manifest activates the whole revision atomically. Secrets are named by an HMAC under the cluster key and are sealed here, so
+no input contains their plaintext.
 """
 
 from __future__ import annotations
@@ -25,15 +25,16 @@ from stackd.spec.digest import blob_digest, spec_digest
 from stackd.spec.stack import ConfigSpec, ExternalKind, FileRef, SecretSpec, ServiceSpec, StackSpec
 
 STAGE_BYTES = 256 * 1024
-"""Content per staging entry (a single larger blob has one of its own). A piece that is no larger together with its manifest
-travels with it: both and what the engine decides on them fit into one entry."""
+"""Maximum content per staging entry. A larger blob gets its own entry. If the last piece and the manifest together fit this
+limit they share an entry, which leaves room for the engine's changes.
+"""
 
 STAGE_ATTEMPTS = 3
-"""Unreferenced content may be collected between staging and deploying; then it is staged again, this often."""
+"""Number of staging attempts. Unreferenced content can be garbage-collected between staging and deploying."""
 
 
 class Submitter(Protocol):
-    """The writer loop, as intake sees it."""
+    """The part of the writer that staging uses."""
 
     @property
     def view(self) -> View: ...
@@ -42,7 +43,7 @@ class Submitter(Protocol):
 
 
 class Prepared(msgspec.Struct, frozen=True, kw_only=True):
-    """Stacks ready to deploy: their manifests and all the content these name."""
+    """Stacks that are ready to deploy: their manifests and all content that the manifests reference."""
 
     manifests: tuple[StackManifest, ...]
     specs: tuple[SpecRow, ...]
@@ -50,21 +51,24 @@ class Prepared(msgspec.Struct, frozen=True, kw_only=True):
 
 
 def prepare(stacks: Iterable[tuple[StackSpec, Owner]], keeper: SecretKeeper) -> Prepared:
-    """Name, seal and address everything in `stacks`. What is external keeps no digest: the engine fills in what the cluster
-    has. Digests that `stacks` come with count for nothing: whoever knows that of somebody's secret could read it. Raises
-    Refused if a service names a config or secret that its stack neither has nor declares external."""
+    """Compute digests for all content in `stacks`, and seal the secrets.
+
+    External objects get no digest; the engine fills in the cluster's. Digests supplied in `stacks` are ignored, because knowing
+    another stack's secret digest would otherwise give access to the secret. Raises Refused if a service uses a config or secret
+    that its stack neither defines nor declares external.
+    """
     return _joined([_prepared(stack, owner, keeper) for stack, owner in stacks])
 
 
 class Preparing:
-    """Prepares the stacks of one source again and again: of 500 mostly one has changed. `keeper`: see `prepare`."""
+    """Caching version of `prepare` for one source, where a commit usually changes one stack out of hundreds."""
 
     def __init__(self, keeper: SecretKeeper) -> None:
         self._keeper = keeper
         self._known: dict[str, tuple[StackSpec, Owner, Prepared]] = {}
 
     def prepare(self, stacks: Iterable[tuple[StackSpec, Owner]]) -> Prepared:
-        """What `prepare` gives. A stack is known again if it is the very object that was given before."""
+        """Prepare the stacks, reusing the result for each stack that is the same object as in the previous call."""
         self._known = {stack.name: self._prepared(stack, owner) for stack, owner in stacks}
         return _joined([prepared for _, _, prepared in self._known.values()])
 
@@ -106,7 +110,7 @@ def _prepared(stack: StackSpec, owner: Owner, keeper: SecretKeeper) -> Prepared:
 
 
 class _Known(NamedTuple):
-    """The digests of what a stack's services may name, by name."""
+    """Digests of the configs and secrets that a stack's services may use, by name."""
 
     configs: Mapping[str, BlobDigest]
     secrets: Mapping[str, BlobDigest]
@@ -128,7 +132,7 @@ def _secret(secret: SecretSpec, digest: BlobDigest) -> FileManifest:
 
 
 def _seal(stack: StackSpec, keeper: SecretKeeper, blobs: dict[BlobDigest, Blob]) -> dict[str, BlobDigest]:
-    """Seal the stack's secrets into `blobs`; their digests by name. One that a driver provides has none."""
+    """Seal the stack's secrets into `blobs` and return their digests by name. A driver-provided secret has no digest."""
     names: dict[str, BlobDigest] = {}
     for secret in stack.secrets:
         if secret.driver:
@@ -153,12 +157,12 @@ def _manifest(service: ServiceSpec, known: _Known, specs: dict[SpecDigest, SpecR
 
 def _named(kind: str, ref: FileRef, known: Mapping[str, BlobDigest]) -> FileRef:
     if ref.source not in known:
-        raise Refused("deploy.content.missing", f'the stack names the {kind} "{ref.source}" but has no content for it')
+        raise Refused("deploy.content.missing", f'the stack uses the {kind} "{ref.source}" but has no content for it')
     return msgspec.structs.replace(ref, digest=known[ref.source])
 
 
 def staging(prepared: Prepared, view: View) -> Iterator[StageContent]:
-    """What of the content the state lacks, in pieces that fit an entry."""
+    """Yield the content that is not stored yet, in pieces that fit a log entry."""
     specs: list[SpecRow] = []
     blobs: list[Blob] = []
     size = 0
@@ -180,8 +184,7 @@ def staging(prepared: Prepared, view: View) -> Iterator[StageContent]:
 
 
 async def deploy(writer: Submitter, prepared: Prepared, command: DeployRevision) -> Reply:
-    """Stage what is missing, then deploy. A small stack is one entry: the last piece travels with the manifest. Raises what
-    the writer raises."""
+    """Stage missing content and deploy. A small stack needs only one log entry. Raises the writer's errors."""
     for _attempt in range(STAGE_ATTEMPTS - 1):
         reply = await _deploy_once(writer, prepared, command)
         if not (isinstance(reply, Rejected) and reply.code == "deploy.content.missing"):

@@ -1,1 +1,1 @@
-"""TODO: say in one sentence what this package does."""
+"""The dispatcher: agent sessions, task assignments, node liveness and requests to agents."""

@@ -1,9 +1,8 @@
-"""What one agent has been told, and what it has to be told next.
+"""Computation of the assignment messages for one agent, by comparing the view with what was already sent. No I/O.
 
-Synchronous and without I/O: it compares the view with what was sent and produces messages. Invariant: a complete set and
-all increments after it, applied in order, give the same as a fresh complete set. Contents of configs and secrets, and
-networks, go only to nodes with a live task that uses them, each once, and are dropped with the last such task. So do logins
-to registries, to nodes whose tasks pull from there.
+Invariant: a complete set followed by all its increments, in order, equals a fresh complete set. Configs, secrets and networks
+are sent once, only to nodes with a live task that uses them, and are dropped with the last such task. Registry logins likewise
+go only to nodes whose tasks pull from that registry.
 """
 
 from __future__ import annotations
@@ -34,16 +33,17 @@ from stackd.spec.stack import CONTAINER, Port, UpdateOrder
 log = logging.getLogger(__name__)
 
 FILE_BYTES_PER_MESSAGE = 4 * 1024 * 1024
-"""More contents than this follow in further increments (their tasks wait for them), so that no message outgrows the
-transport's limit however many configs a node uses."""
+"""Maximum size of config and secret content per message, to stay below the transport's limit. The remainder follows in further
+increments, and its tasks wait for it.
+"""
 
 _DOCKER = "docker"
-"""The executor that pulls the image of every task."""
+"""Name of the executor that pulls an image for every task."""
 
 
 @dataclass(frozen=True, slots=True)
 class _Told:
-    """One task as the agent knows it, without its observed status, which the agent knows better."""
+    """A task as it was sent to the agent. The observed status is excluded, because the agent is its source."""
 
     assignment: Assignment
     files: frozenset[BlobDigest]
@@ -52,7 +52,7 @@ class _Told:
 
 
 class _Uses:
-    """Counts what the tasks of a node use, and remembers which of it the agent holds."""
+    """Reference counts of the objects that a node's tasks use, and the set of objects that the agent already has."""
 
     def __init__(self) -> None:
         self._counts: Counter[str] = Counter()
@@ -70,7 +70,7 @@ class _Uses:
             self._changed.add(name)
 
     def settle(self) -> tuple[list[str], list[str]]:
-        """What the agent lacks and what it needs no more, since the last call."""
+        """Return the objects to send to the agent and the objects that it can drop, since the last call."""
         lacking: list[str] = []
         unused: list[str] = []
         for name in sorted(self._changed):
@@ -87,10 +87,10 @@ class _Uses:
 
 
 class NodeAssignments:
-    """The assignments of one session with the agent of `node_id`."""
+    """Assignment state of one session with the agent of `node_id`."""
 
     def __init__(self, view: View, node_id: NodeId, open_blob: OpenBlob, held: Container[TaskId] = ()) -> None:
-        """Of tasks that are `held` the agent doesn't hear yet that they are to stop."""
+        """Tasks in `held` are being drained, so their desired state is withheld from the agent for now."""
         self._held = held
         self._view = view
         self._node_id = node_id
@@ -105,15 +105,15 @@ class NodeAssignments:
         self._images: tuple[PushedImage, ...] = ()
 
     def knows(self, task_id: TaskId) -> bool:
-        """Whether the agent was told of this task and not yet of its removal."""
+        """Return True if the task was sent to the agent and has not been removed since."""
         return task_id in self._told
 
     def complete(self) -> list[Assignments]:
-        """The opening of a session: everything, the first message being the complete one."""
+        """Return the messages that open a session. The first message is marked as the complete set."""
         return self._messages([task.id for task in self._view.tasks_of_node(self._node_id)], complete=True)
 
     def changes(self, touched: Iterable[TaskId]) -> list[Assignments]:
-        """What the agent has to be told now that these tasks may have changed; often nothing."""
+        """Return the incremental messages for tasks that may have changed. The result is often empty."""
         return self._messages(touched, complete=False)
 
     def _messages(self, touched: Iterable[TaskId], *, complete: bool) -> list[Assignments]:
@@ -157,7 +157,7 @@ class NodeAssignments:
         return self._sequence
 
     def _turn(self, task_id: TaskId, told: _Told | None, wanted: _Told | None) -> None:
-        """Book the change of one task."""
+        """Update the sent state and the reference counts for one changed task."""
         if wanted is not None:
             self._told[task_id] = wanted
             self._specs.add((wanted.assignment.spec_digest,))
@@ -173,7 +173,7 @@ class NodeAssignments:
                 del self._told[task_id]
 
     def _wanted(self, task_id: TaskId) -> _Told | None:
-        """How the agent should know a task; None if it isn't, or not yet, its business."""
+        """Return the assignment that the agent should have for a task, or None if the task is not assigned to its node."""
         task = self._view.tasks.get(task_id)
         if task is None or task.node_id != self._node_id:
             return None
@@ -190,13 +190,13 @@ class NodeAssignments:
         )
 
     def _registry(self, row: SpecRow) -> str:
-        """Where the node pulls the task's image from; "" if it runs the task on its own files."""
+        """Return the registry that the node pulls the task's image from, or "" if the task runs on the host's files."""
         node = self._view.node_statuses.get(self._node_id)
         pulls = row.spec.executor == CONTAINER or (node is not None and _DOCKER in node.description.executors)
         return registry_of(row.spec.container.image) if pulls else ""
 
     def _changed_logins(self) -> tuple[RegistryLogin, ...] | None:
-        """The cluster's logins to registries that tasks here pull from; None if they are the same as before."""
+        """Return the logins for the registries that this node's tasks pull from, or None if they are unchanged."""
         known = self._view.cluster.logins if self._view.cluster is not None else ()
         needed = tuple(one for one in known if self._registries[one.registry])
         if needed == self._logins:
@@ -205,7 +205,7 @@ class NodeAssignments:
         return tuple(filter(None, (self._opened(one) for one in needed)))
 
     def _changed_images(self) -> tuple[PushedImage, ...] | None:
-        """The images that the cluster has itself; None if they are the same as before."""
+        """Return the images pushed to the cluster, or None if they are unchanged."""
         known = self._view.cluster.images if self._view.cluster is not None else ()
         if known == self._images:
             return None
@@ -216,7 +216,7 @@ class NodeAssignments:
         try:
             return opened_login(login, self._open_blob)
         except StackdError as error:
-            log.error("login not opened: registry=%s error=%s", login.registry, error)
+            log.error("failed to unseal registry login: registry=%s error=%s", login.registry, error)
             return None
 
     def _assignment(self, task: Task) -> Assignment:
@@ -240,7 +240,7 @@ class NodeAssignments:
         )
 
     def _lasting_ports(self, service: Service, task: Task) -> tuple[Port, ...]:
-        """The numbers that the engine chose for the service. A task that starts beside the one before it can't have them."""
+        """Return the ports that the engine allocated to the service. A start-first replacement task cannot bind them."""
         endpoint, row = self._view.endpoints.get(service.id), self._view.specs.get(task.spec)
         if endpoint is None or row is None or all(port.published for port in row.spec.ports):
             return ()
@@ -251,7 +251,7 @@ class NodeAssignments:
         return tuple(port for port in endpoint.ports if port.published and (port.protocol, port.target) in unnumbered)
 
     def _file_pieces(self, names: Sequence[str]) -> list[tuple[FileContent, ...]]:
-        """Contents in pieces that fit a message; at least one piece, which may be empty."""
+        """Split file contents into pieces that fit a message. There is always at least one piece, possibly empty."""
         pieces: list[tuple[FileContent, ...]] = []
         piece: list[FileContent] = []
         size = 0
@@ -259,7 +259,7 @@ class NodeAssignments:
             blob = self._view.blobs.get(name)
             data = None if blob is None else self._open(blob)
             if blob is None or data is None:
-                continue  # the task waits for it, and its status says so
+                continue  # the task keeps waiting, and its status shows why
             if piece and size + len(data) > FILE_BYTES_PER_MESSAGE:
                 pieces.append(tuple(piece))
                 piece, size = [], 0
@@ -268,13 +268,13 @@ class NodeAssignments:
         return [*pieces, tuple(piece)]
 
     def _open(self, blob: Blob) -> bytes | None:
-        """A blob's content in the clear; one that can't be opened must not cost the node its session."""
+        """Return a blob's plaintext, or None if unsealing fails. The failure must not end the node's session."""
         if not blob.sealed:
             return blob.data
         try:
             return self._open_blob(blob.data, blob.digest)
         except StackdError as error:
-            log.error("secret not opened: digest=%s error=%s", blob.digest, error)
+            log.error("failed to unseal secret: digest=%s error=%s", blob.digest, error)
             return None
 
 
@@ -282,7 +282,7 @@ _UNKNOWN = TaskStatus(id=TaskId(""), state=TaskState.NEW, at=Instant(0))
 
 
 def _allowed(service: Service, task: Task) -> tuple[str, ...]:
-    """What the task may ask of its host: the rights that its spec was submitted with, also while another one takes over."""
+    """Return the host permissions with which the task's own spec was submitted, even during an update to a newer spec."""
     previous = service.previous
     return previous.allowed if previous is not None and task.spec == previous.spec != service.spec else service.allowed
 
@@ -296,16 +296,16 @@ def _spec_content(row: SpecRow) -> SpecContent:
 
 
 def _is_over(task: Task, status: TaskStatus) -> bool:
-    """Whether a task needs nothing any more to run: it is over, or is to be stopped."""
+    """Return True if the task has ended or is being stopped, and so needs no files or networks."""
     return is_terminal(status.state) or task.desired > TaskState.COMPLETE
 
 
 def _files(row: SpecRow) -> frozenset[BlobDigest]:
-    """The contents a task needs on its node."""
+    """Return the digests of the configs and secrets that a task needs."""
     container = row.spec.container
     return frozenset(ref.digest for ref in (*container.configs, *container.secrets))
 
 
 def _networks(row: SpecRow) -> frozenset[str]:
-    """The networks a task needs on its node; the engine's own need no telling."""
+    """Return the networks that a task needs, excluding Docker's predefined networks."""
     return frozenset(attachment.network for attachment in row.spec.networks) - PREDEFINED

@@ -1,9 +1,9 @@
-"""Tells agents what to run and takes in what they report.
+"""The dispatcher, which sends task assignments to agents and receives their status reports.
 
-One session per node: the agent's `Hello` registers the node, then a complete set of assignments goes out, then increments
-whenever an applied entry touched a task of the node. Increments and reports form their batches by themselves while the
-one before is under way; there are no timers but the heartbeat's. The dispatcher decides nothing and keeps nothing: a
-session that ends for any reason is followed by one that starts over.
+Each node has one session. The agent's `Hello` registers the node, the dispatcher sends the complete assignments, and an
+increment follows whenever an applied entry changes one of the node's tasks. Increments and reports are batched while the
+previous batch is in flight; the only timer is the heartbeat. The dispatcher makes no decisions and has no durable state, so a
+session that ends for any reason is replaced by a fresh one.
 """
 
 from __future__ import annotations
@@ -37,22 +37,22 @@ from stackd.manager.networks.routing_mesh import Entrances
 log = logging.getLogger(__name__)
 
 HEARTBEAT = Duration(5 * SECOND)
-"""How often agents say that they are alive (semantics 16)."""
+"""Interval between agent heartbeats (semantics 16)."""
 
 GRACE_HEARTBEATS = 3
-"""Missing this many in a row means that the node is down."""
+"""Number of consecutive missed heartbeats after which a node is down."""
 
 HELLO_SECONDS = 10.0
-"""A stream that doesn't say who it is within this is closed."""
+"""Time after which a stream that has not sent `Hello` is closed."""
 
 _REMOVED = "the node was removed from the cluster"
 
 STOP_SECONDS = 2.0
-"""How long `stop` waits for the agents to hear the goodbye."""
+"""Maximum time that `stop` waits for agents to receive `Goodbye`."""
 
 
 class Dispatcher:
-    """All sessions of this manager. Build it before the first entry is applied and have `notice` told of each."""
+    """Owner of all agent sessions of one leader term. Call `notice` with every entry applied after construction."""
 
     def __init__(
         self,
@@ -82,16 +82,16 @@ class Dispatcher:
         self._managers = managers_of(view)
 
     def settle_seconds(self, share: float) -> float:
-        """Within which time this share of the last changes of networks and published ports was in the kernel of all nodes."""
+        """Return the quantile `share` of the time that recent network and port changes took to reach every node's kernel."""
         return self.drainer.seconds(share)
 
     @property
     def agents(self) -> int:
-        """How many nodes have a session."""
+        """Return the number of connected agents."""
         return len(self._sessions)
 
     async def run(self) -> None:
-        """Watch over nodes that are out of touch, until cancelled."""
+        """Track disconnected nodes and report them as down, until cancelled."""
         self.drainer.resume(
             status.id
             for status in self._view.node_statuses.values()
@@ -111,34 +111,36 @@ class Dispatcher:
         node: Node | None = None,
         peer: NodeId | None = None,
     ) -> None:
-        """Hold one session until it ends. `node` is what to create if the node is unknown and may join; `peer` is who is at
-        the other end, where a certificate says so."""
+        """Serve one agent session until it ends.
+
+        `node` is the record to create if an unknown node may join. `peer` is the node ID from the client certificate, if any.
+        """
         over = asyncio.Event()
         self._serving.add(over)
         try:
             hello = await self._hello(stream)
             if peer is not None and hello.node_id != peer:
-                raise StackdError("manager.session.forged", f"node {peer} says that it is {hello.node_id}")
+                raise StackdError("manager.session.forged", f"node {peer} claims to be node {hello.node_id}")
             await self._attend(hello, stream, address, node)
         except StackdError as error:
-            log.info("session over: reason=%s", error.message)
+            log.info("agent session ended: reason=%s", error.message)
             await _say_goodbye(stream, self._stopping or Goodbye(reason=error.message))
         except Exception:
-            log.exception("session broke")
+            log.exception("agent session failed unexpectedly")
         finally:
             self._serving.discard(over)
             over.set()
             await stream.close()
 
     def notice(self, changes: Changes) -> None:
-        """An entry was applied: remember which sessions it concerns."""
+        """Mark the sessions that an applied entry affects."""
         for row in changes.puts:
             match row:
                 case Task() | Guest() if row.node_id:
                     self._node_of[row.id] = row.node_id
                     self._touch(row.node_id, row.id)
                 case NodeStatus() if row.state is NodeState.UNKNOWN and (session := self._sessions.get(row.id)):
-                    session.end("a new leader has to hear from every node")
+                    session.end("the new leader requires every node to register again")
                 case NodeStatus() if row.state is NodeState.DOWN:
                     self.drainer.remove_node(row.id)
                 case TaskStatus() if node_id := self._node_of.get(row.id):
@@ -188,7 +190,7 @@ class Dispatcher:
             self._liveness.unreachable(status.id)
 
     def _review(self, changes: Changes) -> None:
-        """Tell the nodes whose standing in the cluster has changed."""
+        """Send updated node configuration (managers, roots, certificate renewal) to the nodes that it affects."""
         rows = [row for row in changes.puts if isinstance(row, Authority | Node | NodeStatus)]
         for row in rows:
             if isinstance(row, NodeStatus):
@@ -212,7 +214,7 @@ class Dispatcher:
         raise Unavailable("manager.node.silent", "the node is not connected")
 
     async def stop(self, reason: str = "the manager is stopping", leader: str = "") -> None:
-        """End all sessions and open no more; the nodes are not reported as gone."""
+        """End all sessions and refuse new ones, without reporting the nodes as disconnected."""
         self._stopping = Goodbye(reason=reason, leader=leader)
         self.drainer.is_stopping = True
         for session in self._sessions.values():
@@ -222,7 +224,7 @@ class Dispatcher:
                 while self._serving:
                     await next(iter(self._serving)).wait()
         except TimeoutError:
-            log.info("not every agent heard the goodbye: seconds=%s", STOP_SECONDS)
+            log.info("timed out sending Goodbye to agents: seconds=%s", STOP_SECONDS)
 
     async def _hello(self, stream: Stream[FromAgent, FromManager]) -> Hello:
         if self._stopping:
@@ -231,16 +233,18 @@ class Dispatcher:
             async with asyncio.timeout(HELLO_SECONDS):
                 first = await stream.receive()
         except TimeoutError:
-            raise StackdError("manager.session.no_hello", "the agent does not say who it is") from None
+            raise StackdError("manager.session.no_hello", "timed out waiting for the agent's Hello") from None
         if not isinstance(first, Hello):
-            raise StackdError("manager.session.no_hello", "the agent's first message was no hello")
-        if self._stopping:  # meanwhile: the sessions that `stop` ends are those that it finds
+            raise StackdError("manager.session.no_hello", "the agent's first message was not Hello")
+        if self._stopping:  # `stop` ran while we waited, and could not end this session
             raise StreamClosed(self._stopping.reason)
         return first
 
     async def _attend(self, hello: Hello, stream: Stream[FromAgent, FromManager], address: str, node: Node | None) -> None:
-        """The session of a node that has said who it is. It takes the place of an older one before anything else, so
-        that whatever still becomes of that one is no verdict on the node."""
+        """Run the session of an identified node.
+
+        The session replaces any older one first, so that the end of the older session does not mark the node as disconnected.
+        """
         assignments = NodeAssignments(self._view, hello.node_id, self._open_blob, self.drainer)
         networks = NodeNews(self._view, hello.node_id, self._directory)
         session = AgentSession(
@@ -257,7 +261,7 @@ class Dispatcher:
             self.drainer.look,
         )
         if former := self._sessions.get(hello.node_id):
-            former.end("a newer session of this node has opened")
+            former.end("the session was replaced by a newer session of the same node")
         self._sessions[hello.node_id] = session
         self.drainer.connected(hello.node_id)
         self._liveness.opened(hello.node_id)
@@ -281,7 +285,7 @@ class Dispatcher:
         return Welcome(session=str(next(self._numbers)), heartbeat_ns=self._heartbeat, lease_ns=lease, standing=standing)
 
     async def _register(self, hello: Hello, address: str, node: Node | None) -> None:
-        """Make the node known and READY."""
+        """Register the node and mark it READY."""
         registration = RegisterNode(
             id=hello.node_id,
             description=hello.description,
@@ -295,7 +299,7 @@ class Dispatcher:
         reply = await self._submit(registration)
         if isinstance(reply, Rejected):
             raise StackdError(reply.code, reply.message)
-        if hello.node_id not in self._view.nodes:  # a removal in the same entry leaves no trace that `notice` could see
+        if hello.node_id not in self._view.nodes:  # `notice` cannot see a removal in the same entry
             raise StackdError("node.unknown", _REMOVED)
 
     def _forget(self, session: AgentSession, *, silent: bool) -> None:
@@ -317,13 +321,15 @@ class Dispatcher:
 
 
 async def turn_away(stream: Stream[FromAgent, FromManager], goodbye: Goodbye) -> None:
-    """Send an agent away that has just opened a stream. It speaks first: a stream that ended while its hello is under way would
-    take the goodbye, and where the leader is, with it."""
+    """Reject an agent that has just opened a stream.
+
+    Wait for its `Hello` first: closing the stream while `Hello` is in flight would lose the `Goodbye` and the leader's address.
+    """
     try:
         async with asyncio.timeout(STOP_SECONDS):
             await stream.receive()
     except (StackdError, TimeoutError):
-        pass  # whatever it has to say, it isn't for this manager
+        pass  # the message is discarded anyway
     await _say_goodbye(stream, goodbye)
     await stream.close()
 
@@ -333,4 +339,4 @@ async def _say_goodbye(stream: Stream[FromAgent, FromManager], goodbye: Goodbye)
         async with asyncio.timeout(STOP_SECONDS):
             await stream.send(goodbye)
     except (StreamClosed, TimeoutError):
-        pass  # it has gone, or doesn't listen
+        pass  # the agent has disconnected or is not reading

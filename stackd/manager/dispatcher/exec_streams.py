@@ -1,6 +1,6 @@
-"""Commands that people run in tasks of one node: numbered within its session, as its logs are.
+"""Exec sessions on one node, multiplexed on its agent session.
 
-The node may send `COMMAND_WINDOW` bytes ahead of the reader, and gets no more input than that ahead of the command.
+Both directions are flow-controlled: output and input may each be at most `COMMAND_WINDOW` bytes ahead of their reader.
 """
 
 from __future__ import annotations

@@ -1,8 +1,8 @@
-"""Which nodes are out of touch, and since when: turns lost sessions into `ReportNode` inputs.
+"""Failure detection for nodes: turns lost sessions into `ReportNode` inputs.
 
-It measures silence and decides nothing else; what a node that is down means for its tasks is the engine's business.
-Heartbeats are not stored, so after a start every node gets double the grace to come back before it counts as down: agents
-have to find the new leader first. A node whose manager the others don't reach has only to be looked for once.
+This module only measures silence. The engine decides what happens to the tasks of a down node. Heartbeats are not stored, so a
+new leader gives every node twice the grace period, because agents must first find that leader. A manager node that Raft cannot
+reach either gets only the normal grace period.
 """
 
 from __future__ import annotations
@@ -24,13 +24,15 @@ log = logging.getLogger(__name__)
 HEARTBEAT_FAILURE = "heartbeat failure"
 
 RETRY_SECONDS = 1.0
-"""Pause before a verdict is offered again to a manager that couldn't take it."""
+"""Delay before a node state report is retried after the writer failed to accept it."""
 
 
 @dataclass(slots=True)
 class _Absence:
-    """One node without a session since `since` (loop time). `news` is what hasn't been reported yet; after `deadline` it is
-    down."""
+    """A node without a session. `since` and `deadline` are loop times; after the deadline the node is down.
+
+    `reason` is the disconnect message that has not been reported yet.
+    """
 
     since: float
     news: str
@@ -38,7 +40,7 @@ class _Absence:
 
 
 class Liveness:
-    """Nodes without a session. `grace_seconds` is how long one may be away before it is down."""
+    """Tracker of disconnected nodes. A node is down after `grace_seconds` without a session."""
 
     def __init__(self, submit: Submit, grace_seconds: float) -> None:
         self._submit = submit
@@ -47,45 +49,52 @@ class Liveness:
         self._changed = asyncio.Event()
 
     def expect(self, nodes: Iterable[NodeId]) -> None:
-        """These nodes were here before this manager started: wait for them."""
+        """Start waiting for nodes that were connected before this manager became the leader."""
         for node_id in nodes:
             self._miss(node_id, "", 2 * self._grace_seconds)
 
     def unreachable(self, node_id: NodeId) -> None:
-        """The other managers don't reach the one on this node either: it is not that its agent looks for the leader."""
+        """Shorten the grace period of a manager node that Raft cannot reach either: its agent is not just seeking the
+        leader.
+        """
         absence = self._away.get(node_id)
         if absence is not None and absence.deadline > absence.since + self._grace_seconds:
             absence.deadline = absence.since + self._grace_seconds
             self._changed.set()
 
     def opened(self, node_id: NodeId) -> None:
-        """The node has a session again, or is about to."""
+        """Record that a node has opened a session."""
         self._away.pop(node_id, None)
 
     def lost(self, node_id: NodeId, why: str, heard_at: float) -> None:
-        """The node's session has ended; it may be back in a moment. It was last heard then (loop time): how soon a broken
-        connection is noticed gives nobody more time."""
+        """Record that a node's session has ended.
+
+        The grace period starts at `heard_at`, the loop time of its last message, so that detecting a broken connection late
+        does not extend it.
+        """
         self._miss(node_id, why, self._grace_seconds, heard_at)
 
     def silent(self, node_id: NodeId) -> None:
-        """The node has said nothing for the whole grace period."""
+        """Record that a node has sent nothing for the whole grace period."""
         self._miss(node_id, "", 0.0)
 
     async def run(self) -> None:
-        """Report until cancelled."""
+        """Report disconnected and down nodes until cancelled."""
         while True:
             self._changed.clear()
             try:
                 for node_id, absence in tuple(self._away.items()):
                     await self._report(node_id, absence)
             except StackdError as error:
-                log.info("verdicts on nodes must wait: error=%s", error)
+                log.info("failed to report node states, retrying: error=%s", error)
                 await asyncio.sleep(RETRY_SECONDS)
                 continue
             await self._wait_for_next()
 
     async def _report(self, node_id: NodeId, absence: _Absence) -> None:
-        """What there is to say of a node that is still away. A node that comes back meanwhile registers after this."""
+        """Report the state of an absent node. If the node reconnects meanwhile, its registration is ordered after this
+        report.
+        """
         if absence.news and self._away.get(node_id) is absence:
             await self._submit(ReportNode(id=node_id, state=NodeState.DISCONNECTED, message=absence.news))
             absence.news = ""

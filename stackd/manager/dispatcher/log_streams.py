@@ -1,7 +1,7 @@
-"""The logs of one node that somebody reads: numbered streams within its session, none of which can crowd out the rest.
+"""Log streams of one node, multiplexed on its agent session with per-stream flow control.
 
-A node may send `LOG_WINDOW` lines of a log ahead of its reader, and as many again as are read. One that knows blocks sends
-what it has in them, an older one line by line.
+An agent may send `LOG_WINDOW` lines ahead of the reader, and gets more credit as lines are read. Current agents send blocks of
+lines, and older agents send single lines.
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ from stackd.base.time import Instant
 from stackd.manager.dispatcher.requests import RequestTable
 
 _GRANT = LOG_WINDOW // 2
-"""Lines read before the node is granted as many more."""
+"""Number of lines to read before the same amount of credit is granted to the agent."""
 
 
 class Tails(RequestTable[Sequence[LogLine] | None]):

@@ -1,5 +1,7 @@
-"""What a node has to know of how it stands in the cluster: where managers are, what it shall trust, whether its certificate is
-the right one. Pure; the dispatcher tells each node whenever this changes."""
+"""Pure functions that compute a node's configuration: manager addresses, trusted roots and certificate renewal.
+
+The dispatcher sends the configuration to a node whenever it changes.
+"""
 
 from __future__ import annotations
 
@@ -11,11 +13,11 @@ from stackd.engine.state.view import View
 from stackd.manager.auth.issuer import role_now, roots_of
 
 RENEWALS_PER_SECOND = 20
-"""During a rotation of the root each node renews within as much time as this rate takes for all of them."""
+"""Cluster-wide certificate renewal rate during a root rotation. Renewals are spread over the time that this rate needs."""
 
 
 def standing_of(view: View, node_id: NodeId, managers: tuple[str, ...]) -> Standing:
-    """How the node stands; `managers` is what `managers_of` says."""
+    """Return the configuration for a node. `managers` is the result of `manager_addresses`."""
     authority = view.authority
     if authority is None:
         return Standing(managers=managers)
@@ -23,13 +25,13 @@ def standing_of(view: View, node_id: NodeId, managers: tuple[str, ...]) -> Stand
 
 
 def managers_of(view: View) -> tuple[str, ...]:
-    """Where managers serve nodes, the leader first."""
+    """Return the addresses at which managers serve nodes, with the leader first."""
     found = [status.manager for status in view.node_statuses.values() if status.manager is not None and status.manager.address]
     return tuple(one.address for one in sorted(found, key=lambda one: (not one.leader, one.address)))
 
 
 def _renew_within(view: View, authority: Authority, node_id: NodeId) -> Duration | None:
-    """None if the node's certificate is as it should be, or if it has none that it could renew."""
+    """Return the time within which a node must renew its certificate, or None if it is current or the node has none."""
     status = view.node_statuses.get(node_id)
     if status is None or status.certificate is None:
         return None

@@ -1,7 +1,7 @@
-"""One session with one agent: what goes out, what comes in, and how it ends.
+"""A session with one agent.
 
-Three activities share a stream and end together: listening, telling, and handing reports to the writer loop. Each batch
-forms while the one before is under way. Whatever goes wrong ends the session; the agent then opens another one.
+Three tasks share the stream and end together: receiving, sending, and submitting status reports to the writer loop. Each batch
+accumulates while the previous batch is in flight. Any error ends the session, and the agent then opens a new one.
 """
 
 from __future__ import annotations
@@ -66,27 +66,28 @@ from stackd.net.desired_state import Known, NetworkSight
 C = TypeVar("C")
 
 REPORTS_PER_ENTRY = 200
-"""Statuses handed over at once: an entry stays small, and the rest is the next one's."""
+"""Maximum number of task statuses per submission, which keeps log entries small."""
 
 OVERLOAD_SECONDS = 0.5
-"""Pause before reports are offered again to a manager that has too much to do."""
+"""Delay before status reports are resubmitted to an overloaded manager."""
 
 SWARM_SECONDS = 30.0
-"""How long an engine may take for a step of a move from its swarm."""
+"""Time that Docker Engine may take for one step of a Swarm migration."""
 
 SPANNING = frozenset({SPANS_NETWORKS, LEADS_PORTS_ON})
-"""Whoever says one of these may send connections to tasks on other nodes."""
+"""Features that let a node send connections to tasks on other nodes."""
 
 Now = Callable[[], Instant]
-"""The time by this manager's clock."""
+"""Returns the time on this manager's wall clock."""
 
 CLOCK_OFF = ((Duration(DAY), "a day"), (Duration(HOUR), "an hour"), (Duration(MINUTE), "a minute"))
-"""By how much clocks have to differ before people are told; in words, so that it isn't news with every heartbeat. It keeps no
-task away: two clocks can't tell which of them is wrong."""
+"""Clock skew thresholds for warning the user. They are coarse so that the warning does not change with every heartbeat. Skew
+does not affect scheduling, because it is unknown which of the two clocks is wrong.
+"""
 
 
 def remark_on(message: Hello | Heartbeat, now: Now | None) -> str:
-    """What people should know of a node that works: what it says itself, and that its clock is off."""
+    """Return the warning for a working node: the agent's own warning and any clock skew."""
     off = message.at - now() if message.at and now is not None else 0
     size = next((words for least, words in CLOCK_OFF if abs(off) >= least), "")
     where = "ahead of" if off > 0 else "behind"
@@ -94,18 +95,18 @@ def remark_on(message: Hello | Heartbeat, now: Now | None) -> str:
 
 
 class HeartbeatFailure(StackdError):
-    """The agent has been silent for the whole grace period."""
+    """The agent has sent nothing for the whole grace period."""
 
     def __init__(self) -> None:
         super().__init__("manager.session.silent", HEARTBEAT_FAILURE)
 
 
 Request = LogRequest | NetworkQuestion | CommandRequest | CommandInput | VolumeRequest | SwarmQuestion
-"""What a node is asked for by people."""
+"""A message that the manager sends to an agent on behalf of a client."""
 
 
 class AgentSession:
-    """A session from the agent's hello on. `touch`, `end` and `tails` may be called before `run`."""
+    """A session with an agent that has sent `Hello`. `touch`, `end` and `logs` may be used before `run`."""
 
     def __init__(
         self,
@@ -121,7 +122,7 @@ class AgentSession:
         now: Now | None = None,
         confirmed: Callable[[], None] = lambda: None,
     ) -> None:
-        """`confirmed` is called when the node has confirmed something that it was told."""
+        """`confirmed` is called whenever the agent acknowledges a feed update."""
         self._confirmed = confirmed
         self.node_id = hello.node_id
         self._stream = stream
@@ -133,7 +134,7 @@ class AgentSession:
         self._feeds = (self.networks, self.routing_mesh, self.ingress)
         """The feeds, in the order in which the agent must receive their messages."""
         self.confirmations: Confirmations | None = None
-        """How far the node is with what it is told of others; None if it is told nothing."""
+        """The node's progress in applying feed updates, or None if it does not route to other nodes."""
         self._is_to_open = False
         self._take_abilities(hello.description)
         self._submit = submit
@@ -160,15 +161,15 @@ class AgentSession:
         self._ended = asyncio.Event()
         self._why = ""
         self.heard_at = asyncio.get_running_loop().time()
-        """When the agent last said something, its hello at first."""
+        """Loop time of the agent's last message."""
 
     def touch(self, task_id: TaskId) -> None:
-        """This task may have changed: tell the agent if so."""
+        """Mark a task as possibly changed, so that any difference is sent to the agent."""
         self._touched.add(task_id)
         self._due.set()
 
     def touch_images(self) -> None:
-        """Images that were pushed, or logins to registries, may have changed: tell the agent what is news to it."""
+        """Send the agent any change to pushed images or registry logins."""
         self._due.set()
 
     def mark(self, feed: Feed[C], changed: C, index: int) -> None:
@@ -179,28 +180,28 @@ class AgentSession:
             self._due.set()
 
     def stand(self, standing: Standing) -> None:
-        """This is how the node stands in the cluster now: tell the agent if that is news."""
+        """Set the node's configuration, and send it to the agent if it changed."""
         self._standing = standing
         self._due.set()
 
     def remove_volume(self, name: str) -> None:
-        """The node is to delete its copy of this volume. An older agent can't: the copy stays until there is a newer one."""
+        """Ask the agent to delete its copy of a volume. An agent without this feature keeps the copy until it is upgraded."""
         if REMOVES_VOLUMES in self._description.features:
             self._doomed.append(name)
             self._due.set()
 
     def register_again(self) -> None:
-        """What is known of the node may be written by now, where an older manager could not have read it before."""
+        """Resubmit the node's description, because a higher feature level may now allow more of it to be stored."""
         self._describe_again = True
         self._reports.wake()
 
     def end(self, why: str) -> None:
-        """Bring the session to its end; `run` raises soon."""
+        """End the session with a reason. `run` raises shortly afterwards."""
         self._why = why
         self._ended.set()
 
     async def run(self, welcome: Welcome) -> NoReturn:
-        """Welcome the agent and serve it. Ends with the StackdError that says why."""
+        """Send `welcome` and serve the agent. Always ends by raising the StackdError that ended the session."""
         why: StackdError = StreamClosed()
         self._standing = self._told_standing = welcome.standing
         try:
@@ -220,7 +221,9 @@ class AgentSession:
         raise why
 
     def _take_abilities(self, description: NodeDescription) -> None:
-        """What the node hears depends on what it says that it knows; an engine may answer later than the agent."""
+        """Enable the feeds that the node supports. Features can change mid-session, because dockerd may start after the
+        agent.
+        """
         words = set(description.features)
         self.ingress.is_enabled = TAKES_NAMES in words
         enabled = KNOWS_NETWORKS in words, LEADS_PORTS_ON in words
@@ -231,7 +234,7 @@ class AgentSession:
             self._due.set()
 
     def _opening(self) -> Iterator[FromManager]:
-        """All that there is to say of networks and published ports."""
+        """Yield a snapshot of each feed, followed by a request for an acknowledgement."""
         self._is_to_open = False
         for feed in self._feeds:
             yield from feed.snapshot()
@@ -243,12 +246,11 @@ class AgentSession:
         return self.networks.updates.desired() if self.networks.is_enabled else {}
 
     async def ask_networks(self) -> tuple[NetworkSight, ...]:
-        """How the node's networks are. Raises Unavailable if it doesn't say."""
+        """Query the actual state of the node's networks. Raises Unavailable if the agent does not respond."""
         return await self._network_queries.query(lambda number: self._request(NetworkQuestion(request=number)))
 
     async def ask_swarm(self, asked: SwarmRequest) -> SwarmView:
-        """Have the node take a step of a move from a swarm. Raises Unavailable if it doesn't say how that went, else what it
-        says."""
+        """Run one Swarm migration step on the node. Raises the agent's error, or Unavailable if it does not respond."""
         seconds = SWARM_SECONDS + asked.seconds
         return await self._swarm_queries.query(
             lambda number: self._request(SwarmQuestion(request=number, asked=asked)), seconds
@@ -259,7 +261,7 @@ class AgentSession:
         self._due.set()
 
     def _renew(self, number: int) -> None:
-        """Answer a heartbeat; the latest one answers for all before it."""
+        """Queue the lease renewal for a heartbeat. The latest renewal covers all earlier heartbeats."""
         self._renewal = number
         self._due.set()
 
@@ -268,7 +270,7 @@ class AgentSession:
         raise StreamClosed(self._why)
 
     async def _tell(self) -> None:
-        """Send what has gathered, again and again."""
+        """Send queued messages to the agent until cancelled."""
         while True:
             await self._due.wait()
             self._due.clear()
@@ -323,7 +325,7 @@ class AgentSession:
                     refusal = StackdError(message.code, message.error) if message.error else None
                     self._swarm_queries.deliver(request, refusal or message.view)
                 case Hello():
-                    raise StackdError("manager.session.second_hello", "the agent said hello twice")
+                    raise StackdError("manager.session.second_hello", "the agent sent Hello twice")
                 case unknown:
                     assert_never(unknown)
 
@@ -337,7 +339,10 @@ class AgentSession:
         return message
 
     async def _take_news(self, heartbeat: Heartbeat) -> None:
-        """What becomes of a node in lasting trouble depends on the others as well: it is decided anew with each heartbeat."""
+        """Re-register the node if a heartbeat reports a change.
+
+        A node with a persistent fault is re-registered at every heartbeat, because the outcome also depends on the other nodes.
+        """
         before = self._trouble, self._remark
         self._trouble, self._remark = heartbeat.trouble, remark_on(heartbeat, self._now)
         has_changed = before != (self._trouble, self._remark)
@@ -362,13 +367,13 @@ class AgentSession:
         )
 
     def _take_in(self, message: TaskReports) -> None:
-        """Keep the newest status of each task that the agent was told of; others are none of its business."""
+        """Queue the newest status of each task that is assigned to this agent, and ignore other tasks."""
         for status in message.statuses:
             if self._assignments.knows(status.id) or (self.networks.is_enabled and self.networks.updates.knows(status.id)):
                 self._reports.put(status.id, status)
 
     async def _hand_over(self) -> None:
-        """Give reports to the writer loop, each batch durable before the next, and what the node is if that is due."""
+        """Submit status reports to the writer, one durable batch at a time, and re-register the node when requested."""
         while True:
             batch = await self._reports.take(REPORTS_PER_ENTRY)
             if self._describe_again:

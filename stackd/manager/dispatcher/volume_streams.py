@@ -1,4 +1,4 @@
-"""What one node does with the contents of its volumes for managers: numbered within its session, as its logs are."""
+"""Backup and restore operations on one node, multiplexed on its agent session."""
 
 from __future__ import annotations
 
@@ -13,15 +13,17 @@ Work = OpenRepository | ListSnapshots | BackUp | Restore | Tidy
 
 
 class VolumeWorks(RequestTable[VolumeReport]):
-    """The work that a session has under way; `request` sends to the node."""
+    """The volume operations running on one node. `request` queues a message for the agent."""
 
     def __init__(self, request: Callable[[VolumeRequest], None]) -> None:
         super().__init__("manager.volume.lost")
         self._request = request
 
     async def do(self, repository: Repository, work: Work) -> AsyncGenerator[VolumeReport]:
-        """What the node reports; the last one has the result. The work ends with whoever reads. Raises StackdError as the node
-        does, and Unavailable if it is lost."""
+        """Run an operation and yield its progress reports. The last report has the result.
+
+        Closing the generator cancels the operation. Raises the agent's StackdError, or Unavailable if the agent disconnects.
+        """
         operation = self.open()
         number = operation.number
         self._request(VolumeRequest(number=number, repository=repository, work=work))
@@ -38,12 +40,12 @@ class VolumeWorks(RequestTable[VolumeReport]):
                 self._request(VolumeRequest(number=number))
 
     async def result(self, repository: Repository, work: Work) -> VolumeReport:
-        """The last report alone."""
+        """Run an operation and return only its final report."""
         async for report in self.do(repository, work):
             if report.is_over:
                 return report
         raise AssertionError
 
     def take_in(self, report: VolumeReport) -> None:
-        """Pass on what the node has said, if somebody still waits for it."""
+        """Route a report from the agent to its operation, if that is still open."""
         self.deliver(report.number, report, is_last=report.is_over)

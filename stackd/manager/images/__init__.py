@@ -1,1 +1,1 @@
-"""TODO: say in one sentence what this package does."""
+"""Registry logins, images pushed to the cluster, and replication of content between managers."""

@@ -1,7 +1,8 @@
-"""Contents on the managers: each has on its disk what the state names, and a majority has it before the state does.
+"""Replication of content (mounted files and pushed images) between managers.
 
-So a leader that is lost takes nothing along, and a manager that was away, or is new, fetches what it lacks. What nothing
-names is removed after a while: it was sent ahead of something that never came.
+Every manager stores all content that the state references, and a majority stores it before the reference is committed. Losing
+the leader therefore loses no content, and a new or returning manager fetches what it lacks. Unreferenced content, such as an
+upload for a deployment that never happened, is deleted after a delay.
 """
 
 from __future__ import annotations
@@ -41,26 +42,27 @@ from stackd.util.retry import Backoff, wait_event
 log = logging.getLogger(__name__)
 
 UNUSED_SECONDS = 3600.0
-"""How long a content is kept that nothing names: it is sent ahead of what names it."""
+"""Retention of unreferenced content, which is uploaded before the record that references it."""
 
 SWEEP_SECONDS = 600.0
 
 RETRY_SECONDS = 5.0
-"""Pause before contents are asked for again that nobody could give; it doubles each time, up to SWEEP_SECONDS. After a restored
-backup nobody may ever have those of earlier revisions."""
+"""Initial delay before missing content is fetched again. It doubles up to `SWEEP_SECONDS`, because after a restore from backup
+the content of earlier revisions may be gone for good.
+"""
 
 HOLD_SECONDS = 15.0
-"""After this a manager says how far it is with what it was to fetch."""
+"""Time after which a manager responds to a replication request with its progress so far."""
 
 SILENT_SECONDS = 60.0
-"""A manager to which nothing has come for so long isn't waited for."""
+"""Time without download progress after which the leader stops waiting for a manager."""
 
 Hold = Callable[[str, HoldContentsRequest], Awaitable[ContentsHeld]]
-"""Asks the manager at an address."""
+"""Sends a replication request to the manager at an address."""
 
 
 def contents_of(row: Row) -> Iterator[str]:
-    """The contents that a stored record names."""
+    """Yield the digests of the content that a stored record references."""
     match row:
         case SpecRow():
             yield from mounted_contents(row.spec)
@@ -69,13 +71,13 @@ def contents_of(row: Row) -> Iterator[str]:
 
 
 def needed_contents(view: View) -> set[str]:
-    """All that the state names."""
+    """Return the digests of all content that the state references."""
     rows: Iterable[Row] = chain(view.specs.values(), () if view.cluster is None else (view.cluster,))
     return {digest for row in rows for digest in contents_of(row)}
 
 
 class Contents:
-    """What this manager has, and answers. `run` keeps it complete."""
+    """This manager's content store and its RPC handlers. `run` fetches missing content and deletes unused content."""
 
     def __init__(self, carrier: Carrier, writer: Writer, consensus: raft.Cluster, managers: Managers, hold: Hold) -> None:
         self._carrier = carrier
@@ -88,7 +90,7 @@ class Contents:
         self._news = asyncio.Event()
         writer.listen(self._notice)
 
-    # Calls
+    # RPC handlers
 
     @answers(FETCH_CONTENT)
     async def fetch(self, request: FetchContentRequest, caller: Caller) -> AsyncGenerator[ContentPiece]:
@@ -112,11 +114,13 @@ class Contents:
         missing = await self._bring(request.digests, HOLD_SECONDS)
         return ContentsHeld(missing=tuple(missing), arrived_bytes=sum(map(self.store.arrived, missing)))
 
-    # Keeping
+    # Replication
 
     async def secure(self, digests: Collection[str]) -> None:
-        """Return once a majority of the managers has these contents on its disks: only then may the state name them. Raises
-        Unavailable("content.majority"), and what keeps this manager itself from having them."""
+        """Wait until a majority of managers has this content on disk. Only then may the state reference it.
+
+        Raises Unavailable("content.majority"), or the error that prevents this manager from fetching the content.
+        """
         if not digests:
             return
         await self.have(digests)
@@ -133,16 +137,19 @@ class Contents:
             for one in asked:
                 one.cancel()
         if lacking > 0:
-            message = f"{len(voters) // 2 + 1 - lacking} of {len(voters)} managers have these files, and a majority has to"
-            raise Unavailable("content.majority", message, hint="`stackd node ls` shows managers that can't be reached")
+            message = (
+                f"cannot replicate the files to a majority: only {len(voters) // 2 + 1 - lacking} of {len(voters)} managers "
+                "have them"
+            )
+            raise Unavailable("content.majority", message, hint="run `stackd node ls` to find unreachable managers")
 
     async def have(self, digests: Collection[str]) -> None:
-        """Return once they are here, where nodes can fetch them. Raises Unavailable if nobody has them any more."""
+        """Wait until this manager has the content, so that nodes can fetch it. Raises Unavailable if no manager has it."""
         while digests and await self._bring(digests, HOLD_SECONDS):
             pass
 
     async def run(self) -> None:
-        """Fetch what this manager lacks, and remove what nothing needs, until cancelled."""
+        """Fetch missing content and delete unused content, until cancelled."""
         self._lacking |= needed_contents(self._writer.view)
         swept_at, backoff = _now(), Backoff(RETRY_SECONDS, SWEEP_SECONDS)
         while True:
@@ -158,19 +165,19 @@ class Contents:
                 backoff.reset()
 
     async def _brought(self) -> set[str]:
-        """Those of the lacking contents that are here now."""
+        """Try to fetch each missing digest, and return those that succeeded."""
         brought: set[str] = set()
         for digest in sorted(self._lacking):
             try:
                 await self._carrier.bring(digest)
             except StackdError as error:
-                log.info("a content is still missing here: digest=%s reason=%s", digest[:12], error.message)
+                log.info("failed to fetch missing content: digest=%s reason=%s", digest[:12], error.message)
             else:
                 brought.add(digest)
         return brought
 
     async def _bring(self, digests: Iterable[str], seconds: float) -> list[str]:
-        """Fetch these; which of them have yet to come after this time. Raises what keeps one from coming."""
+        """Fetch content for at most `seconds`, and return the digests that are still missing. Raises any fetch error."""
         waiting = {asyncio.ensure_future(self._carrier.bring(digest)): digest for digest in digests}
         try:
             done, rest = await asyncio.wait(waiting, timeout=seconds)
@@ -182,13 +189,13 @@ class Contents:
                 one.cancel()
 
     async def _held_by(self, node: NodeId, digests: tuple[str, ...]) -> bool:
-        """Whether another manager has them all now. It is waited for as long as more comes to it."""
+        """Ask another manager to store the content, and return True once it has. Waits while the manager makes progress."""
         request, most, heard_at = HoldContentsRequest(digests=digests), (0, 0), _now()
         while (address := self._managers.address_of(node)) is not None:
             try:
                 answer = await self._hold(str(address), request)
             except StackdError as error:
-                log.info("contents not held: node=%s reason=%s", node, error.message)
+                log.info("failed to replicate content: node=%s reason=%s", node, error.message)
                 return False
             if not answer.missing:
                 return True

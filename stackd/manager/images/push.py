@@ -1,4 +1,4 @@
-"""Images that people push to the cluster: their archives are contents, and the state names them."""
+"""Handlers for images pushed to the cluster. An image archive is replicated content that the state references."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ if TYPE_CHECKING:
 
 
 class PushDesk:
-    """Answers the calls of `api.control.images`."""
+    """RPC handlers for the methods in `api.control.images`."""
 
     def __init__(self, contents: Contents, writer: Writer) -> None:
         self._contents = contents
@@ -41,7 +41,10 @@ class PushDesk:
 
     @answers(api.PUSH_IMAGES)
     async def push(self, request: api.PushImagesRequest, caller: Caller) -> api.PushedImages:
-        """Raises StackdError with image.archive.* for what is no archive of images; what `Contents.secure` raises."""
+        """Register the images in an uploaded archive.
+
+        Raises StackdError with image.archive.* for an invalid archive, or the errors of `ContentReplicator.replicate`.
+        """
         path = await asyncio.to_thread(self._contents.store.path, request.content)
         found = await asyncio.to_thread(_names_in, path, request.name)
         await self._contents.secure((request.content,))
@@ -61,13 +64,15 @@ class PushDesk:
 
 
 def _names_in(path: Path, name: str) -> dict[str, tuple[str, ...]]:
-    """The images of an archive with their ids."""
-    from stackd.images.archive import opened  # most managers are never asked
+    """Return the names of the images in an archive, each with its image IDs."""
+    from stackd.images.archive import opened  # lazy: most managers never need it
 
     with open(path, "rb") as file, opened(file, path.parent) as archive:
         found = dict(archive.names(name))
     if not found or not all(found.values()):
-        raise StackdError("image.archive.bad", "the archive holds no image", hint="make one with `docker save NAME -o FILE`")
+        raise StackdError(
+            "image.archive.bad", "the archive contains no image", hint="create an archive with `docker save NAME -o FILE`"
+        )
     return found
 
 

@@ -1,6 +1,6 @@
-"""Logins to registries of images, as people give and take them.
+"""Handlers for the cluster's image registry logins.
 
-A login is sealed here, before it is in any input, and opened by the manager that hands it to a node.
+A login is sealed before it enters any writer input, and is unsealed by the manager that sends it to a node.
 """
 
 from __future__ import annotations
@@ -26,25 +26,25 @@ _read_login = decoder(RegistryLogin)
 
 
 def opened_login(login: SealedLogin, open_blob: Callable[[bytes, BlobDigest], bytes]) -> RegistryLogin:
-    """Raises StackdError("security.seal.broken")."""
+    """Unseal a registry login. Raises StackdError("security.seal.broken")."""
     opened: RegistryLogin = _read_login.decode(open_blob(login.sealed, _seal_of(login.registry)))
     return opened
 
 
 def login_for(view: View, image: str, open_blob: Callable[[bytes, BlobDigest], bytes]) -> RegistryLogin | None:
-    """The cluster's login to the registry of an image. Raises as `opened_login` does."""
+    """Return the cluster's login for an image's registry, or None. Raises as `unseal_login` does."""
     registry = registry_of(image)
     found = next((one for one in (view.cluster.logins if view.cluster is not None else ()) if one.registry == registry), None)
     return opened_login(found, open_blob) if found is not None else None
 
 
 def _seal_of(registry: str) -> BlobDigest:
-    """What is sealed for one registry opens for no other, and is no secret of a stack."""
+    """Return the sealing label of a registry's login, which prevents unsealing it as another login or as a stack secret."""
     return BlobDigest(f"login to registry {registry}")
 
 
 class RegistryDesk:
-    """Answers the calls of `api.control.registries`. `command` has an input decided on, and raises Refused."""
+    """RPC handlers for the methods in `api.control.registries`. `command` submits an input and may raise Refused."""
 
     def __init__(self, view: Callable[[], View], command: Callable[[SetLogin], Awaitable[None]], keeper: SecretKeeper) -> None:
         self._view = view
@@ -59,12 +59,15 @@ class RegistryDesk:
 
     @answers(api.LOG_IN)
     async def log_in(self, request: api.LoginRequest, caller: Caller) -> api.RegistryView:
-        """Raises StackdError `registry.*` for what can't be a login; if it is to be checked, image.registry.* if the registry
-        doesn't take it, or can't be reached from here."""
+        """Store a registry login.
+
+        Raises StackdError with registry.* for an invalid login. With `check`, raises image.registry.* if the registry rejects
+        the login or is unreachable from this manager.
+        """
         login = msgspec.structs.replace(request.login, registry=registry_named(request.login.registry))
         check_login(login)
         if request.check:
-            from stackd.images.registry import try_login  # most managers are never asked
+            from stackd.images.registry import try_login  # lazy: most managers never need it
 
             await asyncio.to_thread(try_login, login)
         sealed = SealedLogin(

@@ -1,1 +1,1 @@
-"""TODO: say in one sentence what this package does."""
+"""HTTP ingress on the manager: the route table for ingress nodes, and TLS certificates for host names."""

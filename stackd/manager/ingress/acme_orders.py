@@ -1,7 +1,7 @@
-"""Certificates of public host names: the leader asks an authority for them (ACME), and entry nodes or DNS show its answers.
+"""ACME orders for public host names. The leader places the orders, and ingress nodes or DNS serve the challenges.
 
-Each step is stored before the next, with the key that the certificate will have. So a leader that dies loses nothing, and the
-next one doesn't order again: authorities count orders.
+Each step is stored before the next, together with the certificate's key. A new leader therefore resumes an order instead of
+placing another, which would count against the ACME server's rate limits.
 """
 
 from __future__ import annotations
@@ -39,26 +39,26 @@ from stackd.security.names import is_own
 log = logging.getLogger(__name__)
 
 AT_ONCE = 8
-"""Names that are asked for beside each other."""
+"""Maximum number of concurrent ACME orders."""
 
 LOOK_UP_NS = Duration(30 * SECOND)
-"""How long to wait until a name is looked up again that doesn't lead here."""
+"""Delay before retrying a host name that does not resolve to this cluster."""
 
 PAUSES_NS = tuple(map(Duration, (MINUTE, 10 * MINUTE, 100 * MINUTE, DAY)))
-"""After each refusal in a row: authorities allow five failures an hour, and want no more than one a day in the end."""
+"""Delays after consecutive rejections. ACME servers allow five failures per hour and eventually expect at most one a day."""
 
 FAILURES_AN_HOUR = 5
-"""Let's Encrypt's limit for a name."""
+"""Let's Encrypt's limit of failed validations per host name and hour."""
 
 HOOK_PAUSE_NS = Duration(5 * MINUTE)
 
 SHOWN_SECONDS = 5.0
 DECIDED_SECONDS = 90.0
 SUGGESTIONS_SECONDS = 12 * 3600.0
-"""How often the authority is asked when certificates are to be renewed: it may want that early, before it revokes them."""
+"""Interval between requests for ACME renewal information (ARI). A CA may ask for early renewal before it revokes."""
 
 SPREAD_SECONDS = 180.0
-"""How long the name servers of a zone may take until all of them have a record."""
+"""Maximum time for a new DNS record to reach all name servers of its zone."""
 
 _PAUSE_SECONDS = 0.5
 _ASK_AGAIN_SECONDS = 2.0
@@ -67,7 +67,10 @@ OffLoop = Callable[..., Awaitable[Any]]
 
 
 class Claims:
-    """`settled` is the entry of the log up to which entry nodes have confirmed, `index` the last one."""
+    """Runs the ACME orders of host names.
+
+    `settled` returns the log index that ingress nodes have acknowledged, and `index` returns the last applied index.
+    """
 
     def __init__(
         self,
@@ -92,13 +95,15 @@ class Claims:
         self._off_loop = off_loop
         self._turns = asyncio.Semaphore(AT_ONCE)
         self._records: defaultdict[str, asyncio.Lock] = defaultdict(asyncio.Lock)
-        """One name at a time where several are proved by one record: some programs replace it instead of adding to it."""
+        """One lock per DNS challenge record. Names can share a record, and some hooks replace the record instead of
+        appending.
+        """
         self._wanted: list[str] = []
         self.controller = Controller("acme-orders", self._reconcile)
         self.renewal_controller = Controller("acme-renewal-info", self._heed_suggestions, (), SUGGESTIONS_SECONDS)
 
     def want(self, hosts: Iterable[str]) -> None:
-        """These names are to have a new certificate."""
+        """Set the host names that need a new certificate."""
         self._wanted = list(hosts)
         self.controller.wake()
 
@@ -111,10 +116,10 @@ class Claims:
         try:
             await self.heed_suggestions()
         except (StackdError, LookupError, TypeError, ValueError) as error:  # no quick retry: ACME servers have rate limits
-            log.info("the authority doesn't say when to renew: error=%s", error)
+            log.info("failed to get ACME renewal information: error=%s", error)
 
     async def heed_suggestions(self) -> None:
-        """Have certificates renewed when the authority wants that, each at its own moment of the time that it names."""
+        """Schedule each certificate's renewal within the window that the ACME server suggests, at a point of its own."""
         view = self._view()
         acme = view.cluster.acme if view.cluster is not None else None
         rows = [row for row in view.certificates.values() if row.host and not is_own(row.host)]
@@ -126,7 +131,7 @@ class Claims:
                 window: tuple[Instant, Instant] | None = await self._off_loop(client.suggested, row.chain)
             except AcmeError as error:
                 if error.kind:
-                    continue  # another authority has signed it
+                    continue  # issued by another CA
                 raise
             if window is None:
                 return
@@ -138,7 +143,7 @@ class Claims:
         return AcmeClient(acme.directory, self._keeper.open_blob(acme.sealed_key, ACCOUNT), roots=acme.roots)
 
     async def claim(self, host: str) -> None:
-        """Go on with a name, if it is time for it. Raises StackdError if it can't be stored how far that is."""
+        """Start or resume the order for a host name, if it is due. Raises StackdError if its progress cannot be stored."""
         cluster, order = self._view().cluster, self._view().name_orders.get(host)
         acme = cluster.acme if cluster is not None else None
         challenge = challenge_for(host, acme) if acme is not None else ""
@@ -151,11 +156,13 @@ class Claims:
             except StackdError as error:
                 await self._note(acme, host, error)
             except (TimeoutError, LookupError, TypeError, ValueError) as error:
-                log.info("authority slow, or not understood: host=%s", host, exc_info=True)
-                await self._note(acme, host, AcmeError(f"the authority is slow, or not understood ({type(error).__name__})"))
+                log.info("ACME server timed out or sent an invalid response: host=%s", host, exc_info=True)
+                await self._note(
+                    acme, host, AcmeError(f"the ACME server timed out or sent an invalid response ({type(error).__name__})")
+                )
 
     async def _certificate(self, acme: Acme, order: NameOrder, challenge: str) -> Certificate:
-        """From wherever the order is to the certificate."""
+        """Take an order from its current state to an issued certificate."""
         client = self._client(acme)
         if order.url:
             await self._off_loop(client.register, acme.email)
@@ -169,7 +176,7 @@ class Claims:
             return await self._finish(client, order, challenge)
 
     async def _check_way(self, order: NameOrder, challenge: str) -> None:
-        """Raises Elsewhere if the name doesn't lead to an entry node."""
+        """Check that the host name reaches an ingress node. Raises Elsewhere if it does not."""
         token, answer = secrets.token_urlsafe(16), secrets.token_urlsafe(16)
         await self._show(msgspec.structs.replace(order, token=token, answer=answer))
         view = self._view()
@@ -178,7 +185,7 @@ class Claims:
         await self._off_loop(reach.check, order.host, token, answer, entries, challenge, self._resolve)
 
     async def _begin(self, client: AcmeClient, acme: Acme, order: NameOrder, kind: str) -> NameOrder:
-        """Order, and have the answer shown by entry nodes, unless DNS is to show it."""
+        """Place an order and publish its challenge response on the ingress nodes, unless it uses dns-01."""
         await self._off_loop(client.register, acme.email)
         former = self._view().certificates.get(order.host)
         placed: Order = await self._off_loop(client.order, order.host, former.chain if former is not None else b"")
@@ -191,7 +198,9 @@ class Claims:
 
     @asynccontextmanager
     async def _record(self, program: str, order: NameOrder) -> AsyncIterator[None]:
-        """Have the answer in DNS within the block. Raises HookFailed, or Elsewhere if it isn't seen there."""
+        """Keep the dns-01 TXT record published inside the block. Raises HookFailed, or Elsewhere if the record does not
+        appear.
+        """
         name, text = record_of(order.host), text_of(order.answer)
         await hook.run(program, "present", name, text)
         is_over = True
@@ -199,26 +208,28 @@ class Claims:
             await self._until_seen(name, text)
             yield
         except asyncio.CancelledError:
-            is_over = False  # another leader goes on with the order, and removes the record
+            is_over = False  # the next leader resumes the order and removes the record
             raise
         finally:
             if is_over:
                 try:
                     await hook.run(program, "cleanup", name, text)
                 except hook.HookFailed as error:
-                    log.warning("a record that isn't needed any more stays in DNS: name=%s error=%s", name, error.message)
+                    log.warning("failed to remove the ACME challenge record from DNS: name=%s error=%s", name, error.message)
 
     async def _until_seen(self, name: str, text: str) -> None:
-        """Authorities ask the name servers of the zone. Where we can't, the program's word has to do."""
+        """Wait until the zone's name servers, which the CA queries, have the record. If they are unreachable, trust the
+        hook.
+        """
         try:
             async with asyncio.timeout(SPREAD_SECONDS):
                 while await self._off_loop(self._shows, name, text) is False:
                     await asyncio.sleep(_ASK_AGAIN_SECONDS)
         except TimeoutError:
-            raise reach.Elsewhere(f"waits for DNS: not all name servers show the new text of {name}") from None
+            raise reach.Elsewhere(f"waits for DNS: the new TXT record of {name} has not reached all name servers") from None
 
     async def _finish(self, client: AcmeClient, order: NameOrder, kind: str) -> Certificate:
-        """From wherever the order is to the certificate. Raises AcmeError."""
+        """Validate and finalize a placed order, and download its certificate. Raises AcmeError."""
         placed: Order = await self._off_loop(client.look, order.url)
         if placed.status == "pending":
             challenge = await self._off_loop(client.challenge, placed, kind)
@@ -231,7 +242,7 @@ class Claims:
             placed = await self._until(client, placed, ("ready", "processing"))
         if placed.status != "valid":
             challenge = await self._off_loop(client.challenge, placed, kind)
-            raise AcmeError(challenge.trouble or f"the order is {placed.status}", placed.status)
+            raise AcmeError(challenge.trouble or f"the ACME order is {placed.status}", placed.status)
         chain: bytes = await self._off_loop(client.fetch, placed)
         begin, end = life_of(chain)
         return Certificate(
@@ -244,15 +255,17 @@ class Claims:
         )
 
     async def _until(self, client: AcmeClient, placed: Order, passing: tuple[str, ...]) -> Order:
-        """The order once it is none of these. Raises AcmeError if that takes too long; it is gone on with later."""
+        """Poll an order until its status is not in `passing`. Raises TimeoutError; the order is then resumed later."""
         async with asyncio.timeout(DECIDED_SECONDS):
             while (found := await self._off_loop(client.look, placed.url)).status in passing:
                 await asyncio.sleep(_PAUSE_SECONDS)
-        return found  # type: ignore[no-any-return]  # it comes from another thread
+        return found  # type: ignore[no-any-return]  # `_off_loop` returns Any
 
     async def _show(self, order: NameOrder) -> None:
-        """Store it, and return when entry nodes have its answer: authorities ask from several places, and reach any of them.
-        One that is down keeps nobody waiting."""
+        """Store an order and wait until the ingress nodes serve its challenge, because the CA may validate through any of them.
+
+        The wait is bounded, so that a down node does not block the order.
+        """
         await self._submit(PutCertificates(orders=(order,)))
         index = self._index()
         try:
@@ -260,10 +273,10 @@ class Claims:
                 while self._settled() < index:
                     await asyncio.sleep(0.02)
         except TimeoutError:
-            pass  # the others have it
+            pass  # the other ingress nodes serve it
 
     async def _note(self, acme: Acme, host: str, error: StackdError) -> None:
-        """Say what is wrong, and when it is tried again. What the authority has refused is begun anew."""
+        """Store an order's error and its next retry time. An order that the ACME server rejected starts over."""
         order = self._view().name_orders.get(host) or NameOrder(host=host)
         now, trouble = self._clock.now(), error.message
         if isinstance(error, AcmeError) and error.kind:
@@ -278,12 +291,12 @@ class Claims:
 
 
 def renewal_of(begin: Instant, end: Instant) -> Instant:
-    """When to renew what is good for that time: with a third of it left, and with half of it if that is short."""
+    """Return the renewal time of a certificate: when a third of its lifetime remains, or half for a short-lived one."""
     share = (2, 3) if end - begin >= 10 * DAY else (1, 2)
     return Instant(begin + (end - begin) * share[0] // share[1])
 
 
 def _lately(attempts: int) -> int:
-    """How many of so many refusals in a row were within the last hour."""
+    """Return how many of `attempts` consecutive rejections happened within the last hour."""
     pauses = [PAUSES_NS[min(one, len(PAUSES_NS) - 1)] for one in range(attempts - 1)]
     return 1 + sum(sum(pauses[first:]) < 60 * MINUTE for first in range(len(pauses)))

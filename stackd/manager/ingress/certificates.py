@@ -1,6 +1,6 @@
-"""Certificates of host names: which are wanted, and seeing to it that they are there. Only the leader does that.
+"""The leader's reconciliation of TLS certificates for routed host names.
 
-What is done is stored at once, so the next leader goes on from there.
+Progress is stored immediately, so a new leader continues where the previous one stopped.
 """
 
 from __future__ import annotations
@@ -23,18 +23,18 @@ from stackd.security import names
 from stackd.spec.stack import ROUTES_LEVEL, TLS_AUTO
 
 LOOK_SECONDS = 15.0
-"""How often is looked for names whose time has come."""
+"""Interval between checks for certificates that are due for renewal."""
 
 CERTIFICATES_PER_ENTRY = 50
 
 ROOT = ""
-"""The host under which the root of the cluster's own authority is kept."""
+"""Host name key under which the root certificate of the cluster's own ingress CA is stored."""
 
 OffLoop = Callable[..., Awaitable[Any]]
 
 
 def wanted_hosts(view: View) -> set[str]:
-    """The names that are to have a certificate."""
+    """Return the host names that need a certificate."""
     if not has_entry(view):
         return set()
     return set(_hosts(view))
@@ -47,7 +47,7 @@ def _hosts(view: View) -> Iterator[str]:
 
 
 class NameCertificates:
-    """`look` is one pass, to be made by the leader alone. `off_loop` calls a function where it doesn't hold up the loop."""
+    """Reconciler of host name certificates. Runs only on the leader. `off_loop` runs a blocking function in a thread."""
 
     def __init__(
         self,
@@ -66,7 +66,7 @@ class NameCertificates:
         self._off_loop = off_loop
 
     async def look(self) -> None:
-        """See to the names that have no certificate, or one that ends soon: sign for the cluster's own, ask for the others."""
+        """Replace missing and expiring certificates: sign cluster-internal names locally, and order the others through ACME."""
         view, now = self._view(), self._clock.now()
         if view.cluster is None or view.cluster.feature_level < ROUTES_LEVEL:
             return
@@ -85,7 +85,7 @@ class NameCertificates:
         )
 
     def _bad_secrets(self, view: View) -> Iterator[NameOrder]:
-        """The names whose own certificate can't be used, and why."""
+        """Yield an error record for each host name whose custom certificate is unusable."""
         for service in view.services.values() if has_entry(view) else ():
             for route in service.settings.routes if not service.removing else ():
                 try:
@@ -94,7 +94,7 @@ class NameCertificates:
                     yield NameOrder(host=route.host, trouble=f"secret {route.tls}: {error.message}")
 
     async def _sign(self, view: View, hosts: Sequence[str], now: Instant) -> None:
-        """Several at a time: an entry of the log has a limit, and the first names needn't wait for the last."""
+        """Sign certificates in batches, so that each log entry stays small and early names need not wait for later ones."""
         root = view.certificates.get(ROOT)
         if root is None or _is_due(root, now):
             cluster = view.cluster.id if view.cluster is not None else ""
@@ -109,7 +109,7 @@ class NameCertificates:
             await self._submit(PutCertificates(certificates=made))
 
     def _sealed(self, host: str, chain: bytes, key: bytes, now: Instant) -> Certificate:
-        """Renewed when a third of its life is left."""
+        """Build a certificate record with a sealed key, due for renewal when a third of its lifetime remains."""
         life = names.LEAF_LIFE_NS if host else names.ROOT_LIFE_NS
         return Certificate(
             host=host,

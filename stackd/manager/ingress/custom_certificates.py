@@ -1,4 +1,4 @@
-"""Certificates of host names that people bring themselves: secrets that hold the chain and its key."""
+"""User-supplied TLS certificates for routes, stored as secrets that contain the chain and its private key."""
 
 from __future__ import annotations
 
@@ -11,13 +11,13 @@ from stackd.spec.stack import TLS_AUTO, TLS_OFF, Route
 
 
 def given_chain(view: View, service: Service, route: Route, open_blob: OpenBlob) -> bytes:
-    """What the secret of a route holds; b"" if it names none. Raises StackdError if that can't be used."""
+    """Return the PEM in a route's certificate secret, or b"" if the route has none. Raises StackdError if it is unusable."""
     if route.tls in (TLS_AUTO, TLS_OFF):
         return b""
     secret = view.secrets.get(route.tls)
     blob = view.blobs.get(secret.digest) if secret is not None and secret.stack in ("", service.stack) else None
     if blob is None:
-        raise StackdError("names.secret.missing", f"{service.name} may use no secret of that name")
+        raise StackdError("names.secret.missing", f"the secret does not exist or {service.name} may not use it")
     chain = open_blob(blob.data, blob.digest) if blob.sealed else blob.data
     end_of(chain)
     return chain

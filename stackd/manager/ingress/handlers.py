@@ -1,4 +1,4 @@
-"""Answers the call of `api.control.ingress`."""
+"""The RPC handler of `api.control.ingress`, and validation of the cluster's ACME settings."""
 
 from __future__ import annotations
 
@@ -22,8 +22,10 @@ from stackd.manager.ingress.key_labels import ACCOUNT
 
 
 def acme_of(request: ClusterRequest, known: Acme | None, keeper: SecretKeeper) -> Acme | None:
-    """What a request makes of the authority that is `known`; None if it says nothing of it. An account stays as long as its
-    authority does. Raises Refused."""
+    """Return the ACME settings that result from a request, or None if it changes none. Raises Refused.
+
+    The account is kept as long as the ACME server stays the same.
+    """
     if request.acme_email is None and request.acme_challenge is None and request.acme_hook is None:
         return None
     if request.acme_email == "":
@@ -32,11 +34,19 @@ def acme_of(request: ClusterRequest, known: Acme | None, keeper: SecretKeeper) -
     challenge = found.challenge if request.acme_challenge is None else request.acme_challenge
     program = found.hook if request.acme_hook is None else request.acme_hook
     if challenge not in ("", *CHALLENGES):
-        raise Refused("names.authority.bad", f'"{challenge}" is no challenge', hint=f"there are {', '.join(CHALLENGES)}")
+        raise Refused(
+            "names.authority.bad", f'unknown ACME challenge type "{challenge}"', hint=f"use one of: {', '.join(CHALLENGES)}"
+        )
     if request.acme_hook and (why := lacking(program)):
-        raise Refused("names.hook.bad", f"{program} can't be run on the leader: {why}", hint="every manager needs the program")
+        raise Refused(
+            "names.hook.bad", f"cannot run {program} on the leader: {why}", hint="install the program on every manager"
+        )
     if challenge == BY_DNS and not program:
-        raise Refused("names.hook.bad", "dns-01 needs a program that changes DNS", hint="name it with `--acme-hook`")
+        raise Refused(
+            "names.hook.bad",
+            "the dns-01 challenge needs a hook program that updates DNS",
+            hint="set the program with `--acme-hook`",
+        )
     return msgspec.structs.replace(found, challenge=challenge, hook=program)
 
 
@@ -44,14 +54,16 @@ def _authority(request: ClusterRequest, known: Acme | None, keeper: SecretKeeper
     if request.acme_email is None:
         if known is None:
             raise Refused(
-                "names.authority.bad", "no authority is asked yet", hint="name a mail address for it, too: `--acme-email`"
+                "names.authority.bad", "ACME is not configured yet", hint="also set an email address with `--acme-email`"
             )
         return known
     directory = request.acme_directory or LETS_ENCRYPT
     if not directory.startswith("https://"):
-        raise Refused("names.authority.bad", f"{directory} is no https address", hint="name the directory of the authority")
+        raise Refused(
+            "names.authority.bad", f"{directory} is not an https URL", hint="use the directory URL of the ACME server"
+        )
     if "@" not in request.acme_email:
-        raise Refused("names.authority.bad", f'"{request.acme_email}" is no mail address', hint="ops@example.com")
+        raise Refused("names.authority.bad", f'invalid email address "{request.acme_email}"', hint="ops@example.com")
     if known is not None and known.directory == directory:
         return msgspec.structs.replace(known, email=request.acme_email, roots=request.acme_roots or known.roots)
     key = keeper.seal_blob(new_key(), ACCOUNT)
@@ -67,10 +79,12 @@ class NamesDesk:
 
     @answers(api.NAMES_ROOT)
     async def names_root(self, request: Empty, caller: Caller) -> api.NamesRoot:
-        """Raises NotFound("names.root.missing") while no name has needed it."""
+        """Return the root of the cluster's ingress CA. Raises NotFound("names.root.missing") until it has signed a
+        certificate.
+        """
         view = self._view()
         root = view.certificates.get(ROOT)
         if root is None or view.cluster is None:
-            hint = "deploy a service with `x-stackd: {route: app.localhost:8000}`, and have an entry node"
-            raise NotFound("names.root.missing", "the cluster has signed for no host name yet", hint=hint)
+            hint = "add an entry node and deploy a service with `x-stackd: {route: app.localhost:8000}`"
+            raise NotFound("names.root.missing", "the cluster has not issued a certificate for any host name yet", hint=hint)
         return api.NamesRoot(pem=root.chain, cluster=view.cluster.id)

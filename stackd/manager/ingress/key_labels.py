@@ -1,4 +1,4 @@
-"""What keys of host names are sealed as: one that is sealed for a name opens for no other, and is no secret of a stack."""
+"""Sealing labels of ingress keys. A key sealed for one host name cannot be unsealed for another, or as a stack secret."""
 
 from __future__ import annotations
 

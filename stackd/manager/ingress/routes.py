@@ -1,7 +1,7 @@
-"""Which host names lead to which tasks, as entry nodes are told. Synchronous and without I/O.
+"""The route table sent to ingress nodes, which maps host names and paths to backend tasks. No I/O.
 
-A task takes requests while it runs and isn't about to stop, and its node isn't known to be down. Of two services with the same
-name and path the one that was there first has it.
+A task is a backend while it is running, is not being stopped, and its node is not down. If two services claim the same host
+name and path, the older service wins.
 """
 
 from __future__ import annotations
@@ -31,20 +31,20 @@ from stackd.spec.stack import TLS_OFF, Route
 log = logging.getLogger(__name__)
 
 ALL = ""
-"""Stands for every name, since nodes have come or gone."""
+"""Marker meaning that all routes changed, for example because a node joined or left."""
 
 SITES_PER_MESSAGE = 500
 
 
 class _Place(NamedTuple):
-    """Where a task takes requests."""
+    """The node and address at which a task accepts requests."""
 
     node_id: NodeId
     address: str
 
 
 class Sites:
-    """The host names of the cluster."""
+    """The cluster's ingress routes, updated incrementally from applied entries."""
 
     def __init__(self, view: View, open_blob: OpenBlob) -> None:
         self._view = view
@@ -54,7 +54,7 @@ class Sites:
         self._routes: dict[ServiceId, dict[str, Route]] = {}
         self._owners: dict[str, set[ServiceId]] = {}
         self._keys: defaultdict[str, set[str]] = defaultdict(set)
-        """The routes of each host name."""
+        """Route keys (host name and path), by host name."""
         self._places: dict[ServiceId, dict[TaskId, _Place]] = {}
         self._is_by_tls = _is_by_tls(view.cluster)
         for status in view.node_statuses.values():
@@ -63,11 +63,11 @@ class Sites:
             self._look_at_service(service.id)
 
     def takes_requests(self, node_id: NodeId) -> bool:
-        """Whether it is an entry node."""
+        """Return True if the node is an ingress node."""
         return entry_ports(self._view.nodes.get(node_id)) is not None
 
     def notice(self, changes: Changes) -> set[str]:
-        """An entry was applied: the names for which something is different now."""
+        """Update the table from an applied entry, and return the route keys and host names that changed."""
         changed: set[str] = set()
         services: dict[ServiceId, None] = {}
         tasks: dict[TaskId, None] = {}
@@ -110,7 +110,7 @@ class Sites:
         return changed
 
     def told(self, node_id: NodeId, names: Iterable[str] = (ALL,)) -> Iterator[NodeEntry]:
-        """What a node is told of these names, in pieces of a size that can be sent."""
+        """Yield the messages that send these routes to a node, split to fit the message size limit."""
         ports = entry_ports(self._view.nodes.get(node_id))
         if ports is None:
             yield NodeEntry(ports=None)
@@ -138,20 +138,20 @@ class Sites:
             )
 
     def owner(self, key: str) -> Service | None:
-        """The service that a name with its path leads to."""
+        """Return the service that owns a route key (host name and path), or None."""
         services = (self._view.services.get(id) for id in self._owners.get(key, ()))
         return min(filter(None, services), key=lambda service: (service.created_at, service.id), default=None)
 
     def _chain(self, host: str) -> Chain:
-        """The certificate of a name that leads somewhere; the node has no others."""
+        """Return the certificate of a host name. It is empty for a name without routes, so that the node drops it."""
         try:
             return Chain(host=host, pem=self._pem(host) if self._keys[host] else b"")
         except StackdError as error:
-            log.error("certificate not used: host=%s error=%s", host, error.message)
+            log.error("cannot use certificate: host=%s error=%s", host, error.message)
             return Chain(host=host, pem=b"")
 
     def _pem(self, host: str) -> bytes:
-        """Raises StackdError."""
+        """Return a host name's private key and chain (PEM), preferring a custom certificate. Raises StackdError."""
         for key in self._keys[host]:
             owner = self.owner(key)
             if owner is not None and (given := given_chain(self._view, owner, self._routes[owner.id][key], self._open_blob)):
@@ -181,7 +181,7 @@ class Sites:
         )
 
     def _look_at_service(self, id: ServiceId) -> set[str]:
-        """The names that have come to a service, or left it, or mean something else there."""
+        """Update a service's routes, and return the keys that were added, removed or changed."""
         service = self._view.services.get(id)
         routes = routes_of(self._view, service) if service is not None and not service.removing else ()
         present = {f"{route.host}{route.path}": route for route in routes}
@@ -204,7 +204,7 @@ class Sites:
         return changed
 
     def _look_at_task(self, id: TaskId) -> set[str]:
-        """The names behind which a task has come, gone or moved."""
+        """Update a task's backend, and return the keys of the routes whose backends changed."""
         task = self._view.tasks.get(id)
         if task is None:
             found = [service for service, places in self._places.items() if id in places]
@@ -220,7 +220,7 @@ class Sites:
         return set(self._routes[task.service_id]) if place != before else set()
 
     def _place(self, task: Task) -> _Place | None:
-        """None if it takes no requests, or is on no network where entry nodes are."""
+        """Return a task's backend, or None if the task accepts no requests or shares no network with the ingress nodes."""
         runs = self._view.status_of(task.id).state is TaskState.RUNNING and task.desired <= TaskState.COMPLETE
         if not runs or self._hosts.get(task.node_id, ("", True))[1]:
             return None
@@ -233,5 +233,5 @@ def _is_by_tls(cluster: Cluster | None) -> bool:
 
 
 def _standing(status: NodeStatus) -> tuple[str, bool]:
-    """Where others reach the tasks of a node, and whether it is down."""
+    """Return the address at which other nodes reach a node's tasks, and whether the node is down."""
     return host_of(status), is_down(status)

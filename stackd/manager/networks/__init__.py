@@ -1,1 +1,1 @@
-"""TODO: say in one sentence what this package does."""
+"""Network state sent to nodes: overlay endpoints, the routing mesh, attached containers and connection draining."""

@@ -1,13 +1,13 @@
-"""The nodes that send connections to tasks on others, and how far each has followed what it was told. Pure.
+"""Tracking of which network updates each routing node has acknowledged. Pure.
 
-A task ends without losing a request if things happen in this order:
+A task stops without losing a request if events happen in this order:
 
-1. an entry of the log says that it is to stop; others of its service run and take its clients
-2. every node of the audience has that in its kernel, and says so
-3. the task's own node hears that it is to stop: it leads no new connection there, waits for those that are open, and stops it
+- A log entry marks the task for shutdown, while other tasks of its service run and can take its clients.
+- Every node that routes to other nodes applies the change in its kernel and acknowledges it.
+- The task's node is told to stop the task. It routes no new connections there, waits for the open ones, and stops it.
 
-What sends connections is a node's kernel, with or without a daemon. So a node that is out of touch goes on as it was told
-last, and is waited for like any other. One that is down is not, and one that has used up the patience only once it is back.
+A node's kernel routes connections even without a daemon, so a disconnected node is waited for like any other. A down node is
+not waited for. A node that has timed out is waited for again only after it has caught up.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ from stackd.engine.state.view import View
 
 
 class Confirmations:
-    """How far one node is: which entries of the log it has been told of, and what of that is in its kernel."""
+    """One node's progress: the log indexes whose changes were sent to it, and those that it has applied in its kernel."""
 
     def __init__(self) -> None:
         self._noted = 0
@@ -31,11 +31,11 @@ class Confirmations:
         self._number = 0
 
     def note(self, index: int) -> None:
-        """The entry `index` has changed something that the node has to be told."""
+        """Record that the log entry `index` changed something that must be sent to the node."""
         self._noted = index
 
     def send(self) -> int:
-        """All that was noted is about to be sent; the number that the node will confirm."""
+        """Mark all recorded changes as sent, and return the barrier number that the node will acknowledge."""
         self._number += 1
         self._sent[self._number] = self._noted
         return self._number
@@ -46,52 +46,52 @@ class Confirmations:
 
     @property
     def is_behind(self) -> bool:
-        """Whether something was noted that hasn't been sent."""
+        """Return True if a recorded change has not been sent yet."""
         return self._noted > max(self._confirmed, *self._sent.values(), 0)
 
     @property
     def settled(self) -> float:
-        """Everything up to this entry is in the node's kernel; -1 as long as it hasn't confirmed what it was told first."""
+        """Return the log index up to which the node's kernel is current: infinity if fully, -1 before the first ack."""
         return math.inf if self._confirmed >= self._noted else self._confirmed
 
 
 Present = Mapping[NodeId, Confirmations]
-"""The nodes of the audience that are in touch."""
+"""Progress of the connected routing nodes, by node ID."""
 
 
 class Audience:
-    """What is to be known beside those that are in touch."""
+    """Computes cluster-wide ack progress, taking disconnected and timed-out nodes into account."""
 
     def __init__(self) -> None:
         self._away: set[NodeId] = set()
         self._late: set[NodeId] = set()
 
     def leave(self, node_id: NodeId) -> None:
-        """The node is out of touch; its kernel goes on as it is."""
+        """Record that a node is disconnected. Its kernel keeps routing with its last state."""
         self._away.add(node_id)
 
     def come(self, node_id: NodeId) -> None:
-        """The node is in touch again; what it has confirmed says how far it is."""
+        """Record that a node has reconnected, so that its own acks count again."""
         self._away.discard(node_id)
 
     def drop(self, node_id: NodeId) -> None:
-        """The node is down, or was removed: it is waited for no more."""
+        """Stop waiting for a node that is down or was removed."""
         self._away.discard(node_id)
         self._late.discard(node_id)
 
     def is_several(self, present: Present) -> bool:
-        """Whether there is more than one. One alone hears of everything in its order."""
+        """Return True if there are several routing nodes. A single node needs no draining, because it gets updates in order."""
         return len(self._away | present.keys()) > 1
 
     def settled(self, present: Present) -> float:
-        """The entry up to which all have followed."""
+        """Return the highest log index that all awaited nodes have acknowledged."""
         self._late -= {node for node, one in present.items() if one.settled == math.inf}
         if self._away - self._late:
             return -1
         return min((one.settled for node, one in present.items() if node not in self._late), default=math.inf)
 
     def give_up(self, present: Present, index: int) -> set[NodeId]:
-        """Wait no more for those that haven't followed up to this entry, until they have caught up; who that is."""
+        """Stop waiting for nodes that have not acknowledged `index`, until they catch up. Return the newly timed-out nodes."""
         late = self._away | {node for node, one in present.items() if one.settled < index}
         news = late - self._late
         self._late |= late
@@ -99,7 +99,7 @@ class Audience:
 
 
 def served_by_others(view: View, stopping: Iterable[Task]) -> list[TaskId]:
-    """Of tasks that are to stop, those that may have clients, and whose clients others can take."""
+    """Return the stopping tasks that may have clients and whose service has another running task to take them."""
     relieved: dict[ServiceId, bool] = {}
     found = []
     for task in stopping:
@@ -114,7 +114,7 @@ def served_by_others(view: View, stopping: Iterable[Task]) -> list[TaskId]:
 
 
 def is_to_end(view: View, task: Task) -> bool:
-    """Whether it runs, and is to stop."""
+    """Return True if the task is running but its desired state is to stop."""
     return task.desired > TaskState.COMPLETE and view.status_of(task.id).state is TaskState.RUNNING
 
 

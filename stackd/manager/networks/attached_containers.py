@@ -1,4 +1,4 @@
-"""Containers that are no tasks, on networks of the cluster: what their nodes ask for, and what people see of them."""
+"""Standalone containers attached to cluster networks: their RPC handlers and public views."""
 
 from __future__ import annotations
 
@@ -18,14 +18,14 @@ from stackd.manager.core.writer import Writer
 
 
 class GuestDesk:
-    """Gives containers their places, and takes them back."""
+    """RPC handlers that allocate and release the network addresses of attached containers."""
 
     def __init__(self, writer: Writer) -> None:
         self._writer = writer
 
     @answers(cluster.ATTACH_CONTAINER)
     async def attach(self, request: cluster.AttachContainerRequest, caller: Caller) -> AttachmentView:
-        """Raises what admission refuses with."""
+        """Attach a container to a network. Raises Refused or NotFound if the engine rejects the request."""
         command = AttachContainer(
             network=request.network,
             container=TaskId(request.container),
@@ -52,14 +52,14 @@ class GuestDesk:
 
 
 def _checked(node: str, caller: Caller) -> NodeId:
-    """A node speaks for its own containers alone."""
+    """Return the node ID after checking that a calling node acts only for its own containers."""
     if caller.principal.kind is PrincipalKind.NODE and caller.principal.name != node:
-        raise Refused("api.access.denied", f"node {caller.principal.name} may not speak for node {node}")
+        raise Refused("api.access.denied", f"node {caller.principal.name} may not act for node {node}")
     return NodeId(node)
 
 
 def attachments_to(view: View, network: Network) -> tuple[AttachmentView, ...]:
-    """The containers on a network that are no tasks, by name."""
+    """Return the standalone containers attached to a network, sorted by name."""
     found = sorted(view.guests.values(), key=lambda guest: (guest.name, guest.id))
     return tuple(_view(view, guest, network) for guest in found if any(one.network == network.id for one in guest.attachments))
 

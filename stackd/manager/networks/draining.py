@@ -1,6 +1,6 @@
-"""Tasks that are to stop, and don't hear of it yet: first every node that may send them connections has to know better.
+"""Connection draining: delays a task's shutdown until every node has stopped sending it new connections.
 
-`audience` has the order of events. The wait is bounded: a node that doesn't answer keeps no task.
+See `acks.py` for the order of events. The wait is bounded, so an unresponsive node cannot keep a task running.
 """
 
 from __future__ import annotations
@@ -19,12 +19,13 @@ from stackd.manager.networks.acks import Audience, Present, is_to_end, served_by
 log = logging.getLogger(__name__)
 
 PATIENCE_SECONDS = 15.0
-"""Nodes confirm within some ten milliseconds; a daemon that is started anew takes seconds on a busy host. One that takes longer
-than this is about to be down."""
+"""Maximum wait for acks. Nodes normally respond in tens of milliseconds, and a restarting daemon takes seconds on a busy host.
+A slower node is about to be marked down.
+"""
 
 
 class Withdrawals:
-    """Those of one leader."""
+    """Holds back the shutdown of tasks that are being drained, for one leader term."""
 
     def __init__(
         self, view: View, acks: Callable[[], Present], has_ingress_node: Callable[[], bool], release: Callable[[TaskId], None]
@@ -42,7 +43,7 @@ class Withdrawals:
         self._took = Latest()
 
     def __contains__(self, task_id: object, /) -> bool:
-        """Whether the task's node is to keep it running for now."""
+        """Return True if the task is being drained and must keep running for now."""
         return task_id in self._held
 
     def settled(self) -> float:
@@ -82,17 +83,19 @@ class Withdrawals:
         asyncio.get_running_loop().call_later(PATIENCE_SECONDS, self._lose_patience, held, index)
 
     def note(self, index: int) -> None:
-        """The entry `index` has changed where connections go: see how long that takes. While a node is out of touch that would
-        say how long it is away."""
+        """Start timing the propagation of the routing change in entry `index`.
+
+        Nothing is measured while a node is disconnected, because that would measure its absence.
+        """
         if self._acks() and 0 <= self.settled() < index:
             self._told_at[index] = asyncio.get_running_loop().time()
 
     def seconds(self, share: float) -> float:
-        """Within which time this share of the last changes was in the kernel of all nodes."""
+        """Return the quantile `share` of the time that recent changes took to reach every node's kernel."""
         return self._took.within(share)
 
     def look(self) -> None:
-        """A node has confirmed something, or is gone."""
+        """Release the tasks that are fully drained. Call this after a node sends an ack or goes away."""
         if self._held or self._told_at:
             settled, now = self.settled(), asyncio.get_running_loop().time()
             for index in [index for index in self._told_at if index <= settled]:
@@ -103,7 +106,7 @@ class Withdrawals:
         if any(task in self._held for task in tasks):
             late = self._tracker.give_up(self._acks(), index)
             if late and not self.is_stopping:
-                log.warning("tasks stop though nodes may still send them clients: nodes=%s", ",".join(sorted(late)))
+                log.warning("connection draining timed out, stopping tasks anyway: nodes=%s", ",".join(sorted(late)))
             self.look()
 
     def _let_go(self, tasks: Iterable[TaskId]) -> None:

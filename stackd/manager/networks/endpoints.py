@@ -1,8 +1,8 @@
-"""Which tasks are on which networks, as the nodes are told: by those of each node, and by all that others can reach.
+"""Index of the tasks on each overlay network, both per node and across the cluster.
 
-A task of another node is a member from when it has a node until its addresses are free, so that its answers find their way. It
-gets new connections while it runs, as long as its node isn't known to be down. One that is down may just be cut off from the
-managers: what runs there still reaches the others.
+A remote task is a member from its assignment until its addresses are released, so that its replies can be routed. It receives
+new connections while it is running and its node is not down. A down node may only be cut off from the managers, so its tasks
+can still reach the others.
 """
 
 from __future__ import annotations
@@ -27,25 +27,25 @@ from stackd.net.desired_state import Member, Peer
 from stackd.net.overlay.wireguard import inner_address
 
 Place = tuple[NetworkId, ServiceId]
-"""A service on a network."""
+"""Key of a service on a network."""
 
 Part = tuple[ServiceId, TaskId]
-"""A task of a service on a network."""
+"""Key of one task of a service, within a network."""
 
 ITSELF = TaskId("")
-"""In place of a task: the service itself."""
+"""Task ID placeholder that refers to the service itself."""
 
 WHOLE: Part = (ServiceId(""), ITSELF)
-"""The network itself, with all services."""
+"""Marker for a change to the whole network, including all its services."""
 
 KEYS: Part = (ServiceId(""), TaskId("keys"))
-"""The keys of nodes, for all encrypted networks; the networks themselves are as they were."""
+"""Marker for a change to the nodes' WireGuard keys, which affects all encrypted networks but not their members."""
 
 Change = tuple[NetworkId, Part]
 
 
 class Members:
-    """The tasks of any number of nodes, by network and service."""
+    """Index of member tasks by network and service."""
 
     def __init__(self) -> None:
         self._places: dict[TaskId, Mapping[Place, Member]] = {}
@@ -53,7 +53,7 @@ class Members:
 
     @property
     def networks(self) -> Set[NetworkId]:
-        """Those that have a task."""
+        """Return the networks that have at least one member."""
         return self._members.keys()
 
     def of(self, network: NetworkId, service: ServiceId) -> Iterable[Member]:
@@ -64,7 +64,7 @@ class Members:
         return self._members.get(network, {}).get(service, {}).get(task_id)
 
     def put(self, task_id: TaskId, present: Mapping[Place, Member]) -> set[Change]:
-        """This is where a task is a member now; returns where that is news."""
+        """Replace a task's memberships, and return those that changed."""
         before = self._places.pop(task_id, {})
         if present:
             self._places[task_id] = present
@@ -83,13 +83,13 @@ class Members:
 
 
 class Everywhere:
-    """The tasks on all nodes whose networks lead to others."""
+    """Cluster-wide index of the tasks on all nodes that support multi-host networks."""
 
     def __init__(self, view: View) -> None:
         self._view = view
         self._hosts: dict[NodeId, str] = {}
         self._keys: dict[NodeId, tuple[str, str]] = {}
-        """The one that counts, and the next one."""
+        """Each node's current and next WireGuard public key."""
         self._encrypted: dict[NetworkId, bool] = {}
         self._down: set[NodeId] = set()
         self._members = Members()
@@ -99,7 +99,7 @@ class Everywhere:
 
     @property
     def peers(self) -> tuple[Peer, ...]:
-        """The nodes that can encrypt."""
+        """Return the nodes that have a WireGuard key."""
         return tuple(
             Peer(host=self._hosts[node], key=key, next=coming)
             for node, (key, coming) in sorted(self._keys.items())
@@ -107,14 +107,14 @@ class Everywhere:
         )
 
     def _host(self, node_id: NodeId, network: NetworkId) -> str:
-        """Where others reach the tasks of a node on a network; "" if they don't."""
+        """Return the address at which other nodes reach a node's tasks on a network, or "" if they cannot."""
         host = self._hosts.get(node_id, "")
         if not host or not self._is_encrypted(network):
             return host
         return inner_address(host) if node_id in self._keys else ""
 
     def _is_encrypted(self, network: NetworkId) -> bool:
-        """Also of a network that was removed while tasks are still stopping there. One that was never seen may be."""
+        """Return True if a network is encrypted or unknown. The answer is remembered while a removed network's tasks stop."""
         status = self._view.network_statuses.get(network)
         known = self._view.networks.get(status.name) if status is not None else None
         if known is not None and known.id == network:
@@ -122,18 +122,18 @@ class Everywhere:
         return self._encrypted.get(network, True)
 
     def elsewhere(self, network: NetworkId, service: ServiceId, node_id: NodeId) -> list[Member]:
-        """The tasks of a service that this node can reach on others."""
+        """Return a service's tasks on other nodes that this node can reach."""
         if not self._host(node_id, network):
             return []
         return [member for member in self._members.of(network, service) if member.node_id != node_id]
 
     def one_elsewhere(self, network: NetworkId, part: Part, node_id: NodeId) -> Member | None:
-        """A task if this node can reach it on another one."""
+        """Return one task if it is on another node that this node can reach, else None."""
         member = self._members.one(network, part) if self._host(node_id, network) else None
         return member if member is not None and member.node_id != node_id else None
 
     def notice(self, changes: Changes) -> set[Change]:
-        """An entry was applied: where tasks have come, gone or changed."""
+        """Update the index from an applied entry, and return the memberships that changed."""
         changed: set[Change] = set()
         tasks: dict[TaskId, None] = {}
         for row in changes.puts:
@@ -186,7 +186,7 @@ class Everywhere:
             self._hosts.pop(node_id, None)
         changed = {change for one in holders_on(self._view, node_id) for change in self._look_at_task(one.id)}
         changed |= self._look_at_entry(node_id)
-        return changed | rekeyed | {(network, WHOLE) for network, _ in changed}  # the node itself may reach others from now on
+        return changed | rekeyed | {(network, WHOLE) for network, _ in changed}  # the node may now reach other nodes too
 
     def _look_at_task(self, task_id: TaskId) -> set[Change]:
         task = holder(self._view, task_id)
@@ -204,33 +204,33 @@ class Everywhere:
 
 
 def host_of(status: NodeStatus | None) -> str:
-    """Where other nodes reach the tasks of a node; "" if they don't."""
+    """Return the address at which other nodes reach a node's tasks, or "" if they cannot."""
     if status is None or not {KNOWS_NETWORKS, SPANS_NETWORKS} <= set(status.description.features):
         return ""
     return address_of(status)
 
 
 def is_down(status: NodeStatus | None) -> bool:
-    """Whether a node gets no new connections. One that is out of touch for a moment isn't down."""
+    """Return True if a node is down and must get no new connections. A briefly disconnected node is not down."""
     return status is not None and status.state is NodeState.DOWN
 
 
 def address_of(status: NodeStatus) -> str:
-    """Where other nodes reach this one; "" if they can't."""
+    """Return the IP address at which other nodes reach a node, or "" if it has none."""
     try:
         address = ip_address(status.address)
     except ValueError:
-        return ""  # a cluster of one, or a host that is known by its name alone
+        return ""  # a standalone node, or a host known only by name
     return "" if address.is_loopback or address.is_unspecified else str(address)
 
 
 def holder(view: View, id: TaskId) -> Task | Guest | None:
-    """Who may be on networks: a task, or a container that somebody has attached. That one is a service of its own."""
+    """Return the task or attached container with this ID. An attached container counts as a service of its own."""
     return view.tasks.get(id) or view.guests.get(id)
 
 
 def holders_on(view: View, node_id: NodeId) -> Iterable[Task | Guest]:
-    """All of one node."""
+    """Return all tasks and attached containers of a node."""
     return (*view.tasks_of_node(node_id), *view.guests_on(node_id))
 
 
@@ -240,7 +240,7 @@ def is_running(view: View, id: TaskId) -> bool:
 
 
 def memberships(view: View, task: Task | Guest) -> dict[Place, Member]:
-    """Where a task is a member, as its own node is told."""
+    """Return a task's network memberships, as they are sent to its own node."""
     if isinstance(task, Guest):
         return {(one.network, ServiceId(task.id)): _guest_member(task, one) for one in task.attachments}
     if not task.attachments or not task.node_id:
@@ -254,7 +254,7 @@ def memberships(view: View, task: Task | Guest) -> dict[Place, Member]:
 
 
 def _hostname(view: View, task: Task) -> str:
-    """The one that the service names; a template is filled in on the node alone."""
+    """Return the host name set in the task's spec, or "" for a template, which only the node can expand."""
     row = view.specs.get(task.spec)
     name = row.spec.container.hostname if row is not None else ""
     return "" if "{{" in name else name
@@ -279,5 +279,5 @@ def _member(task: Task, attachment: Attachment, hostname: str) -> Member:
 
 
 def bare(attachment: Attachment | None) -> tuple[str, str]:
-    """The addresses of an attachment without their prefixes."""
+    """Return an attachment's IPv4 and IPv6 addresses without prefix lengths."""
     return (attachment.v4.partition("/")[0], attachment.v6.partition("/")[0]) if attachment is not None else ("", "")

@@ -1,8 +1,8 @@
-"""What one agent has been told of its networks, and what it has to be told next.
+"""Computation of the network updates for one agent, by comparison with what was already sent. No I/O.
 
-Synchronous and without I/O, as `assignments` is. What is the same for every node, names and virtual addresses, is kept once, in
-the `Directory`, and compared when an entry may have changed it. A node hears of the networks that its tasks are on: of every
-service there, and of the tasks that its own can reach. Where the kernel has no way between nodes these are its own.
+Service names and virtual IPs are the same for every node, so they are kept once in the `NetworkDirectory`. A node is sent the
+networks that its tasks are attached to, with all their services and the tasks that it can reach. Without overlay support in the
+kernel, those are only its own tasks.
 """
 
 from __future__ import annotations
@@ -34,11 +34,11 @@ from stackd.manager.networks.proxy_endpoints import ENTRY, ENTRY_SERVICE, guest_
 from stackd.net.desired_state import Known, Member, NetworkIntent, NetworkService, NodeNetworks, Peer, Subnet, known_after
 
 Changed = Mapping[NetworkId, Set[Part]]
-"""The services and tasks that have changed, by network; `WHOLE` among them says that the network itself has."""
+"""The changed services and tasks, by network. `WHOLE` marks a change to the network itself."""
 
 
 class Directory:
-    """Every network, and every service on it; without tasks, but for those that all nodes can reach."""
+    """Cluster-wide index of networks and their services. It includes only those tasks that other nodes can reach."""
 
     def __init__(self, view: View) -> None:
         self._view = view
@@ -62,7 +62,7 @@ class Directory:
         return self._services.get(network, {})
 
     def notice(self, changes: Changes) -> Changed:
-        """An entry was applied: what it has changed here."""
+        """Update the index from an applied entry, and return what changed."""
         changed: dict[NetworkId, set[Part]] = {}
         for network, part in self.everywhere.notice(changes):
             changed.setdefault(network, set()).add(part)
@@ -94,10 +94,10 @@ class Directory:
         return changed
 
     def _look_at_network(self, id: NetworkId, name: str) -> bool:
-        """Whether it is another one than before."""
+        """Update one network, and return True if it changed."""
         status, network = self._view.network_statuses.get(id), self._view.networks.get(name)
         if status is None or network is None or network.id != id:
-            return False  # it stays as it was for the tasks that are still there
+            return False  # keep the last state for tasks that are still attached
         present = NetworkIntent(
             id=id,
             name=network.name,
@@ -120,7 +120,7 @@ class Directory:
             services.pop(ENTRY, None)
 
     def _look_at_service(self, id: ServiceId) -> list[NetworkId]:
-        """The networks on which it is now another one than before."""
+        """Update one service, and return the networks on which it changed."""
         present = dict(self._entries(id))
         before = self._places.get(id, frozenset())
         changed = [network for network in before if network not in present]
@@ -159,7 +159,7 @@ class Directory:
 
 
 class NodeNews:
-    """The networks of one session with the agent of `node_id`."""
+    """Network state of one session with the agent of `node_id`."""
 
     def __init__(self, view: View, node_id: NodeId, directory: Directory) -> None:
         self._view = view
@@ -173,7 +173,7 @@ class NodeNews:
         self._changed: set[Change] = set()
 
     def complete(self) -> NodeNetworks:
-        """The opening of a session: all networks of the node."""
+        """Return the message that opens a session, with all of the node's networks."""
         for one in holders_on(self._view, self._node_id):
             self._look_at(one.id)
         self._look_at(guest_of(self._node_id))
@@ -186,7 +186,7 @@ class NodeNews:
         return known_after({}, NodeNews(self._view, self._node_id, self._directory).complete())
 
     def mark(self, changed: Changed) -> bool:
-        """Services have changed: whether that concerns the node. It costs what the node has networks, however many changed."""
+        """Record changed services, and return True if they affect this node. The cost depends only on the node's networks."""
         guest = guest_of(self._node_id)
         if any((ENTRY, guest) in parts for parts in changed.values()):
             self._look_at(guest)
@@ -195,7 +195,7 @@ class NodeNews:
         return bool(ours)
 
     def changes(self, touched: Iterable[TaskId]) -> NodeNetworks | None:
-        """What the agent has to be told now that these tasks may have changed; None if nothing."""
+        """Return the update for the recorded changes and these possibly changed tasks, or None if there is none."""
         for task_id in touched:
             self._look_at(task_id)
         changed, self._changed = self._changed, set()
@@ -214,7 +214,7 @@ class NodeNews:
         return self._message(complete=False, networks=networks, dropped=dropped)
 
     def _peers(self) -> tuple[tuple[Peer, ...], int]:
-        """The nodes that encrypt, if this one has to, and how often they were asked for new keys."""
+        """Return the WireGuard peers and the key rotation counter, or nothing if the node has no encrypted network."""
         heads = (self._directory.network(network) for network in self._own.networks)
         if not any(head is not None and head.encrypted for head in heads):
             return (), 0
@@ -224,7 +224,7 @@ class NodeNews:
         return tuple(sorted(self._view.guests_on(self._node_id), key=lambda guest: guest.id))
 
     def knows(self, task_id: TaskId) -> bool:
-        """Whether the agent looks after this container, which is no task."""
+        """Return True if the ID is that of an attached container that was sent to the agent."""
         return any(guest.id == task_id for guest in self._told_guests)
 
     def _message(
@@ -254,7 +254,7 @@ class NodeNews:
         return msgspec.structs.replace(head, services=tuple(self._with_members(head, service) for service in ordered))
 
     def _part(self, network: NetworkId, parts: set[Part]) -> NetworkIntent | None:
-        """A network with what has changed of it."""
+        """Return a partial network that contains only its changed services and tasks."""
         head, services = self._directory.network(network), self._directory.services(network)
         if head is None:
             return None
@@ -269,7 +269,7 @@ class NodeNews:
         )
 
     def _with_changed(self, network: NetworkIntent, service: NetworkService, tasks: set[TaskId]) -> NetworkService:
-        """A service with those of its tasks that have changed, or with all if it has changed itself."""
+        """Return a service with only its changed tasks, or with all tasks if the service itself changed."""
         if ITSELF in tasks:
             return self._with_members(network, service)
         found = {task: self._member(network, (service.id, task)) for task in sorted(tasks)}
@@ -294,7 +294,7 @@ class NodeNews:
         return msgspec.structs.replace(service, members=tuple(sorted(members, key=lambda member: member.task_id)))
 
     def _look_at(self, task_id: TaskId) -> None:
-        """Bring up to date where a task is a member."""
+        """Update the memberships of one of the node's own tasks."""
         if task_id == guest_of(self._node_id):
             attachments = self._directory.everywhere.doorways.of(self._node_id)
             self._changed |= self._own.put(task_id, members_of(attachments, self._node_id))

@@ -1,4 +1,4 @@
-"""Entry nodes on the networks of tasks: members there like any task, so that answers find their way."""
+"""Proxy endpoints: the addresses of ingress proxies on overlay networks. They are members like tasks, so replies route back."""
 
 from __future__ import annotations
 
@@ -10,18 +10,18 @@ from stackd.engine.state.view import View
 from stackd.net.desired_state import Member, NetworkService
 
 ENTRY = ServiceId("entry")
-"""Stands for all entry nodes, as the service that they would be."""
+"""ID of the pseudo-service to which all ingress proxies belong."""
 
 ENTRY_SERVICE = NetworkService(id=ENTRY, name="entry.stackd", stack="")
 
 
 def guest_of(node_id: NodeId) -> TaskId:
-    """Stands for an entry node's proxy, as the task that it would be."""
+    """Return the pseudo task ID of a node's ingress proxy."""
     return TaskId(f"entry-{node_id}")
 
 
 class Doorways:
-    """What entry nodes have on each network."""
+    """Index of the proxy endpoints on each network."""
 
     def __init__(self, view: View) -> None:
         self._known = {status.id: status.doorways for status in view.network_statuses.values() if status.doorways}
@@ -30,12 +30,12 @@ class Doorways:
         return self._known.get(network, ())
 
     def of(self, node_id: NodeId) -> tuple[Attachment, ...]:
-        """The addresses of an entry node, in the order of the networks."""
+        """Return the network attachments of a node's ingress proxy, sorted by network."""
         found = (one.attachment for _, doorways in sorted(self._known.items()) for one in doorways if one.node_id == node_id)
         return tuple(found)
 
     def notice(self, changes: Changes) -> set[tuple[NetworkId, NodeId]]:
-        """An entry was applied: which entry nodes have come to a network, or left it."""
+        """Update the index from an applied entry, and return the (network, node) pairs whose proxy endpoint changed."""
         present = {row.id: row.doorways for row in changes.puts if isinstance(row, NetworkStatus)}
         present |= {NetworkId(key): () for table, key in changes.deletes if table == "network_statuses"}
         changed: set[tuple[NetworkId, NodeId]] = set()
@@ -50,7 +50,7 @@ class Doorways:
 
 
 def members_of(attachments: tuple[Attachment, ...], node_id: NodeId) -> dict[tuple[NetworkId, ServiceId], Member]:
-    """An entry node as a member of its networks."""
+    """Return the network memberships of a node's ingress proxy."""
     return {
         (one.network, ENTRY): Member(
             task_id=guest_of(node_id),

@@ -1,6 +1,6 @@
-"""Which published ports each node answers for the whole cluster, and where their tasks are. Synchronous and without I/O.
+"""The routing mesh's published ports and the nodes that run their tasks. No I/O.
 
-A port that is published on one address of the hosts, or in `host` mode, belongs to the nodes of its tasks.
+A port that is published on a specific host address or in `host` mode is not in the mesh. Only the nodes of its tasks serve it.
 """
 
 from __future__ import annotations
@@ -20,22 +20,24 @@ from stackd.net.routing_mesh.desired_state import Entrance, NodeEntrances, Share
 from stackd.spec.stack import PublishMode
 
 Door = tuple[str, int]
-"""A published port: ("tcp", 8080)."""
+"""Key of a published port, such as ("tcp", 8080)."""
 
 ALL: Door = ("", 0)
-"""Stands for every port, since hosts have come or gone."""
+"""Marker meaning that all ports changed, because a node joined or left the mesh."""
 
 _ANY_ADDRESS = ("", "0.0.0.0")
 
 
 class Entrances:
-    """The ports of the cluster, with the running tasks behind each."""
+    """Index of the routing mesh's ports and the running tasks behind each port."""
 
     def __init__(self, view: View) -> None:
         self._view = view
         self._hosts: dict[NodeId, str] = {}
         self._down: set[NodeId] = set()
-        """They get no connections, but may send some: perhaps they are only cut off from the managers."""
+        """Down nodes. They receive no connections but may still send some, because they may only be cut off from the
+        managers.
+        """
         self._doors: dict[TaskId, frozenset[Door]] = {}
         self._tasks: dict[Door, dict[TaskId, str]] = {}
         self._services: dict[Door, str] = {}
@@ -43,7 +45,7 @@ class Entrances:
             self._look_at_node(status.id)
 
     def notice(self, changes: Changes) -> set[Door]:
-        """An entry was applied: the ports that lead elsewhere now."""
+        """Update the index from an applied entry, and return the ports whose backends changed."""
         changed: set[Door] = set()
         tasks: dict[TaskId, None] = {}
         for row in changes.puts:
@@ -66,7 +68,7 @@ class Entrances:
         return changed
 
     def told(self, node_id: NodeId, doors: Iterable[Door] = (ALL,)) -> NodeEntrances:
-        """What a node is told of these ports."""
+        """Return the message that sends these ports to a node."""
         wanted = set(doors)
         complete = ALL in wanted
         return NodeEntrances(
@@ -96,7 +98,7 @@ class Entrances:
         return {ALL}
 
     def _look_at_task(self, task_id: TaskId) -> set[Door]:
-        """The ports that it has come to, left, or changed its host at."""
+        """Update one task, and return the ports on which it was added, removed or moved to another host."""
         task = self._view.tasks.get(task_id)
         host = self._hosts.get(task.node_id, "") if task is not None and task.node_id not in self._down else ""
         present = frozenset(self._doors_of(task)) if task is not None and host else frozenset()
@@ -114,7 +116,7 @@ class Entrances:
         return changed
 
     def _doors_of(self, task: Task) -> Iterator[Door]:
-        """Where a task takes new connections."""
+        """Yield the mesh ports on which a task accepts new connections."""
         row, service = self._view.specs.get(task.spec), self._view.services.get(task.service_id)
         if row is None or not row.spec.ports or service is None or task.desired > TaskState.COMPLETE:
             return
@@ -128,14 +130,14 @@ class Entrances:
             place = port.protocol, port.target
             number = port.published or lasting.get(place, 0)
             if number != (port.published or chosen.get(place, number)):
-                continue  # started beside the one before it, the task couldn't have the service's number
+                continue  # a start-first replacement could not bind the service's port
             if port.mode is PublishMode.INGRESS and port.host_ip in _ANY_ADDRESS and number:
                 self._services[port.protocol, number] = service.name
                 yield port.protocol, number
 
 
 def _host_of(status: NodeStatus | None) -> str:
-    """Where other nodes lead connections; "" if they can't. Ports that are published on all addresses are those of IPv4."""
+    """Return the address to which other nodes forward mesh traffic, or "" if they cannot. The mesh is IPv4 only."""
     if status is None or LEADS_PORTS_ON not in status.description.features:
         return ""
     address = address_of(status)

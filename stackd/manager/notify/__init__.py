@@ -1,1 +1,1 @@
-"""TODO: say in one sentence what this package does."""
+"""Notifications about sources and deployments, sent to users and as commit statuses to git forges."""

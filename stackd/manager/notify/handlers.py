@@ -1,5 +1,4 @@
-"""Sending a test message to everybody who is named for a source: an address that is wrong should be known before it is
-needed."""
+"""Handler that sends a test notification to all targets of a source, so that a wrong address is found before it matters."""
 
 from __future__ import annotations
 
@@ -18,7 +17,7 @@ from stackd.notify.targets import deliver
 
 
 class NewsDesk:
-    """`off_loop` calls a blocking function where it doesn't hold up the loop."""
+    """RPC handler for test notifications. `off_loop` runs a blocking function in a thread."""
 
     def __init__(
         self,
@@ -34,16 +33,18 @@ class NewsDesk:
 
     @answers(api.TRY_NEWS)
     async def try_news(self, request: api.TryNewsRequest, caller: Caller) -> api.TryNewsView:
-        """Raises NotFound if there is no such source, or if it names nobody."""
+        """Send a test notification. Raises NotFound if the source does not exist or has no notification targets."""
         status = self._view().source_statuses.get(request.name)
         if request.name not in self._view().sources:
-            raise NotFound("source.not_found", f'there is no source "{request.name}"', hint="`stackd source ls` lists them")
+            raise NotFound(
+                "source.not_found", f'there is no source "{request.name}"', hint="run `stackd source ls` to list sources"
+            )
         recipients = status.outlets.recipients if status is not None else ()
         names = tuple(dict.fromkeys(secret for one in recipients for secret in one.secrets))
         if not names:
-            hint = "`notify: [NAME]` in its .stackd.yaml names a secret with an address"
-            raise NotFound("news.nobody", f"the settings of {request.name} name nobody to tell", hint=hint)
-        news = News(event="test", subject=request.name, what="this is a test", why=f"{caller.principal} has asked for it")
+            hint = "add `notify: [NAME]` to the source's .stackd.yaml, where NAME is a secret that contains the address"
+            raise NotFound("news.nobody", f"source {request.name} has no notification targets", hint=hint)
+        news = News(event="test", subject=request.name, what="this is a test", why=f"requested by {caller.principal}")
         items = tuple(await asyncio.gather(*(self._try(name, request.name, news) for name in names)))
         status = self._view().source_statuses.get(request.name)
         if status is not None and status.untold and not any(one.error for one in items):

@@ -1,7 +1,7 @@
-"""What there is to tell of a source, and what has been told. Pure.
+"""Pure functions that decide which notifications and commit statuses are due for a source.
 
-What isn't as it should be is found anew at each look; what was told is on record. So a new leader goes on where the last one
-was: at most the last message comes twice.
+Problems are recomputed on each pass, and sent notifications are stored. A new leader therefore continues where the previous one
+stopped, and repeats at most the last message.
 """
 
 from __future__ import annotations
@@ -25,13 +25,13 @@ from stackd.notify.commit_status import CommitStatus, Outcome
 from stackd.notify.message import News
 
 REPEAT_NS = HOUR
-"""The same failure is told at most this often."""
+"""Minimum interval between notifications about the same failure."""
 
 COMMITS_REMEMBERED = 10
-"""Commits whose statuses the forge has, and that may change yet."""
+"""Number of recent commits whose reported status is remembered, because it may still change."""
 
 _ENDLESS = ("approval", "held-back")
-"""Kinds of problems whose end is no news: somebody has seen to them."""
+"""Problem kinds that get no recovery notification, because a user resolved them."""
 
 _NO_FAULT_OF_THE_COMMIT = (
     "source.git.",
@@ -44,7 +44,7 @@ _NO_FAULT_OF_THE_COMMIT = (
 
 
 class Topic(NamedTuple):
-    """Something that isn't as it should be. `subject` is well again once there is no topic about it."""
+    """A current problem to notify about. `subject` has recovered once no topic refers to it."""
 
     key: str
     subject: str
@@ -52,14 +52,14 @@ class Topic(NamedTuple):
 
 
 class Situation(NamedTuple):
-    """`unsettled` are subjects that are neither well nor badly off: on their way, or failing for the first time."""
+    """A source's current problems. `unsettled` are subjects that are still rolling out or have failed only once."""
 
     topics: tuple[Topic, ...]
     unsettled: frozenset[str] = frozenset()
 
 
 def situation(view: View, source: Source) -> Situation:
-    """How things stand with a source, and with the services of its stacks."""
+    """Return the current problems of a source and of the services in its stacks."""
     latest = latest_of(view, source.name)
     is_open = source.suspension is not None or (latest is not None and latest.state is RevisionState.ROLLING)
     topics, unsettled = [], {f"source {source.name}"} if is_open else set()
@@ -68,8 +68,8 @@ def situation(view: View, source: Source) -> Situation:
         if found.level == ACT:
             event = "approval" if found.kind in _ENDLESS else "problem"
             waiting = [wait.stack for wait in shown.waits if wait.reason == WaitReason.APPROVAL]
-            for name in waiting if found.kind == "approval" and waiting else ("",):  # whoever is to hear of that stack
-                what = f"changes of {name} wait for an approval" if name else found.what
+            for name in waiting if found.kind == "approval" and waiting else ("",):  # each stack has its own recipients
+                what = f"changes to {name} are awaiting approval" if name else found.what
                 evidence = _evidence(view, source) if found.kind == "held" else ()
                 one = msgspec.structs.replace(found, stack=name, what=what, evidence=evidence)
                 topics.append(_topic(f"{found.kind}:{found.code}{name}", f"source {source.name}", event, one))
@@ -85,7 +85,7 @@ def situation(view: View, source: Source) -> Situation:
 
 
 def _evidence(view: View, source: Source) -> tuple[str, ...]:
-    """How the commit failed that the source isn't to come back to."""
+    """Return the task errors and last log lines of the failed commit that a source is held back from."""
     failed = [row for row in view.revisions.values() if source.hold is not None and row.label == source.hold.commit]
     evidence = max(failed, key=lambda row: row.created_at).evidence if failed else ()
     return tuple(line for one in evidence for line in (f"{one.task}: {one.message}", *one.last_lines))
@@ -107,14 +107,14 @@ def _topic(kind: str, subject: str, event: str, problem: ProblemView) -> Topic:
 
 
 class Due(NamedTuple):
-    """News to tell, each with the record to keep once that is done; and the records that need no telling."""
+    """Notifications to send, each with the record to store afterwards, and existing records to keep."""
 
     news: tuple[tuple[News, Told], ...]
     kept: tuple[Told, ...]
 
 
 def due(present: Situation, told: Iterable[Told], now: Instant) -> Due:
-    """What to tell, after what was `told`: each failure once, its return at most once an hour, and that it has passed."""
+    """Return the notifications that are due: each failure once, a recurrence at most hourly, and each recovery."""
     before = {one.key: one for one in told}
     news: list[tuple[News, Told]] = []
     kept: list[Told] = []
@@ -134,17 +134,17 @@ def due(present: Situation, told: Iterable[Told], now: Instant) -> Due:
         elif one.subject in troubled or one.key.startswith(_ENDLESS):
             kept.append(over)
         elif all(other.subject != one.subject for _, other in news):
-            news.append((News(event="recovered", subject=one.subject, what=f"{one.subject} is well again"), over))
+            news.append((News(event="recovered", subject=one.subject, what=f"{one.subject} has recovered"), over))
         else:
             kept.append(over)
     return Due(tuple(news), tuple(kept))
 
 
-# Statuses of commits.
+# Commit statuses.
 
 
 def statuses_due(view: View, source: Source, told: Iterable[Told]) -> tuple[tuple[CommitStatus, Told], ...]:
-    """The statuses that the forge hasn't yet, each with the record to keep once it has."""
+    """Return the commit statuses that the forge does not have yet, each with the record to store after posting it."""
     if source.kind is not SourceKind.GIT:
         return ()
     known = {one.subject: one for one in told if one.key.startswith(_STATUS)}
@@ -169,7 +169,7 @@ def without_statuses(told: Iterable[Told]) -> tuple[Told, ...]:
 
 
 def with_statuses(told: Iterable[Told], new: Iterable[Told]) -> tuple[Told, ...]:
-    """The records of statuses after some more, the oldest first; those that are long over are forgotten."""
+    """Merge new commit status records into the stored ones, oldest first, keeping only the most recent commits."""
     records = {one.subject: one for one in told if one.key.startswith(_STATUS)}
     for one in new:
         records.pop(one.subject, None)
@@ -187,7 +187,9 @@ def _status_of(view: View, source: Source, status: SourceStatus | None, commit: 
         if status.waits and (revision is None or revision.state is RevisionState.CONVERGED):
             return CommitStatus(commit, Outcome.WAITING, "; ".join(_waits(status)))
     if revision is None:
-        return CommitStatus(commit, *((Outcome.WAITING, "") if is_present else (Outcome.SUPERSEDED, "a newer commit has come")))
+        return CommitStatus(
+            commit, *((Outcome.WAITING, "") if is_present else (Outcome.SUPERSEDED, "superseded by a newer commit"))
+        )
     return CommitStatus(commit, _OUTCOMES.get(revision.state, Outcome.FAILED), revision.message)
 
 
@@ -202,5 +204,5 @@ _OUTCOMES = {
 
 def _waits(status: SourceStatus) -> Iterator[str]:
     for wait in status.waits:
-        what = "for an approval" if wait.reason is WaitReason.APPROVAL else "for its window"
-        yield f"{wait.stack or 'it'} waits {what}"
+        what = "for approval" if wait.reason is WaitReason.APPROVAL else "for its deployment window"
+        yield f"{wait.stack or 'the commit'} is waiting {what}"

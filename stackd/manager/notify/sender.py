@@ -1,6 +1,6 @@
-"""The leader's duty to tell people and forges what becomes of sources.
+"""The leader's delivery of notifications and commit statuses.
 
-What was told is stored once it has been sent. Where nobody answers, it is tried again each minute for an hour.
+A notification is recorded in the store after it was sent. A failed delivery is retried every minute for an hour.
 """
 
 from __future__ import annotations
@@ -30,26 +30,26 @@ from stackd.notify.targets import deliver
 log = logging.getLogger(__name__)
 
 SETTLE_SECONDS = 5.0
-"""What passes by itself within this time is no news, and what comes together is one message."""
+"""Debounce delay. Problems that resolve within it are not reported, and simultaneous events share one message."""
 
 LOOK_SECONDS = 60.0
-"""How often to look without a reason: a failure that has come back may be told by then, and who didn't answer asked again."""
+"""Interval between passes without a state change, for retries and for reporting recurring failures."""
 
 NEWSWORTHY = (Source, SourceStatus, Revision, Service, Rollout, TaskStatus)
-"""The records whose changes may be news."""
+"""Record types whose changes can trigger a notification."""
 
 _PAUSE = MINUTE
 _GIVE_UP = HOUR
 
 
 class Keys(Protocol):
-    """What this needs of the cluster's keys."""
+    """The cluster key operation needed to unseal secrets."""
 
     def open_blob(self, sealed: bytes, digest: BlobDigest) -> bytes: ...
 
 
 class _Attempts:
-    """What was tried for one source. `not_before` is when to go on with what hasn't succeeded."""
+    """Delivery attempts for one source. `not_before` is the time of the next retry."""
 
     def __init__(self) -> None:
         self.not_before = Instant(0)
@@ -57,19 +57,19 @@ class _Attempts:
         self._had: set[tuple[str, str]] = set()
 
     def begin(self, records: Iterable[Told], now: Instant) -> None:
-        """These are to be told; others that were have come to nothing."""
+        """Set the records that are due, and forget attempts for any others."""
         self._began = {key: self._began.get(key, now) for key in map(_key, records)}
         self._had = {(target, key) for target, key in self._had if key in self._began}
 
     def lacks(self, target: str, key: str) -> bool:
-        """Whether the target hasn't had this yet."""
+        """Return True if this notification has not been delivered to the target yet."""
         return (target, key) not in self._had
 
     def succeeded(self, target: str, key: str) -> None:
         self._had.add((target, key))
 
     def finished(self, troubles: Mapping[str, StackdError], now: Instant) -> set[str]:
-        """What needn't be tried again: it was told, or nobody will take it."""
+        """Return the keys that need no retry, because they were delivered, failed permanently or timed out."""
         done = {
             key
             for key, began in self._began.items()
@@ -80,7 +80,7 @@ class _Attempts:
 
 
 class Telling:
-    """`deliver` and `send` are blocking, and run in threads by `off_loop`."""
+    """Reconciler that sends due notifications. `deliver` and `send` block, so `off_loop` runs them in threads."""
 
     def __init__(
         self,
@@ -101,7 +101,7 @@ class Telling:
         self._attempts: defaultdict[str, _Attempts] = defaultdict(_Attempts)
 
     async def look(self) -> None:
-        """Tell what there is to tell. Raises StackdError if that can't be stored."""
+        """Send all due notifications. Raises StackdError if the results cannot be stored."""
         if not any(status.outlets != Outlets() for status in self._view.source_statuses.values()):
             return
         await asyncio.sleep(SETTLE_SECONDS)
@@ -131,14 +131,14 @@ class Telling:
         told = _remembered(status.told, found, statuses, attempts.finished(troubles, self._clock.now()))
         untold = next(map(_sentence, troubles.values()), "") if found.news or statuses else status.untold
         if troubles:
-            log.warning("not everybody was told: source=%s reason=%s", source.name, untold)
+            log.warning("notification failed: source=%s reason=%s", source.name, untold)
         if (told, untold) != (status.told, status.untold):
             await self._writer.submit(ReportNews(name=source.name, told=told, untold=untold))
 
     async def _tell_people(
         self, source: Source, status: SourceStatus, found: Due, attempts: _Attempts
     ) -> dict[str, StackdError]:
-        """Tell each target all that is for it, in one message. What went wrong, by record."""
+        """Send each target its notifications in one message. Return the delivery errors by record key."""
         recipients = {one.stack: one.secrets for one in status.outlets.recipients}
         wanted: defaultdict[str, list[tuple[News, str]]] = defaultdict(list)
         for news, record in found.news:
@@ -153,7 +153,7 @@ class Telling:
             for _, key in items:
                 if error is None:
                     attempts.succeeded(target, key)
-                elif key not in troubles or troubles[key].retry is Retry.NEVER:  # one that may yet succeed is tried again
+                elif key not in troubles or troubles[key].retry is Retry.NEVER:  # prefer a retryable error
                     troubles[key] = error
         return troubles
 
@@ -172,8 +172,10 @@ class Telling:
         credentials = opened_credentials(source, self._keys)
         token = secret_named(self._view, self._keys, outlets.token) if outlets.token else credentials.token
         if not token:
-            hint = "name a secret that holds one: commit_status: {token: NAME}"
-            raise StackdError("news.token", f"there is no token for the forge of {source.name}", hint=hint)
+            hint = "store a token in a secret and set commit_status: {token: NAME}"
+            raise StackdError(
+                "news.token", f"cannot post commit statuses for {source.name}: no forge token is configured", hint=hint
+            )
         forge = forge_of(source.location, outlets.forge or "")
         post = status_post(forge, source.location, token, source.name, status)
         try:
@@ -186,7 +188,7 @@ class Telling:
 def _remembered(
     before: tuple[Told, ...], found: Due, statuses: tuple[tuple[CommitStatus, Told], ...], done: Container[str]
 ) -> tuple[Told, ...]:
-    """The records to keep, after these were `done`. What has yet to be told that it is over stays as it was."""
+    """Return the records to store after the keys in `done` finished. An undelivered recovery keeps its old record."""
     new = [record for _, record in found.news if _key(record) in done]
     waiting = {record.key for _, record in found.news if _key(record) not in done}
     old = [one for one in without_statuses(before) if one.key in waiting]
@@ -198,25 +200,25 @@ def _sentence(error: StackdError) -> str:
 
 
 async def contained(sending: Awaitable[object]) -> None:
-    """Wait for it. What a foreign library fails with must not end the leader's duties, and may hold an address."""
+    """Await a delivery, converting a library exception to StackdError without its message, which may contain the address."""
     try:
         await sending
     except StackdError:
         raise
     except Exception as error:
-        raise StackdError("news.failed", f"sending it failed with {type(error).__name__}") from None
+        raise StackdError("news.failed", f"delivery failed with {type(error).__name__}") from None
 
 
 def secret_named(view: View, keys: Keys, name: str) -> str:
-    """The address or token in a secret. Raises StackdError("news.secret") if there is none."""
+    """Return the address or token stored in a secret. Raises StackdError("news.secret") if the secret does not exist."""
     row = view.secrets.get(name)
     blob = view.blobs.get(row.digest) if row is not None else None
     if blob is None:
-        hint = f"`stackd secret create {name} FILE` makes one, with the address or token in it"
+        hint = f"run `stackd secret create {name} FILE` with the address or token in FILE"
         raise StackdError("news.secret", f'there is no secret "{name}"', hint=hint)
     return keys.open_blob(blob.data, blob.digest).decode(errors="replace").strip()
 
 
 def _key(record: Told) -> str:
-    """What a record is about: a failure, its end, or the status of a commit."""
+    """Return the key that identifies a record's event: a failure, a recovery or a commit status."""
     return f"{record.key}:{record.subject}:{record.is_over}"

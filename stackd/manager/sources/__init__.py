@@ -1,1 +1,1 @@
-"""TODO: say in one sentence what this package does."""
+"""GitOps sources on the manager: their RPC handlers, approvals and windows, and deployment of their commits."""

@@ -1,7 +1,7 @@
-"""What of a source's new state is deployed now, and what waits, by the settings that the source has of itself. Pure.
+"""Pure functions that split a commit into the stacks to deploy now and those that wait for approval or a window.
 
-A stack that waits stays as its last revision has made it, and is part of the new revision as it is: each revision stands for
-all stacks of its source, so that there is a way back to it.
+A waiting stack is included in the new revision in its previous version. Each revision thus covers all stacks of its source and
+can be rolled back to.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ from stackd.gitops.windows import opening
 
 
 class Share(NamedTuple):
-    """What of a revision goes ahead: stacks to deploy, names of stacks to remove. `waits` is what doesn't yet."""
+    """The part of a commit to apply: stacks to deploy and names of stacks to remove. `waits` lists the deferred changes."""
 
     stacks: tuple[StackManifest, ...]
     prune: tuple[str, ...]
@@ -28,7 +28,7 @@ class Share(NamedTuple):
 
 
 def share_of(view: View, source: str, label: str, settings: Settings, wanted: Share, now: Instant) -> Share | tuple[Wait, ...]:
-    """What of the commit `label` may be deployed now; only what waits if nothing may."""
+    """Return the part of commit `label` that may be deployed now, or only the waits if nothing may be deployed."""
     latest = latest_of(view, source)
     owned = {stack.name: stack.owner.file for stack in view.stacks.values() if stack.owner.source == source}
     rows = (view.manifests.get(digest) for digest in (latest.manifests if latest is not None else ()))
@@ -44,14 +44,14 @@ def share_of(view: View, source: str, label: str, settings: Settings, wanted: Sh
     waiting = {wait.stack for wait in waits}
     if not waits:
         return wanted
-    is_known = waiting & owned.keys() <= present.keys()  # not if an entry had no room for them
+    is_known = waiting & owned.keys() <= present.keys()  # manifests may be missing if they did not fit an entry
     if not is_known or (len(waits) == len(changed) and (latest is None or latest.label != label)):
         return waits
     return Share(_joined(wanted.stacks, present, waiting), tuple(name for name in wanted.prune if name not in waiting), waits)
 
 
 def wait_of(stack: str, rules: StackRules, approval: Approval | None, now: Instant) -> Wait | None:
-    """Why changes of a stack wait, None if they don't. `approval` is that of the commit, if somebody has given it."""
+    """Return the reason why a stack's changes must wait, or None. `approval` is the commit's approval, if any."""
     if rules.needs_approval and approval is None:
         return Wait(stack=stack, reason=WaitReason.APPROVAL)
     opens = now if approval is not None and approval.at_once else opening(rules.windows, now)
@@ -66,7 +66,7 @@ def _approval(source: Source | None, label: str) -> Approval | None:
 def _joined(
     wanted: Iterable[StackManifest], present: Mapping[str, StackManifest], waiting: set[str]
 ) -> tuple[StackManifest, ...]:
-    """The wanted stacks, but for those that wait: they are as at present, or not there yet."""
+    """Return the desired stacks, with each waiting stack at its current version, or omitted if it is new."""
     new = {one.name: one for one in wanted if one.name not in waiting}
     kept = {name: present[name] for name in waiting if name in present}
     return tuple(stack for _, stack in sorted((new | kept).items()))

@@ -1,4 +1,4 @@
-"""How what a source says reaches the writer: each snapshot is one revision."""
+"""Submission of source snapshots to the writer. Each snapshot becomes one revision."""
 
 from __future__ import annotations
 
@@ -21,13 +21,13 @@ from stackd.spec.mounts import contents_of
 from stackd.spec.places import Place, places_of
 
 MOUNTS_CONTENTS = 4
-"""The feature level from which on managers keep contents."""
+"""Feature level at which managers start to store mounted content."""
 
 KNOWS_WAITS = 4
-"""The one from which on revisions say what they left to wait; what waits does so on any."""
+"""Feature level at which revisions record their waiting stacks. Waiting itself works at every level."""
 
 KNOWS_REVERTS = 4
-"""The one from which on a revision can give way to the one before."""
+"""Feature level at which a failed revision can be reverted automatically."""
 
 Secure = Callable[[Collection[str]], Awaitable[None]]
 
@@ -37,12 +37,12 @@ async def _nothing_to_secure(contents: Collection[str]) -> None:
 
 
 class Proposals:
-    """Implements `gitops.runner.Deployer`: a snapshot becomes one revision."""
+    """Deploys each snapshot of a source as one revision. Implements `gitops.runner.Deployer`."""
 
     def __init__(
         self, writer: Writer, keeper: FileKeeper, secure: Secure = _nothing_to_secure, tags: Tags | None = None
     ) -> None:
-        """`secure` returns once a majority of the managers has these contents (`contents.Contents`). `tags` knows images."""
+        """`secure` waits until a majority of managers has the content (see `ContentReplicator`). `tags` resolves image tags."""
         self._writer = writer
         self._secure = secure
         self._tags = tags or Tags(lambda: writer.view)
@@ -62,7 +62,7 @@ class Proposals:
     ) -> Deployed:
         if code := patience_for(self._writer.view.sources.get(source), snapshot.label):
             waits = (Wait(stack="", reason=WaitReason.APPROVAL),) if code == UNAPPROVED else ()
-            return Deployed(_waiting(code), waits)  # without preparing what comes to nothing
+            return Deployed(_waiting(code), waits)  # skip preparing a commit that must wait
         specs = self._files.opened(stack.spec for stack in snapshot.stacks)
         owners = [Owner(source=source, file=stack.file) for stack in snapshot.stacks]
         prepared = await self._tags.settled(self._preparing.prepare(zip(specs, owners, strict=True)))
@@ -91,14 +91,16 @@ class Proposals:
         return cluster.feature_level if cluster is not None else 1
 
     def _new_contents(self, prepared: Prepared) -> set[str]:
-        """What the state doesn't name yet. Managers that couldn't keep it refuse the revision."""
+        """Return the content that the state does not reference yet. At a lower feature level the revision is refused
+        instead.
+        """
         view = self._writer.view
         if self._level() < MOUNTS_CONTENTS:
             return set()
         return {content for row in prepared.specs if row.digest not in view.specs for content in contents_of(row.spec)}
 
     def _places(self, snapshot: SourceSnapshot, prepared: Prepared) -> Iterator[Place]:
-        """Those of the stacks that the cluster doesn't know as they are."""
+        """Yield the file positions of the stacks that differ from their stored manifests."""
         view = self._writer.view
         for stack, manifest in zip(snapshot.stacks, prepared.manifests, strict=True):
             if manifest_of(manifest).digest not in view.manifests:
@@ -113,4 +115,4 @@ class Proposals:
 
 
 def _waiting(code: str) -> Rejected:
-    return Rejected(code=code, message="this commit waits")
+    return Rejected(code=code, message="this commit cannot be deployed yet")

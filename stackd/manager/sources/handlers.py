@@ -1,6 +1,6 @@
-"""Sources as people add, change, suspend and remove them.
+"""Handlers that add, update, suspend, approve and remove sources.
 
-What opens a repository is sealed here, before it is in any input, and opened by the manager that fetches.
+Repository credentials are sealed before they enter any writer input, and are unsealed by the manager that fetches.
 """
 
 from __future__ import annotations
@@ -32,13 +32,13 @@ from stackd.manager.core.interfaces import FileKeeper, SecretKeeper
 SHORTEST_INTERVAL = Duration(1 * SECOND)
 
 _NAME = re.compile(r"[A-Za-z0-9][A-Za-z0-9_.-]{0,62}")
-"""Also the name of a folder."""
+"""Valid source names. A name is also used as a directory name."""
 
 _read_credentials = decoder(Credentials)
 
 
 class Opener(Protocol):
-    """What opening credentials needs of the cluster's keys."""
+    """The cluster key operation needed to unseal credentials."""
 
     def open_blob(self, sealed: bytes, digest: BlobDigest) -> bytes: ...
 
@@ -50,7 +50,7 @@ def sealed_credentials(credentials: Credentials, source: str, keeper: SecretKeep
 
 
 def opened_credentials(source: Source, keys: Opener) -> Credentials:
-    """Raises StackdError("security.seal.broken")."""
+    """Unseal a source's credentials. Raises StackdError("security.seal.broken")."""
     if source.credentials is None:
         return NO_CREDENTIALS
     opened: Credentials = _read_credentials.decode(keys.open_blob(source.credentials.sealed, _seal_of(source.name)))
@@ -58,12 +58,12 @@ def opened_credentials(source: Source, keys: Opener) -> Credentials:
 
 
 def _seal_of(source: str) -> BlobDigest:
-    """What is sealed for one source opens for no other, and is no secret of a stack."""
+    """Return the sealing label of a source's credentials, which prevents unsealing them for another source or as a secret."""
     return BlobDigest(f"credentials of source {source}")
 
 
 class SourceDesk:
-    """Answers the calls of `api.control.sources`. `views` are the sources as people see them."""
+    """RPC handlers for the methods in `api.control.sources`. `views` returns the public views of the sources."""
 
     def __init__(
         self,
@@ -83,13 +83,13 @@ class SourceDesk:
 
     @answers(api.PUT_SOURCE)
     async def put_source(self, request: api.PutSourceRequest, caller: Caller) -> SourceView:
-        """Raises StackdError `source.*` for what can't be followed."""
+        """Add or update a git source. Raises StackdError with source.* for invalid settings."""
         before = None if request.new else self._source(request.name)
         if not _NAME.fullmatch(request.name):
-            raise Refused("source.name.bad", f'"{request.name}" can\'t name a source', hint="use letters, digits, - _ and .")
+            raise Refused("source.name.bad", f'invalid source name "{request.name}"', hint="use letters, digits, - _ and .")
         if request.git is None and (before is None or before.kind is not SourceKind.GIT):
-            hint = "name it with --git URL; a directory is named with `stackd up DIR` on the node that has it"
-            raise Refused("source.git.needed", "this needs a git repository", hint=hint)
+            hint = "pass --git URL, or for a directory run `stackd up DIR` on the node that has it"
+            raise Refused("source.git.needed", "a git repository URL is required", hint=hint)
         base = before or Source(name=request.name, kind=SourceKind.GIT, location="")
         remote = checked_remote(base.location if request.git is None else request.git, allow_local=not caller.address)
         source = msgspec.structs.replace(
@@ -110,7 +110,7 @@ class SourceDesk:
         return self._shown(request.name)
 
     def _credentials(self, request: api.PutSourceRequest, before: Source | None, remote: Remote) -> SealedCredentials | None:
-        """Those of before, with the parts that are given in place of theirs. They don't follow a source to another host."""
+        """Merge the given credentials into the stored ones. Stored credentials are never reused for a different host."""
         given = request.credentials
         if before is not None and before.credentials is not None and given != NO_CREDENTIALS:
             if _server(before.location) == _server(remote.url) or before.credentials.parts == (HOOK,):
@@ -119,7 +119,7 @@ class SourceDesk:
                 raise StackdError(
                     "source.credentials.elsewhere",
                     f"the {' and the '.join(before.credentials.parts)} of {before.name} is for {_server(before.location)}",
-                    hint="give those of the other host, or --no-credentials",
+                    hint="pass credentials for the new host, or --no-credentials",
                 )
         if given is None:
             return None
@@ -150,10 +150,14 @@ class SourceDesk:
 
     @answers(api.APPROVE_SOURCE)
     async def approve_source(self, request: api.ApproveSourceRequest, caller: Caller) -> SourceView:
-        """Raises Refused("source.stale") if the source has another commit by now than the one that somebody has looked at."""
+        """Approve a commit. Raises Refused("source.stale") if the source has moved past the commit that the user reviewed."""
         status = self._view().source_statuses.get(self._source(request.name).name)
         if status is None or status.seen != request.commit:
-            raise Refused("source.stale", f"{request.name} has another commit by now", hint="look at it, and approve that one")
+            raise Refused(
+                "source.stale",
+                f"source {request.name} has moved to another commit",
+                hint="review the new commit and approve it",
+            )
         await self._carry_out(
             ApproveSource(name=request.name, commit=request.commit, principal=caller.principal, at_once=request.at_once)
         )
@@ -161,30 +165,30 @@ class SourceDesk:
 
     def _source(self, name: str) -> Source:
         if (source := self._view().sources.get(name)) is None:
-            raise NotFound("source.not_found", f'there is no source "{name}"', hint="`stackd source ls` lists them")
+            raise NotFound("source.not_found", f'there is no source "{name}"', hint="run `stackd source ls` to list sources")
         return source
 
     def _shown(self, name: str) -> SourceView:
         found = next((one for one in self._views() if one.name == name), None)
         if found is None:
-            raise NotFound("source.not_found", f'somebody has removed the source "{name}" meanwhile')
+            raise NotFound("source.not_found", f'source "{name}" was removed by another request')
         return found
 
 
 def _checked_interval(interval_ns: int) -> Duration:
     if interval_ns < SHORTEST_INTERVAL:
-        raise Refused("source.interval.bad", "a repository is looked at once a second at most", hint="--interval 30s")
+        raise Refused("source.interval.bad", "the poll interval must be at least 1 second", hint="--interval 30s")
     return Duration(interval_ns)
 
 
 def _joined(known: Credentials, given: Credentials) -> Credentials:
-    """`known`, but for the parts that are given."""
+    """Return `known` with its fields overridden by the non-empty fields of `given`."""
     said = {name: value for name, value in msgspec.structs.asdict(given).items() if value}
     return msgspec.structs.replace(known, **said)
 
 
 def _server(url: str) -> str:
-    """Who answers there: how it is reached, host and port; "" for this host."""
+    """Return the scheme, host and port of a repository URL, or "" for a local path."""
     if "://" in url:
         parts = urlsplit(url)
         return f"{parts.scheme}://{parts.netloc.rpartition('@')[2]}" if parts.netloc else ""

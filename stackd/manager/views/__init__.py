@@ -1,4 +1,4 @@
-"""Stored records as public views: names instead of ids, words instead of numbers, secrets by name only."""
+"""Conversion of stored records to public API views, with names instead of IDs and no secret content."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Backups that services want as people see them, and those that have failed."""
+"""Public views of scheduled backups, and problems for failed backups."""
 
 from __future__ import annotations
 
@@ -12,12 +12,12 @@ from stackd.manager.volumes.views import backup_view
 
 
 def backup_views(view: View) -> tuple[BackupView, ...]:
-    """The last backup of each volume that has a schedule."""
+    """Return the last backup of each volume that has a backup schedule."""
     return tuple(backup_view(one.copy, one.copy.backup or VolumeBackup(target=one.settings.to)) for one in scheduled(view))
 
 
 def backup_problems(view: View) -> Iterator[ProblemView]:
-    """Backups that have failed since the last good one, of all volumes that tasks use, and of the cluster's own state."""
+    """Yield a problem for the cluster state and for each volume in use whose latest backup attempt failed."""
     cluster = view.cluster
     if cluster is not None and cluster.backup is not None and cluster.last_backup is not None and cluster.last_backup.error:
         yield ProblemView(
@@ -25,15 +25,15 @@ def backup_problems(view: View) -> Iterator[ProblemView]:
             kind="backup",
             subject="cluster",
             since=rfc3339(cluster.last_backup.failed_at),
-            what="the cluster's own state could not be backed up",
+            what="the cluster state could not be backed up",
             why=cluster.last_backup.error,
-            next="it is tried again; `stackd cluster backup FILE` writes it to a file",
+            next="the backup will be retried; run `stackd cluster backup FILE` to write one to a file now",
         )
     for copy in view.volumes.values():
         backup = copy.backup
         if backup is None or not backup.error or not copy.holders:
             continue
-        last = f"; the last good one was made at {rfc3339(backup.at)}" if backup.at else "; there is no good one"
+        last = f"; the last successful backup was at {rfc3339(backup.at)}" if backup.at else "; no backup has succeeded yet"
         yield ProblemView(
             level="act",
             kind="backup",
@@ -41,5 +41,5 @@ def backup_problems(view: View) -> Iterator[ProblemView]:
             since=rfc3339(backup.failed_at),
             what=f"the volume {copy.name} on {copy.hostname} could not be backed up",
             why=f"{backup.error}{last}",
-            next=f"`stackd volume backup {copy.name}` tries it again",
+            next=f"run `stackd volume backup {copy.name}` to retry",
         )

@@ -1,5 +1,8 @@
-"""What to do about a task that has failed, or a node in trouble, by what the node says. Executors and Docker's engine say the
-same in other words, and older nodes say nothing but words."""
+"""Suggested fixes for task and node errors, chosen by matching the error text.
+
+Text matching is necessary because older nodes report no error codes. Each pattern covers the wording of both executors and of
+Docker Engine.
+"""
 
 from __future__ import annotations
 
@@ -11,7 +14,7 @@ from stackd.engine.state.model import Service
 
 
 class Advice(NamedTuple):
-    """`pattern` is looked for in the error; `text` has {service} and {node} to fill in."""
+    """A fix for errors that match `pattern`. `text` may contain the placeholders {service} and {node}."""
 
     pattern: re.Pattern[str]
     text: str
@@ -24,46 +27,46 @@ def _advice(pattern: str, text: str) -> Advice:
 ADVICE = (
     _advice(
         r"disk has no room|no room on the host's disk|no space left",
-        "free some room on {node}: `stackd image prune` there removes images that no task uses",
+        "free disk space on {node}: run `stackd image prune` there to remove unused images",
     ),
     _advice(
         r"already in use on this host|port is already allocated|address already in use",
-        "stop what has the port, or publish another one",
+        "stop the process that uses the port, or publish a different port",
     ),
     _advice(
         r"registry.* has no |no such image|manifest unknown|pull access denied|not found: manifest|has no image",
-        "correct the image's name or tag, or push it: `stackd image push`",
+        "correct the image's name or tag, or push the image with `stackd image push`",
     ),
     _advice(
         r"unhealthy container",
-        "mend what the health check finds, or the check; `stackd service logs {service}` shows the log",
+        "fix the application or its health check; run `stackd service logs {service}` to see the log",
     ),
     _advice(
         r"out of memory|memory limit",
-        "let it have more memory (`deploy.resources.limits.memory`), or use less",
+        "raise the memory limit (`deploy.resources.limits.memory`), or reduce memory use",
     ),
     _advice(
         r"may (not )?pull |no basic auth credentials|unauthorized: ",
-        "give the cluster a login for the registry: `stackd registry login HOST`",
+        "run `stackd registry login HOST` to give the cluster a login for the registry",
     ),
     _advice(
         r"certificate that this node doesn't trust|x509: ",
-        "name the root certificate of the registry: `stackd registry login HOST --ca FILE`",
+        "run `stackd registry login HOST --ca FILE` to trust the registry's CA",
     ),
     _advice(
         r"""/v2/"?: (dial|net/http|context deadline)|^\S+ can't be reached: """,
-        "check the image's name, and that {node} reaches the registry; `stackd image push` needs no registry",
+        "check the image's name and that {node} can reach the registry, or use `stackd image push`, which needs no registry",
     ),
 )
-"""The first that fits counts."""
+"""Fixes for task errors. The first matching pattern is used."""
 
 _FOR_NODES = (
-    _advice(r"no space left|no room where", "free some room on {node}; it gets tasks again by itself"),
-    _advice(r"no answer from its (Docker )?engine", "start Docker on {node}; `stackd doctor` there shows more"),
-    _advice(r"no more processes", "end processes on {node}, or raise its limit; `stackd doctor` there shows it"),
+    _advice(r"no space left|no room where", "free disk space on {node}; it then gets tasks again automatically"),
+    _advice(r"no answer from its (Docker )?engine", "start Docker on {node}; run `stackd doctor` there for details"),
+    _advice(r"no more processes", "stop processes on {node} or raise its process limit; run `stackd doctor` there for details"),
     _advice(
         re.escape(TAKES_NO_NAMES),
-        "mend that, or do without it: `stackd node update --entry off {node}`; other entry nodes go on",
+        "fix the cause, or run `stackd node update --entry off {node}`; other entry nodes are not affected",
     ),
 )
 
@@ -73,7 +76,7 @@ def advice_on(error: str) -> Advice | None:
 
 
 def advice_on_node(node: str, message: str) -> str:
-    """The next step for a node that says this of itself; "" if none is known."""
+    """Return the suggested fix for a node's status message, or "" if none is known."""
     return next((one.text.format(node=node) for one in _FOR_NODES if one.pattern.search(message)), "")
 
 

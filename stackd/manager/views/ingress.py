@@ -1,4 +1,4 @@
-"""Host names for people: where each leads, whether it has https, and what it lacks. Pure."""
+"""Public views of ingress routes: their services, HTTPS status and problems. Pure."""
 
 from __future__ import annotations
 
@@ -16,11 +16,11 @@ from stackd.manager.core.lookup import node_name
 from stackd.security.names import is_own
 from stackd.spec.stack import TLS_AUTO, TLS_OFF, Route
 
-_NO_ENTRY = "no node takes requests for host names"
+_NO_ENTRY = "the cluster has no entry node to serve host names"
 
 
 def name_views(view: View) -> tuple[NameView, ...]:
-    """All names that lead to services, in their order. Labels for other proxies count once there is an entry node."""
+    """Return all routes, sorted by name. Routes from other proxies' labels are included once there is an ingress node."""
     with_labels = has_entry(view)
     named = [
         (str(route), service, route)
@@ -52,39 +52,39 @@ def _shown(view: View, route: Route, service: Service, owner: Service) -> NameVi
 
 
 def _lacking(view: View, service: Service, owner: Service) -> str:
-    """Why nobody gets an answer from the service under the name; "" if they do."""
+    """Return the reason why a route does not reach its service, or "" if it does."""
     if not has_entry(view):
         return _NO_ENTRY
     if owner is not service:
-        return f"it leads to {owner.name}, which was there first"
+        return f"the route is already used by {owner.name}"
     row = view.specs.get(service.spec)
     networks = [view.networks.get(one.network) for one in row.spec.networks] if row is not None else []
     statuses = [view.network_statuses.get(network.id) for network in networks if network is not None]
     if not any(status is not None and status.doorways for status in statuses):
-        return f"{service.name} is on no network that entry nodes can be on"
-    return "" if view.ledger.running.count(service.id) else f"no task of {service.name} runs"
+        return f"{service.name} is not on a network that entry nodes can join"
+    return "" if view.ledger.running.count(service.id) else f"{service.name} has no running task"
 
 
 def _why_old(certificate: Certificate | None, order: NameOrder | None) -> str:
-    """Why there is no new certificate though it is time for one; "" if all is well."""
+    """Return the reason why a due certificate renewal is failing, or ""."""
     if certificate is None or order is None or not order.trouble:
         return ""
-    return f"no new certificate: {_trouble(order)}. The one in use is good until {_day(certificate.until)}"
+    return f"certificate renewal failed: {_trouble(order)}. The current certificate is valid until {_day(certificate.until)}"
 
 
 def _why_http(view: View, route: Route, order: NameOrder | None) -> str:
     if route.tls == TLS_OFF:
-        return "http alone, as its file says"
+        return "HTTP only, as set in the stack file"
     if route.tls != TLS_AUTO:
-        return f"http alone: {order.trouble if order is not None else 'its certificate is being looked at'}"
+        return f"HTTP only: {order.trouble if order is not None else 'the certificate is being checked'}"
     if is_own(route.host):
-        return "its certificate is being made"
+        return "the certificate is being issued"
     acme = view.cluster.acme if view.cluster is not None else None
     if acme is None:
-        return "http alone: `stackd cluster update --acme-email ADDRESS` gets certificates for public names"
+        return "HTTP only: run `stackd cluster update --acme-email ADDRESS` to get certificates for public names"
     if not challenge_for(route.host, acme):
-        return "http alone: a * is proved in DNS, which `stackd cluster update --acme-hook PROGRAM` lets stackd change"
-    return _trouble(order) if order is not None and order.trouble else "its certificate is being asked for"
+        return "HTTP only: a wildcard name needs the dns-01 challenge; run `stackd cluster update --acme-hook PROGRAM`"
+    return _trouble(order) if order is not None and order.trouble else "the certificate is being ordered"
 
 
 def _trouble(order: NameOrder) -> str:
@@ -100,7 +100,7 @@ def _minute(at: Instant) -> str:
 
 
 def name_problems(view: View) -> Iterator[ProblemView]:
-    """One for all names that nobody serves, as no node does; and one for each entry node that can't be one."""
+    """Yield a problem for each unusable ingress node or port conflict, and one if routes exist but no ingress node does."""
     for node in view.entry_nodes():
         status = view.node_statuses.get(node.id)
         if entry_ports(node) is None or status is None or status.state is not NodeState.READY:
@@ -111,9 +111,9 @@ def name_problems(view: View) -> Iterator[ProblemView]:
                 level="act",
                 kind="name",
                 subject=name,
-                what=f"node {name} can't take requests for host names",
-                why="it has no networks of the cluster, which takes root and nftables, or an older stackd",
-                next=f"`stackd doctor` there says what it lacks; `stackd node update --entry off {name}` does without it",
+                what=f"node {name} cannot act as an entry node",
+                why="the node has no cluster networking, which needs root and nftables, or runs an older stackd",
+                next=f"run `stackd doctor` on the node to see what is missing, or run `stackd node update --entry off {name}`",
             )
     yield from _published_beside(view)
     asked = [name.name for name in name_views(view) if name.message == _NO_ENTRY]
@@ -125,12 +125,12 @@ def name_problems(view: View) -> Iterator[ProblemView]:
             subject=asked[0],
             what=_NO_ENTRY,
             why=f"{asked[0]}{more} can't be reached",
-            next="`stackd node update --entry on NODE` makes a node take them, at its ports 80 and 443",
+            next="run `stackd node update --entry on NODE` to serve them on that node's ports 80 and 443",
         )
 
 
 def _published_beside(view: View) -> Iterator[ProblemView]:
-    """Services that publish a port of an entry node: what comes in there goes to them, whatever name it is for."""
+    """Yield a problem for each service that publishes a port of the ingress proxy and so receives all of its traffic."""
     taken = {port for node in view.entry_nodes() for port in entry_ports(node) or ()}
     for endpoint in view.endpoints.values() if taken else ():
         service = view.services.get(endpoint.service_id)
@@ -142,6 +142,6 @@ def _published_beside(view: View) -> Iterator[ProblemView]:
                     subject=service.name,
                     stack=service.stack,
                     what=f"{service.name} publishes port {port.published}",
-                    why="entry nodes get no requests for host names there",
-                    next=f"publish another port, or none: `x-stackd: {{route: HOST:{port.target}}}` leads a name there",
+                    why="entry nodes cannot serve host names on that port",
+                    next=f"publish another port, or replace it with a route: `x-stackd: {{route: HOST:{port.target}}}`",
                 )

@@ -1,4 +1,4 @@
-"""Nodes, the cluster and its users as people see them."""
+"""Public views of nodes, the cluster and its users."""
 
 from __future__ import annotations
 
@@ -47,7 +47,7 @@ def node_view(view: View, node: Node, *, leader: NodeId) -> NodeView:
 
 
 def _manager_status(is_leader: bool, manager: ManagerStatus | None) -> str:
-    """Who leads is known better by whoever answers than by what was reported a moment ago."""
+    """Return a node's manager status. The responding manager knows the leader better than the stored status does."""
     if is_leader:
         return "leader"
     if manager is None:
@@ -56,7 +56,7 @@ def _manager_status(is_leader: bool, manager: ManagerStatus | None) -> str:
 
 
 def cluster_view(view: View) -> ClusterView:
-    """The cluster's settings; before there are any, those that every cluster begins with."""
+    """Return the cluster's settings, or the defaults if none are stored yet."""
     cluster = view.cluster or Cluster(id="", created_at=view.now)
     return ClusterView(
         id=cluster.id,
@@ -78,7 +78,7 @@ def cluster_view(view: View) -> ClusterView:
 def cluster_info_view(
     view: View, *, leader: str, managers: tuple[str, ...], root_digest: str, next_root_digest: str
 ) -> ClusterInfoView:
-    """The cluster as a whole; the digests are those of the roots that `view.authority` has."""
+    """Return the cluster overview. The digests are those of the current and next root in `view.authority`."""
     authority, cluster = view.authority, view.cluster
     rotation = authority.rotation if authority is not None else None
     return ClusterInfoView(

@@ -1,6 +1,6 @@
-"""Why a task finds no node, node by node, and what would change that with the least effort.
+"""Explains for each node why it cannot run a pending task, and finds the easiest fix.
 
-Each reason names what is so on this node and one thing to do about it. What `stackd node update` can do is told as one command.
+Each reason states one fact about the node and one remedy. Remedies that use `stackd node update` are combined into one command.
 """
 
 from __future__ import annotations
@@ -22,14 +22,17 @@ from stackd.manager.views.tasks import named
 from stackd.spec.constraints import Attribute
 
 NODES_COMPARED = 20
-"""In larger clusters only `stackd why` compares the nodes: status is asked for all the time, and of many services."""
+"""Cluster size above which only `stackd why` compares nodes. Status is requested often and covers many services."""
 
 _FAR = 100
-"""More effort than all that people can do about a node."""
+"""Effort value for an obstacle that the user cannot remove."""
 
 
 class Reason(NamedTuple):
-    """`options` are those of `stackd node update` that would help, `change` is what else would. Of `effort` less is better."""
+    """One obstacle on a node. `options` are `stackd node update` options that remove it, and `change` is any other remedy.
+
+    A lower `effort` means an easier fix.
+    """
 
     why: str
     effort: int = _FAR
@@ -38,7 +41,7 @@ class Reason(NamedTuple):
 
 
 class Verdict(NamedTuple):
-    """What a node says to a task; it would take it if there are no reasons."""
+    """A node's obstacles for a task. A node without reasons can run the task."""
 
     node: str
     reasons: tuple[Reason, ...]
@@ -49,7 +52,7 @@ class Verdict(NamedTuple):
 
     @property
     def change(self) -> str:
-        """Everything that has to be done for the node to take the task; "" if nobody can."""
+        """Return all steps needed for the node to run the task, or "" if that is impossible."""
         if any(reason.effort >= _FAR for reason in self.reasons):
             return ""
         options = " ".join(reason.options for reason in self.reasons if reason.options)
@@ -59,7 +62,7 @@ class Verdict(NamedTuple):
 
 
 def verdicts_on(view: View, service: Service, task: Task | None = None) -> tuple[Verdict, ...]:
-    """What each node says, the one that is nearest to taking the task first."""
+    """Return a verdict for each node, with the easiest to fix first."""
     comparison = compare_nodes(view, service, task)
     found = [
         Verdict(node_name(view, each.info.id), tuple(_reasons(view, comparison, each.info, [one.code for one in each.filters])))
@@ -73,12 +76,12 @@ def verdict_view(verdict: Verdict) -> NodeVerdictView:
 
 
 def nearest_change(verdicts: Iterable[Verdict]) -> str:
-    """What would get the task a node with the least effort; "" if there is nothing, or nothing to be done."""
+    """Return the easiest fix that lets a node run the task, or "" if none is possible or needed."""
     return next((verdict.change for verdict in verdicts), "")
 
 
 def change_for(view: View, service: Service, task: Task) -> str:
-    """The same where it is cheap to find out."""
+    """Return the easiest fix for a pending task, or "" if the cluster is too large to compare nodes cheaply."""
     return nearest_change(verdicts_on(view, service, task)) if len(view.nodes) <= NODES_COMPARED else ""
 
 
@@ -86,10 +89,14 @@ def _reasons(view: View, comparison: Comparison, info: NodeInfo, codes: Iterable
     home = comparison.home
     if home is not None and info.id != home.copy.node_id:
         name, where = home.copy.name, home.copy.hostname or home.copy.node_id
-        yield Reason(f"its volume {name} is on {where}", 8, change=f"do without its data: `stackd volume release {name}`")
+        yield Reason(
+            f"the task's volume {name} is on {where}", 8, change=f"give up the data with `stackd volume release {name}`"
+        )
     elif home is not None and home.other is not None:
         name, where = home.other.name, home.other.hostname or home.other.node_id
-        yield Reason(f"its volume {name} is on {where}", 8, change=f"do without that: `stackd volume release {name}`")
+        yield Reason(
+            f"the task's volume {name} is on {where}", 8, change=f"give up that data with `stackd volume release {name}`"
+        )
     for code in codes:
         if code == "schedule.port_in_use":
             yield _port(view, comparison.demand, info)
@@ -101,10 +108,10 @@ def _availability(demand: Demand, info: NodeInfo) -> Iterator[Reason]:
     status, name = info.status, info.status.description.hostname or info.id
     if status.state is not NodeState.READY:
         told = status.trouble or status.message
-        yield Reason(f"it is {status.state}{f': {told}' if told else ''}", 2, change=f"bring {name} back")
+        yield Reason(f"the node is {status.state}{f': {told}' if told else ''}", 2, change=f"bring {name} back")
     if info.node.availability is not Availability.ACTIVE:
         word = "drained" if info.node.availability is Availability.DRAIN else "paused"
-        yield Reason(f"it is {word}", 1, options="--availability active")
+        yield Reason(f"the node is {word}", 1, options="--availability active")
 
 
 def _constraints(demand: Demand, info: NodeInfo) -> Iterator[Reason]:
@@ -112,10 +119,10 @@ def _constraints(demand: Demand, info: NodeInfo) -> Iterator[Reason]:
         if matches((text,), info.node, info.status):
             continue
         if (constraint := parsed(text)) is None:
-            yield Reason(f"{text} is no constraint", 6, change=f"change `{text}`")
+            yield Reason(f"{text} is not a valid constraint", 6, change=f"change `{text}`")
             continue
         value = value_of(constraint, info.node, info.status)
-        here = f"it has {value!r} there" if value else "it has nothing there"
+        here = f"the node has {value!r}" if value else "not set on the node"
         if constraint.attribute is not Attribute.NODE_LABEL:
             yield Reason(f"{text}: {here}", 6, change=f"change the constraint `{text}`")
         elif constraint.equal:
@@ -126,7 +133,7 @@ def _constraints(demand: Demand, info: NodeInfo) -> Iterator[Reason]:
 
 
 def _resources(demand: Demand, info: NodeInfo) -> Iterator[Reason]:
-    """Each kind that is short, with what is free."""
+    """Yield a reason for each resource that the node is short of, with the free amount."""
     whole = info.status.description.resources
     wanted, free = demand.reservations, info.available
     kinds: list[tuple[str, int, int, int, Callable[[int], str]]] = [
@@ -141,7 +148,7 @@ def _resources(demand: Demand, info: NodeInfo) -> Iterator[Reason]:
         if asked <= left or not asked:
             continue
         left = max(0, left)
-        why = f"it has {told(left)} of {told(most)} {kind} free, and {told(asked)} are asked for"
+        why = f"the node has {told(left)} of {told(most)} {kind} free, and the task reserves {told(asked)}"
         change = f"reserve at most {told(left)} {kind}" if left else f"free {told(asked)} {kind} on {name}"
         if most < asked and not left:
             change = f"reserve no {kind}"
@@ -149,7 +156,7 @@ def _resources(demand: Demand, info: NodeInfo) -> Iterator[Reason]:
 
 
 def _port(view: View, demand: Demand, info: NodeInfo) -> Reason:
-    """The ports that are taken, and who has them."""
+    """Return the reason that lists the conflicting ports and the tasks that use them."""
     taken = sorted(demand.ports & info.used_ports)
     holders: dict[tuple[str, int], str] = {}
     for task in view.tasks_of_node(info.id):
@@ -158,7 +165,7 @@ def _port(view: View, demand: Demand, info: NodeInfo) -> Reason:
             holders |= dict.fromkeys(charge.ports, named(view, owner.name, task))
     told = [f"{number}/{protocol} is taken by {holders.get((protocol, number), 'another task')}" for protocol, number in taken]
     ports = ", ".join(str(number) for _, number in taken)
-    return Reason(" and ".join(told), 4, change=f"publish another port than {ports}")
+    return Reason(" and ".join(told), 4, change=f"publish a port other than {ports}")
 
 
 Tell = Callable[[Demand, NodeInfo], Iterator[Reason]]
@@ -176,7 +183,7 @@ def _one(why: Callable[[Demand, NodeInfo], str], effort: int, change: str = "") 
 def _platform(demand: Demand, info: NodeInfo) -> str:
     description = info.status.description
     here = "/".join(filter(None, (description.os, description.arch))) or "of an unknown platform"
-    return f"it is {here}, and {'/'.join(filter(None, demand.platform))} is asked for"
+    return f"the node is {here}, and the task requires {'/'.join(filter(None, demand.platform))}"
 
 
 _REASONS: Mapping[str, Tell] = {
@@ -184,31 +191,37 @@ _REASONS: Mapping[str, Tell] = {
     "schedule.resources": _resources,
     "schedule.constraints": _constraints,
     "schedule.executor": _one(
-        lambda demand, info: "it has nothing to run tasks with", 7, "mend what `stackd doctor` names on {node}"
+        lambda demand, info: "the node has no working executor", 7, "fix the problems that `stackd doctor` reports on {node}"
     ),
     "schedule.executor_missing": _one(
-        lambda demand, info: f"it has no {demand.executor} executor", 7, "install what the executor {executor} needs on {node}"
+        lambda demand, info: f"the node has no {demand.executor} executor",
+        7,
+        "install what the executor {executor} needs on {node}",
     ),
     "schedule.plugin": _one(
-        lambda demand, info: f"it lacks one of {', '.join(demand.plugins)}", 7, "install the plugin on {node}"
+        lambda demand, info: f"the node lacks one of the plugins {', '.join(demand.plugins)}", 7, "install the plugin on {node}"
     ),
     "schedule.ports_map": _one(
-        lambda demand, info: "it can publish a port only under the task's own number", 6, "publish each port as its target"
+        lambda demand, info: "the node cannot map a published port to a different target port",
+        6,
+        "use the same number for the published and target port",
     ),
-    "schedule.platform": _one(_platform, 9, "ask for the platform of {node}"),
+    "schedule.platform": _one(_platform, 9, "use the platform of {node}"),
     "schedule.max_per_node": _one(
-        lambda demand, info: f"it has {info.slots_of_service} of them, and {demand.max_per_node} are allowed",
+        lambda demand, info: (
+            f"the node runs {info.slots_of_service} of the service's tasks, and the limit is {demand.max_per_node}"
+        ),
         4,
         "raise `max_replicas_per_node` to {one_more}",
     ),
-    "schedule.volumes": _one(lambda demand, info: "it can't attach cluster volumes", _FAR),
+    "schedule.volumes": _one(lambda demand, info: "the node cannot attach cluster volumes", _FAR),
     "schedule.files": _one(
-        lambda demand, info: "its stackd is of an earlier version that mounts no files from git", 7, "upgrade stackd on {node}"
+        lambda demand, info: "the node's stackd is too old to mount files from git", 7, "upgrade stackd on {node}"
     ),
     "schedule.volume_stale": _one(
-        lambda demand, info: "it has old data in a volume of the same name",
+        lambda demand, info: "the node has stale data in a volume of the same name",
         6,
-        "say which data counts: `stackd volume ls`, then `stackd volume release --to {node} NAME`",
+        "choose the data to keep: run `stackd volume ls`, then `stackd volume release --to {node} NAME`",
     ),
 }
-"""By the filter that refuses a node; for ports it takes a look at who has them."""
+"""Explanation for each scheduler filter code. Port conflicts are handled separately, because they need the view."""

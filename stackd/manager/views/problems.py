@@ -1,7 +1,7 @@
-"""What isn't as it should be, in words: what, since when, why, with what evidence, and what to do next.
+"""Problem reports for users: what is wrong, since when, the cause, the evidence and the next step.
 
-The one home of these sentences. What troubles a service is found by `engine.slots.explain`, what a node says of itself by its
-agent; status, lists, `apply` and whoever notifies people repeat what is said here.
+All problem texts are composed here. `engine.slots.explain` diagnoses services, and agents report their node's faults. Status,
+lists, `apply` and notifications all show these reports.
 """
 
 from __future__ import annotations
@@ -28,39 +28,39 @@ from stackd.manager.views.revisions import place_in, revision_label
 from stackd.manager.views.tasks import named
 
 Troubles = Mapping[ServiceId, Trouble | None]
-"""What keeps services from being converged; None for those that are."""
+"""The reason why each service has not converged, or None if it has."""
 
 COMMIT_DIGITS = 12
-"""As much of a commit's id as people are shown."""
+"""Number of commit ID characters shown to users."""
 
 ACT = "act"
 KNOW = "know"
 
 LASTING_FROM = 3
-"""Failures in a row after which nobody expects any more that it passes."""
+"""Number of consecutive failures after which a failure is considered persistent."""
 
 _ENDED_BADLY = (TaskState.FAILED, TaskState.REJECTED)
 _ROLLED_BACK = (RolloutState.ROLLBACK_STARTED, RolloutState.ROLLBACK_PAUSED, RolloutState.ROLLBACK_COMPLETED)
 
 _NEXT_FOR_NO_NODE = {
-    "schedule.constraints": "change the constraints, or label a node: `stackd node update --label-add KEY=VALUE NODE`",
-    "schedule.resources": "lower what the service reserves, or add a node",
+    "schedule.constraints": "change the constraints, or label a node with `stackd node update --label-add KEY=VALUE NODE`",
+    "schedule.resources": "lower the service's resource reservations, or add a node",
     "schedule.max_per_node": "raise `max_replicas_per_node`, or add a node",
     "schedule.port_in_use": "publish another port, or add a node",
-    "schedule.volume_elsewhere": "bring that node back, or do without the data: `stackd volume release NAME`",
-    "schedule.volume_stale": "say which data counts: `stackd volume ls`, then `stackd volume release --to NODE NAME`",
+    "schedule.volume_elsewhere": "bring that node back, or give up the data with `stackd volume release NAME`",
+    "schedule.volume_stale": "choose the data to keep: run `stackd volume ls`, then `stackd volume release --to NODE NAME`",
 }
-"""What to do about a task that finds no node, by the reason of that, where the nodes aren't compared."""
+"""Generic fix for an unschedulable task, by reason code. Used when nodes are not compared individually."""
 
-_NEXT_FOR_NODE = "`stackd node inspect {}` shows more"
-_NEXT_FOR_DOWN = "start it, or its stackd, again; if it is gone for good: `stackd node rm {}`"
+_NEXT_FOR_NODE = "run `stackd node inspect {}` for details"
+_NEXT_FOR_DOWN = "restart the node or its stackd; if it is gone for good, run `stackd node rm {}`"
 
 _INSTEAD = {"schedule.constraints": "change the constraints", "schedule.volume_elsewhere": "", "schedule.volume_stale": ""}
-"""The other way out; for all that isn't named it is another node."""
+"""Alternative fix by reason code. For other codes the alternative is to add a node."""
 
 
 def by_urgency(problems: Iterable[ProblemView]) -> tuple[ProblemView, ...]:
-    """What needs a person first, and of that the latest."""
+    """Sort problems with those that need action first, and the newest first within each level."""
     latest_first = sorted(problems, key=lambda one: one.since or "", reverse=True)
     return tuple(sorted(latest_first, key=lambda one: one.level != ACT))
 
@@ -69,8 +69,10 @@ def by_urgency(problems: Iterable[ProblemView]) -> tuple[ProblemView, ...]:
 
 
 def service_problem(view: View, service: Service, trouble: Trouble | None) -> ProblemView | None:
-    """What is wrong with a service that `trouble` keeps from being converged, or that isn't what was asked for. None if it is
-    well, or on its way to that."""
+    """Return the problem of a service that has not converged or differs from its file.
+
+    Return None if the service is healthy or is progressing normally.
+    """
     if service.removing:
         return None
     if trouble is not None and trouble.health == PROGRESSING and trouble.kind is Kind.UNDERWAY:
@@ -101,30 +103,30 @@ def service_problem(view: View, service: Service, trouble: Trouble | None) -> Pr
 
 
 def _held_up(view: View, service: Service) -> Trouble | None:
-    """What a node says of a task that doesn't get on there. It goes on trying, so nothing has failed yet."""
+    """Return the trouble of a task that its node keeps retrying to start, and that therefore has not failed yet."""
     if not view.ledger.underway.count(service.id):
         return None
     for task in view.tasks_of_service(service.id):
         status = view.status_of(task.id)
         if is_live(task) and status.error and TaskState.ASSIGNED <= status.state < TaskState.RUNNING:
-            return Trouble(DEGRADED, Kind.UNDERWAY, f"{named(view, service.name, task)} doesn't get on", status.error, task)
+            return Trouble(DEGRADED, Kind.UNDERWAY, f"{named(view, service.name, task)} is stuck", status.error, task)
     return None
 
 
 def _what(service: Service, trouble: Trouble) -> str:
-    """The same as the service says of itself, made whole where only a task is named."""
+    """Return the problem's summary, prefixed with the service name unless it already names a task."""
     if trouble.kind is Kind.WAITING:
         return f"{trouble.what} can't be placed"
     return trouble.what if trouble.what.startswith(f"{service.name}.") else f"{service.name}: {trouble.what}"
 
 
 def _since(view: View, service: Service, trouble: Trouble) -> Instant:
-    """Since when it is so; for a task that fails again and again, when that began."""
+    """Return when the problem began. For a repeatedly failing task, that is its first failure."""
     if (task := trouble.task) is not None:
         return (task.failing_since if trouble.kind is Kind.FAILING else None) or view.status_of(task.id).at
     rollout = view.rollouts.get(service.id)
     if trouble.kind is Kind.PAUSED and rollout is not None:
-        return rollout.progress_at  # when it was found not to get on
+        return rollout.progress_at  # when the rollout was paused
     return _last_event(view, "service.frozen", service.name)
 
 
@@ -134,12 +136,12 @@ def _last_event(view: View, kind: str, subject: str) -> Instant:
 
 
 def _evidence(view: View, task: Task | None) -> tuple[str, ...]:
-    """What the task itself said last."""
+    """Return the task's last log lines."""
     return view.status_of(task.id).last_lines if task is not None else ()
 
 
 def _next(view: View, service: Service, trouble: Trouble) -> str:
-    logs = f"`stackd service logs {service.name}` shows its log"
+    logs = f"run `stackd service logs {service.name}` to see the log"
     advice = advice_on(trouble.why) if trouble.kind in (Kind.FAILING, Kind.GIVEN_UP, Kind.UNDERWAY) else None
     if advice is not None:
         return told(advice, service, node_name(view, trouble.task.node_id) if trouble.task is not None else "")
@@ -147,25 +149,25 @@ def _next(view: View, service: Service, trouble: Trouble) -> str:
         case Kind.WAITING if trouble.task is not None:
             return _next_for_no_node(view, service, trouble.task)
         case Kind.PAUSED if trouble.health != FAILED:
-            return f"`stackd service resume {service.name}` goes on with it"
+            return f"run `stackd service resume {service.name}` to continue the update"
         case Kind.PAUSED:
-            return f"deploy a version that works, or go back: `{_way_back(view, service)}`"
+            return f"deploy a version that works, or roll back with `{_way_back(view, service)}`"
         case Kind.TURN:
-            return "mend what it waits for, or deploy a version that works"
+            return "fix the service that it depends on, or deploy a version that works"
         case Kind.FROZEN:
-            return "deploy it again; stackd could not deal with it as it is"
+            return "deploy the service again; stackd failed to process its current state"
         case Kind.GIVEN_UP:
-            return f"{logs}; `stackd service update --force {service.name}` starts it again"
+            return f"{logs}; run `stackd service update --force {service.name}` to restart it"
         case _ if trouble.task is not None and view.status_of(trouble.task.id).state is TaskState.REJECTED:
-            return f"mend what the message names; `stackd service ps {service.name}` shows where it was tried"
+            return f"fix the reported error; run `stackd service ps {service.name}` to see which nodes were tried"
         case _ if service.previous is not None:
-            return f"{logs}; `stackd service rollback {service.name}` goes back to the version before"
+            return f"{logs}; run `stackd service rollback {service.name}` to return to the previous version"
         case _:
             return logs
 
 
 def _way_back(view: View, service: Service) -> str:
-    """To the last revision where a source is followed: else the service would differ from it."""
+    """Return the rollback command. A source's service is rolled back by revision, so that it stays in sync with the source."""
     stack = view.stacks.get(service.stack)
     if stack is None or not stack.owner.source:
         return f"stackd service rollback {service.name}"
@@ -174,7 +176,7 @@ def _way_back(view: View, service: Service) -> str:
 
 def _next_for_no_node(view: View, service: Service, task: Task) -> str:
     code = view.status_of(task.id).reason
-    all_nodes = f"`stackd why {service.name}` compares the nodes"
+    all_nodes = f"run `stackd why {service.name}` to compare the nodes"
     if change := change_for(view, service, task):
         instead = _INSTEAD.get(code, "add a node")
         return f"{change}{f', or {instead}' if instead else ''}; {all_nodes}"
@@ -182,21 +184,21 @@ def _next_for_no_node(view: View, service: Service, task: Task) -> str:
 
 
 def is_rolled_back(view: View, service: Service) -> bool:
-    """Whether the service runs, or returns to, an earlier spec than the one that was last asked for."""
+    """Return True if the service has been or is being rolled back from its most recently submitted spec."""
     rollout = view.rollouts.get(service.id)
     return rollout is not None and rollout.state in _ROLLED_BACK and rollout.spec_version == service.spec_version
 
 
 def _difference(view: View, service: Service) -> ProblemView | None:
-    """A service that runs well, but isn't what its file says."""
+    """Return the problem of a healthy service that differs from its stack file, or None."""
     rollout = view.rollouts.get(service.id)
     stack = view.stacks.get(service.stack)
     if rollout is not None and rollout.cause and is_rolled_back(view, service):
         kind, since, why = "rolled-back", rollout.started_at, rollout.cause
-        what, then = "runs the version before the last one", "deploy a version that works"
+        what, then = "was rolled back to its previous version", "deploy a version that works"
     elif service.override and stack is not None:
-        kind, since, why = "by-hand", service.updated_at, f"{stack.owner.file or 'its file'} says otherwise"
-        what, then = "was changed by hand", f"`stackd sync {stack.owner.source}` takes that back"
+        kind, since, why = "by-hand", service.updated_at, f"it differs from {stack.owner.file or 'its stack file'}"
+        what, then = "was changed by hand", f"run `stackd sync {stack.owner.source}` to undo the change"
     else:
         return None
     return ProblemView(
@@ -215,17 +217,17 @@ def _difference(view: View, service: Service) -> ProblemView | None:
 
 
 def _last_failed(view: View, service: Service) -> Task | None:
-    """The last task that failed with another spec than the present one."""
+    """Return the most recent failed task that ran a spec other than the current one."""
     failed = [task for task in view.tasks_of_service(service.id) if task.spec != service.spec]
     failed = [task for task in failed if view.status_of(task.id).state in _ENDED_BADLY]
     return max(failed, key=lambda task: task.version, default=None)
 
 
-# Everything else.
+# Nodes, sources and stacks.
 
 
 def node_problems(view: View) -> Iterator[ProblemView]:
-    """What nodes say of themselves, or is said of those that are silent."""
+    """Yield a problem for each node that reports a fault or warning, or is unreachable."""
     for status in view.node_statuses.values():
         if not status.message:
             continue
@@ -239,12 +241,12 @@ def node_problems(view: View) -> Iterator[ProblemView]:
             what=f"node {name}{'' if is_ready else f' is {status.state}'}",
             why=status.message,
             next=advice_on_node(name, status.message) or (_NEXT_FOR_DOWN if is_down else _NEXT_FOR_NODE).format(name),
-            effect="other nodes take over its tasks, where they can" if is_down else "",
+            effect="its tasks are rescheduled to other nodes where possible" if is_down else "",
         )
 
 
 def source_problems(source: SourceView, since: str | None = None) -> Iterator[ProblemView]:
-    """What is wrong with a source; `since` is when that was found."""
+    """Yield the problems of a source. `since` is the time at which they were detected."""
 
     def problem(
         kind: str,
@@ -270,54 +272,60 @@ def source_problems(source: SourceView, since: str | None = None) -> Iterator[Pr
         )
 
     if source.suspended is not None:
-        why = source.suspended.reason or f"{source.suspended.principal} has said so"
-        then = f"`stackd source resume {source.name}` goes on with it"
-        yield problem("suspended", KNOW, f"source {source.name} isn't followed for now", why, then)
+        why = source.suspended.reason or f"suspended by {source.suspended.principal}"
+        then = f"run `stackd source resume {source.name}` to resume it"
+        yield problem("suspended", KNOW, f"source {source.name} is suspended", why, then)
         return
     if source.error:
-        then = advice_on_git(source.name, source.error_code, source.error) or "mend it there"
+        then = advice_on_git(source.name, source.error_code, source.error) or "fix the error in the source"
         if source.error_code.startswith("spec."):
-            then = "mend it there; `stackd validate` shows all errors"
-        what, effect = f"source {source.name} can't be followed", "what runs stays as it is"
+            then = "fix the error in the source; run `stackd validate` to list all errors"
+        what, effect = f"source {source.name} cannot be synced", "running services are not affected"
         yield problem("source", ACT, what, source.error, then, source.error_code, effect=effect)
     if source.hold is not None:
         what = f"source {source.name} is held at {source.label[:COMMIT_DIGITS]}"
         commit, has_failed = source.hold.commit[:COMMIT_DIGITS], source.hold.principal == str(SYSTEM)
-        went = f"commit {commit} has failed" if has_failed else f"{source.hold.principal} went back from {commit}"
-        why = f"{went}; a newer commit ends that"
+        went = f"commit {commit} has failed" if has_failed else f"{source.hold.principal} rolled back from {commit}"
+        why = f"{went}; a newer commit ends the hold"
         yield problem(
             "held",
             ACT if has_failed else KNOW,
             what,
             why,
-            f"`stackd source resume {source.name}` follows its present commit again",
+            f"run `stackd source resume {source.name}` to deploy its current commit again",
         )
     if source.awaits:
-        what = f"commit {source.awaits[:COMMIT_DIGITS]} of source {source.name} waits for an approval"
+        what = f"commit {source.awaits[:COMMIT_DIGITS]} of source {source.name} is awaiting approval"
         waiting = [wait for wait in source.waits if wait.reason == WaitReason.APPROVAL]
         stacks = ", ".join(wait.stack for wait in waiting if wait.stack)
-        why = f"the source's settings ask for one for {stacks}" if stacks else "the source needs one for each commit"
+        why = (
+            f"the source's settings require approval for {stacks}"
+            if stacks
+            else "the source requires approval for every commit"
+        )
         began = min((wait.since for wait in waiting if wait.since), default=since)
         yield problem("approval", ACT, what, why, f"`stackd approve {source.name}`", since=began)
     for wait in source.waits:
         if wait.reason == WaitReason.WINDOW:
-            what = f"changes of {wait.stack} wait for their window"
-            why = f"it opens at {wait.until}" if wait.until else "it never opens"
-            then = f"`stackd approve {source.name} --now` deploys them at once"
+            what = f"changes to {wait.stack} are waiting for their deployment window"
+            why = f"the window opens at {wait.until}" if wait.until else "the window never opens"
+            then = f"run `stackd approve {source.name} --now` to deploy them immediately"
             yield problem("window", KNOW, what, why, then, since=wait.since)
     if source.held_prune:
-        lost = "leads to another place than before, which lacks" if source.moved else "no longer has"
+        lost = "points to a new location, which lacks" if source.moved else "no longer has"
         what = f"source {source.name} {lost} {', '.join(source.held_prune)}"
-        then = f"`stackd sync {source.name} --approve-prune` removes them; bring their files back to keep them"
-        yield problem("held-back", ACT, what, "the removal is held back until somebody approves it", then, effect="they run on")
+        then = f"run `stackd sync {source.name} --approve-prune` to remove them, or restore their files to keep them"
+        yield problem(
+            "held-back", ACT, what, "the removal is held back until it is approved", then, effect="the stacks keep running"
+        )
     if source.untold:
-        yield problem("news", KNOW, f"news of source {source.name} don't reach everybody", source.untold)
+        yield problem("news", KNOW, f"notifications for source {source.name} are failing", source.untold)
     for warning in source.warnings:
         yield problem("source", KNOW, f"source {source.name}", warning)
 
 
 def stack_problems(stack: StackView) -> Iterator[ProblemView]:
-    """What people should know of a stack although it is healthy."""
+    """Yield the warnings of an otherwise healthy stack as problems."""
     for warning in stack.warnings:
         yield ProblemView(
             level=KNOW, kind="warning", subject=stack.name, stack=stack.name, what=warning.message, next=warning.hint

@@ -1,4 +1,4 @@
-"""How much of a service there is, of what there should be."""
+"""Desired and actual task counts of a service."""
 
 from __future__ import annotations
 
@@ -12,8 +12,7 @@ from stackd.spec.stack import ServiceMode
 
 
 def wanted_tasks(view: View, service: Service) -> int:
-    """How many tasks the service should run: its replicas, or for a global service the nodes it has a task on; of a job how
-    many runs have to complete."""
+    """Return the desired number of tasks: the replicas, a global service's node count, or a job's required completions."""
     if service.removing:
         return 0
     match service.settings.mode:
@@ -28,14 +27,14 @@ def wanted_tasks(view: View, service: Service) -> int:
 
 
 def tasks_that_run(view: View, service: Service) -> str:
-    """The same in words, with how many there are: "2 of 3 tasks run"."""
+    """Describe the actual and desired task counts, such as "2 of 3 tasks running"."""
     wanted = wanted_tasks(view, service)
     if service.iteration:
         done = len(runs_of(view, service).completed)
         return f"{done} of {wanted} run{'s have' if wanted != 1 else ' has'} completed"
     if not wanted:
-        return "no tasks are asked for"
+        return "scaled to 0 tasks"
     running = min(view.ledger.running.count(service.id), wanted)
     if wanted == 1:
-        return "its task runs" if running else "its task doesn't run"
-    return f"{running} of {wanted} tasks run{'s' if running == 1 else ''}"
+        return "1 of 1 task running" if running else "0 of 1 task running"
+    return f"{running} of {wanted} tasks running"

@@ -1,4 +1,4 @@
-"""Revisions as people see them: what was deployed when, by whom, with what result."""
+"""Public views of revisions: what was deployed, when, by whom and with what result."""
 
 from __future__ import annotations
 
@@ -16,8 +16,10 @@ from stackd.manager.core.lookup import node_name
 
 
 def history(view: View, source: str = "", limit: int = 0, *, passed: bool = False) -> tuple[RevisionView, ...]:
-    """The revisions on record, the latest first: of one source or of all, and at most `limit` of them (0: all). `passed`: with
-    the commits of which nothing was deployed."""
+    """Return the stored revisions of one or all sources, newest first, up to `limit` (0 for all).
+
+    With `passed`, also include commits that were not deployed.
+    """
     found = [row for row in view.revisions.values() if source in ("", row.source)]
     found.sort(key=lambda row: (row.created_at, row.id), reverse=True)
     shown = [revision_view(view, row) for row in found[: limit or None]]
@@ -25,7 +27,7 @@ def history(view: View, source: str = "", limit: int = 0, *, passed: bool = Fals
 
 
 def _with_passed(view: View, source: str, shown: list[RevisionView], limit: int) -> Iterator[RevisionView]:
-    """Refused and waiting commits have their place by time; overtaken ones follow the one that has overtaken them."""
+    """Merge undeployed commits into the history: refused and waiting ones by time, superseded ones after their successor."""
     statuses = [status for status in view.source_statuses.values() if source in ("", status.name)]
     others = [_passed_view(status.name, one) for status in statuses for one in reversed(status.passed)]
     overtaken = {newer: [one for one in others if one.newer == newer] for newer in {one.newer for one in others if one.newer}}
@@ -38,8 +40,8 @@ def _with_passed(view: View, source: str, shown: list[RevisionView], limit: int)
 
 
 def _passed_view(source: str, one: PassedCommit) -> RevisionView:
-    reasons = (("refused", one.error), ("overtaken", one.newer and f"{one.newer} has come before it was deployed"))
-    result, message = next((known for known in reasons if known[1]), ("waiting", "`stackd status` says for what"))
+    reasons = (("refused", one.error), ("overtaken", one.newer and f"superseded by {one.newer} before it was deployed"))
+    result, message = next((known for known in reasons if known[1]), ("waiting", "run `stackd status` for the reason"))
     return RevisionView(
         id="",
         commit=one.commit,
@@ -61,7 +63,7 @@ def _passed_view(source: str, one: PassedCommit) -> RevisionView:
 
 
 def _message(view: View, revision: Revision) -> str:
-    """How it ended, or what it waits for."""
+    """Return a revision's result message, or what it is waiting for while it rolls out."""
     if revision.state is not RevisionState.ROLLING:
         return revision.message
     rows = (view.services.get(service) for service in revision.services)
@@ -106,13 +108,13 @@ def _evidence_view(view: View, one: Evidence) -> EvidenceView:
 
 
 def revision_label(view: View, revision: RevisionId) -> str:
-    """What a person knows a revision by: the commit, or the digest of a directory's content."""
+    """Return a revision's display name: its commit ID, or the content digest of a directory."""
     record = view.revisions.get(revision)
     return record.label if record else ""
 
 
 def place_in(view: View, revision: RevisionId, service: str) -> tuple[str, int]:
-    """File and line of what the revision changed of a service: of its first change that has a place, ("", 0) without one."""
+    """Return the file and line of a revision's first located change to a service, or ("", 0)."""
     row = view.revisions.get(revision)
     places = (
         (change.file, change.line) for change in (row.changes if row else ()) if change.service == service and change.file

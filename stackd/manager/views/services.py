@@ -1,4 +1,4 @@
-"""Services as people see them."""
+"""Public views of services."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ from stackd.spec.stack import TaskSpec
 
 
 def service_view(view: View, service: Service, troubles: Troubles | None = None) -> ServiceView:
-    """`troubles` has what troubles it, if that is known."""
+    """Return the public view of a service. `troubles` supplies its diagnosis if that is already computed."""
     row = view.specs.get(service.spec)
     live = [task for task in view.tasks_of_service(service.id) if is_live(task)]
     running = [task for task in live if view.status_of(task.id).state == TaskState.RUNNING]
@@ -79,7 +79,7 @@ def _rollout_view(rollout: Rollout) -> RolloutView:
 
 
 def _ports(view: View, spec: TaskSpec, running: Iterable[Task]) -> Iterator[PortView]:
-    """The ports that a service publishes; those without a number as its tasks were given them."""
+    """Yield a service's published ports. A port without a fixed number is shown with the numbers that its tasks received."""
     given = {port for task in running for port in view.status_of(task.id).ports} if spec.ports else set()
     for port in spec.ports:
         same = [one for one in given if not port.published and (one.protocol, one.target) == (port.protocol, port.target)]
@@ -87,7 +87,6 @@ def _ports(view: View, spec: TaskSpec, running: Iterable[Task]) -> Iterator[Port
 
 
 def spec_json(view: View, digest: SpecDigest, *, values: bool = True) -> Any:
-    """A task spec as plain JSON values; secrets appear by name and digest, as they are stored. Without `values` nothing else
-    shows a password either."""
+    """Return a task spec as JSON values, with secrets as names and digests. Without `values`, hide passwords elsewhere too."""
     row = view.specs.get(digest)
     return as_json(row.spec if values else without_values(row.spec)) if row else None

@@ -1,4 +1,4 @@
-"""Stacks, and the sources that they come from, as people see them."""
+"""Public views of stacks and their sources."""
 
 from __future__ import annotations
 
@@ -19,22 +19,22 @@ from stackd.manager.views.revisions import revision_label
 from stackd.manager.views.warnings import warnings_of
 
 _HEALTH_ORDER = ("healthy", "progressing", "degraded", "failed")
-"""From best to worst: the health of many is the worst of them."""
+"""Health states from best to worst. A group's health is the worst of its members'."""
 
 
 def worst(healths: list[str]) -> str:
-    """The health of a whole from that of its parts; nothing at all is healthy."""
+    """Return the worst of several health states, or "healthy" if there are none."""
     return max(healths, key=_HEALTH_ORDER.index, default="healthy")
 
 
 def shown_stacks(view: View) -> list[Stack]:
-    """The stacks that people see, by name: one of which somebody has removed the last service is over."""
+    """Return the stacks to list, sorted by name. A manually deployed stack without services is omitted."""
     stacks = sorted(view.stacks.values(), key=lambda stack: stack.name)
     return [stack for stack in stacks if stack.owner.source or view.services_of_stack(stack.name)]
 
 
 def stack_view(view: View, stack: Stack, troubles: Sequence[Trouble | None] | None = None) -> StackView:
-    """`troubles` are those of its services, if they are known."""
+    """Return the public view of a stack. `troubles` supplies its services' diagnoses if they are already computed."""
     if troubles is None:
         troubles = [service_trouble(view, service) for service in view.services_of_stack(stack.name)]
     return StackView(
@@ -53,15 +53,14 @@ def stack_view(view: View, stack: Stack, troubles: Sequence[Trouble | None] | No
 
 
 def _message(troubles: Iterable[Trouble | None]) -> str:
-    """What keeps the stack from being as wanted: what waits for others says best where it has come to."""
+    """Return the reason why a stack has not converged, preferring a service that waits for a dependency."""
     found = [trouble for trouble in troubles if trouble is not None]
     found.sort(key=lambda trouble: trouble.kind is not Kind.TURN)
     return found[0].sentence if found else ""
 
 
 def _stack_sync(view: View, stack: Stack) -> str:
-    """Whether the stack is what its file says: `synced`, `out-of-sync` (changed by hand, or back at an earlier spec) or
-    `error` (source unreadable)."""
+    """Return `synced`, `out-of-sync` (changed by hand or rolled back) or `error` (the source is unreadable)."""
     if any(service.override or is_rolled_back(view, service) for service in view.services_of_stack(stack.name)):
         return "out-of-sync"
     status = view.source_statuses.get(stack.owner.source)
@@ -69,12 +68,15 @@ def _stack_sync(view: View, stack: Stack) -> str:
 
 
 def source_view(view: View, source: Source, stacks: Iterable[StackView], looked_at: Instant | None) -> SourceView:
-    """`stacks` are those that it owns. `looked_at` is when the leader last looked, None for not yet; the state only has when a
-    look found something new."""
+    """Return the public view of a source that owns `stacks`.
+
+    `looked_at` is the time of the leader's last poll, or None before the first. The store records only polls that found a
+    change.
+    """
     status = view.source_statuses.get(source.name)
     revision: Revision | None = view.revisions.get(status.revision) if status else None
-    reverts = source.reverts or (revision is not None and revision.reverts)  # its settings say so
-    if source.hold is not None:  # somebody else than the source has deployed its last revision
+    reverts = source.reverts or (revision is not None and revision.reverts)  # enabled in the source's settings file
+    if source.hold is not None:  # the latest revision is a rollback
         revision = latest_of(view, source.name)
     stacks = list(stacks)
     return SourceView(
@@ -111,8 +113,7 @@ def source_view(view: View, source: Source, stacks: Iterable[StackView], looked_
 
 
 def _awaits(source: Source, status: SourceStatus | None) -> str:
-    """The commit that somebody has to approve, as a whole or for some of its stacks; "" for none, and for one that was refused:
-    an approval would change nothing."""
+    """Return the commit that needs approval, wholly or for some stacks, or "". A refused commit cannot be approved."""
     if status is None or not status.seen or any(one.commit == status.seen and one.error for one in status.passed):
         return ""
     approved = source.approval is not None and source.approval.commit == status.seen
@@ -138,7 +139,7 @@ def _suspension_view(suspension: Suspension) -> SuspensionView:
 
 
 def _standing(source: Source, status: SourceStatus | None, revision: Revision | None, healths: list[str]) -> str:
-    """A revision that has converged says nothing about what came later."""
+    """Return a source's overall state. A converged revision is not enough, because its stacks may have degraded since."""
     if source.suspension is not None:
         return "suspended"
     if status is not None and status.error:

@@ -1,4 +1,4 @@
-"""The cluster on one page, and what has happened in it."""
+"""Public views of the cluster's overall status and of its events."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ from stackd.manager.views.stacks import shown_stacks, source_view, stack_view, w
 def status_view(
     view: View, *, leader: str, version: str, looks: Mapping[str, Instant], troubles: Troubles | None = None
 ) -> StatusView:
-    """`looks` are when the leader last looked at each source, `troubles` those of all services, if they are known."""
+    """Return the cluster status. `looks` has each source's last poll time; `troubles` has any precomputed diagnoses."""
     if troubles is None:
         troubles = {service.id: service_trouble(view, service) for service in view.services.values()}
     stacks = tuple(

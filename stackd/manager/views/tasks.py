@@ -1,4 +1,4 @@
-"""Tasks as people see them."""
+"""Public views of tasks."""
 
 from __future__ import annotations
 
@@ -47,7 +47,7 @@ def task_view(view: View, task: Task) -> TaskView:
 
 
 def named(view: View, service: str, task: Task) -> str:
-    """A task as lists show it: by its slot, or its node's name."""
+    """Return a task's display name: the service name followed by the slot, or by the node name for a global service."""
     return f"{service}.{task.slot or node_name(view, task.node_id)}"
 
 

@@ -1,6 +1,7 @@
-"""What people should know of a stack although it is healthy. Services that share a network can't reach each other if their
-tasks are on different nodes between which there is no way for its packets. And a stack may use a secret of another source's.
-Reads only.
+"""Warnings about stacks that are otherwise healthy. Read-only.
+
+Examples are services that share a network but run on nodes with no overlay path between them, and a stack that uses another
+source's secret.
 """
 
 from __future__ import annotations
@@ -23,28 +24,27 @@ from stackd.manager.volumes.backup_policy import backup_warnings
 SERVICES_TOLD = 4
 NODES_TOLD = 3
 
-_HINT = "keep them together with a constraint (node.hostname == NAME), or publish a port"
+_HINT = "place them on one node with a constraint (node.hostname == NAME), or publish a port"
 
 
 def warnings_of(view: View, stack: str) -> tuple[WarningView, ...]:
-    """One warning for all services that are apart, one for each secret that isn't the stack's own, and what keeps services from
-    being backed up."""
+    """Return a stack's warnings: unreachable services, foreign secrets, backup obstacles and unsupported proxy labels."""
     return (*_apart(view, stack), *_secrets_of_others(view, stack), *backup_warnings(view, stack), *_labels(view, stack))
 
 
 def _labels(view: View, stack: str) -> Iterator[WarningView]:
-    """Labels for other proxies that mean more than is read of them: their names lead nowhere."""
+    """Yield a warning for each service whose labels for another proxy use unsupported features and so create no route."""
     for service in view.services_of_stack(stack) if has_entry(view) else ():
         if unread := labelled(view, service).unread if not service.removing and not service.settings.routes else ():
-            message = f"{service.name}: not served by entry nodes, as these labels mean more than they do: {', '.join(unread)}"
-            yield WarningView(message=message, hint="write the name as x-stackd: {route: HOST:PORT} if that is all you need")
+            message = f"{service.name}: not served by entry nodes, which do not support these labels: {', '.join(unread)}"
+            yield WarningView(message=message, hint="if a plain route is enough, use x-stackd: {route: HOST:PORT}")
 
 
 def _secrets_of_others(view: View, stack: str) -> tuple[WarningView, ...]:
-    """The uses that a cluster refuses whose stacks may not use everything of hosts."""
+    """Return warnings for uses of another source's secrets, which a cluster without full host access would refuse."""
     if view.cluster is None or HOST not in view.cluster.allowed:
         return ()
-    hint = "make it with `stackd secret create`: new clusters keep the secrets of sources apart"
+    hint = "create the secret with `stackd secret create`; new clusters don't let sources share secrets"
     specs = ((service.name, view.specs.get(service.spec)) for service in view.services_of_stack(stack) if not service.removing)
     uses = [(name, wish.what) for name, row in specs if row is not None for wish in foreign_secrets(view, stack, row.spec)]
     return tuple(WarningView(message=f"{name} {what}", hint=hint) for name, what in sorted(uses))
@@ -62,7 +62,7 @@ def _apart(view: View, stack: str) -> tuple[WarningView, ...]:
 
 
 def _is_spanned(view: View, name: str, nodes: Iterable[str]) -> bool:
-    """Whether a network leads from each of these nodes to the others."""
+    """Return True if the network connects all of these nodes."""
     network = view.networks.get(name)
     statuses = [view.node_statuses.get(NodeId(node)) for node in nodes]
     if network is None or (network.spec.is_encrypted and not all(map(key_of, statuses))):
@@ -71,7 +71,7 @@ def _is_spanned(view: View, name: str, nodes: Iterable[str]) -> bool:
 
 
 def _by_network(view: View, stack: str) -> dict[str, list[Service]]:
-    """The services in each network that is to span nodes."""
+    """Return the stack's services by overlay network."""
     found: dict[str, list[Service]] = defaultdict(list)
     for service in view.services_of_stack(stack):
         row = view.specs.get(service.spec)

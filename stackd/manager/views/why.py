@@ -1,4 +1,4 @@
-"""Why a service or a task is as it is: what keeps it from a node, and what has become of it. Pure."""
+"""The view for `stackd why`: why tasks are pending, and the history of each slot. Pure."""
 
 from __future__ import annotations
 
@@ -23,20 +23,20 @@ from stackd.manager.views.revisions import place_in, revision_label
 from stackd.manager.views.tasks import named
 
 WAITING_SHOWN = 5
-"""Tasks that wait for different reasons; nearly always all wait for one."""
+"""Maximum number of distinct pending reasons shown. Usually all pending tasks share one."""
 
 STEPS_SHOWN = 30
 
 
 def why_view(view: View, service: Service, task: Task | None = None) -> WhyView:
-    """Of a service, or of one `task` of it and those before it in its slot."""
+    """Explain a service, or one `task` together with its predecessors in the same slot."""
     trouble = service_trouble(view, service)
     slots = slots_of(view, service, None if task is None else {key_of(task)}).values()
     name = service.name if task is None else named(view, service.name, task)
     if task is not None:
         sentence = f"{name}: {explain_task(view, task)}"
     elif trouble is None:
-        sentence = f"{name} is as it was asked to be: {tasks_that_run(view, service)}"
+        sentence = f"{name} has converged: {tasks_that_run(view, service)}"
     else:
         sentence = trouble.sentence if trouble.what.startswith(f"{service.name}.") else f"{name}: {trouble.sentence}"
     steps = sorted(
@@ -75,13 +75,13 @@ def _waiting(view: View, service: Service, live: Iterable[Task], *, is_whole: bo
 
 
 def _left_out(view: View, service: Service) -> Iterator[WaitingView]:
-    """The nodes on which a global service has no task, because they don't suit it."""
+    """Yield the nodes on which a global service has no task because they do not meet its requirements."""
     there = {node_name(view, task.node_id) for task in view.tasks_of_service(service.id) if is_live(task)}
     verdicts = [one for one in verdicts_on(view, service) if one.reasons and one.node not in there]
     if verdicts:
         yield WaitingView(
             task=service.name,
-            why="it runs on each node that suits it, and these don't",
+            why="these nodes do not meet the global service's requirements",
             since=None,
             nodes=tuple(map(verdict_view, verdicts)),
             nearest=nearest_change(verdicts),
@@ -89,7 +89,7 @@ def _left_out(view: View, service: Service) -> Iterator[WaitingView]:
 
 
 def _steps(view: View, service: Service, tasks: Sequence[Task]) -> Iterator[StepView]:
-    """What has happened in one slot, the earliest first. `tasks` are in the order in which they were made."""
+    """Yield the history of one slot, oldest first. `tasks` are in creation order."""
     if tasks:
         yield _made(view, service, tasks[0], None)
     earlier: set[str] = set()
@@ -110,7 +110,7 @@ def _steps(view: View, service: Service, tasks: Sequence[Task]) -> Iterator[Step
 
 
 def _folded(steps: Iterable[StepView]) -> list[StepView]:
-    """What happened again and again is one step, with a count and the time of the last."""
+    """Collapse consecutive identical steps into one, with a count and the time of the last."""
     found: list[StepView] = []
     for step in steps:
         last = found[-1] if found else None

@@ -1,1 +1,1 @@
-"""TODO: say in one sentence what this package does."""
+"""Volume management: listing, scheduled and manual backups, restores, and moves between nodes."""

@@ -1,5 +1,8 @@
-"""The leader's duty to bring back data that was lost with its node, for services that ask for that: their last backup is laid
-out on another node, and they run there. What the lost node had is kept there, should it come back, and mounted by nobody."""
+"""Automatic restore of volumes whose node is lost, for services that opt in.
+
+The last backup is restored on another node and the services move there. If the lost node returns, its copy is kept but is not
+mounted.
+"""
 
 from __future__ import annotations
 
@@ -25,21 +28,21 @@ from stackd.spec.stack import WhenLost
 log = logging.getLogger(__name__)
 
 LOST_AFTER = 10 * MINUTE
-"""Most nodes are back by then, with all their data."""
+"""Time for which a node must be down before its volumes are restored. Most nodes return sooner, with their data."""
 
 LOOK_SECONDS = 20.0
 RETRY = 5 * MINUTE
 
 
 class Lost(NamedTuple):
-    """Copies on one node that go together, and the services that have their data there."""
+    """Volumes on one lost node that must be restored together, and the services that use them."""
 
     copies: list[Volume]
     services: list[Service]
 
 
 def lost(view: View, now: Instant) -> Iterator[Lost]:
-    """What is to be brought back: all services agree, and each volume has a backup."""
+    """Yield the lost volume groups in which every service opts in and every volume has a backup."""
     seen: set[str] = set()
     for copy in sorted(view.volumes.values(), key=lambda one: one.key):
         status = view.node_statuses.get(copy.node_id)
@@ -54,13 +57,13 @@ def lost(view: View, now: Instant) -> Iterator[Lost]:
 
 
 def _can_come_back(view: View, copy: Volume) -> bool:
-    """Where several nodes have their own data in a volume, the others' is in the way."""
+    """Return True if a copy has a backup and is the only one in use. Other nodes' copies would conflict with a restore."""
     is_alone = sum(bool(other.holders) for other in view.copies_of(copy.name)) == 1
     return is_alone and all(holder.slot for holder in copy.holders) and copy.backup is not None and bool(copy.backup.at)
 
 
 def refuge(view: View, services: list[Service]) -> NodeId | None:
-    """The node with the fewest tasks among those where all the services can run and backups can be read."""
+    """Return the node with the fewest tasks that can run all the services and restore backups, or None."""
     specs = [row.spec for service in services if (row := view.specs.get(service.spec)) is not None]
     found = [
         (len(view.tasks_of_node(status.id)), status.id)
@@ -75,7 +78,7 @@ def refuge(view: View, services: list[Service]) -> NodeId | None:
 
 
 class LostVolumes:
-    """`run` does it until cancelled."""
+    """Controller that restores lost volumes from their last backup."""
 
     def __init__(self, writer: Writer, backups: VolumeBackups, clock: Clock) -> None:
         self._writer = writer
@@ -95,13 +98,15 @@ class LostVolumes:
                 await self._bring_back(one)
             except StackdError as error:
                 self._not_before[name] = after(now, RETRY)
-                log.warning("not restored: volume=%s retry_seconds=%s error=%s", name, RETRY // SECOND, error.message)
+                log.warning(
+                    "failed to restore volume: volume=%s retry_seconds=%s error=%s", name, RETRY // SECOND, error.message
+                )
 
     async def _bring_back(self, one: Lost) -> None:
         view = self._writer.view
         node_id = refuge(view, one.services)
         if node_id is None:
-            raise NotFound("backup.restic.missing", "no node that the services can run on has restic")
+            raise NotFound("backup.restic.missing", "restic is not installed on any node that can run the services")
         for copy in one.copies:
             target = self._backups.target("", copy.backup)
             found = await self._backups.snapshots(target, label_of(view, copy), node_id)

@@ -1,4 +1,4 @@
-"""Backups for clients: targets, which are sealed here before they are in any input; backups by hand, and what comes back."""
+"""Handlers for backup targets, manual backups, restores and volume moves. Targets are sealed before they are submitted."""
 
 from __future__ import annotations
 
@@ -31,7 +31,7 @@ _VOLUME = re.compile(r"[A-Za-z0-9][A-Za-z0-9_.-]{0,200}")
 
 
 class BackupDesk:
-    """Answers the calls of `api.control.backups`."""
+    """RPC handlers for the methods in `api.control.backups`."""
 
     def __init__(self, view: Callable[[], View], command: Command, keeper: SecretKeeper, backups: VolumeBackups) -> None:
         self._present = view
@@ -54,10 +54,10 @@ class BackupDesk:
 
     @answers(api.ADD_BACKUP_TARGET)
     async def add_target(self, request: api.AddTargetRequest, caller: Caller) -> api.BackupTargetView:
-        """Raises StackdError `backup.*` if a node can't reach it, or the password is another one's."""
+        """Add a backup target. Raises StackdError with backup.* if a node cannot reach it or the password is wrong."""
         if not _NAME.fullmatch(request.name):
             hint = "use letters, digits, - _ and ."
-            raise Refused("backup.target.name", f'"{request.name}" can\'t name a target', hint=hint)
+            raise Refused("backup.target.name", f'invalid backup target name "{request.name}"', hint=hint)
         check_repository(request.repository)
         await self._open(request.repository)
         target = BackupTarget(
@@ -71,7 +71,7 @@ class BackupDesk:
         return _shown(target)
 
     async def _open(self, repository: Repository) -> None:
-        """Have a node find or make the repository; one in a directory is found on each, or made on its own disk."""
+        """Open or initialize the repository on one node. A directory repository may be node-local, so all nodes open it."""
         first, *others = self._able()
         await self._open_on(first, repository)
         if repository.is_directory:
@@ -95,12 +95,12 @@ class BackupDesk:
             raise StackdError(error.code, text, hint=error.hint) from error
 
     def _able(self) -> list[NodeId]:
-        """The nodes that can make backups now. Raises Refused if there is none."""
+        """Return the nodes that can currently run backups. Raises Refused if there is none."""
         statuses = sorted(self._view.node_statuses.values(), key=lambda status: status.id)
         found = [one.id for one in statuses if one.state is NodeState.READY and MAKES_BACKUPS in one.description.features]
         if not found:
-            hint = "`apt install restic` on the nodes that have volumes; it is found within half a minute"
-            raise Refused("backup.restic.missing", "no node has restic", hint=hint)
+            hint = "run `apt install restic` on the nodes that have volumes; stackd detects it within 30 seconds"
+            raise Refused("backup.restic.missing", "restic is not installed on any node", hint=hint)
         return found
 
     @answers(api.REMOVE_BACKUP_TARGET)
@@ -113,8 +113,8 @@ class BackupDesk:
     @answers(api.BACK_UP_VOLUME)
     async def back_up(self, request: api.BackupRequest, caller: Caller) -> AsyncIterator[api.BackupNews]:
         if request.before and caller.role is not UserRole.ADMIN:
-            hint = "leave it out, or write it into the stack file"
-            raise Refused("api.access.denied", "only admins run commands in tasks by hand", hint=hint)
+            hint = "omit the command, or set it in the stack file"
+            raise Refused("api.access.denied", "only admins may run a command in tasks before a manual backup", hint=hint)
         copy = self._copy(request.volume, request.node)
         target = self._backups.target(request.to, copy.backup)
         steps = self._backups.back_up(copy, target, caller.principal, before=request.before, stops=request.stops)
@@ -127,7 +127,9 @@ class BackupDesk:
 
     @answers(api.SNAPSHOTS)
     async def snapshots(self, request: api.SnapshotsRequest, caller: Caller) -> api.Snapshots:
-        """Asks the node that has the volume, or if it is away any other."""
+        """List a volume's snapshots through the node that has the volume, or through another node if that one is
+        unavailable.
+        """
         able = self._able()
         copies = self._copies(request.volume, request.node)
         here = next((copy.node_id for copy in copies if copy.node_id in able), able[0])
@@ -146,7 +148,7 @@ class BackupDesk:
     async def restore(self, request: api.RestoreRequest, caller: Caller) -> AsyncIterator[api.RestoreNews]:
         for name in filter(None, (request.volume, request.name)):
             if not _VOLUME.fullmatch(name):
-                raise Refused("volume.name", f'"{name}" can\'t name a volume', hint="use letters, digits, - _ and .")
+                raise Refused("volume.name", f'invalid volume name "{name}"', hint="use letters, digits, - _ and .")
         copies = self._copies(request.volume, "")
         node_id = self._destination(request, copies)
         known = next((copy.backup for copy in copies if copy.backup is not None), None)
@@ -156,7 +158,9 @@ class BackupDesk:
         snapshot = next((one for one in found if one.id.startswith(request.snapshot)), None)
         if snapshot is None:
             what = f"{request.volume} has no snapshot {request.snapshot}".rstrip()
-            raise NotFound("backup.snapshot.unknown", f"{what} in {target.name}", hint="`stackd volume snapshots` lists them")
+            raise NotFound(
+                "backup.snapshot.unknown", f"{what} in {target.name}", hint="run `stackd volume snapshots` to list snapshots"
+            )
         last = ""
         steps = self._backups.restore(request.volume, snapshot, target, node_id, caller.principal, request.name)
         async with aclosing(steps):
@@ -178,11 +182,13 @@ class BackupDesk:
         copy, to = self._copy(request.volume, ""), node_of(self._view, request.to).id
         if not copy.holders:
             raise Refused(
-                "volume.unused", f"no service uses {copy.name}", hint="`stackd volume restore --to` lays out a backup"
+                "volume.unused",
+                f"no service uses {copy.name}",
+                hint="run `stackd volume restore --to` to restore a backup on another node",
             )
         copies, services = company_of(self._view, copy)
         check_move(self._view, copies, services, to)
-        self._backups.works(to)  # or it would be found out when the service stands still
+        self._backups.works(to)  # fail now, before the service is stopped
         target = self._backups.target(request.through, copy.backup)
         steps = self._moves.move(self._view, copies, target, to, caller.principal)
         async with aclosing(steps):
@@ -192,28 +198,36 @@ class BackupDesk:
         yield api.MoveNews(moved=api.MovedView(volumes=names, source=copy.hostname, node=node_name(self._view, to)))
 
     def _destination(self, request: api.RestoreRequest, copies: list[Volume]) -> NodeId:
-        """The node to restore into: the one that is named, or has the volume, or is the only one."""
+        """Return the node to restore on: the requested node, the node that has the volume, or the only node."""
         if request.to:
             return node_of(self._view, request.to).id
         homes = {copy.node_id for copy in copies if copy.holders} or {NodeId(node.id) for node in self._view.nodes.values()}
         if len(homes) > 1:
-            raise Refused("volume.ambiguous", f"{request.volume} could be on several nodes", hint="say which one with --to")
+            raise Refused(
+                "volume.ambiguous",
+                f"cannot choose among several nodes to restore {request.volume} on",
+                hint="choose a node with --to",
+            )
         return homes.pop()
 
     def _copy(self, name: str, node: str) -> Volume:
         copies = self._copies(name, node)
         if "{{" in name:
-            hint = "name the volume without a template to have it backed up"
-            raise Refused("volume.template", f"{name} stands for several volumes, whose names only the node knows", hint=hint)
+            hint = "use a volume name without a template to enable backups"
+            raise Refused(
+                "volume.template",
+                f"cannot back up {name}: the template expands to several volumes, whose names only the node knows",
+                hint=hint,
+            )
         if not copies:
-            raise NotFound("volume.unknown", f'no volume named "{name}"', hint="`stackd volume ls` lists them")
+            raise NotFound("volume.unknown", f'no volume named "{name}"', hint="run `stackd volume ls` to list volumes")
         if len(copies) > 1:
             where = ", ".join(copy.hostname for copy in copies)
-            raise Refused("volume.ambiguous", f"{name} is on several nodes: {where}", hint="say which one with --node")
+            raise Refused("volume.ambiguous", f"{name} is on several nodes: {where}", hint="choose a node with --node")
         return copies[0]
 
     def _copies(self, name: str, node: str) -> list[Volume]:
-        """Those on this node, or else the ones that count; without any of these all others."""
+        """Return a volume's copies, optionally on one node: those in use if there are any, else the stale ones."""
         found = sorted(self._view.copies_of(name), key=lambda copy: copy.key)
         found = [copy for copy in found if node in ("", copy.node_id, copy.hostname) and not copy.removing]
         return [copy for copy in found if copy.holders] or found

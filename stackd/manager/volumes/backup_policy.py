@@ -1,7 +1,7 @@
-"""Which volumes services want to have backed up, when that is due, and what is in the way. Pure.
+"""Pure functions that find the volumes with a backup schedule, their due times, and obstacles to backing them up.
 
-When a backup is due follows from the last one alone. So a leader that takes over, or a cluster that was off for a week, makes
-one backup and not all that were missed.
+The due time depends only on the last backup. A new leader, or a cluster that was off for a week, therefore makes one backup
+instead of every missed one.
 """
 
 from __future__ import annotations
@@ -22,11 +22,11 @@ from stackd.spec.cron import next_after, schedule_of, zone_of
 from stackd.spec.stack import BackupSettings
 
 RETRY_NS = (5 * MINUTE, HOUR)
-"""The first and the longest pause after a failure."""
+"""Minimum and maximum retry delay after a failed backup."""
 
 
 class Scheduled(NamedTuple):
-    """A copy of a volume that a service wants to have backed up."""
+    """A volume copy with the service and the settings that schedule its backups."""
 
     copy: Volume
     service: Service
@@ -34,7 +34,7 @@ class Scheduled(NamedTuple):
 
 
 def scheduled(view: View) -> Iterator[Scheduled]:
-    """Each copy once, also if several services use it."""
+    """Yield each volume copy that has a backup schedule, once even if several services use it."""
     seen: set[str] = set()
     for service in sorted(view.services.values(), key=lambda one: one.name):
         settings, row = service.settings.backup, view.specs.get(service.spec)
@@ -48,13 +48,12 @@ def scheduled(view: View) -> Iterator[Scheduled]:
 
 
 def due_at(copy: Volume, settings: BackupSettings) -> Instant | None:
-    """When the next backup is due; None if there is nothing to back up yet. After failures it is tried again, ever more
-    seldom."""
+    """Return when a volume's next backup is due, or None if it has no data yet. Failed backups are retried with backoff."""
     return next_due(settings, copy.since, copy.backup) if copy.since else None
 
 
 def next_due(settings: BackupSettings, since: Instant, backup: VolumeBackup | None) -> Instant | None:
-    """The same for anything that there is something of `since` then."""
+    """Return when the next backup is due for data that has existed since `since`, or None if the schedule never fires."""
     last = max(since, backup.at) if backup is not None else since
     due = next_after(schedule_of(settings.schedule), zone_of(settings.time_zone), last)
     if due is None or backup is None or backup.failed_at <= last:
@@ -65,7 +64,7 @@ def next_due(settings: BackupSettings, since: Instant, backup: VolumeBackup | No
 
 
 def backup_warnings(view: View, stack: str) -> Iterator[WarningView]:
-    """What keeps the services of a stack from being backed up as they ask."""
+    """Yield a warning for each obstacle to the scheduled backups of a stack's services."""
     targets = {one.name for one in view.cluster.backup_targets} if view.cluster is not None else set()
     for service in sorted(view.services_of_stack(stack), key=lambda one: one.name):
         settings, row = service.settings.backup, view.specs.get(service.spec)
@@ -73,26 +72,28 @@ def backup_warnings(view: View, stack: str) -> Iterator[WarningView]:
             continue
         if not kept_volumes(row.spec):
             yield WarningView(
-                message=f"{service.name} has backups, but no volume", hint="mount a named volume, or remove backup"
+                message=f"{service.name} has a backup schedule but no volume",
+                hint="mount a named volume, or remove the backup setting",
             )
             continue
         if settings.to not in targets and (settings.to or len(targets) != 1):
-            what = f"to the target {settings.to}, and there is no such target" if settings.to else _why_no_target(len(targets))
-            hint = f"`stackd backup target add {settings.to or 'NAME'} DIR`, or name one that `stackd backup target ls` lists"
-            yield WarningView(message=f"{service.name} is to be backed up {what}", hint=hint)
+            what = f"to the target {settings.to}, which does not exist" if settings.to else _why_no_target(len(targets))
+            hint = f"run `stackd backup target add {settings.to or 'NAME'} DIR`, or use a target from `stackd backup target ls`"
+            yield WarningView(message=f"{service.name} is set to be backed up {what}", hint=hint)
         if missing := _without_restic(view, service):
             where = ", ".join(missing)
             yield WarningView(
-                message=f"{service.name} can't be backed up on {where}: no restic", hint=f"`apt install restic` on {where}"
+                message=f"{service.name} can't be backed up on {where}: restic is not installed",
+                hint=f"run `apt install restic` on {where}",
             )
 
 
 def _why_no_target(number: int) -> str:
-    return "but names none of the cluster's targets" if number else "but the cluster has no backup target"
+    return "but does not say which of the cluster's targets to use" if number else "but the cluster has no backup target"
 
 
 def _without_restic(view: View, service: Service) -> list[str]:
-    """The nodes of its tasks that can make no backup."""
+    """Return the names of the nodes that run the service's tasks but cannot make backups."""
     nodes = {task.node_id for task in view.tasks_of_service(service.id) if task.node_id and is_live(task)}
     statuses = [status for node in nodes if (status := view.node_statuses.get(node)) is not None]
     return sorted(node_name(view, status.id) for status in statuses if MAKES_BACKUPS not in status.description.features)

@@ -1,4 +1,4 @@
-"""The leader's duty to have volumes backed up when their services say so. `backupswanted` says when that is."""
+"""The leader's scheduled backups of volumes. `backup_policy.py` computes when they are due."""
 
 from __future__ import annotations
 
@@ -20,14 +20,17 @@ from stackd.manager.volumes.backups import VolumeBackups, label_of
 log = logging.getLogger(__name__)
 
 LOOK_SECONDS = 20.0
-"""A schedule has minutes."""
+"""Interval between checks for due backups. Schedules have a resolution of one minute."""
 
 AT_ONCE = 4
-"""Backups at the same time in the whole cluster."""
+"""Maximum number of concurrent backups in the cluster."""
 
 
 class BackupSchedule:
-    """`run` does it until cancelled. Old snapshots go while nobody makes a backup in the same target: restic does either."""
+    """Controller for scheduled volume backups.
+
+    Old snapshots are removed only while no backup uses the same target, because restic cannot do both at once.
+    """
 
     def __init__(self, writer: Writer, backups: VolumeBackups, clock: Clock) -> None:
         self._writer = writer
@@ -37,14 +40,14 @@ class BackupSchedule:
         self._users: Counter[str] = Counter()
         self._untidy: defaultdict[str, dict[str, tuple[Volume, Tidy]]] = defaultdict(dict)
         self._tidied: set[str] = set()
-        """The targets that are being tidied up."""
+        """Targets from which old snapshots are currently being removed."""
 
     async def _reconcile(self) -> None:
         for one in self._due():
             self.controller.start_job(one.copy.key, partial(self._serve, one))
 
     def _due(self) -> list[Scheduled]:
-        """Those that can begin now."""
+        """Return the due backups that can start now."""
         view, now = self._writer.view, self._clock.now()
         found = []
         for one in scheduled(view):
@@ -58,7 +61,7 @@ class BackupSchedule:
         return found[: max(0, AT_ONCE - running)]
 
     def _place(self, one: Scheduled) -> str:
-        """The name of the target, also where the file leaves it out."""
+        """Return the name of a backup's target, resolving the default if the stack file names none."""
         try:
             return self._backups.target(one.settings.to, one.copy.backup).name
         except StackdError:
@@ -67,8 +70,8 @@ class BackupSchedule:
     def _due_at(self, one: Scheduled) -> Instant | None:
         try:
             return due_at(one.copy, one.settings)
-        except StackdError as error:  # the host knows another set of time zones than where the file was checked
-            log.warning("no schedule: service=%s error=%s", one.service.name, error.message)
+        except StackdError as error:  # this host may lack a time zone that the file's validator knew
+            log.warning("cannot evaluate backup schedule: service=%s error=%s", one.service.name, error.message)
             return None
 
     async def _serve(self, one: Scheduled) -> None:
@@ -81,14 +84,14 @@ class BackupSchedule:
                 pass
             self._untidy[place][label_of(self._writer.view, one.copy)] = one.copy, self._tidying(one)
         except StackdError as error:
-            log.warning("no backup: volume=%s code=%s error=%s", one.copy.name, error.code, error.message)
+            log.warning("backup failed: volume=%s code=%s error=%s", one.copy.name, error.code, error.message)
         finally:
             self._users[place] -= 1
         if not self._users[place]:
             await self._tidy(place)
 
     def _tidying(self, one: Scheduled) -> Tidy:
-        """Room is freed once a week."""
+        """Return the retention request for a volume. Disk space is reclaimed (restic prune) once a week."""
         settings, known = one.settings, one.copy.backup
         is_new_week = known is not None and known.at > 0 and _week(known.at) != _week(self._clock.now())
         label = label_of(self._writer.view, one.copy)
@@ -101,8 +104,8 @@ class BackupSchedule:
             for copy, work in untidy.values():
                 repository = self._backups.opened(self._backups.target(place, copy.backup))
                 await self._backups.works(copy.node_id).result(repository, work)
-        except StackdError as error:  # it is the same after the next backup
-            log.info("old snapshots stay for now: target=%s error=%s", place, error.message)
+        except StackdError as error:  # retried after the next backup
+            log.info("failed to remove old snapshots: target=%s error=%s", place, error.message)
         finally:
             self._tidied.discard(place)
 

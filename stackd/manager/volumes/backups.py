@@ -1,5 +1,7 @@
-"""Has nodes back up and restore volumes, and keeps account of it. What opens a target is opened here, and goes to the node that
-does the work."""
+"""Runs volume backups and restores on nodes, and records the results.
+
+A target's credentials are unsealed here and sent only to the node that does the work.
+"""
 
 from __future__ import annotations
 
@@ -28,18 +30,18 @@ _read_repository = decoder(Repository)
 
 
 class Opener(Protocol):
-    """What opening a target needs of the cluster's keys."""
+    """The cluster key operation needed to unseal a backup target."""
 
     def open_blob(self, sealed: bytes, digest: BlobDigest) -> bytes: ...
 
 
 def seal_of(target: str) -> BlobDigest:
-    """What is sealed for one target opens for no other, and is no secret of a stack."""
+    """Return the sealing label of a backup target, which prevents unsealing it as another target or as a stack secret."""
     return BlobDigest(f"backup target {target}")
 
 
 class VolumeBackups:
-    """`command` has inputs decided on."""
+    """Runs backups and restores on nodes. `command` submits inputs to the writer."""
 
     def __init__(self, view: Callable[[], View], command: Command, keys: Opener, session_of: SessionLookup) -> None:
         self._present = view
@@ -52,36 +54,47 @@ class VolumeBackups:
         return self._present()
 
     def works(self, node_id: NodeId) -> VolumeWorks:
-        """The work of a node that can make backups. Raises Refused, Unavailable."""
+        """Return the volume operations of a node that supports backups. Raises Refused or Unavailable."""
         status = self._view.node_statuses.get(node_id)
         if status is None or MAKES_BACKUPS not in status.description.features:
             where = node_name(self._view, node_id)
-            hint = f"`apt install restic` on {where}; it is found within half a minute"
-            raise Refused("backup.restic.missing", f"{where} has no restic, or an older stackd", hint=hint)
+            hint = f"run `apt install restic` on {where}; stackd detects it within 30 seconds"
+            raise Refused(
+                "backup.restic.missing", f"{where} does not have restic installed, or runs an older stackd", hint=hint
+            )
         try:
             return self._session_of(node_id).volume_works
         except Unavailable as error:
             if error.code != "manager.node.silent":
                 raise
-            hint = "bring it back; if it is lost, `stackd volume restore NAME --to NODE` puts the last backup on another one"
+            hint = (
+                "bring the node back; if it is lost, run `stackd volume restore NAME --to NODE` to restore the last backup "
+                "elsewhere"
+            )
             raise Unavailable(error.code, f"{node_name(self._view, node_id)} is not connected", hint=hint) from error
 
     def target(self, name: str, known: VolumeBackup | None = None) -> BackupTarget:
-        """The target of this name; for "" that of the last backup, or the only one. Raises NotFound, Refused."""
+        """Return the named target, or for "" the last backup's target or the only target. Raises NotFound or Refused."""
         targets = self._view.cluster.backup_targets if self._view.cluster is not None else ()
         wanted = name or (known.target if known is not None else "")
         if (found := next((one for one in targets if one.name == wanted), None)) is not None:
             return found
         if name or not targets:
-            hint = "`stackd backup target ls` lists them, `stackd backup target add` adds one"
-            raise NotFound("backup.target.unknown", f'there is no target "{name}"' if name else "there is no target", hint=hint)
+            hint = "run `stackd backup target ls` to list targets, or `stackd backup target add` to add one"
+            raise NotFound(
+                "backup.target.unknown",
+                f'there is no backup target "{name}"' if name else "there is no backup target",
+                hint=hint,
+            )
         if len(targets) > 1:
             names = ", ".join(one.name for one in targets)
-            raise Refused("backup.target.ambiguous", f"there are several targets: {names}", hint="say which one")
+            raise Refused(
+                "backup.target.ambiguous", f"there are several backup targets: {names}", hint="specify the target to use"
+            )
         return targets[0]
 
     async def target_or_failure(self, copy: Volume, name: str) -> BackupTarget:
-        """The target for a backup that nobody asks for at this moment: if there is none, that is on record."""
+        """Return the target for a scheduled backup. If there is none, record the failure in the store and raise."""
         try:
             return self.target(name, copy.backup)
         except StackdError as error:
@@ -93,14 +106,14 @@ class VolumeBackups:
         await self._command(ReportBackup(name=copy.name, node=copy.node_id, backup=failed, principal=principal))
 
     def opened(self, target: BackupTarget) -> Repository:
-        """Raises StackdError("security.seal.broken")."""
+        """Unseal a target's repository settings. Raises StackdError("security.seal.broken")."""
         opened: Repository = _read_repository.decode(self._keys.open_blob(target.sealed, seal_of(target.name)))
         return opened
 
     async def back_up(
         self, copy: Volume, target: BackupTarget, principal: Principal, *, before: str = "", stops: bool = False
     ) -> AsyncGenerator[str | VolumeBackup]:
-        """What is being done, and at the end what there is now. How it has ended is on record."""
+        """Back up a volume, yielding progress messages and finally the backup record. The outcome is stored."""
         known = copy.backup
         is_same = known is not None and known.target == target.name
         order = BackUp(
@@ -115,7 +128,7 @@ class VolumeBackups:
             reports = self.works(copy.node_id).do(self.opened(target), order)
             async with aclosing(reports):
                 async for report in reports:
-                    await self._stop_users(report, copy.name, copy.node_id, "its volume is backed up", principal)
+                    await self._stop_users(report, copy.name, copy.node_id, "its volume is being backed up", principal)
                     if report.step:
                         yield report.step
                     made = report.made
@@ -135,26 +148,28 @@ class VolumeBackups:
         yield kept.backup if kept is not None and kept.backup is not None else backup
 
     async def snapshots(self, target: BackupTarget, label: str, node_id: NodeId) -> list[Snapshot]:
-        """Those that can be restored, the latest first, as a node sees them."""
+        """Return the restorable snapshots that a node finds in a target, newest first."""
         return whole_ones((await self.works(node_id).result(self.opened(target), ListSnapshots(label=label))).snapshots)
 
     async def restore(
         self, name: str, snapshot: Snapshot, target: BackupTarget, node_id: NodeId, principal: Principal, beside: str = ""
     ) -> AsyncGenerator[str]:
-        """Have a volume on a node hold what is in the snapshot, and tasks run there; or lay that out in the volume `beside`.
-        Yields what is being done, and at the end the name of the volume with what was there before ("" if nothing was)."""
+        """Restore a snapshot over a volume on a node and move its tasks there, or restore it into the new volume `beside`.
+
+        Yields progress messages, and finally the name of the volume that keeps the previous data, or "" if there was none.
+        """
         view = self._view
         for copy in view.copies_of(name):
             if not beside and copy.node_id != node_id and user_of(view, copy) is not None:
-                hint = "scale the service to 0 first, or restore into that node"
-                raise Refused("volume.in_use", f"a task on {copy.hostname} runs with {name}", hint=hint)
+                hint = "scale the service to 0 first, or restore on that node"
+                raise Refused("volume.in_use", f"volume {name} is in use by a task on {copy.hostname}", hint=hint)
         into = beside or unused_name(view, f"{name}.before-{snapshot.id}")
         order = Restore(snapshot=snapshot.id, into=into, over="" if beside else name)
         kept = ""
         reports = self.works(node_id).do(self.opened(target), order)
         async with aclosing(reports):
             async for report in reports:
-                await self._stop_users(report, name, node_id, "its volume is restored", principal)
+                await self._stop_users(report, name, node_id, "its volume is being restored", principal)
                 if report.step:
                     yield report.step
                 kept = into if report.kept else ""
@@ -165,7 +180,7 @@ class VolumeBackups:
         yield kept
 
     async def _have_it_count(self, name: str, node_id: NodeId, principal: Principal) -> None:
-        """Tasks run where the data is now."""
+        """Move the volume's affinity to the node that now has the data, so that its tasks run there."""
         copies = self._view.copies_of(name)
         if any(copy.holders and copy.node_id == node_id for copy in copies):
             return
@@ -181,13 +196,13 @@ class VolumeBackups:
 
 
 def unused_name(view: View, name: str) -> str:
-    """The name, with a number if there is a volume that has it."""
+    """Return `name`, with a numeric suffix if a volume of that name exists."""
     names = chain((name,), (f"{name}-{number}" for number in count(2)))
     return next(one for one in names if not view.copies_of(one))
 
 
 def label_of(view: View, copy: Volume) -> str:
-    """Under which name backups of a copy are kept: that of the volume, but where several nodes have their own data in it."""
+    """Return the snapshot label of a volume copy: the volume name, plus the host name if several nodes have their own data."""
     is_global = any(not holder.slot for holder in copy.holders)
     is_one_of_several = sum(bool(other.holders) for other in view.copies_of(copy.name)) > 1
     return f"{copy.name}@{copy.hostname}" if is_global or is_one_of_several else copy.name

@@ -1,4 +1,4 @@
-"""Volumes for clients: where the data of services is, and what they say of it."""
+"""Handlers that list, release and remove volumes."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ Command = Callable[..., Awaitable[None]]
 
 
 class VolumeDesk:
-    """The part of the control service that is about volumes."""
+    """RPC handlers for volumes."""
 
     def __init__(self, view: Callable[[], View], command: Command) -> None:
         self._view = view
@@ -44,14 +44,14 @@ class VolumeDesk:
 
     @answers(REMOVE_VOLUME)
     async def remove_volume(self, request: RemoveVolumeRequest, caller: Caller) -> Empty:
-        """The node may be gone: then it is known by its copy alone."""
+        """Remove a volume's copy on one node. The node is matched against the copies, because it may have left the cluster."""
         copies = [copy for copy in self._view().copies_of(request.name) if request.node in ("", copy.node_id, copy.hostname)]
         if not copies:
             raise NotFound(
-                "volume.unknown", f'no copy of a volume "{request.name}" there', hint="`stackd volume ls` lists them"
+                "volume.unknown", f'no matching copy of volume "{request.name}"', hint="run `stackd volume ls` to list volumes"
             )
         if len(copies) > 1:
             where = ", ".join(sorted(copy.hostname or copy.node_id for copy in copies))
-            raise Refused("volume.ambiguous", f"{request.name} is on several nodes: {where}", hint="say which one with --node")
+            raise Refused("volume.ambiguous", f"{request.name} is on several nodes: {where}", hint="choose a node with --node")
         await self._command(RemoveVolume(name=request.name, node=copies[0].node_id, principal=caller.principal))
         return Empty()

@@ -1,8 +1,7 @@
-"""Brings volumes from one node to another through a target, and the services along.
+"""Moves volumes and their services to another node, through a backup target.
 
-    read while the service works  ->  stop it, read the rest  ->  lay it out on the other node  ->  it runs there
-
-Until the last step nothing is decided: whatever breaks off, the service goes on where it was, with all its data.
+A move backs up the live volume, stops the service, backs up the remainder, restores on the destination, and starts the service
+there. Nothing is committed before the last step, so after any failure the service resumes on its old node with all its data.
 """
 
 from __future__ import annotations
@@ -27,7 +26,7 @@ from stackd.manager.volumes.backups import VolumeBackups, label_of, unused_name
 
 
 def company_of(view: View, copy: Volume) -> tuple[list[Volume], list[Service]]:
-    """The copies on the node that go together with this one, as the same services use them; and these services."""
+    """Return the copies on a node that must move together with `copy` because they share services, and those services."""
     copies, services, left = {copy.key: copy}, dict[str, Service](), [copy]
     while left:
         for holder in left.pop().holders:
@@ -45,25 +44,29 @@ def company_of(view: View, copy: Volume) -> tuple[list[Volume], list[Service]]:
 
 
 def check_move(view: View, copies: list[Volume], services: list[Service], to: NodeId) -> None:
-    """Raises Refused if the services could not run there, or the data of others is there."""
+    """Raise Refused if the services cannot run on the destination, or if it already has live data in one of the volumes."""
     copy = copies[0]
     where, node = node_name(view, to), view.nodes.get(to)
     taken = [one.name for one in copies if (other := view.volumes.get(f"{one.name}@{to}")) is not None and other.holders]
     if taken:
-        raise Refused("volume.there", f"{where} has data of its own in {taken[0]}")
+        raise Refused("volume.there", f"{where} already has its own data in volume {taken[0]}")
     if any(not holder.slot for holder in copy.holders):
         raise Refused("volume.global", f"{copy.name} belongs to a global service, which has its own data on each node")
     if node is None or node.availability is not Availability.ACTIVE:
-        raise Refused("volume.unsuitable", f"{where} takes no tasks", hint="`stackd node update --availability active`")
+        raise Refused(
+            "volume.unsuitable",
+            f"{where} does not accept tasks",
+            hint="run `stackd node update --availability active` for that node",
+        )
     for service in services:
         row = view.specs.get(service.spec)
         if row is not None and not node_suits(view, row.spec, to):
-            hint = "change the constraints first, or take another node"
+            hint = "change the constraints first, or choose another node"
             raise Refused("volume.unsuitable", f"{where} doesn't satisfy the constraints of {service.name}", hint=hint)
 
 
 class VolumeMoves:
-    """`command` has inputs decided on."""
+    """Runs volume moves. `command` submits inputs to the writer."""
 
     def __init__(self, backups: VolumeBackups, command: Command) -> None:
         self._backups = backups
@@ -72,9 +75,9 @@ class VolumeMoves:
     async def move(
         self, view: View, copies: list[Volume], target: BackupTarget, to: NodeId, principal: Principal
     ) -> AsyncGenerator[str]:
-        """What is being done. Raises StackdError; then the volumes are where they were."""
+        """Move volumes, yielding progress messages. Raises StackdError, in which case the volumes stay on the source node."""
         source = copies[0].node_id
-        if len(copies) > 1:  # else the service would stand still while the second one is read for the first time
+        if len(copies) > 1:  # pre-copy, or the service would be down during the second volume's first backup
             for copy in copies:
                 steps = self._backups.back_up(copy, target, principal)
                 async with aclosing(steps):
@@ -93,17 +96,17 @@ class VolumeMoves:
                 await leaving.enter_async_context(aclosing(reports))
                 async for report in _until_made(reports):
                     if report.stops:
-                        why = "its volume is moved to another node"
+                        why = "its volume is being moved to another node"
                         await self._command(RestartUsers(name=copy.name, node=source, reason=why, principal=principal))
                     if report.step:
                         yield f"{copy.name}: {report.step}"
                     if report.made is not None:
                         made[copy.name] = report.made
             for name, backup in made.items():
-                yield f"{name}: is laid out on {node_name(view, to)}"
+                yield f"{name}: restoring on {node_name(view, to)}"
                 await self._lay_out(view, name, backup, target, to, principal)
             present = self._backups.works(source)
-            if any(one is not present for one in sessions):  # it was away, and the services may have gone on there since
+            if any(one is not present for one in sessions):  # the node reconnected, and the services may have resumed there
                 raise Unavailable("manager.volume.lost", f"the connection to {node_name(view, source)} was lost")
             names = tuple(made)
             await self._command(MoveVolumes(names=names, node=source, to=to, principal=principal))
@@ -111,7 +114,7 @@ class VolumeMoves:
     async def _lay_out(
         self, view: View, name: str, made: BackupMade, target: BackupTarget, to: NodeId, principal: Principal
     ) -> None:
-        """An old copy that is there is kept under another name."""
+        """Restore a volume on the destination. An existing stale copy is kept under another name."""
         into = unused_name(view, f"{name}.before-{made.snapshot}")
         order = Restore(snapshot=made.snapshot, into=into, over=name)
         report = await self._backups.works(to).result(self._backups.opened(target), order)
@@ -121,7 +124,7 @@ class VolumeMoves:
 
 
 async def _until_made(reports: AsyncGenerator[VolumeReport]) -> AsyncIterator[VolumeReport]:
-    """What is reported until the volume is ready to go; its node then waits for us."""
+    """Yield reports until the final backup is complete. The source node then waits with the service stopped."""
     while True:
         report = await anext(reports)
         yield report

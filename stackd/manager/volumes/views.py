@@ -1,4 +1,4 @@
-"""Volumes as people see them: whose data is where, and when it was last backed up."""
+"""Public views of volumes: their nodes, their users and their last backup."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ def volume_view(view: View, copy: Volume) -> VolumeView:
 
 
 def backup_view(copy: Volume | None, backup: VolumeBackup) -> BackupView:
-    """None is the cluster's own state."""
+    """Return the public view of a backup. `copy` is None for a backup of the cluster state."""
     return BackupView(
         volume=copy.name if copy is not None else "",
         node=(copy.hostname or copy.node_id) if copy is not None else "",
