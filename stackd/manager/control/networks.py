@@ -24,7 +24,7 @@ from stackd.net.overlay.load_balancer import Presence, as_found, balance_of
 
 ADDRESSES_TOLD = 3
 
-AGAIN_SECONDS = 1.0
+RECHECK_SECONDS = 1.0
 """Delay before faults are checked again. Tasks that are starting or stopping cause transient faults."""
 
 
@@ -53,7 +53,7 @@ class NetworkDesk:
         first = await self._look_once(node, name)
         if not any(one.faults for one in first):
             return first
-        await asyncio.sleep(AGAIN_SECONDS)
+        await asyncio.sleep(RECHECK_SECONDS)
         before = {one.network: set(one.faults) for one in first}
         return [
             NetworkNodeView(

@@ -1,4 +1,4 @@
-"""A backup of a running cluster holds every write that was acknowledged before it was asked for, and can be restored."""
+"""Tests that a backup of a running cluster contains all acknowledged writes and can be restored."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ def labels(view: View) -> dict[str, str]:
     return dict(node.labels)
 
 
-def test_a_running_cluster_is_backed_up_and_restored(tmp_path: Path) -> None:
+def test_backup_of_a_running_cluster_can_be_restored(tmp_path: Path) -> None:
     path = tmp_path / "cluster.backup"
 
     async def story(hosts: Hosts) -> None:
@@ -51,7 +51,7 @@ def test_a_running_cluster_is_backed_up_and_restored(tmp_path: Path) -> None:
 
 
 async def _goes_on(path: Path) -> None:
-    """The restored member is alone, leads, and has the state."""
+    """Assert that the restored member is the only member and has the backed-up state."""
     directory = open_directory(path, SEALER, Identity(CLUSTER, "another"))
     member = ClusterMember(directory.disk, SEALER, directory.identity)
     snapshot = await member.start()
@@ -63,7 +63,7 @@ async def _goes_on(path: Path) -> None:
         await member.close()
 
 
-def test_what_is_written_meanwhile_is_not_in_the_backup(tmp_path: Path) -> None:
+def test_cluster_backup_excludes_writes_made_while_it_streams(tmp_path: Path) -> None:
     async def story(hosts: Hosts) -> None:
         await hosts.found()
         manager = (await hosts.leader()).manager

@@ -1,4 +1,4 @@
-"""A manager that serves nodes and people over real TLS: who gets in, and who is cut off when the state says so."""
+"""Tests of authorization for remote nodes and users, over real mTLS."""
 
 from __future__ import annotations
 
@@ -41,7 +41,7 @@ EVENTS = Streaming("Watermark.Events", EventsRequest, EventView, needs=UserRole.
 
 
 class Watermark:
-    """A stream that lasts."""
+    """Handler of a stream that never ends."""
 
     @answers(EVENTS)
     async def events(self, request: EventsRequest, caller: Caller) -> AsyncIterator[EventView]:
@@ -98,7 +98,7 @@ def story_of(story: Callable[[Hosts, Host, str], Awaitable[None]]) -> None:
     play(main)
 
 
-def test_a_worker_renews_over_the_network_until_it_is_removed() -> None:
+def test_worker_can_renew_its_certificate_over_mtls_until_it_is_removed() -> None:
     async def story(hosts: Hosts, host: Host, address: str) -> None:
         worker = await hosts.join(Role.WORKER)
         async with secure_channel(address, material(worker, host.manager.issuer.roots)) as channel:
@@ -113,7 +113,7 @@ def test_a_worker_renews_over_the_network_until_it_is_removed() -> None:
     story_of(story)
 
 
-def test_a_person_sees_and_does_what_the_role_allows_and_is_in_the_audit() -> None:
+def test_remote_user_is_limited_to_their_role_and_appears_in_the_audit_log() -> None:
     async def story(hosts: Hosts, host: Host, address: str) -> None:
         key, issued = await let_in(host, "bob", UserRole.VIEWER)
         admin_key, admin = await let_in(host, "eve", UserRole.ADMIN)
@@ -131,7 +131,7 @@ def test_a_person_sees_and_does_what_the_role_allows_and_is_in_the_audit() -> No
     story_of(story)
 
 
-def test_a_person_that_is_taken_away_is_cut_off_in_the_middle_of_a_stream() -> None:
+def test_removing_a_user_ends_their_open_stream() -> None:
     async def story(hosts: Hosts, host: Host, address: str) -> None:
         key, issued = await let_in(host, "bob", UserRole.VIEWER)
         async with secure_channel(address, TlsMaterial(issued.certificate, key.pem(), issued.roots)) as channel:

@@ -1,4 +1,4 @@
-"""Nodes that become managers and cease to be ones, with real consensus between them."""
+"""Tests of node promotion and demotion with real Raft members."""
 
 from __future__ import annotations
 
@@ -23,13 +23,13 @@ async def demote(hosts: Hosts, host: Host) -> None:
 
 
 async def let_go(hosts: Hosts, host: Host) -> None:
-    """Wait until consensus has let go of a manager, and end it as its daemon would."""
+    """Wait until a manager is removed from Raft, then stop it as its daemon would."""
     assert host.member is not None
     await host.member.ended()
     await host.stop()
 
 
-def test_managers_that_join_get_a_vote_and_every_manager_knows_where_the_others_are() -> None:
+def test_joining_managers_become_voters_and_learn_each_others_addresses() -> None:
     async def story(hosts: Hosts) -> None:
         await three(hosts)
         for host in hosts.hosts:
@@ -42,7 +42,7 @@ def test_managers_that_join_get_a_vote_and_every_manager_knows_where_the_others_
     play(story)
 
 
-def test_a_promoted_worker_gets_a_managers_certificate_and_then_a_vote() -> None:
+def test_promoted_worker_gets_a_manager_certificate_and_becomes_a_voter() -> None:
     async def story(hosts: Hosts) -> None:
         first = await hosts.found()
         worker = await hosts.join(Role.WORKER)
@@ -56,7 +56,7 @@ def test_a_promoted_worker_gets_a_managers_certificate_and_then_a_vote() -> None
     play(story)
 
 
-def test_a_manager_that_has_moved_is_known_where_it_is_now_and_a_worker_moves_nothing() -> None:
+def test_move_manager_updates_a_managers_address_and_refuses_a_worker() -> None:
     async def story(hosts: Hosts) -> None:
         first = await hosts.found()
         moved = await hosts.join(Role.MANAGER)
@@ -77,7 +77,7 @@ def test_a_manager_that_has_moved_is_known_where_it_is_now_and_a_worker_moves_no
     play(story)
 
 
-def test_the_leader_is_demoted_by_handing_the_leadership_on_first() -> None:
+def test_demoted_leader_transfers_leadership_before_it_is_removed() -> None:
     async def story(hosts: Hosts) -> None:
         await three(hosts)
         old = await hosts.leader()
@@ -93,7 +93,7 @@ def test_the_leader_is_demoted_by_handing_the_leadership_on_first() -> None:
     play(story)
 
 
-def test_a_demoted_manager_keeps_its_certificate_until_consensus_has_let_go_of_it() -> None:
+def test_demotion_that_would_lose_quorum_is_refused_and_the_manager_keeps_its_role() -> None:
     async def story(hosts: Hosts) -> None:
         await three(hosts)
         leader = await hosts.leader()
@@ -104,13 +104,13 @@ def test_a_demoted_manager_keeps_its_certificate_until_consensus_has_let_go_of_i
             await demote(hosts, follower)
         assert caught.value.code == "node.demote.quorum"
         assert role_now(leader.manager.writer.view, follower.node_id) is Role.MANAGER
-        await demote(hosts, other)  # the one that can't be reached may go
+        await demote(hosts, other)  # the unreachable manager can be demoted
         await hosts.until(lambda: role_now(leader.manager.writer.view, other.node_id) is Role.WORKER)
 
     play(story)
 
 
-def test_the_only_manager_can_neither_be_demoted_nor_leave() -> None:
+def test_the_only_manager_cannot_be_demoted_or_leave() -> None:
     async def story(hosts: Hosts) -> None:
         first = await hosts.found()
         for attempt in (
@@ -124,7 +124,7 @@ def test_the_only_manager_can_neither_be_demoted_nor_leave() -> None:
     play(story)
 
 
-def test_a_manager_that_leaves_is_forgotten_when_consensus_has_let_go_of_it() -> None:
+def test_leaving_manager_is_deleted_after_its_removal_from_raft() -> None:
     async def story(hosts: Hosts) -> None:
         await three(hosts)
         leader = await hosts.leader()
@@ -136,7 +136,7 @@ def test_a_manager_that_leaves_is_forgotten_when_consensus_has_let_go_of_it() ->
     play(story)
 
 
-def test_a_worker_that_leaves_is_forgotten_at_once() -> None:
+def test_leaving_worker_is_deleted_immediately() -> None:
     async def story(hosts: Hosts) -> None:
         first = await hosts.found()
         worker = await hosts.join(Role.WORKER)

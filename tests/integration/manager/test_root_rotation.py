@@ -1,4 +1,4 @@
-"""The root certificate replaced under a cluster that goes on: with real consensus, and a new leader in the middle."""
+"""Tests of root CA rotation in a running Raft cluster, with a change of leader in the middle."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ def told_to_renew(manager: Manager, host: Host) -> bool:
     return standing_of(view, host.node_id, managers_of(view)).renew_within_ns is not None
 
 
-def test_a_rotation_goes_on_under_the_next_leader_and_ends_when_the_last_node_has_moved() -> None:
+def test_root_rotation_survives_a_leader_change_and_ends_when_all_nodes_have_renewed() -> None:
     async def story(hosts: Hosts) -> None:
         await hosts.found()
         await hosts.join(Role.MANAGER)
@@ -37,7 +37,8 @@ def test_a_rotation_goes_on_under_the_next_leader_and_ends_when_the_last_node_ha
         first, *others = hosts.hosts
         assert all(told_to_renew(leader, host) for host in hosts.hosts)
         await hosts.renew(first)
-        verify_certificate(first.certificate, old.root_pem, SystemClock().now())  # who trusts only the old one accepts it
+        # valid for a peer that trusts only the old root
+        verify_certificate(first.certificate, old.root_pem, SystemClock().now())
         assert not told_to_renew(leader, first)
 
         await hosts.hand_over()

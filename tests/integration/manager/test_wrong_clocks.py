@@ -1,4 +1,4 @@
-"""Cluster time over real members of consensus, whose machines don't agree on the time of day."""
+"""Tests of cluster time with real Raft members whose wall clocks disagree."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from tests.support.fakes.manager_cluster import ANN, Hosts, play
 
 
 async def make_an_entry(hosts: Hosts, name: str) -> float:
-    """How far the clock was when somebody changed something, in seconds."""
+    """Commit an entry and return its cluster time in seconds."""
     leader = await hosts.leader()
     await hosts.again(lambda: leader.manager.cluster.update_node(UpdateNodeRequest(name="first", labels={name: "1"}), ANN))
     index = leader.manager.writer.store.index
@@ -22,7 +22,7 @@ async def make_an_entry(hosts: Hosts, name: str) -> float:
 
 
 @pytest.mark.parametrize("off", [HOUR, Duration(-HOUR)])
-def test_leaders_whose_clocks_are_an_hour_apart_tell_one_time(off: Duration) -> None:
+def test_cluster_time_stays_continuous_across_leaders_with_clocks_an_hour_apart(off: Duration) -> None:
     async def story(hosts: Hosts) -> None:
         await hosts.found()
         for _ in range(2):

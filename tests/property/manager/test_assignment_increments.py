@@ -1,4 +1,4 @@
-"""Whatever happens to tasks and contents, a complete set with all increments after it equals a fresh complete set."""
+"""Property test that a complete assignment set plus its increments equals a fresh complete set."""
 
 from __future__ import annotations
 
@@ -32,7 +32,7 @@ OBSERVED = [TaskState.NEW, TaskState.PENDING, TaskState.ASSIGNED, TaskState.RUNN
 
 
 class Replica:
-    """What an agent holds after applying messages, the simplest way."""
+    """Minimal model of an agent's state after it applies assignment messages."""
 
     def __init__(self) -> None:
         self.tasks: dict[TaskId, tuple[SpecDigest, TaskState]] = {}
@@ -64,7 +64,7 @@ def _essence(assignment: Assignment) -> tuple[SpecDigest, TaskState]:
 
 
 def churn(desk: Desk, chance: random.Random) -> str:
-    """One random change of one task; returns the task."""
+    """Make one random change to a task and return the task's ID."""
     task_id = chance.choice(TASKS)
     row = desk.store.view.tasks.get(task_id)
     kind = chance.random()
@@ -81,7 +81,7 @@ def churn(desk: Desk, chance: random.Random) -> str:
 
 @settings(max_examples=150, deadline=None)
 @given(seed=st.integers(0, 2**32), steps=st.lists(st.integers(1, 6), min_size=1, max_size=12))
-def test_a_complete_set_and_its_increments_equal_a_fresh_complete_set(seed: int, steps: list[int]) -> None:
+def test_assignment_increments_add_up_to_a_fresh_complete_set(seed: int, steps: list[int]) -> None:
     chance = random.Random(seed)
     desk = Desk(a_service(), *map(a_spec_row, SPECS), *map(a_secret, CONTENTS), *map(a_network, NETWORKS))
     for _ in range(5):
@@ -97,7 +97,7 @@ def test_a_complete_set_and_its_increments_equal_a_fresh_complete_set(seed: int,
 
 
 def _check_supplies(desk: Desk, replica: Replica) -> None:
-    """No content and no network is on the node without a live task that uses it."""
+    """Assert that the node has exactly the files and networks that its live tasks use."""
     used = [
         replica.specs[digest]
         for task_id, (digest, desired) in replica.tasks.items()

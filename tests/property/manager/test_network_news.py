@@ -1,4 +1,4 @@
-"""Whatever happens to services, tasks and networks, what a node has heard of its networks equals what it would hear anew."""
+"""Property test that a node's incremental network updates add up to a fresh snapshot."""
 
 from __future__ import annotations
 
@@ -43,7 +43,7 @@ def attachments(number: int, spec: TaskSpec) -> tuple[Attachment, ...]:
 
 
 class State:
-    """A store, and who is told of its entries."""
+    """A store to which random changes are applied."""
 
     def __init__(self) -> None:
         self.store = Store()
@@ -61,7 +61,7 @@ class State:
         return network, NetworkStatus(id=NetworkId(name), name=name, pools=(pool,), vni=4096)
 
     def happen(self, dice: random.Random) -> Changes:
-        """One random change."""
+        """Apply one random change."""
         match dice.randrange(11):
             case 9 | 10:
                 return self.guest(dice)
@@ -93,7 +93,7 @@ class State:
 
     @staticmethod
     def node(id: NodeId, dice: random.Random) -> NodeStatus:
-        """One whose networks lead to others, or an older one; up or down."""
+        """Return a random node status: with or without multi-host networking, ready or down."""
         words = (KNOWS_NETWORKS, SPANS_NETWORKS)[: dice.choice([1, 2, 2, 2])]
         return NodeStatus(
             id=id,
@@ -104,7 +104,7 @@ class State:
         )
 
     def guest(self, dice: random.Random) -> Changes:
-        """A container that is no task comes, stops, or goes."""
+        """Add, stop or remove an attached container."""
         known = self.store.view.guests.get("g1")
         if known is not None and dice.random() < 0.4:
             return self.write(delete=(known,))
@@ -114,7 +114,7 @@ class State:
         return self.write(guest)
 
     def task(self, dice: random.Random) -> Task:
-        """A new task, or one that is to do something else: what it was given stays."""
+        """Return a new task, or an existing task with a new desired state and the same node and addresses."""
         name = dice.choice(TASKS)
         known, spec = self.store.view.tasks.get(name), dice.choice(SPECS)
         return Task(
@@ -131,7 +131,7 @@ class State:
 
 @settings(max_examples=150, deadline=None)
 @given(seed=st.integers(0, 2**32), steps=st.lists(st.integers(1, 6), min_size=1, max_size=12))
-def test_what_a_node_has_heard_equals_what_it_would_hear_anew(seed: int, steps: list[int]) -> None:
+def test_incremental_network_updates_add_up_to_a_fresh_snapshot(seed: int, steps: list[int]) -> None:
     dice, state = random.Random(seed), State()
     for _ in range(12):
         state.happen(dice)

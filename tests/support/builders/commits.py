@@ -1,4 +1,4 @@
-"""A source whose commits are made by hand, on a live manager."""
+"""A fake git source with hand-made commits, for a live manager."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ from tests.support.builders.live_manager import NODE, LiveManager
 
 
 class Repository:
-    """A source whose commits are named by hand; `look` is what its runner does at each interval, as a new leader would."""
+    """A fake source whose commits have chosen labels. `poll` syncs it with a fresh runner, as a new leader would."""
 
     def __init__(self, manager: LiveManager) -> None:
         self.manager = manager
@@ -48,7 +48,7 @@ class Repository:
             await self.manager.until(self.converged)
 
     async def refuse(self, label: str, problem: Problem) -> None:
-        """A commit with an error."""
+        """Push a commit that has a spec error."""
         self.commit = self._made(label, problems=(problem,))
         with pytest.raises(SpecErrors):
             await self.look()
@@ -84,7 +84,7 @@ def _service(image: str, *, privileged: bool) -> ServiceSpec:
 
 
 class FaultyNode(LiveManager):
-    """Tasks of the image `bad` end as soon as they have started."""
+    """A live manager on whose node tasks with the image `bad` fail as soon as they start."""
 
     def _operate(self, task_id: str) -> None:
         task = self.view.tasks.get(task_id)

@@ -1,5 +1,7 @@
-"""A live manager for tests: real writer, engine and store over the model of consensus, in virtual time, and a node that
-carries out what it is given. `play` runs a story against it."""
+"""A live manager for tests, with a real writer, engine and store on in-memory consensus and a fake node that runs tasks.
+
+`play` runs a test coroutine against it in virtual time.
+"""
 
 from __future__ import annotations
 
@@ -7,7 +9,6 @@ import asyncio
 import random
 from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Sequence
 from contextlib import aclosing, asynccontextmanager
-from types import SimpleNamespace
 from typing import Any, TypeVar
 
 import msgspec
@@ -47,7 +48,7 @@ T = TypeVar("T")
 NODE = NodeId("node1")
 ANN = Caller(principal=Principal(kind=PrincipalKind.LOCAL_USER, name="ann"))
 OPERATION_SECONDS = 0.2
-"""What the node takes for each operation."""
+"""Time that the fake node takes for each task operation."""
 
 _LEADS_TO = {
     Step.ACCEPT: TaskState.PREPARING,
@@ -62,7 +63,7 @@ async def _at_once(function: Callable[..., T], *arguments: object) -> T:
 
 
 class MemorySources:
-    """Sources that only note what is asked of them."""
+    """Fake source controller that only records its calls."""
 
     def __init__(self) -> None:
         self.synced: list[tuple[str, bool]] = []
@@ -84,21 +85,24 @@ def a_log_line(at: int, text: bytes, stream: str = "stdout") -> LogLine:
 
 
 class MemoryLogs:
-    """Logs of tasks by id, each line a block; an error among them is how the stream breaks. `endless` streams wait for more at
-    their end. `open` counts those that are being read."""
+    """Fake agent session that serves logs by task ID, one line per block.
+
+    An exception among the lines is raised at that point. With `endless`, streams stay open after their last line. `open` counts
+    the open streams.
+    """
 
     def __init__(self) -> None:
         self.lines: dict[str, Sequence[LogLine | Exception]] = {}
         self.endless = False
         self.open = 0
         self.commands: Commands | None = None
-        """Those that people run in tasks of the node."""
+        """The node's exec sessions."""
         self.volumes: Any = None
-        """What does the work on the node's volumes; its `works` are the session's."""
+        """Fake backup agent, whose `works` attribute supplies the session's volume operations."""
         self._finished = asyncio.Event()
 
     def finish(self) -> None:
-        """End all streams: their tasks have ended."""
+        """End all open streams, as if their tasks had exited."""
         self._finished.set()
 
     def session(self, node_id: NodeId) -> Any:
@@ -131,7 +135,7 @@ class MemoryLogs:
 
 
 class Torrent:
-    """Logs without end, in blocks of so many `lines`; counts the blocks that are taken from them."""
+    """Fake agent session with endless logs in blocks of `lines` lines. `taken` counts the blocks that were read."""
 
     def __init__(self, lines: int = 1) -> None:
         self.lines = lines
@@ -139,7 +143,11 @@ class Torrent:
 
     def session(self, node_id: NodeId) -> Any:
         """Return a fake agent session for any node."""
-        return SimpleNamespace(tails=self)
+        return self
+
+    @property
+    def tails(self) -> Torrent:
+        return self
 
     async def read(self, task_id: str, *, follow: bool, tail: int, since: Instant) -> AsyncGenerator[Sequence[LogLine], None]:
         while True:
@@ -149,7 +157,7 @@ class Torrent:
 
 
 class LiveManager:
-    """One life of a manager over `log`. `node_works` False: the node has stopped carrying out anything."""
+    """One run of a manager on `log`. Set `node_works` to False to make the fake node stop processing tasks."""
 
     def __init__(
         self,
@@ -159,7 +167,7 @@ class LiveManager:
         snapshot_entries: int = 10_000,
         threads: bool = False,
     ) -> None:
-        """`threads` lets plans run in one, as they do in real time; virtual time knows none."""
+        """`threads` runs plans in a thread as in production, which needs real time instead of virtual time."""
         self.log = log or MemoryLog()
         self.consensus = MemoryConsensus(self.log, delay_seconds=delay_seconds, snapshot_entries=snapshot_entries)
         self.key = RootKey(bytes(KEY_BYTES))
@@ -168,7 +176,7 @@ class LiveManager:
         self.node_works = True
         self.stops = 0
         self.registry: dict[str, str] = {}
-        """What tags of images stand for."""
+        """Fake registry: the digest of each image tag."""
         self._threads = threads
         self.writer: Writer
         self.calls: Calls
@@ -219,13 +227,13 @@ class LiveManager:
         return self.registry.get(image, "")
 
     async def _idle(self) -> None:
-        """The fake node holds nothing once its tasks are gone."""
+        """Return at once, because the fake node has nothing to clean up."""
 
     async def _stop(self) -> None:
         self.stops += 1
 
     def _work(self, changes: Changes) -> None:
-        """The node: one operation of each task that was touched, a while later."""
+        """Schedule the fake node's next operation for each changed task."""
         for row in changes.puts:
             task_id = row.id if isinstance(row, Task | TaskStatus) else None
             if task_id is not None and self.view.tasks.get(task_id) is not None:
@@ -247,7 +255,7 @@ class LiveManager:
             if self.node_works:
                 raise
 
-    # What tests do and look at.
+    # Helpers for tests.
 
     @property
     def view(self) -> View:
@@ -262,7 +270,7 @@ class LiveManager:
         return await self.calls.call(APPLY, request, ANN)
 
     async def deploy_from_source(self, *stacks: StackSpec, prune: tuple[str, ...] = (), source: str = "main") -> Reply:
-        """Deploy as a source does, which then owns the stacks."""
+        """Deploy stacks on behalf of a source, which then owns them."""
         content = prepare([(stack, Owner(source=source, file=f"{stack.name}.yaml")) for stack in stacks], self.key)
         command = DeployRevision(
             label=f"commit of {stacks[0].name}" if stacks else "empty",
@@ -289,7 +297,7 @@ class LiveManager:
         return sum(self.view.status_of(task.id).state is TaskState.RUNNING for task in self.tasks(name))
 
     async def until(self, predicate: Callable[[], bool], seconds: float = 300.0) -> None:
-        """Wait until the predicate holds after some entry."""
+        """Wait until the predicate is true, checking after each applied entry."""
         async with asyncio.timeout(seconds):
             while not predicate():
                 await self.writer.applied.wait_past(self.writer.applied.index)
@@ -307,7 +315,7 @@ class LiveManager:
 
 
 def play(story: Callable[[LiveManager], Awaitable[T]], manager: LiveManager | None = None, *, node: bool = True) -> T:
-    """Run the story beside a live manager, in virtual time."""
+    """Run a test coroutine against a live manager, in virtual time."""
 
     async def main() -> T:
         async with (manager or LiveManager()).running(node=node) as live:
@@ -317,7 +325,7 @@ def play(story: Callable[[LiveManager], Awaitable[T]], manager: LiveManager | No
 
 
 async def first(items: AsyncIterator[T], number: int, seconds: float = 60.0) -> list[T]:
-    """The first `number` items of a stream, which is then closed."""
+    """Return the first `number` items of a stream and close it."""
     found: list[T] = []
     async with asyncio.timeout(seconds):
         assert isinstance(items, AsyncGenerator)

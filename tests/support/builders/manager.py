@@ -1,4 +1,4 @@
-"""Builders for tests of the manager's side: rows in a real store, and a dispatcher over it."""
+"""Builders for manager tests: stored records, and a dispatcher on a real store."""
 
 from __future__ import annotations
 
@@ -37,7 +37,7 @@ def a_secret(data: bytes) -> Blob:
 
 
 def opened(sealed: bytes, _digest: BlobDigest) -> bytes:
-    """The other way round of what `a_secret` does."""
+    """Unseal a blob made by `a_secret`."""
     return sealed[::-1]
 
 
@@ -82,7 +82,7 @@ def a_hello(node: str = NODE) -> Hello:
 
 
 class Desk:
-    """A store, a dispatcher on it, and a writer that stores reported statuses and registered nodes and notes every input."""
+    """A store and a dispatcher, with a fake writer that records all inputs and stores task statuses and registrations."""
 
     def __init__(self, *rows: Row) -> None:
         self.store = Store()
@@ -105,7 +105,7 @@ class Desk:
         return self.reply
 
     def write(self, *rows: Row, delete: Iterable[Row] = ()) -> None:
-        """Apply one entry and tell the dispatcher."""
+        """Apply one entry and notify the dispatcher."""
         deletes = tuple((TABLE_OF[type(row)], row.key) for row in delete)
         entry = encode(Transaction(now=NOW, puts=rows, deletes=deletes))
         changes = self.store.apply(self.store.index + 1, entry)

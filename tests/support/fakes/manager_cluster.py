@@ -1,6 +1,6 @@
-"""Managers with real members of consensus, in one process: threads, elections and logs in memory, streams that a test cuts.
+"""An in-process cluster of managers with real Raft members, in-memory logs and a network that tests can partition.
 
-What the daemon does beside them (start a member, renew a certificate, register the node) is done here by the book.
+The helpers do the daemon's part: starting members, renewing certificates and registering nodes.
 """
 
 from __future__ import annotations
@@ -43,7 +43,7 @@ WAIT_SECONDS = 30.0
 
 
 class HostClock(SystemClock):
-    """The machine's clock, with a time of day that is off by `off`."""
+    """System clock whose wall time is offset by `off`."""
 
     def __init__(self) -> None:
         super().__init__()
@@ -54,7 +54,7 @@ class HostClock(SystemClock):
 
 
 class MemoryKeyFile:
-    """A key file as far as its lock goes."""
+    """Fake key file that records only its unlock key."""
 
     def __init__(self) -> None:
         self.unlock_key = ""
@@ -72,7 +72,7 @@ def as_node(node_id: NodeId) -> Caller:
 
 
 class Host:
-    """One machine: its key and certificate, and its manager while it is one."""
+    """One node with its key and certificate, and its manager if it has that role."""
 
     def __init__(self, number: int) -> None:
         self.number = number
@@ -91,7 +91,7 @@ class Host:
 
     @property
     def role(self) -> Role:
-        """As its certificate says."""
+        """Return the role in the node's certificate."""
         return read_certificate(self.certificate).node.role
 
     def registration(self) -> RegisterNode:
@@ -130,7 +130,7 @@ class Host:
 
 
 class Hosts:
-    """The cluster. Whoever asks something asks the leader: carrying calls on is not looked at here."""
+    """The test cluster. All requests go directly to the leader, so forwarding is not exercised."""
 
     def __init__(self, group: asyncio.TaskGroup) -> None:
         self.group = group
@@ -139,7 +139,7 @@ class Hosts:
         self.hosts: list[Host] = []
 
     async def found(self) -> Host:
-        """The first manager, from nothing."""
+        """Bootstrap the cluster with its first manager."""
         host = self._new_host()
         host.node_id = NodeId("first")
         await host.start(self, Membership.sole("first", "10.0.0.1:2378"))
@@ -155,7 +155,7 @@ class Hosts:
         return host
 
     async def join(self, role: Role) -> Host:
-        """Another node, with a token of that role."""
+        """Join a new node with the token for `role`."""
         host = self._new_host()
         answer = await self.ask_to_join(host, role)
         host.node_id, host.certificate = NodeId(answer.node_id), answer.certificate
@@ -172,7 +172,7 @@ class Hosts:
         return answer
 
     async def enter(self, host: Host) -> None:
-        """A node with a manager's certificate becomes one."""
+        """Add a node that has a manager certificate to Raft, and start its manager."""
         cluster = (await self.leader()).manager.cluster
         answer = await self.again(
             lambda: cluster.become_manager(BecomeManagerRequest(address=host.address), as_node(host.node_id))
@@ -182,7 +182,7 @@ class Hosts:
         await self.until(lambda: self.voters() == {one.node_id for one in self.hosts if one.member is not None})
 
     async def renew(self, host: Host) -> None:
-        """The node asks for another certificate, and says that it has it."""
+        """Renew a node's certificate and register the new one."""
         leader = await self.leader()
         key = NodeKey.create()
         answer = await leader.manager.cluster.renew(RenewRequest(request=key.request()), as_node(host.node_id))
@@ -196,7 +196,7 @@ class Hosts:
         await (await self.leader()).manager.writer.submit(host.registration())
 
     def voters(self) -> set[str]:
-        """Whom all running managers count as voting members that can be reached, as far as they agree."""
+        """Return the reachable voters if all running managers agree on them, else an empty set."""
         views = [self.voters_of(host) for host in self.hosts if host.member is not None]
         return views[0] if views and all(view == views[0] for view in views) else set()
 
@@ -209,7 +209,7 @@ class Hosts:
         }
 
     async def leader(self) -> Host:
-        """The manager that leads and has begun to decide."""
+        """Wait for a leader that is ready, and return it."""
 
         def leading() -> list[Host]:
             return [host for host in self.hosts if host.member is not None and host.manager.role.dispatcher is not None]
@@ -218,7 +218,7 @@ class Hosts:
         return leading()[0]
 
     async def hand_over(self) -> Host:
-        """Let another manager lead; returns it once the former leader has laid down its role."""
+        """Transfer leadership, and return the new leader once the old one has stepped down."""
         former = await self.leader()
         assert former.member is not None
         await former.member.transfer_leadership()
@@ -231,7 +231,7 @@ class Hosts:
                 await asyncio.sleep(0.01)
 
     async def again(self, ask: Callable[[], Awaitable[T]]) -> T:
-        """What somebody who is told to come back gets in the end."""
+        """Call `ask` until it stops raising retryable errors, and return its result."""
         async with asyncio.timeout(WAIT_SECONDS):
             while True:
                 try:

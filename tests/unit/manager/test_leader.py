@@ -1,4 +1,4 @@
-"""A manager's part as leader: it comes and goes with elections, and agents are sent to whoever has it."""
+"""Tests that the leader role follows elections and redirects agents to the leader."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ from tests.support.builders.manager import NODE, a_hello, opened
 
 @dataclass
 class Manager:
-    """The manager `here`; the member `there` is only somebody else to lead."""
+    """The manager under test, named `here`. The member `there` exists only to become the leader."""
 
     ensemble: Ensemble
     writer: Writer
@@ -32,7 +32,7 @@ class Manager:
     group: asyncio.TaskGroup
 
     async def hello(self) -> tuple[Any, Any]:
-        """An agent's end after its hello, and what it hears first."""
+        """Send Hello and return the agent's stream and the first message that it receives."""
         agent, manager = memory_pair()
         self.group.create_task(self.role.serve(manager, node=Node(id=NODE, created_at=EPOCH)))
         await agent.send(a_hello(NODE))
@@ -40,7 +40,7 @@ class Manager:
 
 
 def scenario(story: Callable[[Manager], Awaitable[None]], *controllers: Controller) -> None:
-    """The story of a manager that leads to begin with."""
+    """Run a test against a manager that starts as the leader."""
 
     async def whole() -> None:
         ensemble = Ensemble(["here", "there"], random.Random(1), Pace(lag_seconds=(0.1, 0.1)))
@@ -61,7 +61,7 @@ def scenario(story: Callable[[Manager], Awaitable[None]], *controllers: Controll
     run(whole())
 
 
-def test_the_leader_welcomes_agents() -> None:
+def test_leader_welcomes_agents() -> None:
     async def story(manager: Manager) -> None:
         agent, first = await manager.hello()
         assert isinstance(first, Welcome)
@@ -71,7 +71,7 @@ def test_the_leader_welcomes_agents() -> None:
     scenario(story)
 
 
-def test_who_does_not_lead_sends_agents_to_the_leader() -> None:
+def test_follower_redirects_agents_to_the_leader() -> None:
     async def story(manager: Manager) -> None:
         manager.ensemble.depose("there")
         await asyncio.sleep(0.1)
@@ -82,7 +82,7 @@ def test_who_does_not_lead_sends_agents_to_the_leader() -> None:
     scenario(story)
 
 
-def test_sessions_end_with_the_term_and_the_nodes_are_not_reported_as_gone() -> None:
+def test_losing_leadership_ends_agent_sessions_without_marking_nodes_disconnected() -> None:
     async def story(manager: Manager) -> None:
         agent, _ = await manager.hello()
         await agent.receive()
@@ -95,7 +95,7 @@ def test_sessions_end_with_the_term_and_the_nodes_are_not_reported_as_gone() -> 
     scenario(story)
 
 
-def test_an_agent_that_says_hello_while_leadership_is_lost_gets_no_session() -> None:
+def test_agent_that_sends_hello_during_a_leader_change_gets_no_session() -> None:
     async def story(manager: Manager) -> None:
         agent, end = memory_pair()
         manager.group.create_task(manager.role.serve(end, node=Node(id=NODE, created_at=EPOCH)))
@@ -108,7 +108,7 @@ def test_an_agent_that_says_hello_while_leadership_is_lost_gets_no_session() -> 
     scenario(story)
 
 
-def test_a_leader_that_is_elected_again_takes_agents_again() -> None:
+def test_reelected_leader_accepts_agents_again() -> None:
     async def story(manager: Manager) -> None:
         former = manager.role.dispatcher
         manager.ensemble.depose("there")
@@ -122,7 +122,7 @@ def test_a_leader_that_is_elected_again_takes_agents_again() -> None:
     scenario(story)
 
 
-def test_duties_last_as_long_as_the_leadership() -> None:
+def test_controllers_run_only_while_the_manager_is_the_leader() -> None:
     under_way: list[str] = []
 
     async def reconcile() -> None:
@@ -144,7 +144,7 @@ def test_duties_last_as_long_as_the_leadership() -> None:
     scenario(story, Controller("endless", reconcile))
 
 
-def test_a_look_that_fails_is_made_again_and_rows_that_matter_bring_one_on() -> None:
+def test_controller_retries_a_failed_pass_and_reruns_when_a_watched_row_changes() -> None:
     looks: list[float] = []
 
     async def look() -> None:
@@ -157,7 +157,7 @@ def test_a_look_that_fails_is_made_again_and_rows_that_matter_bring_one_on() -> 
         assert len(looks) == 1
         await asyncio.sleep(2 * RETRY_SECONDS)
         assert len(looks) == 2
-        await manager.hello()  # makes a node
+        await manager.hello()  # creates a node record
         await asyncio.sleep(0.1)
         assert len(looks) == 3
         await asyncio.sleep(10)
@@ -166,7 +166,7 @@ def test_a_look_that_fails_is_made_again_and_rows_that_matter_bring_one_on() -> 
     scenario(story, Controller("nodes", look, (Node,)))
 
 
-def test_what_depends_on_more_than_records_is_looked_at_every_so_often() -> None:
+def test_controller_with_an_interval_reconciles_periodically() -> None:
     looks: list[float] = []
 
     async def look() -> None:

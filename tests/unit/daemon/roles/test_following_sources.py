@@ -1,4 +1,4 @@
-"""The leader follows what the cluster knows, and nothing else, while that changes."""
+"""Tests that the source controller polls exactly the sources in the store as they change."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ HOUR = Duration(3600 * SECOND)
 def follow(
     tmp_path: Path, story: Callable[[LiveManager, Following, Repository], Awaitable[None]], level: int = FEATURE_LEVEL
 ) -> None:
-    """In real time, because git is a process."""
+    """Run a test against a source controller, in real time because git is a subprocess."""
 
     async def main() -> None:
         repository = Repository(tmp_path / "ops")
@@ -55,7 +55,7 @@ async def sync(following: Following, source: str = "") -> None:
     await following.sync_now(source, approve_prune=False, adopt=False, insist=True)
 
 
-def test_sources_come_change_and_go_while_the_others_go_on(tmp_path: Path) -> None:
+def test_adding_or_removing_a_source_does_not_disturb_other_sources(tmp_path: Path) -> None:
     async def story(manager: LiveManager, following: Following, repository: Repository) -> None:
         await manager.submit(put(repository, "one", "a"))
         await sync(following, "one")
@@ -74,7 +74,7 @@ def test_sources_come_change_and_go_while_the_others_go_on(tmp_path: Path) -> No
     follow(tmp_path, story)
 
 
-def test_a_suspended_source_is_followed_again_when_its_time_has_come(tmp_path: Path) -> None:
+def test_suspended_source_is_polled_again_when_the_suspension_expires(tmp_path: Path) -> None:
     async def story(manager: LiveManager, following: Following, repository: Repository) -> None:
         await manager.submit(put(repository, "one", "a"))
         await sync(following, "one")
@@ -91,7 +91,7 @@ def test_a_suspended_source_is_followed_again_when_its_time_has_come(tmp_path: P
     follow(tmp_path, story)
 
 
-def test_what_an_older_manager_could_not_read_is_stored_once_all_can(tmp_path: Path) -> None:
+def test_source_settings_are_stored_once_the_feature_level_allows_it(tmp_path: Path) -> None:
     async def story(manager: LiveManager, following: Following, repository: Repository) -> None:
         repository.commit({"a/.stackd.yaml": "notify: [chat]"})
         await manager.submit(put(repository, "one", "a"))

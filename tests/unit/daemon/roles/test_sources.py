@@ -1,4 +1,4 @@
-"""The sources a node follows, and how what they say reaches the writer."""
+"""Tests of the source given to `stackd up`, source origins, and deployment of source snapshots."""
 
 from __future__ import annotations
 
@@ -38,24 +38,24 @@ def git(location: str) -> Source:
     return Source(name=MAIN, kind=SourceKind.GIT, location=location, ref="main")
 
 
-def test_no_source_is_asked_for_by_default(tmp_path: Path) -> None:
+def test_up_has_no_source_by_default(tmp_path: Path) -> None:
     assert asked_source(options(tmp_path), ME) is None
 
 
-def test_a_directory_is_known_by_its_absolute_path(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_directory_source_is_stored_with_its_absolute_path(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.chdir(tmp_path)
     source = asked_source(options(tmp_path, source_dir=Path("stacks")), ME)
     assert source == Source(name=MAIN, kind=SourceKind.DIRECTORY, location=str(tmp_path / "stacks"), node=ME)
 
 
 @pytest.mark.parametrize("url", ["https://git.test/ops.git", "ssh://git@git.test/ops.git", "git@git.test:ops.git"])
-def test_a_repository_is_known_by_its_url(tmp_path: Path, url: str) -> None:
+def test_git_source_is_stored_with_its_url(tmp_path: Path, url: str) -> None:
     interval = Duration(5 * SECOND)
     source = asked_source(options(tmp_path, git=url, ref="live", path="stacks", interval_ns=interval), ME)
     assert source == Source(name=MAIN, kind=SourceKind.GIT, location=url, ref="live", path="stacks", interval_ns=interval)
 
 
-def test_a_repository_on_this_host_is_known_by_its_absolute_path(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_local_git_source_is_stored_with_its_absolute_path(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.chdir(tmp_path)
     source = asked_source(options(tmp_path, git="./ops"), ME)
     assert source is not None
@@ -63,25 +63,25 @@ def test_a_repository_on_this_host_is_known_by_its_absolute_path(tmp_path: Path,
 
 
 @pytest.mark.parametrize("fields", [{"git": "ext::sh -c id"}, {"git": "-x"}])
-def test_an_address_that_cannot_be_followed_is_an_error(tmp_path: Path, fields: dict[str, str]) -> None:
+def test_up_rejects_an_unsafe_git_url(tmp_path: Path, fields: dict[str, str]) -> None:
     with pytest.raises(StackdError):
         asked_source(options(tmp_path, **fields), ME)
 
 
-def test_the_source_that_the_command_line_names_takes_the_place_of_the_one_before_once(tmp_path: Path) -> None:
+def test_command_line_source_replaces_the_stored_source_only_once(tmp_path: Path) -> None:
     async def story(manager: LiveManager) -> None:
         await manager.submit(PutSource(source=git("https://git.test/old"), principal=SYSTEM))
         naming = Naming(asked_source(options(tmp_path, git="https://git.test/new"), ME))
         await naming.record(manager.writer)
         assert [source.location for source in manager.view.sources.values()] == ["https://git.test/new"]
         await manager.submit(PutSource(source=git("https://git.test/newer"), principal=SYSTEM))
-        await naming.record(manager.writer)  # it leads once more, perhaps weeks later
+        await naming.record(manager.writer)  # elected again, perhaps weeks later
         assert [source.location for source in manager.view.sources.values()] == ["https://git.test/newer"]
 
     play(story)
 
 
-def test_a_directory_is_followed_by_nobody_but_the_manager_that_named_it(tmp_path: Path) -> None:
+def test_directory_source_is_polled_only_by_the_manager_that_added_it(tmp_path: Path) -> None:
     async def story(manager: LiveManager) -> None:
         other = Source(name=MAIN, kind=SourceKind.DIRECTORY, location=str(tmp_path), node=NodeId("another"))
         runner = runner_of(other, options(tmp_path), manager.writer, manager.key, SystemClock(), ME)
@@ -96,7 +96,7 @@ def test_a_directory_is_followed_by_nobody_but_the_manager_that_named_it(tmp_pat
 @pytest.mark.parametrize(
     ("allow", "shown", "warned"), [((), "", False), (("env:TOKEN",), "t0k3n", False), (("host",), "t0k3n", True)]
 )
-def test_a_repository_reads_what_the_cluster_lets_it_of_the_daemons_environment(
+def test_git_source_reads_only_the_allowed_environment_variables(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, allow: tuple[str, ...], shown: str, warned: bool
 ) -> None:
     monkeypatch.setenv("TOKEN", "t0k3n")
@@ -118,7 +118,7 @@ def test_a_repository_reads_what_the_cluster_lets_it_of_the_daemons_environment(
 
 
 class Unreachable:
-    """An origin that can't be reached."""
+    """A source origin whose fetch always fails."""
 
     async def snapshot(self) -> SourceSnapshot:
         raise StackdError("source.git.failed", "git fetch: permission denied", hint="add the key", retry=Retry.LATER)
@@ -131,14 +131,14 @@ class Unreachable:
 
 
 @pytest.mark.parametrize(("place", "prefix"), [("box2", "on box2: "), ("", "")])
-def test_what_fails_on_one_of_several_managers_names_it(place: str, prefix: str) -> None:
+def test_source_error_names_the_host_when_there_are_several_managers(place: str, prefix: str) -> None:
     with pytest.raises(StackdError) as caught:
         asyncio.run(SeenFrom(lambda: place, Unreachable()).snapshot())
     error = caught.value
     assert (error.message, error.hint, error.retry) == (f"{prefix}git fetch: permission denied", "add the key", Retry.LATER)
 
 
-def test_a_snapshot_becomes_a_revision_of_its_source() -> None:
+def test_source_snapshot_is_deployed_as_a_revision() -> None:
     async def story(manager: LiveManager) -> None:
         proposals = Proposals(manager.writer, manager.key)
         reply, _ = await proposals.deploy("main", a_snapshot("shop", "blog", label="abc"), (), NOW)
@@ -154,7 +154,7 @@ def test_a_snapshot_becomes_a_revision_of_its_source() -> None:
     play(story)
 
 
-def test_what_a_source_no_longer_has_is_pruned() -> None:
+def test_stack_removed_from_a_source_is_pruned() -> None:
     async def story(manager: LiveManager) -> None:
         proposals = Proposals(manager.writer, manager.key)
         await proposals.deploy("main", a_snapshot("shop", "blog"), (), NOW)
@@ -166,7 +166,7 @@ def test_what_a_source_no_longer_has_is_pruned() -> None:
     play(story)
 
 
-def test_a_look_that_failed_is_on_record() -> None:
+def test_failed_source_poll_is_stored_in_the_source_status() -> None:
     async def story(manager: LiveManager) -> None:
         proposals = Proposals(manager.writer, manager.key)
         await proposals.report(ReportSource(name="main", seen="abc", error="gone", error_code="source.git.failed"))

@@ -1,4 +1,4 @@
-"""Who may call what: by certificate and by what the state says now."""
+"""Tests of RPC authorization by certificate and by stored state."""
 
 from __future__ import annotations
 
@@ -45,7 +45,7 @@ class State:
         self.access.notice(self.store.apply(self.store.index + 1, entry))
 
     def caller(self, peer: Peer, method: AnyMethod, named: Caller | None = None) -> Caller:
-        """Who calls, if that is allowed."""
+        """Identify and authorize a peer, and return the caller."""
         caller = self.access.identify(peer, named)
         self.access.check(caller, method)
         return caller
@@ -75,7 +75,7 @@ def called_by(kind: PrincipalKind, name: str) -> Caller:
 
 
 def named_by(peer: Peer) -> Caller:
-    """Whom another manager names when this one has called it."""
+    """Return the caller that another manager would name when it forwards this peer's call."""
     identity = peer.presented.identity
     if isinstance(identity, NodeIdentity):
         return called_by(PrincipalKind.NODE, identity.node_id)
@@ -127,7 +127,7 @@ def calls(table: str) -> set[str]:
 
 @pytest.mark.parametrize("who", CALLERS)
 @pytest.mark.parametrize("door", ["this manager", "another manager"])
-def test_each_role_may_make_its_own_calls_and_every_other_one_is_refused_and_logged(
+def test_each_role_may_call_only_its_rpcs_and_refusals_are_logged(
     who: str, door: str, caplog: pytest.LogCaptureFixture
 ) -> None:
     state, (peer, allowed) = State(), CALLERS[who]
@@ -142,7 +142,7 @@ def test_each_role_may_make_its_own_calls_and_every_other_one_is_refused_and_log
     assert all(f"who={name} from=10.0.0.1" in line for line in refused)
 
 
-def test_nodes_call_only_what_is_for_nodes_of_their_role() -> None:
+def test_nodes_may_call_only_the_rpcs_for_their_role() -> None:
     state = State()
     allowed = {
         (name, method.name)
@@ -168,13 +168,13 @@ def test_nodes_call_only_what_is_for_nodes_of_their_role() -> None:
     }
 
 
-def test_a_role_counts_only_if_state_and_certificate_both_give_it() -> None:
+def test_manager_role_requires_both_the_node_record_and_the_certificate() -> None:
     state = State()
     assert not state.allows(node("w1", Role.MANAGER), BECOME_MANAGER)
     assert not state.allows(node("m1", Role.WORKER), BECOME_MANAGER)
 
 
-def test_whoever_is_no_member_or_of_another_cluster_is_refused() -> None:
+def test_unknown_callers_and_certificates_of_other_clusters_are_refused() -> None:
     state = State()
     assert not state.allows(node("stranger", Role.WORKER), RENEW)
     assert not state.allows(node("w1", Role.WORKER, "c2"), RENEW)
@@ -182,19 +182,19 @@ def test_whoever_is_no_member_or_of_another_cluster_is_refused() -> None:
     assert not state.allows(user("stranger", UserRole.ADMIN), STATUS)
 
 
-def test_a_person_may_do_what_record_and_certificate_both_reach() -> None:
+def test_user_permissions_are_limited_by_both_record_and_certificate() -> None:
     state = State()
     for certificate, reached in (
         (UserRole.VIEWER, [STATUS]),
         (UserRole.DEPLOYER, [STATUS, APPLY]),
-        (UserRole.ADMIN, [STATUS, APPLY]),  # the record makes her a deployer
+        (UserRole.ADMIN, [STATUS, APPLY]),  # her stored role is deployer
     ):
         peer = user("ann", certificate)
         assert [method for method in (STATUS, APPLY, DOWN, JOIN_TOKEN) if state.allows(peer, method)] == reached
     assert not state.allows(user("ann", UserRole.ADMIN), RENEW)
 
 
-def test_a_caller_reaches_as_far_as_certificate_and_record_both_do_also_through_another_manager() -> None:
+def test_forwarded_call_keeps_the_lesser_of_certificate_role_and_stored_role() -> None:
     state, manager = State(), node("m1", Role.MANAGER)
     for certificate, role in ((UserRole.VIEWER, UserRole.VIEWER), (UserRole.ADMIN, UserRole.DEPLOYER)):
         caller = state.caller(user("ann", certificate), STATUS)
@@ -205,13 +205,13 @@ def test_a_caller_reaches_as_far_as_certificate_and_record_both_do_also_through_
     assert state.caller(manager, STATUS, called_by(PrincipalKind.LOCAL_USER, "0")).role is UserRole.ADMIN
 
 
-def test_the_caller_is_named_by_the_certificate() -> None:
+def test_caller_principal_comes_from_the_certificate() -> None:
     state = State()
     assert str(state.caller(user("ann", UserRole.VIEWER), STATUS).principal) == "certificate:ann"
     assert str(state.caller(node("w1", Role.WORKER), RENEW).principal) == "node:w1"
 
 
-def test_a_manager_calls_for_others_with_their_rights_and_nobody_else_does() -> None:
+def test_only_managers_may_forward_calls_and_the_original_callers_rights_apply() -> None:
     state, manager = State(), node("m1", Role.MANAGER)
     ann = called_by(PrincipalKind.CERTIFICATE, "ann")
     assert state.allows(manager, APPLY, ann)
@@ -226,13 +226,13 @@ def test_a_manager_calls_for_others_with_their_rights_and_nobody_else_does() -> 
     assert not state.allows(manager, APPLY, called_by(PrincipalKind.SOURCE, "main"))
 
 
-def test_a_demoted_manager_calls_for_nobody_any_more() -> None:
+def test_demoted_manager_may_not_forward_calls() -> None:
     state = State()
     state.write(Node(id=MANAGER.id, created_at=Instant(0), role=Role.WORKER))
     assert not state.allows(node("m1", Role.MANAGER), APPLY, called_by(PrincipalKind.LOCAL_USER, "0"))
 
 
-def test_an_agent_opens_a_stream_as_the_node_of_its_certificate() -> None:
+def test_agent_stream_is_authorized_as_the_node_in_its_certificate() -> None:
     state = State()
     assert state.access.agent(node("w1", Role.WORKER)) == "w1"
     for peer in (node("stranger", Role.WORKER), user("ann", UserRole.ADMIN)):
@@ -249,7 +249,7 @@ async def _stream(state: State, caller: Caller, method: AnyMethod) -> str:
     return ""
 
 
-def test_streams_of_who_has_lost_the_right_are_cut_and_others_go_on() -> None:
+def test_revoking_a_permission_ends_only_the_affected_streams() -> None:
     state = State()
 
     async def story() -> None:
@@ -266,7 +266,7 @@ def test_streams_of_who_has_lost_the_right_are_cut_and_others_go_on() -> None:
     asyncio.run(story())
 
 
-def test_whoever_goes_by_himself_was_not_cut_off() -> None:
+def test_a_streams_own_timeout_is_not_reported_as_access_denied() -> None:
     state = State()
 
     async def story() -> None:
@@ -277,7 +277,7 @@ def test_whoever_goes_by_himself_was_not_cut_off() -> None:
     asyncio.run(story())
 
 
-def test_a_user_has_no_more_than_64_streams_and_other_people_and_nodes_notice_nothing(caplog: pytest.LogCaptureFixture) -> None:
+def test_limit_of_64_streams_per_user_does_not_affect_other_users_or_nodes(caplog: pytest.LogCaptureFixture) -> None:
     async def main() -> None:
         state = State()
         state.write(User(name="bob", role=UserRole.VIEWER, created_at=Instant(0)))

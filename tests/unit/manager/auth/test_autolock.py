@@ -1,4 +1,4 @@
-"""The unlock key that all managers share: kept sealed in the state, followed by each on its own disk."""
+"""Tests of autolock: the unlock key is sealed in the store, and each manager locks its key file with it."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ from stackd.security.keys import Purpose, RootKey
 
 
 class Managers:
-    """The state, and two managers with key files."""
+    """A store and two managers with key files."""
 
     def __init__(self, path: Path) -> None:
         self.store = Store()
@@ -61,7 +61,7 @@ def managers(tmp_path: Path) -> Managers:
     return Managers(tmp_path)
 
 
-def test_turning_autolock_on_locks_every_manager_with_one_key(managers: Managers) -> None:
+def test_enabling_autolock_locks_every_manager_with_the_same_key(managers: Managers) -> None:
     lock = managers.locks[0]
     managers.write(lock.sealed(on=True, rotate=False))
     assert lock.opened() == managers.locks[1].opened() != ""
@@ -69,7 +69,7 @@ def test_turning_autolock_on_locks_every_manager_with_one_key(managers: Managers
     assert managers.opens(lock.opened()) == [True, True]
 
 
-def test_the_key_stays_unless_it_is_rotated(managers: Managers) -> None:
+def test_unlock_key_changes_only_when_rotated(managers: Managers) -> None:
     lock = managers.locks[0]
     managers.write(lock.sealed(on=True, rotate=False))
     first = lock.opened()
@@ -81,7 +81,7 @@ def test_the_key_stays_unless_it_is_rotated(managers: Managers) -> None:
     assert managers.opens(lock.opened()) == [True, True]
 
 
-def test_turning_it_off_lets_every_manager_start_alone(managers: Managers) -> None:
+def test_disabling_autolock_unlocks_every_managers_key_file(managers: Managers) -> None:
     lock = managers.locks[0]
     managers.write(lock.sealed(on=True, rotate=False))
     managers.write(lock.sealed(on=False, rotate=False))
@@ -89,7 +89,7 @@ def test_turning_it_off_lets_every_manager_start_alone(managers: Managers) -> No
     assert managers.opens("") == [True, True]
 
 
-def test_a_manager_that_was_away_follows_when_it_is_back(managers: Managers) -> None:
+def test_offline_manager_adopts_the_unlock_key_when_it_returns(managers: Managers) -> None:
     managers.locks.pop()
     managers.write(managers.locks[0].sealed(on=True, rotate=False))
     assert managers.opens("") == [False, True]
@@ -98,8 +98,8 @@ def test_a_manager_that_was_away_follows_when_it_is_back(managers: Managers) -> 
     assert managers.opens("") == [False, False]
 
 
-def test_a_manager_that_starts_follows_nothing_of_what_was(managers: Managers) -> None:
-    """It reads that there was no key, that there was a first one, and that there is another."""
+def test_autolock_ignores_old_unlock_keys_while_replaying_the_log(managers: Managers) -> None:
+    """The replayed entries have no key, then a first key, then the current key."""
     first, second = managers.locks[0].sealed(on=True, rotate=True), managers.locks[0].sealed(on=True, rotate=True)
     managers.write(second)
     present = managers.locks[0].opened()
@@ -110,13 +110,13 @@ def test_a_manager_that_starts_follows_nothing_of_what_was(managers: Managers) -
         assert managers.opens(present) == [True, True]
 
 
-def test_a_disk_that_takes_nothing_stops_nobody(managers: Managers) -> None:
+def test_failed_key_file_write_does_not_stop_other_managers_from_locking(managers: Managers) -> None:
     managers.paths[0].parent.joinpath("one.new").mkdir()
     managers.write(managers.locks[0].sealed(on=True, rotate=False))
     assert managers.opens("")[1] is False
 
 
-def test_the_state_holds_no_unlock_key_in_the_clear(managers: Managers) -> None:
+def test_unlock_key_is_not_stored_in_plaintext(managers: Managers) -> None:
     sealed = managers.locks[0].sealed(on=True, rotate=False)
     managers.write(sealed)
     assert managers.locks[0].opened().encode() not in sealed

@@ -1,4 +1,4 @@
-"""What a manager signs with, and what joiners get."""
+"""Tests of certificate issuing and of the join handlers."""
 
 from __future__ import annotations
 
@@ -40,21 +40,21 @@ class StillClock:
 
 @dataclass
 class Members:
-    """Members of consensus as far as `Managers` looks."""
+    """Fake Raft membership with the attributes that `ManagerPeers` reads."""
 
     known_leader: str = "m1"
     known_addresses: dict[str, str] = field(default_factory=lambda: {"m1": "10.0.0.1:2378", "m2": "10.0.0.2:2378"})
 
 
 class Desk:
-    """A state, and a writer without a log."""
+    """An issuer and join handlers on a store, with a writer that has no log."""
 
     def __init__(self) -> None:
         self.store = Store()
         self.entropy = random.Random(1)
         self.members = Members()
         self.issuer = Issuer(lambda: self.store.view.authority, SEALER, StillClock())
-        managers = Managers(NodeId("m1"), self.members)  # type: ignore[arg-type]  # the two properties are all it reads
+        managers = Managers(NodeId("m1"), self.members)  # type: ignore[arg-type]  # only two attributes are read
         self.joiners = Joiners(lambda: self.store.view, self.submit, self.issuer, managers)
         asyncio.run(self.submit(FullPass()))
         asyncio.run(self.submit(FoundAuthority(authority=new_authority(SEALER, "c1", FOUNDED), principal=SYSTEM)))
@@ -85,12 +85,12 @@ def desk() -> Desk:
 
 
 def rotating(issuer: Issuer) -> Issuer:
-    """The same authority, on its way to a new root."""
+    """Return an issuer for the same CA with a root rotation in progress."""
     row = msgspec.structs.replace(issuer.row, rotation=issuer.rotation_to(b"", b""))
     return Issuer(lambda: row, SEALER, StillClock())
 
 
-def test_a_certificate_names_node_role_and_cluster_and_lives_as_long_as_the_cluster_says(desk: Desk) -> None:
+def test_node_certificate_has_the_node_role_cluster_and_configured_lifetime(desk: Desk) -> None:
     key = NodeKey.create()
     presented = verify_certificate(desk.issuer.issue_node(key.request(), NODE, Role.WORKER), desk.issuer.roots, NOW)
     assert presented.identity == NodeIdentity(NODE, Role.WORKER, "c1")
@@ -98,7 +98,7 @@ def test_a_certificate_names_node_role_and_cluster_and_lives_as_long_as_the_clus
     assert presented.not_after == NOW + 90 * DAY
 
 
-def test_a_users_certificate_names_the_user_and_is_no_servers(desk: Desk) -> None:
+def test_user_certificate_names_the_user_and_is_not_a_node_certificate(desk: Desk) -> None:
     certificate = desk.issuer.issue_user(NodeKey.create().request(), "ann", UserRole.DEPLOYER, HOUR)
     presented = verify_certificate(certificate, desk.issuer.roots, NOW)
     assert presented.identity == UserIdentity("ann", UserRole.DEPLOYER, "c1")
@@ -106,13 +106,13 @@ def test_a_users_certificate_names_the_user_and_is_no_servers(desk: Desk) -> Non
         _ = presented.node
 
 
-def test_the_state_holds_neither_the_roots_key_nor_a_tokens_secret_in_the_clear(desk: Desk) -> None:
+def test_root_key_and_join_secrets_are_not_stored_in_plaintext(desk: Desk) -> None:
     stored = msgspec.msgpack.encode(desk.row)
     assert b"PRIVATE KEY" not in stored
     assert not any(desk.issuer.token(role).secret.encode() in stored for role in Role)
 
 
-def test_each_token_gives_its_role_and_names_the_root(desk: Desk) -> None:
+def test_join_token_grants_its_role_and_pins_the_root(desk: Desk) -> None:
     for role in Role:
         token = desk.issuer.token(role)
         assert JoinToken.parse(str(token)) == token
@@ -121,7 +121,7 @@ def test_each_token_gives_its_role_and_names_the_root(desk: Desk) -> None:
     assert desk.issuer.role_of("0" * 25) is None
 
 
-def test_replacing_one_token_leaves_the_other_one_valid(desk: Desk) -> None:
+def test_rotating_one_join_token_keeps_the_other_valid(desk: Desk) -> None:
     worker, manager = desk.issuer.token(Role.WORKER), desk.issuer.token(Role.MANAGER)
     changed = msgspec.structs.replace(desk.row, sealed_secrets=desk.issuer.with_new_token(Role.WORKER))
     after = Issuer(lambda: changed, SEALER, StillClock())
@@ -130,7 +130,7 @@ def test_replacing_one_token_leaves_the_other_one_valid(desk: Desk) -> None:
     assert after.token(Role.WORKER).digest == worker.digest
 
 
-def test_while_the_root_is_replaced_whoever_trusts_only_the_old_one_accepts_what_the_new_one_signs(desk: Desk) -> None:
+def test_certificate_issued_during_root_rotation_is_valid_under_both_roots(desk: Desk) -> None:
     after, key = rotating(desk.issuer), NodeKey.create()
     certificate = after.issue_node(key.request(), NODE, Role.WORKER)
     rotation = after.row.rotation
@@ -141,7 +141,7 @@ def test_while_the_root_is_replaced_whoever_trusts_only_the_old_one_accepts_what
     assert after.token(Role.WORKER).digest == Root(desk.row.root_pem).digest
 
 
-def test_a_root_that_people_bring_signs(desk: Desk) -> None:
+def test_user_supplied_root_signs_certificates(desk: Desk) -> None:
     brought = Signer.create(NOW)
     row = new_authority(SEALER, "c1", NOW, root=brought.root.pem, key=brought.key_pem())
     issuer = Issuer(lambda: row, SEALER, StillClock())
@@ -152,14 +152,14 @@ def test_a_root_that_people_bring_signs(desk: Desk) -> None:
     assert caught.value.code == "cluster.root.same"
 
 
-def test_without_its_roots_key_a_cluster_signs_nothing(desk: Desk) -> None:
+def test_issuer_refuses_to_sign_without_the_root_key(desk: Desk) -> None:
     row = msgspec.structs.replace(desk.row, sealed_key=b"")
     with pytest.raises(Refused) as caught:
         Issuer(lambda: row, SEALER, StillClock()).issue_node(NodeKey.create().request(), NODE, Role.WORKER)
     assert caught.value.code == "cluster.root.no_key"
 
 
-def test_without_an_authority_there_is_nothing_to_sign_with() -> None:
+def test_issuer_refuses_join_tokens_before_the_cluster_has_a_ca() -> None:
     with pytest.raises(Refused) as caught:
         Issuer(lambda: None, SEALER, StillClock()).token(Role.WORKER)
     assert caught.value.code == "cluster.authority.missing"
@@ -168,7 +168,7 @@ def test_without_an_authority_there_is_nothing_to_sign_with() -> None:
 # Joining.
 
 
-def test_a_joiner_becomes_a_node_of_its_tokens_role(desk: Desk) -> None:
+def test_joining_node_gets_the_role_of_its_token(desk: Desk) -> None:
     key = NodeKey.create()
     answer = desk.joined(key, Role.WORKER, availability="drain")
     node = desk.store.view.nodes.get(answer.node_id)
@@ -180,7 +180,7 @@ def test_a_joiner_becomes_a_node_of_its_tokens_role(desk: Desk) -> None:
     assert (answer.cluster, answer.peer) == ("c1", "10.0.0.9")
 
 
-def test_a_joiner_that_did_not_hear_the_answer_is_the_same_node_when_it_asks_again(desk: Desk) -> None:
+def test_retried_join_with_the_same_key_gives_the_same_node(desk: Desk) -> None:
     key = NodeKey.create()
     first, second = desk.joined(key, Role.WORKER), desk.joined(key, Role.WORKER)
     assert first.node_id == second.node_id
@@ -188,20 +188,20 @@ def test_a_joiner_that_did_not_hear_the_answer_is_the_same_node_when_it_asks_aga
     assert desk.joined(NodeKey.create(), Role.WORKER).node_id != first.node_id
 
 
-def test_a_node_that_is_known_gets_the_role_that_it_has_whatever_the_token_says(desk: Desk) -> None:
+def test_rejoining_node_keeps_its_stored_role_regardless_of_the_token(desk: Desk) -> None:
     key = NodeKey.create()
     desk.joined(key, Role.WORKER)
     assert read_certificate(desk.joined(key, Role.MANAGER).certificate).node.role is Role.WORKER
 
 
-def test_a_replaced_token_opens_nothing(desk: Desk) -> None:
+def test_join_with_a_wrong_token_is_refused(desk: Desk) -> None:
     with pytest.raises(Refused) as caught:
         desk.join(NodeKey.create(), "0" * 25)
     assert caught.value.code == "cluster.token.wrong"
     assert len(desk.store.view.nodes) == 0
 
 
-def test_a_request_that_makes_no_sense_leaves_no_node_behind(desk: Desk) -> None:
+def test_invalid_join_request_leaves_no_node_behind(desk: Desk) -> None:
     secret = desk.issuer.token(Role.WORKER).secret
     for request, code in (
         (JoinRequest(secret=secret, request=b"garbage"), "security.request.bad"),
@@ -213,23 +213,23 @@ def test_a_request_that_makes_no_sense_leaves_no_node_behind(desk: Desk) -> None
     assert len(desk.store.view.nodes) == 0
 
 
-def test_a_manager_that_does_not_lead_sends_joiners_on(desk: Desk) -> None:
+def test_follower_redirects_join_requests_to_the_leader(desk: Desk) -> None:
     desk.members.known_leader = "m2"
     assert desk.join(NodeKey.create(), "whatever") == Redirect(address="10.0.0.2:2379")
 
 
-def test_while_nobody_leads_nobody_joins(desk: Desk) -> None:
+def test_join_is_unavailable_without_a_leader(desk: Desk) -> None:
     desk.members.known_leader = ""
     with pytest.raises(Unavailable) as caught:
         desk.join(NodeKey.create(), "whatever")
     assert caught.value.code == "manager.no_leader"
 
 
-def test_joiners_are_shown_every_root_that_nodes_trust(desk: Desk) -> None:
+def test_join_handler_returns_all_trusted_roots(desk: Desk) -> None:
     assert desk.joiners.roots() == roots_of(desk.row)
 
 
-def test_the_next_certificate_is_for_the_role_that_is_wanted(desk: Desk) -> None:
+def test_next_certificate_of_a_promoted_node_has_the_manager_role(desk: Desk) -> None:
     answer = desk.joined(NodeKey.create(), Role.WORKER)
     node_id = NodeId(answer.node_id)
     asyncio.run(desk.submit(UpdateNode(id=node_id, role=Role.MANAGER, principal=SYSTEM)))
@@ -237,18 +237,18 @@ def test_the_next_certificate_is_for_the_role_that_is_wanted(desk: Desk) -> None
     assert role_now(desk.store.view, NodeId("stranger")) is None
 
 
-# Nodes that were off for too long.
+# Renewal of expired certificates.
 
 
 def expired(desk: Desk, key: NodeKey, node_id: str) -> RenewalRequest:
-    """What a node says long after its certificate has ended."""
+    """Return the renewal request of a node whose certificate expired long ago."""
     identity = NodeIdentity(NodeId(node_id), Role.WORKER, "c1")
     signer = Signer.load(Root(desk.row.root_pem), SEALER.open(desk.row.sealed_key, b"root key:" + desk.row.issuer.encode()))
     certificate = signer.issue(key.request(), identity, Instant(NOW - 200 * DAY), Duration(90 * DAY))
     return RenewalRequest(certificate=certificate, request=key.request())
 
 
-def test_a_node_whose_certificate_has_expired_has_its_place_as_long_as_it_is_a_member(desk: Desk) -> None:
+def test_cluster_member_can_renew_an_expired_certificate(desk: Desk) -> None:
     key = NodeKey.create()
     node_id = desk.joined(key, Role.WORKER).node_id
     answer = asyncio.run(desk.joiners.renew(expired(desk, key, node_id)))
@@ -256,7 +256,7 @@ def test_a_node_whose_certificate_has_expired_has_its_place_as_long_as_it_is_a_m
     assert verify_certificate(answer.certificate, answer.roots, NOW).node.node_id == node_id
 
 
-def test_an_expired_certificate_is_worth_nothing_without_its_key_or_without_a_place(desk: Desk) -> None:
+def test_expired_certificate_is_not_renewed_without_its_key_or_for_a_removed_node(desk: Desk) -> None:
     key, thief = NodeKey.create(), NodeKey.create()
     node_id = desk.joined(key, Role.WORKER).node_id
     stolen = msgspec.structs.replace(expired(desk, key, node_id), request=thief.request())
@@ -266,7 +266,7 @@ def test_an_expired_certificate_is_worth_nothing_without_its_key_or_without_a_pl
         assert caught.value.code == "api.access.denied"
 
 
-def test_a_certificate_of_another_authority_gets_no_other_one(desk: Desk) -> None:
+def test_certificate_from_another_ca_is_not_renewed(desk: Desk) -> None:
     key = NodeKey.create()
     node_id = NodeId(desk.joined(key, Role.WORKER).node_id)
     foreign = Signer.create(NOW).issue(key.request(), NodeIdentity(node_id, Role.WORKER, "c1"), NOW)

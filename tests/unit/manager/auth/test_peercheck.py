@@ -1,4 +1,4 @@
-"""Which managers a member of consensus hears: by certificate, state and the order in time of the two."""
+"""Tests of Raft peer authorization by certificate, stored state and issue time."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ from stackd.manager.auth.peer_check import PeerCheck
 
 NOW = Instant(10 * HOUR)
 EARLIER, LATER = "Jan  1 08:00:00 1970 GMT", "Jan  1 09:00:01 1970 GMT"
-"""When certificates begin that were issued, an hour later, before NOW and after it."""
+"""Start times of certificates issued before and after NOW. Certificates are backdated by one hour."""
 
 
 def certificate(name: str, unit: str = "stackd-manager", cluster: str = "c1", begins: str = EARLIER) -> dict[str, Any]:
@@ -39,25 +39,25 @@ def a_node(name: str, role: Role) -> Node:
     return Node(id=NodeId(name), created_at=Instant(0), role=role)
 
 
-def test_a_manager_of_the_state_is_heard() -> None:
+def test_peer_check_accepts_a_known_manager() -> None:
     assert peers(a_node("m1", Role.MANAGER)).name_of(certificate("m1")) == "m1"
 
 
-def test_who_was_demoted_is_heard_until_consensus_has_let_go_of_it_and_then_no_more() -> None:
+def test_peer_check_accepts_a_demoted_manager_until_it_is_removed_from_raft() -> None:
     demoted = a_node("m1", Role.WORKER)
     status = NodeStatus(id=NodeId("m1"), state=NodeState.READY, at=NOW, manager=ManagerStatus(address="10.0.0.1:2378"))
     assert peers(demoted, status).name_of(certificate("m1")) == "m1"
-    with pytest.raises(ValueError, match="any more"):
+    with pytest.raises(ValueError, match="no longer a manager"):
         peers(demoted).name_of(certificate("m1"))
 
 
-def test_a_manager_that_came_while_we_were_away_is_heard_and_one_that_was_removed_is_not() -> None:
+def test_peer_check_accepts_a_newly_added_manager_but_not_a_removed_one() -> None:
     assert peers().name_of(certificate("m2", begins=LATER)) == "m2"
-    with pytest.raises(ValueError, match="any more"):
+    with pytest.raises(ValueError, match="no longer a manager"):
         peers().name_of(certificate("m2"))
 
 
-def test_a_member_that_knows_nothing_yet_hears_whoever_leads() -> None:
+def test_peer_check_with_an_empty_store_accepts_any_manager_of_the_cluster() -> None:
     store = Store()
     assert PeerCheck(lambda: store.view, "c1").name_of(certificate("m2")) == "m2"
 
@@ -72,13 +72,13 @@ def test_a_member_that_knows_nothing_yet_hears_whoever_leads() -> None:
         {**certificate("m1"), "subject": ()},
     ],
 )
-def test_a_worker_a_person_and_a_stranger_are_not_heard(shown: dict[str, Any]) -> None:
+def test_peer_check_rejects_workers_users_and_other_clusters(shown: dict[str, Any]) -> None:
     with pytest.raises(ValueError, match=r"certificate|cluster"):
         peers(a_node("m1", Role.MANAGER)).name_of(shown)
 
 
-def test_the_moment_of_issue_counts_to_the_second() -> None:
+def test_peer_check_compares_the_issue_time_to_the_second() -> None:
     assert NOW % SECOND == 0
     exact = "Jan  1 09:00:00 1970 GMT"
-    with pytest.raises(ValueError, match="any more"):
+    with pytest.raises(ValueError, match="no longer a manager"):
         peers().name_of(certificate("m2", begins=exact))

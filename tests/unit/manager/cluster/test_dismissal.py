@@ -1,4 +1,4 @@
-"""Whether the managers that stay can go on without one of them."""
+"""Tests of the quorum check before a manager is demoted."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from stackd.raft.consensus import Member
 
 
 def members(reachable: int, away: int, learners: int = 0) -> list[Member]:
-    """The one that is to go, `reachable` and `away` others with a vote, and some without."""
+    """Return the manager to demote, followed by `reachable` and `away` other voters and some learners."""
     others = [*[(True, True)] * reachable, *[(True, False)] * away, *[(False, True)] * learners]
     return [
         Member(
@@ -26,23 +26,23 @@ def members(reachable: int, away: int, learners: int = 0) -> list[Member]:
 
 
 @pytest.mark.parametrize(("reachable", "away"), [(1, 0), (2, 0), (2, 1), (3, 2), (4, 0)])
-def test_a_manager_may_go_where_a_majority_of_the_others_is_reachable(reachable: int, away: int) -> None:
+def test_demotion_is_allowed_if_a_majority_of_the_remaining_managers_is_reachable(reachable: int, away: int) -> None:
     check_dismissal(members(reachable, away), NodeId("node1"), "east")
 
 
 @pytest.mark.parametrize(("reachable", "away"), [(0, 1), (1, 1), (0, 2), (2, 2), (1, 3)])
-def test_a_manager_stays_where_half_of_the_others_or_more_are_away(reachable: int, away: int) -> None:
+def test_demotion_is_refused_if_half_of_the_remaining_managers_are_unreachable(reachable: int, away: int) -> None:
     with pytest.raises(Refused) as refusal:
         check_dismissal(members(reachable, away), NodeId("node1"), "east")
     assert refusal.value.code == "node.demote.quorum"
     assert f"only {reachable} of the {reachable + away}" in refusal.value.message
 
 
-def test_the_only_manager_with_a_vote_stays() -> None:
+def test_demotion_of_the_only_voter_is_refused() -> None:
     with pytest.raises(Refused) as refusal:
         check_dismissal(members(0, 0, learners=2), NodeId("node1"), "east")
     assert refusal.value.code == "node.demote.last"
 
 
-def test_whoever_has_no_vote_may_go_at_any_time() -> None:
+def test_demotion_of_a_learner_is_always_allowed() -> None:
     check_dismissal(members(0, 2, learners=1), NodeId("node4"), "west")

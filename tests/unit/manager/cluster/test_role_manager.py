@@ -1,4 +1,4 @@
-"""The leader lets the state use what all managers can read, as soon as consensus says so."""
+"""Tests that the role manager raises the cluster's feature level to the level that Raft reports."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from tests.support.builders.engine import ToyCluster
 
 
 class Agreed:
-    """Consensus among one, as far as its members and their level go."""
+    """Fake single-member Raft cluster with a settable feature level."""
 
     known_leader = "manager1"
 
@@ -28,7 +28,7 @@ class Agreed:
         return (Member(node="manager1", address="", is_voter=True, is_leader=True, is_connected=True),)
 
 
-def test_the_state_follows_the_level_of_consensus() -> None:
+def test_role_manager_raises_the_stored_feature_level_to_that_of_raft() -> None:
     cluster, consensus = ToyCluster(level=1), Agreed()
 
     async def submit(command: Input) -> Reply:

@@ -1,4 +1,4 @@
-"""What clients may ask for, against a live writer and a node that works."""
+"""Tests of the Control service against a live writer and a fake node."""
 
 from __future__ import annotations
 
@@ -69,7 +69,7 @@ def code_of(error: pytest.ExceptionInfo[StackdError]) -> str:
     return error.value.code
 
 
-def test_version_says_who_answers() -> None:
+def test_version_rpc_returns_the_daemons_version_data_dir_and_pid() -> None:
     async def story(manager: LiveManager) -> None:
         answer = await manager.calls.call(VERSION, Empty(), ANN)
         assert (answer.version, answer.data_dir, answer.pid) == ("1.2.3", "/var/lib/stackd", 42)
@@ -77,7 +77,7 @@ def test_version_says_who_answers() -> None:
     play(story)
 
 
-def test_status_is_converged_once_everything_runs() -> None:
+def test_status_is_converged_once_all_tasks_run() -> None:
     async def story(manager: LiveManager) -> None:
         await manager.apply(shop())
         assert not (await manager.calls.call(STATUS, Empty(), ANN)).converged
@@ -92,7 +92,7 @@ def test_status_is_converged_once_everything_runs() -> None:
 # Deploying.
 
 
-def test_applying_what_is_already_so_changes_nothing() -> None:
+def test_applying_an_unchanged_stack_changes_nothing() -> None:
     async def story(manager: LiveManager) -> None:
         first_time = await manager.apply(shop())
         again = await manager.apply(shop())
@@ -103,7 +103,7 @@ def test_applying_what_is_already_so_changes_nothing() -> None:
     play(story)
 
 
-def test_of_two_who_apply_in_the_same_moment_each_learns_what_became_of_theirs() -> None:
+def test_concurrent_applies_each_get_their_own_spec_version() -> None:
     async def story(manager: LiveManager) -> None:
         await manager.apply(shop())
         first, second = await asyncio.gather(manager.apply(shop("web:v2")), manager.apply(shop("web:v3")))
@@ -114,7 +114,7 @@ def test_of_two_who_apply_in_the_same_moment_each_learns_what_became_of_theirs()
     play(story)
 
 
-def test_a_plan_that_is_still_true_is_applied() -> None:
+def test_apply_accepts_a_plan_that_is_still_current() -> None:
     async def story(manager: LiveManager) -> None:
         await manager.apply(shop())
         await manager.settle()
@@ -124,7 +124,7 @@ def test_a_plan_that_is_still_true_is_applied() -> None:
     play(story)
 
 
-def test_reports_do_not_make_a_plan_stale() -> None:
+def test_task_status_reports_do_not_make_a_plan_stale() -> None:
     async def story(manager: LiveManager) -> None:
         await manager.apply(shop())
         plan = await manager.plan(shop("web:v2"))
@@ -134,7 +134,7 @@ def test_reports_do_not_make_a_plan_stale() -> None:
     play(story)
 
 
-def test_a_plan_made_before_somebody_elses_change_is_stale() -> None:
+def test_plan_becomes_stale_after_another_change() -> None:
     async def story(manager: LiveManager) -> None:
         await manager.apply(shop())
         plan = await manager.plan(shop("web:v2"))
@@ -146,7 +146,7 @@ def test_a_plan_made_before_somebody_elses_change_is_stale() -> None:
     play(story)
 
 
-def test_a_plan_made_before_something_was_removed_is_stale_also_once_that_is_gone() -> None:
+def test_plan_stays_stale_after_a_removed_stack_is_fully_deleted() -> None:
     async def story(manager: LiveManager) -> None:
         await manager.apply(a_stack("blog", a_service("page")))
         await manager.apply(two_services())
@@ -161,7 +161,7 @@ def test_a_plan_made_before_something_was_removed_is_stale_also_once_that_is_gon
     play(story)
 
 
-def test_a_plan_made_on_an_empty_cluster_can_become_stale() -> None:
+def test_plan_made_on_an_empty_cluster_can_become_stale() -> None:
     async def story(manager: LiveManager) -> None:
         plan = await manager.plan(shop())
         await manager.apply(shop("somebody:elses"))
@@ -172,7 +172,7 @@ def test_a_plan_made_on_an_empty_cluster_can_become_stale() -> None:
     play(story)
 
 
-def test_a_stack_of_a_source_is_taken_over_only_when_asked_to() -> None:
+def test_apply_takes_over_a_sources_stack_only_with_adopt() -> None:
     async def story(manager: LiveManager) -> None:
         await manager.deploy_from_source(shop())
         with pytest.raises(Refused) as refused:
@@ -186,7 +186,7 @@ def test_a_stack_of_a_source_is_taken_over_only_when_asked_to() -> None:
     play(story)
 
 
-def test_a_stack_of_a_source_is_planned_as_the_sources_next_revision() -> None:
+def test_plan_treats_a_sources_stack_as_the_sources_next_revision() -> None:
     async def story(manager: LiveManager) -> None:
         await manager.deploy_from_source(shop())
         await manager.settle()
@@ -196,7 +196,7 @@ def test_a_stack_of_a_source_is_planned_as_the_sources_next_revision() -> None:
     play(story)
 
 
-def test_sync_asks_the_sources() -> None:
+def test_sync_rpc_polls_the_source() -> None:
     async def story(manager: LiveManager) -> None:
         await manager.calls.call(SYNC, SyncRequest(source="main", approve_prune=True), ANN)
         assert manager.sources.synced == [("main", True)]
@@ -207,7 +207,7 @@ def test_sync_asks_the_sources() -> None:
 # Reading.
 
 
-def test_events_are_the_last_ones_asked_for_or_all_after_a_number() -> None:
+def test_events_returns_the_last_n_or_all_after_a_sequence_number() -> None:
     async def story(manager: LiveManager) -> None:
         await manager.apply(two_services())
         await manager.settle()
@@ -221,7 +221,7 @@ def test_events_are_the_last_ones_asked_for_or_all_after_a_number() -> None:
     play(story)
 
 
-def test_the_limit_counts_the_events_of_the_stack_that_is_asked_for() -> None:
+def test_events_limit_applies_after_the_stack_filter() -> None:
     async def story(manager: LiveManager) -> None:
         await manager.apply(shop())
         await manager.apply(a_stack("blog", a_service("page")))
@@ -231,7 +231,7 @@ def test_the_limit_counts_the_events_of_the_stack_that_is_asked_for() -> None:
     play(story)
 
 
-def test_the_audit_is_what_somebody_did() -> None:
+def test_audit_events_include_only_user_actions() -> None:
     async def story(manager: LiveManager) -> None:
         await manager.apply(shop())
         await manager.settle()
@@ -243,7 +243,7 @@ def test_the_audit_is_what_somebody_did() -> None:
     play(story)
 
 
-def test_following_events_gives_each_once_from_where_the_past_ends() -> None:
+def test_following_events_continues_after_the_history_without_duplicates() -> None:
     async def story(manager: LiveManager) -> None:
         await manager.apply(shop())
         await manager.settle()
@@ -261,7 +261,7 @@ def test_following_events_gives_each_once_from_where_the_past_ends() -> None:
     play(story)
 
 
-def test_services_can_be_asked_for_by_name_whether_they_exist_or_not() -> None:
+def test_listing_services_by_name_skips_unknown_names() -> None:
     async def story(manager: LiveManager) -> None:
         await manager.apply(two_services())
         by_id, others = manager.service("shop_web").id, ("shop_nothing", "shop_db")
@@ -274,7 +274,7 @@ def test_services_can_be_asked_for_by_name_whether_they_exist_or_not() -> None:
     play(story)
 
 
-def test_watching_pushes_only_what_looks_different() -> None:
+def test_service_watch_sends_only_visible_changes() -> None:
     async def story(manager: LiveManager) -> None:
         await manager.apply(two_services())
         await manager.settle()
@@ -296,7 +296,7 @@ def test_watching_pushes_only_what_looks_different() -> None:
     play(story)
 
 
-def test_lists_are_by_name_and_can_be_narrowed() -> None:
+def test_stack_and_service_lists_are_sorted_by_name_and_can_be_filtered() -> None:
     async def story(manager: LiveManager) -> None:
         calls = manager.calls
         await manager.apply(two_services(), a_stack("blog", a_service("page")))
@@ -318,7 +318,7 @@ def test_lists_are_by_name_and_can_be_narrowed() -> None:
     ("request_", "code"),
     [(ListRequest(stack="nobody"), "stack.unknown"), (ListRequest(service="shop_nobody"), "service.unknown")],
 )
-def test_lists_of_something_unknown_are_errors(request_: ListRequest, code: str) -> None:
+def test_listing_an_unknown_stack_or_service_raises_not_found(request_: ListRequest, code: str) -> None:
     async def story(manager: LiveManager) -> None:
         for method in (SERVICES, TASKS):
             with pytest.raises(NotFound) as error:
@@ -328,7 +328,7 @@ def test_lists_of_something_unknown_are_errors(request_: ListRequest, code: str)
     play(story)
 
 
-def test_tasks_that_are_over_come_after_their_successor_and_only_with_history() -> None:
+def test_finished_tasks_are_listed_after_their_successor_and_only_with_history() -> None:
     async def story(manager: LiveManager) -> None:
         await manager.apply(shop())
         await manager.settle()
@@ -342,7 +342,7 @@ def test_tasks_that_are_over_come_after_their_successor_and_only_with_history() 
     play(story)
 
 
-def test_viewers_see_no_password_that_stands_in_a_stack_file() -> None:
+def test_viewers_cannot_see_passwords_from_a_stack_file() -> None:
     def a_database(password: str) -> StackSpec:
         mount = Mount(type=MountType.VOLUME, source="nas", target="/nas", driver_options=(("o", f"password={password}"),))
         service = a_service()
@@ -369,7 +369,7 @@ def test_viewers_see_no_password_that_stands_in_a_stack_file() -> None:
     play(story)
 
 
-def test_inspecting_shows_the_spec_and_the_one_before() -> None:
+def test_service_inspect_shows_the_current_and_previous_spec() -> None:
     async def story(manager: LiveManager) -> None:
         await manager.apply(shop())
         assert (await manager.calls.call(INSPECT, NameRequest(name="shop_web"), ANN)).previous_spec is None
@@ -381,7 +381,7 @@ def test_inspecting_shows_the_spec_and_the_one_before() -> None:
     play(story)
 
 
-def test_logs_are_those_of_a_service_or_of_the_one_task_that_a_prefix_names() -> None:
+def test_logs_selects_a_service_by_name_or_a_task_by_id_prefix() -> None:
     async def story(manager: LiveManager) -> None:
         await manager.apply(shop(replicas=2))
         await manager.settle()
@@ -397,7 +397,7 @@ def test_logs_are_those_of_a_service_or_of_the_one_task_that_a_prefix_names() ->
     play(story)
 
 
-def test_lines_come_in_blocks_to_a_client_that_knows_them_and_one_by_one_to_others() -> None:
+def test_logs_are_sent_in_blocks_only_to_clients_that_ask_for_blocks() -> None:
     async def story(manager: LiveManager) -> None:
         await manager.apply(shop())
         await manager.settle()
@@ -411,7 +411,7 @@ def test_lines_come_in_blocks_to_a_client_that_knows_them_and_one_by_one_to_othe
     play(story)
 
 
-def test_a_node_that_has_left_the_cluster_is_no_longer_warned_of() -> None:
+def test_logs_does_not_warn_about_a_node_that_was_removed() -> None:
     async def story(manager: LiveManager) -> None:
         await manager.apply(shop())
         await manager.settle()
@@ -424,7 +424,7 @@ def test_a_node_that_has_left_the_cluster_is_no_longer_warned_of() -> None:
     play(story)
 
 
-def test_following_a_service_goes_on_through_an_update() -> None:
+def test_following_service_logs_continues_through_an_update() -> None:
     async def story(manager: LiveManager) -> None:
         await manager.apply(shop())
         await manager.settle()
@@ -447,15 +447,15 @@ def test_following_a_service_goes_on_through_an_update() -> None:
         await manager.calls.call(REMOVE_STACK, NameRequest(name="shop"), ANN)
         async with asyncio.timeout(60):
             await following
-        assert shown == ["v1", "v2", "it was removed"]
+        assert shown == ["v1", "v2", "the service or task was removed"]
 
     play(story)
 
 
-# Changing one service by hand.
+# Manual changes to a service.
 
 
-def test_tasks_of_one_node_are_asked_for_by_its_name() -> None:
+def test_task_list_can_be_filtered_by_node_name() -> None:
     async def story(manager: LiveManager) -> None:
         await manager.apply(shop())
         await manager.settle()
@@ -467,7 +467,7 @@ def test_tasks_of_one_node_are_asked_for_by_its_name() -> None:
     play(story)
 
 
-def test_scaling_by_name_or_id_changes_the_number_of_tasks() -> None:
+def test_scale_by_name_or_id_changes_the_number_of_tasks() -> None:
     async def story(manager: LiveManager) -> None:
         await manager.apply(shop())
         view = await manager.calls.call(SCALE, ScaleRequest(name="shop_web", replicas=3), ANN)
@@ -479,7 +479,7 @@ def test_scaling_by_name_or_id_changes_the_number_of_tasks() -> None:
     play(story)
 
 
-def test_an_update_by_hand_changes_what_it_names_and_nothing_else() -> None:
+def test_service_update_changes_only_the_requested_fields() -> None:
     async def story(manager: LiveManager) -> None:
         await manager.apply(shop())
         request = UpdateRequest(
@@ -501,7 +501,7 @@ def test_an_update_by_hand_changes_what_it_names_and_nothing_else() -> None:
     play(story)
 
 
-def test_an_update_that_says_what_is_so_changes_nothing() -> None:
+def test_service_update_without_a_difference_changes_nothing() -> None:
     async def story(manager: LiveManager) -> None:
         await manager.apply(shop())
         version = manager.service().version
@@ -511,7 +511,7 @@ def test_an_update_that_says_what_is_so_changes_nothing() -> None:
     play(story)
 
 
-def test_a_forced_update_replaces_every_task_and_is_no_override() -> None:
+def test_forced_update_replaces_every_task_without_overriding_the_source() -> None:
     async def story(manager: LiveManager) -> None:
         await manager.deploy_from_source(shop())
         await manager.settle()
@@ -526,7 +526,7 @@ def test_a_forced_update_replaces_every_task_and_is_no_override() -> None:
     play(story)
 
 
-def test_a_forced_update_with_other_settings_is_a_change_like_any_other() -> None:
+def test_forced_update_with_other_changes_needs_override_for_a_sources_service() -> None:
     async def story(manager: LiveManager) -> None:
         await manager.deploy_from_source(shop())
         request = UpdateRequest(name="shop_web", image="web:v2", force=True)
@@ -539,7 +539,7 @@ def test_a_forced_update_with_other_settings_is_a_change_like_any_other() -> Non
     play(story)
 
 
-def test_what_a_source_owns_is_changed_by_hand_only_with_override() -> None:
+def test_manual_changes_to_a_sources_stack_need_override() -> None:
     async def story(manager: LiveManager) -> None:
         calls = manager.calls
         await manager.deploy_from_source(shop())
@@ -563,7 +563,7 @@ def test_what_a_source_owns_is_changed_by_hand_only_with_override() -> None:
     play(story)
 
 
-def test_a_rollback_goes_back_to_what_was_before() -> None:
+def test_service_rollback_restores_the_previous_spec() -> None:
     async def story(manager: LiveManager) -> None:
         await manager.apply(shop())
         with pytest.raises(Refused) as refused:
@@ -576,7 +576,7 @@ def test_a_rollback_goes_back_to_what_was_before() -> None:
     play(story)
 
 
-def test_two_updates_at_one_moment_do_not_undo_each_other() -> None:
+def test_one_of_two_concurrent_service_updates_is_refused_as_stale() -> None:
     async def story(manager: LiveManager) -> None:
         await manager.apply(shop())
         results = await asyncio.gather(
@@ -598,7 +598,7 @@ def test_two_updates_at_one_moment_do_not_undo_each_other() -> None:
         (UpdateRequest(name="shop_web", order="sideways"), "service.order.bad"),
     ],
 )
-def test_changes_that_make_no_sense_are_refused(change: ScaleRequest | UpdateRequest, code: str) -> None:
+def test_invalid_scale_and_update_requests_are_refused(change: ScaleRequest | UpdateRequest, code: str) -> None:
     async def story(manager: LiveManager) -> None:
         await manager.apply(shop())
         calls = manager.calls
@@ -610,7 +610,7 @@ def test_changes_that_make_no_sense_are_refused(change: ScaleRequest | UpdateReq
     play(story)
 
 
-def test_removing_takes_the_tasks_away() -> None:
+def test_removing_a_service_or_stack_removes_its_tasks() -> None:
     async def story(manager: LiveManager) -> None:
         await manager.apply(two_services())
         await manager.settle()
@@ -626,10 +626,10 @@ def test_removing_takes_the_tasks_away() -> None:
     play(story)
 
 
-# Taking everything down.
+# Shutting down.
 
 
-def test_down_stops_the_sources_removes_everything_and_only_then_ends_the_daemon() -> None:
+def test_down_stops_sources_and_removes_all_stacks_before_stopping_the_daemon() -> None:
     async def story(manager: LiveManager) -> None:
         await manager.submit(PutSource(source=Source(name="main", kind=SourceKind.DIRECTORY, location="/s"), principal=SYSTEM))
         await manager.deploy_from_source(shop(replicas=3))
@@ -657,7 +657,7 @@ def test_down_waits_for_a_task_that_does_not_stop() -> None:
     play(story)
 
 
-def test_down_without_removing_only_ends_the_daemon() -> None:
+def test_down_without_remove_stops_the_daemon_and_keeps_tasks_running() -> None:
     async def story(manager: LiveManager) -> None:
         await manager.apply(shop())
         await manager.settle()

@@ -1,4 +1,4 @@
-"""Services that Docker's clients make and change, on a live manager in virtual time."""
+"""Tests of service changes through the Docker API, on a live manager in virtual time."""
 
 from __future__ import annotations
 
@@ -29,14 +29,14 @@ async def asked(live: LiveManager, method: str, path: str, told: Any = None, **q
 
 
 async def updated(live: LiveManager, name: str, **container: Any) -> tuple[int, Any]:
-    """Do as `docker service update` does: everything comes back, with something of the container changed."""
+    """Update a service as `docker service update` does, by sending back its whole spec with container fields changed."""
     _, service = await asked(live, "GET", f"services/{name}", insertDefaults="true")
     spec = service["Spec"]
     spec["TaskTemplate"]["ContainerSpec"] |= container
     return await asked(live, "POST", f"services/{service['ID']}/update", spec, version=str(service["Version"]["Index"]))
 
 
-def test_an_update_without_a_change_replaces_no_task_and_another_one_only_what_it_says() -> None:
+def test_docker_service_update_changes_only_modified_fields_and_ignores_a_no_op() -> None:
     async def story(live: LiveManager) -> None:
         await live.apply(SHOP)
         await live.settle()
@@ -50,7 +50,7 @@ def test_an_update_without_a_change_replaces_no_task_and_another_one_only_what_i
     play(story)
 
 
-def test_an_update_may_say_that_it_is_no_rollback_as_dockers_client_29_does() -> None:
+def test_docker_service_update_accepts_rollback_none_from_docker_cli_29() -> None:
     async def story(live: LiveManager) -> None:
         await live.apply(SHOP)
         _, told = await asked(live, "GET", "services/shop_web")
@@ -64,7 +64,7 @@ def test_an_update_may_say_that_it_is_no_rollback_as_dockers_client_29_does() ->
     play(story)
 
 
-def test_a_service_without_a_stack_lives_and_goes() -> None:
+def test_docker_api_creates_and_removes_a_service_without_a_stack() -> None:
     async def story(live: LiveManager) -> None:
         told = {"Name": "hello", "TaskTemplate": {"ContainerSpec": {"Image": "a:1"}}, "Mode": {"Replicated": {"Replicas": 2}}}
         status, made = await asked(live, "POST", "services/create", told)
@@ -81,7 +81,7 @@ def test_a_service_without_a_stack_lives_and_goes() -> None:
     play(story)
 
 
-def test_a_job_desires_as_many_tasks_as_may_run_at_once() -> None:
+def test_docker_api_reports_max_concurrent_as_a_jobs_desired_tasks() -> None:
     async def story(live: LiveManager) -> None:
         mode = {"ReplicatedJob": {"MaxConcurrent": 2, "TotalCompletions": 5}}
         told = {"Name": "work", "TaskTemplate": {"ContainerSpec": {"Image": "a:1"}}, "Mode": mode}
@@ -93,7 +93,7 @@ def test_a_job_desires_as_many_tasks_as_may_run_at_once() -> None:
     play(story)
 
 
-def test_the_counter_of_forced_updates_is_the_clients() -> None:
+def test_docker_api_keeps_the_clients_force_update_counter() -> None:
     async def story(live: LiveManager) -> None:
         await live.apply(SHOP)
         for wanted in (1, 7):
@@ -107,7 +107,7 @@ def test_the_counter_of_forced_updates_is_the_clients() -> None:
     play(story)
 
 
-def test_what_a_source_owns_is_refused_with_the_file_to_edit() -> None:
+def test_docker_api_refuses_changes_to_a_sources_stack_and_names_the_file() -> None:
     async def story(live: LiveManager) -> None:
         await live.deploy_from_source(SHOP)
         status, said = await updated(live, "shop_web", Image="a:2")
@@ -125,7 +125,7 @@ def test_what_a_source_owns_is_refused_with_the_file_to_edit() -> None:
     play(story)
 
 
-def test_events_name_what_has_changed() -> None:
+def test_docker_events_describe_service_and_task_changes() -> None:
     async def events(live: LiveManager, **filters: list[str]) -> list[dict[str, Any]]:
         query = {"since": "1", "filters": json.dumps(filters)}
         request = DockerRequest(method="GET", path=("events",), query=query, seconds=0)

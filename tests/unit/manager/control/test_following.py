@@ -1,4 +1,4 @@
-"""Logs of a service as they are written."""
+"""Tests of live log streaming for a service."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ AWAY = Unavailable("manager.logs.unavailable", "the connection to the node was l
 
 
 class Service:
-    """Tasks that a story starts and ends, their logs, and what somebody who follows them is shown."""
+    """A fake service whose tasks a test starts and stops. `shown` collects the lines that a log follower receives."""
 
     def __init__(self) -> None:
         self.desk = Desk()
@@ -47,7 +47,7 @@ class Service:
 
 
 def play(story: Callable[[Service, asyncio.Task[None]], Awaitable[None]]) -> None:
-    """Run a story of a service with one task, which somebody follows."""
+    """Run a test against a service with one task whose logs are being followed."""
 
     async def main() -> None:
         service = Service()
@@ -69,7 +69,7 @@ async def ended(following: asyncio.Task[None]) -> None:
         await following
 
 
-def test_a_task_that_starts_later_is_shown_once_it_has_a_log() -> None:
+def test_follow_logs_includes_a_task_that_starts_later() -> None:
     async def story(service: Service, following: asyncio.Task[None]) -> None:
         service.set("t2", TaskState.PREPARING)
         await asyncio.sleep(5)
@@ -82,7 +82,7 @@ def test_a_task_that_starts_later_is_shown_once_it_has_a_log() -> None:
     play(story)
 
 
-def test_following_ends_without_a_word_when_everything_has_completed() -> None:
+def test_follow_logs_ends_without_a_warning_when_all_tasks_complete() -> None:
     async def story(service: Service, following: asyncio.Task[None]) -> None:
         service.set("t2", TaskState.COMPLETE)
         service.set("t1", TaskState.COMPLETE)
@@ -93,25 +93,25 @@ def test_following_ends_without_a_word_when_everything_has_completed() -> None:
     play(story)
 
 
-def test_following_says_why_it_ends() -> None:
+def test_follow_logs_reports_why_it_ends() -> None:
     async def removed(service: Service, following: asyncio.Task[None]) -> None:
         service.exists = False
         service.set("t1", TaskState.SHUTDOWN)
         service.logs.finish()
         await ended(following)
-        assert service.shown == ["one", "it was removed"]
+        assert service.shown == ["one", "the service or task was removed"]
 
     async def scaled_to_none(service: Service, following: asyncio.Task[None]) -> None:
         service.set("t1", TaskState.SHUTDOWN, desired=TaskState.SHUTDOWN)
         service.logs.finish()
         await ended(following)
-        assert service.shown == ["one", "nothing of it runs"]
+        assert service.shown == ["one", "no task is running"]
 
     play(removed)
     play(scaled_to_none)
 
 
-def test_a_manager_that_no_longer_leads_sends_the_follower_on() -> None:
+def test_follow_logs_raises_no_leader_when_leadership_is_lost() -> None:
     async def story(service: Service, following: asyncio.Task[None]) -> None:
         service.logs.lines["t2"] = [Unavailable("manager.no_leader", "another manager leads")]
         service.set("t2", TaskState.RUNNING)
@@ -121,7 +121,7 @@ def test_a_manager_that_no_longer_leads_sends_the_follower_on() -> None:
     play(story)
 
 
-def test_a_log_that_breaks_off_goes_on_where_it_was_once_the_node_is_back() -> None:
+def test_follow_logs_resumes_where_it_stopped_when_the_node_reconnects() -> None:
     async def story(service: Service, following: asyncio.Task[None]) -> None:
         service.logs.lines["t2"] = [a_log_line(2, b"two"), AWAY]
         service.set("t2", TaskState.RUNNING)
@@ -134,7 +134,7 @@ def test_a_log_that_breaks_off_goes_on_where_it_was_once_the_node_is_back() -> N
     play(story)
 
 
-def test_a_slow_reader_holds_the_streams_back() -> None:
+def test_follow_logs_applies_backpressure_for_a_slow_reader() -> None:
     async def main() -> None:
         service, torrent = Service(), Torrent()
         service.set("t1", TaskState.RUNNING)

@@ -1,4 +1,4 @@
-"""Logs of several tasks as one, so far."""
+"""Tests of merging the existing logs of several tasks."""
 
 from __future__ import annotations
 
@@ -40,13 +40,13 @@ def said(found: Sequence[LogLineView]) -> list[str]:
     return [line.line or line.warning for line in found]
 
 
-def test_lines_of_all_tasks_come_in_order_of_time() -> None:
+def test_merge_logs_orders_lines_by_time() -> None:
     source = a_source(t1=lines(1, 4, 5), t2=lines(2, 3, 6))
     assert said(run(read(source))) == ["1", "2", "3", "4", "5", "6"]
     assert source.open == 0
 
 
-def test_no_block_is_larger_than_a_message_may_be() -> None:
+def test_merge_logs_keeps_blocks_within_the_message_limit() -> None:
     async def story() -> list[int]:
         source = Torrent(lines=LOG_WINDOW)
         merged = merge_logs(VIEW, source.session, TASKS, LogsRequest(name="x"))
@@ -55,38 +55,38 @@ def test_no_block_is_larger_than_a_message_may_be() -> None:
     assert run(story()) == [LOG_WINDOW] * 3
 
 
-def test_no_task_has_no_lines() -> None:
+def test_merge_logs_of_no_tasks_is_empty() -> None:
     assert run(read(a_source(), [])) == []
 
 
-def test_a_node_that_is_away_costs_one_warning_and_nothing_else() -> None:
+def test_merge_logs_warns_once_about_a_disconnected_node() -> None:
     found = run(read(a_source(t1=[AWAY], t2=lines(1, 2), t3=[AWAY]), [*TASKS, a_task("t3")]))
     assert said(found) == ["node n1 is not connected", "1", "2"]
 
 
-def test_a_stream_that_breaks_keeps_what_came_before() -> None:
+def test_merge_logs_keeps_the_lines_before_a_stream_failure() -> None:
     found = run(read(a_source(t1=[*lines(1), AWAY], t2=lines(5))))
     assert said(found) == ["1", "node n1 is not connected", "5"]
 
 
-def test_a_node_that_does_not_answer_costs_a_warning_after_a_while() -> None:
+def test_merge_logs_warns_about_an_unresponsive_node_after_a_timeout() -> None:
     source = a_source(t1=lines(1), t2=lines(2))
     source.endless = True
-    assert said(run(read(source))) == ["1", "the node has not answered for 5 s", "2"]
+    assert said(run(read(source))) == ["1", "the node has not responded for 5 s", "2"]
     assert source.open == 0
 
 
-def test_a_fault_of_ours_with_one_log_does_not_hide_the_others() -> None:
+def test_merge_logs_shows_other_tasks_after_an_internal_error_in_one_log() -> None:
     found = run(read(a_source(t1=[ZeroDivisionError("division by zero")], t2=lines(1))))
     assert said(found) == ["internal error: ZeroDivisionError: division by zero", "1"]
 
 
-def test_bytes_that_are_no_text_are_shown_all_the_same() -> None:
+def test_merge_logs_replaces_invalid_utf8() -> None:
     (line,) = run(read(a_source(t1=[a_log_line(1, b"\xff\xfe ok", "stderr")])))
     assert (line.line, line.stream) == ("\ufffd\ufffd ok", "stderr")
 
 
-def test_a_cancelled_reader_ends_every_stream_also_in_the_middle_of_a_wait() -> None:
+def test_cancelling_merge_logs_closes_all_streams() -> None:
     async def story() -> None:
         source = a_source(t1=lines(1))
         source.endless = True
@@ -101,7 +101,7 @@ def test_a_cancelled_reader_ends_every_stream_also_in_the_middle_of_a_wait() -> 
     run(story())
 
 
-def test_a_slow_reader_holds_the_streams_back() -> None:
+def test_merge_logs_applies_backpressure_for_a_slow_reader() -> None:
     async def story() -> int:
         source = Torrent()
         merged = merge_logs(VIEW, source.session, TASKS, LogsRequest(name="x"))

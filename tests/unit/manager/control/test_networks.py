@@ -1,4 +1,4 @@
-"""What is said of networks that a node doesn't have."""
+"""Tests of the faults reported for networks that are missing on a node."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ FRONT = NetworkId("front")
 
 
 class Nodes:
-    """All are to have a network, and none says that it has."""
+    """Fake agent session whose node should have one network but reports none."""
 
     def desired_networks(self) -> Known:
         return {FRONT: NetworkIntent(id=FRONT, name="shop_front")}
@@ -37,15 +37,15 @@ class Nodes:
 @pytest.mark.parametrize(
     ("executor", "words", "faults"),
     [
-        ("process", (KNOWS_NETWORKS,), [("the network isn't there",)]),
-        ("docker", (KNOWS_NETWORKS, SPANS_NETWORKS), [("the network isn't there",)]),
-        ("docker", (KNOWS_NETWORKS,), []),  # its engine has it
+        ("process", (KNOWS_NETWORKS,), [("the network is missing",)]),
+        ("docker", (KNOWS_NETWORKS, SPANS_NETWORKS), [("the network is missing",)]),
+        ("docker", (KNOWS_NETWORKS,), []),  # managed by Docker Engine
     ],
 )
-def test_a_network_is_missed_where_it_is_not_the_engines(
+def test_missing_network_is_a_fault_unless_docker_engine_manages_it(
     executor: str, words: tuple[str, ...], faults: list[tuple[str, ...]], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(networkdesk, "AGAIN_SECONDS", 0)
+    monkeypatch.setattr(networkdesk, "RECHECK_SECONDS", 0)
     store = Store()
     description = NodeDescription(hostname="node1", executors=(executor,), features=words)
     node = NodeStatus(id=NodeId("n1"), state=NodeState.READY, at=NOW, address="192.0.2.1", description=description)

@@ -1,4 +1,4 @@
-"""Networks, configs and secrets through the control service: made, listed, removed, and secrets never shown."""
+"""Tests of creating, listing and removing networks, configs and secrets through the Control service."""
 
 from __future__ import annotations
 
@@ -46,7 +46,7 @@ SITE = b"listen 80;"
 
 
 def on_networks(stack: StackSpec, *networks: NetworkSpec, external: str = "") -> StackSpec:
-    """The stack with these networks, which all of its services join."""
+    """Return the stack with all of its services attached to these networks."""
     names = [one.name for one in networks] + ([external] if external else [])
     attachments = tuple(NetworkAttachment(network=name) for name in names)
     services = tuple(
@@ -57,7 +57,7 @@ def on_networks(stack: StackSpec, *networks: NetworkSpec, external: str = "") ->
     return msgspec.structs.replace(stack, services=services, networks=networks, externals=externals)
 
 
-def test_a_network_is_made_by_hand_listed_and_removed() -> None:
+def test_network_can_be_created_listed_and_removed() -> None:
     async def story(manager: LiveManager) -> None:
         spec = NetworkSpec(name="common", pools=(Pool(subnet="10.9.0.0/24"),))
         made = await manager.calls.call(CREATE_NETWORK, NetworkRequest(spec=spec), ANN)
@@ -70,19 +70,19 @@ def test_a_network_is_made_by_hand_listed_and_removed() -> None:
     play(story)
 
 
-def test_a_list_of_networks_says_who_is_attached_and_how_full_they_are() -> None:
+def test_network_list_shows_attached_services_and_address_usage() -> None:
     async def story(manager: LiveManager) -> None:
         await manager.apply(on_networks(a_stack("shop", a_service("web", replicas=2)), NetworkSpec(name="shop_default")))
         await manager.settle()
         (network,) = (await manager.calls.call(NETWORKS, Empty(), ANN)).items
         assert network.services == ("shop_web",)
-        assert network.addresses == 3  # two tasks and the service
+        assert network.addresses == 3  # two tasks and the virtual IP
         assert network.stack == "shop"
 
     play(story)
 
 
-def test_a_network_in_use_is_not_removed_and_the_users_are_named() -> None:
+def test_removing_a_network_in_use_is_refused_and_names_the_services() -> None:
     async def story(manager: LiveManager) -> None:
         await manager.calls.call(CREATE_NETWORK, NetworkRequest(spec=NetworkSpec(name="common")), ANN)
         await manager.apply(on_networks(a_stack("shop", a_service("web")), external="common"))
@@ -93,7 +93,7 @@ def test_a_network_in_use_is_not_removed_and_the_users_are_named() -> None:
     play(story)
 
 
-def test_a_config_is_made_and_read_back() -> None:
+def test_config_can_be_created_and_inspected() -> None:
     async def story(manager: LiveManager) -> None:
         request = FileRequest(name="site", data=SITE, labels={"tier": "front"})
         made = await manager.calls.call(CREATE_CONFIG, request, ANN)
@@ -106,7 +106,7 @@ def test_a_config_is_made_and_read_back() -> None:
     play(story)
 
 
-def test_a_secret_is_sealed_on_its_way_in_and_shown_nowhere() -> None:
+def test_created_secret_is_sealed_and_never_returned() -> None:
     async def story(manager: LiveManager) -> None:
         made = await manager.calls.call(CREATE_SECRET, FileRequest(name="password", data=PASSWORD), ANN)
         assert made.services == ()
@@ -120,7 +120,7 @@ def test_a_secret_is_sealed_on_its_way_in_and_shown_nowhere() -> None:
     play(story)
 
 
-def test_another_content_says_which_services_it_changes() -> None:
+def test_updating_a_secret_returns_the_affected_services() -> None:
     async def story(manager: LiveManager) -> None:
         await manager.calls.call(CREATE_SECRET, FileRequest(name="common", data=b"one"), ANN)
         stack = a_stack("shop", a_service(secret="common"))
@@ -138,7 +138,7 @@ def test_another_content_says_which_services_it_changes() -> None:
     play(story)
 
 
-def test_content_is_neither_empty_nor_too_large() -> None:
+def test_empty_or_oversized_configs_and_secrets_are_refused() -> None:
     async def story(manager: LiveManager) -> None:
         for create, most in (
             (CREATE_CONFIG, MAX_CONFIG_BYTES),
@@ -153,7 +153,7 @@ def test_content_is_neither_empty_nor_too_large() -> None:
     play(story)
 
 
-def test_what_is_made_twice_is_refused() -> None:
+def test_creating_an_existing_config_is_refused() -> None:
     async def story(manager: LiveManager) -> None:
         await manager.calls.call(CREATE_CONFIG, FileRequest(name="site", data=SITE), ANN)
         with pytest.raises(Refused) as refused:
@@ -165,7 +165,7 @@ def test_what_is_made_twice_is_refused() -> None:
     play(story)
 
 
-def test_the_configs_and_secrets_of_a_stack_are_listed_with_their_users() -> None:
+def test_config_and_secret_lists_show_the_services_that_use_them() -> None:
     async def story(manager: LiveManager) -> None:
         stack = a_stack("shop", a_service("web", secret="password"), secrets={"password": PASSWORD})
         config = ConfigSpec(name="shop_site", digest=blob_digest(SITE), data=SITE)
@@ -178,7 +178,7 @@ def test_the_configs_and_secrets_of_a_stack_are_listed_with_their_users() -> Non
     play(story)
 
 
-def test_an_external_secret_reaches_the_spec_of_its_user() -> None:
+def test_external_secrets_digest_is_filled_into_the_service_spec() -> None:
     async def story(manager: LiveManager) -> None:
         await manager.calls.call(CREATE_SECRET, FileRequest(name="password", data=PASSWORD), ANN)
         stack = a_stack("shop", a_service("web"))
@@ -196,7 +196,7 @@ def test_an_external_secret_reaches_the_spec_of_its_user() -> None:
     play(story)
 
 
-def test_a_secret_from_a_driver_is_refused_at_deployment() -> None:
+def test_deploying_a_secret_with_a_driver_is_refused() -> None:
     async def story(manager: LiveManager) -> None:
         stack = msgspec.structs.replace(
             a_stack("shop", a_service("web")), secrets=(SecretSpec(name="shop_password", data=b"", driver="vault"),)
@@ -208,7 +208,7 @@ def test_a_secret_from_a_driver_is_refused_at_deployment() -> None:
     play(story)
 
 
-def test_settings_of_the_cluster_are_changed_one_by_one() -> None:
+def test_cluster_update_changes_only_the_given_settings() -> None:
     async def story(manager: LiveManager) -> None:
         first = await manager.calls.call(UPDATE_CLUSTER, ClusterRequest(rebalance=2), ANN)
         second = await manager.calls.call(UPDATE_CLUSTER, ClusterRequest(history=9), ANN)

@@ -1,4 +1,4 @@
-"""One picture for all who watch: what they are told adds up to what all other calls say."""
+"""Tests that the dashboard's snapshot and deltas agree with the other RPCs."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ from tests.support.builders.live_manager import ANN, LiveManager, play
 
 
 class Page:
-    """Knows what it was told."""
+    """Fake dashboard client that applies the deltas it receives."""
 
     def __init__(self, news: AsyncIterator[Any]) -> None:
         self.tables: dict[str, dict[str, Any]] = {}
@@ -55,7 +55,7 @@ async def told_elsewhere(manager: LiveManager) -> dict[str, dict[str, Any]]:
 
 
 async def caught_up(manager: LiveManager, page: Page) -> None:
-    """The page has heard everything once it says what the other calls say."""
+    """Read deltas until the client's tables match the results of the other RPCs."""
     until = asyncio.get_running_loop().time() + 60
     while wrong := {
         name: (page.tables.get(name, {}), rows)
@@ -66,7 +66,7 @@ async def caught_up(manager: LiveManager, page: Page) -> None:
         await page.hear()
 
 
-def test_news_add_up_to_what_the_other_calls_say() -> None:
+def test_dashboard_deltas_add_up_to_the_results_of_the_list_rpcs() -> None:
     async def story(manager: LiveManager) -> None:
         page = Page(manager.calls.stream(PICTURE, Empty(), ANN))
         await caught_up(manager, page)
@@ -85,7 +85,7 @@ def test_news_add_up_to_what_the_other_calls_say() -> None:
     play(story)
 
 
-def test_tasks_that_no_entry_names_follow_their_service_and_their_node() -> None:
+def test_dashboard_refreshes_tasks_when_their_service_or_node_changes() -> None:
     async def story(manager: LiveManager) -> None:
         await manager.apply(a_stack("shop", a_service(replicas=20)))
         await manager.settle()
@@ -108,7 +108,7 @@ def test_tasks_that_no_entry_names_follow_their_service_and_their_node() -> None
     play(story)
 
 
-def test_ten_pages_take_one_look() -> None:
+def test_ten_dashboard_viewers_share_one_refresh() -> None:
     async def story(manager: LiveManager) -> None:
         await manager.apply(a_stack("shop", a_service(replicas=3)))
         await manager.settle()
@@ -126,7 +126,7 @@ def test_ten_pages_take_one_look() -> None:
     play(story)
 
 
-def test_where_nothing_happens_a_page_hears_that_somebody_is_there() -> None:
+def test_idle_dashboard_stream_sends_keepalives() -> None:
     async def story(manager: LiveManager) -> None:
         await manager.settle()
         page = Page(manager.calls.stream(PICTURE, Empty(), ANN))

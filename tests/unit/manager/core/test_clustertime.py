@@ -1,4 +1,4 @@
-"""Cluster time over wall clocks that are wrong, and how it spares the fences."""
+"""Tests of cluster time with wrong wall clocks, and of its behaviour while a fence is pending."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ WEEK = 7 * 24 * HOUR
 
 
 class Manager:
-    """One manager's clock and cluster time; `latest` is that of the latest entry, `fenced` whether a fence is waited for."""
+    """One manager's clocks. `latest` is the latest entry's time, and `fenced` is True while a fence is pending."""
 
     def __init__(self) -> None:
         self.clock = VirtualClock()
@@ -26,7 +26,7 @@ class Manager:
         self.fenced = False
 
     def tell(self) -> Instant:
-        """Make an entry."""
+        """Return the timestamp for a new entry."""
         self.latest = self.time.now(self.latest, lambda _now: self.fenced)
         return self.latest
 
@@ -37,7 +37,7 @@ class Manager:
 
     @property
     def seconds_behind(self) -> float:
-        """How far the time last told is behind the clock."""
+        """Return how far the last cluster time is behind the wall clock."""
         return round((self.clock.now() - self.latest) / SECOND, 3)
 
 
@@ -49,7 +49,7 @@ def play(story: Callable[[], Awaitable[None]]) -> None:
 
 
 async def passed(manager: Manager, seconds: float, looks: int = 1) -> float:
-    """How many seconds of cluster time pass in so many of real time, if the time is asked that often."""
+    """Return the cluster time that passes in `seconds` of real time, read in `looks` steps."""
     before = manager.tell()
     for _ in range(looks):
         await asyncio.sleep(seconds / looks)
@@ -57,7 +57,7 @@ async def passed(manager: Manager, seconds: float, looks: int = 1) -> float:
     return round((manager.latest - before) / SECOND, 3)
 
 
-def test_cluster_time_is_the_wall_clock_while_that_is_right() -> None:
+def test_cluster_time_equals_a_correct_wall_clock() -> None:
     async def story() -> None:
         manager = Manager()
         assert manager.tell() == manager.clock.now()
@@ -69,9 +69,7 @@ def test_cluster_time_is_the_wall_clock_while_that_is_right() -> None:
 
 @pytest.mark.parametrize("looks", [1, 100])
 @pytest.mark.parametrize(("jump", "expected"), [(5 * MINUTE, 15.0), (WEEK, 15.0), (-5 * MINUTE, 5.0), (-WEEK, 5.0)])
-def test_a_jump_of_the_clock_makes_time_half_as_fast_again_or_half_as_fast_until_it_is_made_up(
-    jump: int, expected: float, looks: int
-) -> None:
+def test_cluster_time_slews_at_half_or_one_and_a_half_speed_after_a_clock_jump(jump: int, expected: float, looks: int) -> None:
     async def story() -> None:
         manager = Manager()
         manager.tell()
@@ -84,7 +82,7 @@ def test_a_jump_of_the_clock_makes_time_half_as_fast_again_or_half_as_fast_until
     play(story)
 
 
-def test_a_clock_that_is_only_a_little_ahead_is_not_caught_up_with() -> None:
+def test_cluster_time_ignores_a_wall_clock_that_is_slightly_ahead() -> None:
     async def story() -> None:
         manager = Manager()
         manager.tell()
@@ -94,7 +92,7 @@ def test_a_clock_that_is_only_a_little_ahead_is_not_caught_up_with() -> None:
     play(story)
 
 
-def test_time_never_goes_back_and_never_stands_still() -> None:
+def test_cluster_time_is_strictly_increasing() -> None:
     async def story() -> None:
         manager = Manager()
         told = [manager.tell()]
@@ -108,7 +106,7 @@ def test_time_never_goes_back_and_never_stands_still() -> None:
     play(story)
 
 
-def test_a_new_leader_goes_on_from_what_the_one_before_told_whatever_its_own_clock_says() -> None:
+def test_new_leader_continues_from_the_previous_leaders_cluster_time() -> None:
     async def story() -> None:
         first, second = Manager(), Manager()
         second.clock.drift = Duration(HOUR)
@@ -121,7 +119,7 @@ def test_a_new_leader_goes_on_from_what_the_one_before_told_whatever_its_own_clo
     play(story)
 
 
-def test_a_follower_that_heard_nothing_for_days_counts_them_by_itself() -> None:
+def test_idle_follower_advances_cluster_time_by_its_own_clock() -> None:
     async def story() -> None:
         first, second = Manager(), Manager()
         first.tell()
@@ -133,7 +131,7 @@ def test_a_follower_that_heard_nothing_for_days_counts_them_by_itself() -> None:
     play(story)
 
 
-def test_a_cluster_that_was_off_for_a_week_catches_up_at_once_and_only_once() -> None:
+def test_cluster_time_jumps_to_the_wall_clock_only_once_after_a_long_shutdown() -> None:
     async def story() -> None:
         manager = Manager()
         manager.latest = Instant(manager.clock.now() - WEEK)
@@ -144,7 +142,7 @@ def test_a_cluster_that_was_off_for_a_week_catches_up_at_once_and_only_once() ->
     play(story)
 
 
-def test_a_manager_that_starts_with_a_clock_behind_the_log_takes_no_later_jump_at_once() -> None:
+def test_manager_started_with_a_clock_behind_the_log_slews_after_a_later_jump() -> None:
     async def story() -> None:
         manager = Manager()
         manager.latest = Instant(manager.clock.now() + MINUTE)
@@ -155,7 +153,7 @@ def test_a_manager_that_starts_with_a_clock_behind_the_log_takes_no_later_jump_a
     play(story)
 
 
-def test_while_a_fence_is_waited_for_time_is_never_faster_than_time_itself() -> None:
+def test_cluster_time_never_runs_fast_while_a_fence_is_pending() -> None:
     async def story() -> None:
         manager = Manager()
         manager.tell()
@@ -168,7 +166,7 @@ def test_while_a_fence_is_waited_for_time_is_never_faster_than_time_itself() -> 
     play(story)
 
 
-def test_also_a_cluster_that_was_off_waits_for_its_fences_before_it_catches_up() -> None:
+def test_restarted_cluster_waits_for_fences_before_jumping_to_the_wall_clock() -> None:
     async def story() -> None:
         manager = Manager()
         manager.latest = Instant(manager.clock.now() - WEEK)
@@ -180,7 +178,7 @@ def test_also_a_cluster_that_was_off_waits_for_its_fences_before_it_catches_up()
     play(story)
 
 
-def test_who_waits_for_a_time_looks_again_when_it_can_have_come() -> None:
+def test_seconds_until_returns_the_earliest_possible_arrival_of_a_deadline() -> None:
     async def story() -> None:
         manager = Manager()
         due = Instant(manager.tell() + 30 * SECOND)
@@ -205,13 +203,13 @@ def a_node_is_lost(*, fence: bool) -> ToyCluster:
     return cluster
 
 
-def test_a_fence_is_waited_for_from_the_loss_of_the_node_to_the_certain_end_of_its_task() -> None:
+def test_fence_is_pending_from_node_loss_until_the_task_has_certainly_stopped() -> None:
     view = a_node_is_lost(fence=True).view
     assert is_fencing(view, view.now)
     assert is_fencing(view, Instant(view.now + 25 * SECOND))
     assert not is_fencing(view, Instant(view.now + 30 * SECOND))
 
 
-def test_nobody_waits_for_tasks_that_are_not_to_be_fenced() -> None:
+def test_no_fence_is_pending_for_tasks_without_fencing() -> None:
     view = a_node_is_lost(fence=False).view
     assert not is_fencing(view, view.now)

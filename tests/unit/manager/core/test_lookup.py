@@ -1,4 +1,4 @@
-"""Nodes by what people call them."""
+"""Tests of node lookup by name or ID."""
 
 from __future__ import annotations
 
@@ -27,23 +27,23 @@ def desk() -> Desk:
 @pytest.mark.parametrize(
     ("name", "found"), [("box", "abcd1"), ("abcd2", "abcd2"), ("abce", "abce3"), ("silent", "silent"), ("twin", "twin")]
 )
-def test_a_node_is_called_by_id_hostname_or_the_beginning_of_its_id(name: str, found: str) -> None:
+def test_node_is_found_by_id_hostname_or_id_prefix(name: str, found: str) -> None:
     assert node_of(desk().store.view, name).id == found
 
 
 @pytest.mark.parametrize("name", ["", "ab", "stranger"])
-def test_what_no_node_is_called_is_not_found(name: str) -> None:
+def test_unknown_node_name_raises_not_found(name: str) -> None:
     with pytest.raises(NotFound):
         node_of(desk().store.view, name)
 
 
-def test_a_name_of_several_nodes_names_none() -> None:
+def test_hostname_shared_by_several_nodes_is_ambiguous() -> None:
     rows = (*a_node("n1", "twin"), *a_node("n2", "twin"))
     with pytest.raises(Refused) as caught:
         node_of(Desk(*rows).store.view, "twin")
     assert caught.value.code == "node.ambiguous"
 
 
-def test_the_beginning_of_several_ids_names_none() -> None:
+def test_id_prefix_shared_by_several_nodes_is_ambiguous() -> None:
     with pytest.raises(Refused):
         node_of(desk().store.view, "abcd")

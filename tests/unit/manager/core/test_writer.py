@@ -1,4 +1,4 @@
-"""The writer loop: what is decided together, who is answered what, and what happens when the log can't be written."""
+"""Tests of the writer loop: batching, replies, and handling of log write failures."""
 
 from __future__ import annotations
 
@@ -45,17 +45,17 @@ def look(number: int) -> ReportSource:
 
 
 def content(size: int, fill: int) -> StageContent:
-    data = random.Random(fill).randbytes(size)  # doesn't shrink when the entry is compressed
+    data = random.Random(fill).randbytes(size)  # incompressible
     return StageContent(blobs=(Blob(digest=blob_digest(data), data=data),))
 
 
 def entries(manager: LiveManager) -> int:
-    """Entries in the log that aren't the opening of a term."""
+    """Return the number of log entries, excluding those that open a term."""
     return sum(1 for entry in manager.log.entries if entry.data)
 
 
 class ForgetfulConsensus(MemoryConsensus):
-    """Answers the proposals numbered in `forget` with OutcomeUnknown although they were written."""
+    """Consensus that stores the proposals numbered in `forget` but reports OutcomeUnknown for them."""
 
     forget: tuple[int, ...] = ()
     proposals = 0
@@ -69,13 +69,13 @@ class ForgetfulConsensus(MemoryConsensus):
 
 
 class NoRoomForSnapshots(MemoryConsensus):
-    """Its disk takes entries but no snapshots."""
+    """Consensus whose disk accepts entries but has no space for snapshots."""
 
     async def take_snapshot(self, view: SnapshotView) -> None:
         raise StorageFailed("no space left on device")
 
 
-def test_inputs_gather_while_an_entry_is_under_way_and_become_one() -> None:
+def test_writer_batches_inputs_that_arrive_during_a_commit() -> None:
     async def story(manager: LiveManager) -> None:
         before = entries(manager)
         async with asyncio.TaskGroup() as group:
@@ -89,7 +89,7 @@ def test_inputs_gather_while_an_entry_is_under_way_and_become_one() -> None:
     play(story, LiveManager(delay_seconds=0.1))
 
 
-def test_replies_come_in_the_order_of_the_inputs() -> None:
+def test_writer_returns_replies_in_input_order() -> None:
     async def story(manager: LiveManager) -> None:
         unknown = ReportNode(id=NodeId("nobody"), state=NodeState.DOWN)
         first, second, third = await manager.submit(look(1), unknown, look(1))
@@ -100,7 +100,7 @@ def test_replies_come_in_the_order_of_the_inputs() -> None:
     play(story)
 
 
-def test_a_command_that_changes_nothing_writes_nothing() -> None:
+def test_writer_appends_no_entry_for_a_no_op_command() -> None:
     async def story(manager: LiveManager) -> None:
         await manager.submit(look(1))
         before = manager.log.last_index
@@ -110,7 +110,7 @@ def test_a_command_that_changes_nothing_writes_nothing() -> None:
     play(story)
 
 
-def test_a_client_is_told_that_the_log_is_full_and_reports_are_decided_once_it_is_not() -> None:
+def test_full_log_fails_commands_and_retries_reports_later() -> None:
     async def story(manager: LiveManager) -> None:
         await manager.apply(a_stack("shop", a_service()))
         manager.log.full = True
@@ -128,8 +128,8 @@ def test_a_client_is_told_that_the_log_is_full_and_reports_are_decided_once_it_i
     play(story)
 
 
-def test_no_command_waits_behind_reports_that_there_is_no_room_for() -> None:
-    """One that is too large to be decided together with them would."""
+def test_commands_fail_instead_of_queueing_behind_reports_when_the_log_is_full() -> None:
+    """The command is too large to share a batch with the reports."""
 
     async def story(manager: LiveManager) -> None:
         manager.log.full = True
@@ -146,7 +146,7 @@ def test_no_command_waits_behind_reports_that_there_is_no_room_for() -> None:
     play(story)
 
 
-def test_a_due_deadline_is_decided_on_at_its_time() -> None:
+def test_writer_processes_a_timer_when_it_is_due() -> None:
     async def story(manager: LiveManager) -> None:
         await manager.apply(a_stack("shop", a_service(restart=RestartCondition.ANY, restart_seconds=40.0)))
         await manager.settle()
@@ -160,7 +160,7 @@ def test_a_due_deadline_is_decided_on_at_its_time() -> None:
     play(story)
 
 
-def test_what_one_entry_has_no_room_for_follows_in_the_next() -> None:
+def test_writer_continues_an_oversized_decision_in_the_next_entry() -> None:
     async def story(manager: LiveManager) -> None:
         await manager.apply(a_stack("shop", a_service(replicas=3000)))
         await manager.until(lambda: len(manager.tasks()) == 3000)
@@ -169,7 +169,7 @@ def test_what_one_entry_has_no_room_for_follows_in_the_next() -> None:
     play(story)
 
 
-def test_content_of_many_clients_at_once_is_spread_over_entries() -> None:
+def test_writer_spreads_concurrent_large_content_over_several_entries() -> None:
     async def story(manager: LiveManager) -> None:
         before = entries(manager)
         async with asyncio.TaskGroup() as group:
@@ -181,7 +181,7 @@ def test_content_of_many_clients_at_once_is_spread_over_entries() -> None:
     play(story)
 
 
-def test_the_one_input_that_can_never_be_stored_is_refused_alone() -> None:
+def test_writer_rejects_only_the_oversized_input_of_a_batch() -> None:
     async def story(manager: LiveManager) -> None:
         too_large = content(MAX_ENTRY_BYTES, 1)
         async with asyncio.TaskGroup() as group:
@@ -194,7 +194,7 @@ def test_the_one_input_that_can_never_be_stored_is_refused_alone() -> None:
     play(story, LiveManager(delay_seconds=0.1))
 
 
-def test_an_input_on_which_the_engine_fails_is_refused_alone_and_the_loop_goes_on() -> None:
+def test_engine_exception_fails_only_the_offending_input() -> None:
     async def story(manager: LiveManager) -> None:
         decide = manager.writer._decide_on
 
@@ -214,7 +214,7 @@ def test_an_input_on_which_the_engine_fails_is_refused_alone_and_the_loop_goes_o
     play(story, LiveManager(delay_seconds=0.1))
 
 
-def test_a_leader_begins_with_a_full_pass() -> None:
+def test_new_leader_starts_with_a_full_pass() -> None:
     async def story(manager: LiveManager) -> None:
         assert manager.view.cluster is not None
         await manager.apply(a_stack("shop", a_service(restart_seconds=30.0)))
@@ -223,13 +223,13 @@ def test_a_leader_begins_with_a_full_pass() -> None:
         failed = TaskStatus(id=task.id, state=TaskState.FAILED, at=manager.view.now)
         await manager.submit(ReportTasks(node_id=NODE, statuses=(failed,)))
         manager.consensus.step_down()
-        manager.consensus.lead()  # its timers were forgotten with the old term
+        manager.consensus.lead()  # the old term's timers were discarded
         await manager.until(lambda: manager.running_tasks() == 1, seconds=60)
 
     play(story)
 
 
-def test_losing_leadership_fails_whoever_waits_and_whoever_comes() -> None:
+def test_losing_leadership_fails_pending_and_new_submissions() -> None:
     async def story(manager: LiveManager) -> None:
         under_way = asyncio.ensure_future(manager.writer.submit(look(1)))
         await asyncio.sleep(0.01)
@@ -247,11 +247,11 @@ def test_losing_leadership_fails_whoever_waits_and_whoever_comes() -> None:
     play(story, LiveManager(delay_seconds=0.1))
 
 
-def test_nothing_is_decided_after_an_unknown_outcome_before_it_is_known() -> None:
+def test_writer_resolves_an_unknown_outcome_before_deciding_again() -> None:
     async def story(manager: LiveManager) -> None:
         consensus = manager.consensus
         assert isinstance(consensus, ForgetfulConsensus)
-        consensus.forget = (consensus.proposals + 1, consensus.proposals + 2)  # also the entry that finds out
+        consensus.forget = (consensus.proposals + 1, consensus.proposals + 2)  # the barrier entry too
         with pytest.raises(OutcomeUnknown):
             await manager.submit(content(10, 1))
         assert await manager.submit(content(10, 1)) == (Applied(changed=False),)
@@ -261,7 +261,7 @@ def test_nothing_is_decided_after_an_unknown_outcome_before_it_is_known() -> Non
     play(story, manager)
 
 
-def test_a_stopped_writer_leaves_nobody_waiting() -> None:
+def test_stopping_the_writer_fails_all_pending_submissions() -> None:
     async def main() -> None:
         manager = LiveManager(delay_seconds=5.0)
         async with manager.running(node=False):
@@ -275,7 +275,7 @@ def test_a_stopped_writer_leaves_nobody_waiting() -> None:
     run(main())
 
 
-def test_a_snapshot_is_taken_when_it_is_due_and_the_next_life_goes_on_from_it_and_the_log() -> None:
+def test_restarted_writer_recovers_from_its_snapshot_and_log() -> None:
     log = MemoryLog()
 
     async def before(manager: LiveManager) -> Service:
@@ -292,7 +292,7 @@ def test_a_snapshot_is_taken_when_it_is_due_and_the_next_life_goes_on_from_it_an
     assert play(after, LiveManager(log)) == first
 
 
-def test_a_snapshot_that_fails_keeps_the_log_and_the_writer() -> None:
+def test_failed_snapshot_keeps_the_log_and_the_writer_running() -> None:
     async def story(manager: LiveManager) -> None:
         for number in range(10):
             assert await manager.submit(look(number)) == (Applied(changed=True),)
@@ -304,7 +304,7 @@ def test_a_snapshot_that_fails_keeps_the_log_and_the_writer() -> None:
     play(story, manager)
 
 
-def test_a_snapshot_that_another_member_sent_replaces_the_state_and_listeners_are_told() -> None:
+def test_installed_snapshot_replaces_the_state_and_notifies_listeners() -> None:
     async def story(manager: LiveManager) -> None:
         await manager.submit(look(1))
         ahead, told = manager.writer.store.fork(), list[Changes]()
@@ -318,7 +318,7 @@ def test_a_snapshot_that_another_member_sent_replaces_the_state_and_listeners_ar
     play(story, LiveManager())
 
 
-def test_a_flood_is_refused_and_the_manager_lives() -> None:
+def test_writer_refuses_submissions_beyond_the_inbox_limit() -> None:
     async def story(manager: LiveManager) -> None:
         floods = [asyncio.ensure_future(manager.writer.submit(Wake(services=()))) for _ in range(INBOX_LIMIT + 1)]
         results = await asyncio.gather(*floods, return_exceptions=True)
@@ -329,8 +329,8 @@ def test_a_flood_is_refused_and_the_manager_lives() -> None:
     play(story)
 
 
-def test_a_listener_that_fails_ends_the_writer_and_whoever_waits_is_told() -> None:
-    """It has missed an entry and would be wrong from then on; a new life starts over."""
+def test_listener_exception_stops_the_writer_and_fails_pending_submissions() -> None:
+    """The listener has missed an entry and would diverge, so the manager must restart."""
 
     async def main() -> list[BaseException | object]:
         manager = LiveManager()
@@ -351,7 +351,7 @@ def test_a_listener_that_fails_ends_the_writer_and_whoever_waits_is_told() -> No
     assert [type(result) for result in run(main())] == [OutcomeUnknown]
 
 
-def test_a_batch_is_bounded_in_number_and_in_size_but_never_empty() -> None:
+def test_inbox_batch_is_limited_by_count_and_size_but_has_at_least_one_submission() -> None:
     inbox = Inbox()
     large = Pending((content(BATCH_BYTES, 1),))
     for pending in (large, large, *(Pending((look(1),)) for _ in range(BATCH_LIMIT + 1))):
@@ -359,7 +359,7 @@ def test_a_batch_is_bounded_in_number_and_in_size_but_never_empty() -> None:
     assert [len(inbox.take_batch()) for _ in range(5)] == [1, 1, BATCH_LIMIT, 1, 0]
 
 
-def test_what_is_put_back_goes_first_and_in_its_order() -> None:
+def test_inbox_returns_requeued_submissions_first_and_in_order() -> None:
     inbox = Inbox()
     first, second, third = (Pending((look(number),)) for number in range(3))
     inbox.put(third)
@@ -367,13 +367,13 @@ def test_what_is_put_back_goes_first_and_in_its_order() -> None:
     assert [id(one) for one in inbox.take_batch()] == [id(first), id(second), id(third)]
 
 
-def test_reports_are_observations_and_commands_are_not() -> None:
+def test_status_reports_are_observations_and_commands_are_not() -> None:
     report = ReportTasks(node_id=NODE, statuses=())
     assert Pending((report, look(1))).is_observation
     assert not Pending((report, ScaleService(name="a", replicas=1, principal=SYSTEM))).is_observation
 
 
-def test_of_two_deadlines_of_a_service_the_earlier_counts() -> None:
+def test_timers_keep_the_earlier_of_two_deadlines_for_a_service() -> None:
     timers = Timers()
     for at, service in ((30, "a"), (10, "a"), (20, "a"), (20, "b")):
         timers.add(Instant(at), ServiceId(service))

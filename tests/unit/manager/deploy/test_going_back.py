@@ -1,4 +1,4 @@
-"""The way back to an earlier revision, with all its stacks and automatic sync on."""
+"""Tests of rolling a source's stacks back to an earlier revision while automatic sync is on."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ from tests.support.builders.commits import Repository
 from tests.support.builders.live_manager import ANN, LiveManager, play
 
 
-def test_all_stacks_of_a_commit_come_back_and_stay_until_a_newer_commit() -> None:
+def test_rollback_restores_all_stacks_and_holds_the_source_until_a_newer_commit() -> None:
     async def story(manager: LiveManager) -> None:
         repository = Repository(manager)
         await repository.follow()
@@ -37,7 +37,7 @@ def test_all_stacks_of_a_commit_come_back_and_stay_until_a_newer_commit() -> Non
         assert done.gone == ("wiki_web",)
         assert repository.images() == {"shop_web": "v1", "blog_web": "v1"}
 
-        await repository.look()  # also as a new leader, who knows of no look before
+        await repository.look()  # as a new leader without poll history
         assert repository.images() == {"shop_web": "v1", "blog_web": "v1"}
         status = await manager.calls.call(STATUS, Empty(), ANN)
         (source,) = status.sources
@@ -54,7 +54,7 @@ def test_all_stacks_of_a_commit_come_back_and_stay_until_a_newer_commit() -> Non
     play(story)
 
 
-def test_going_back_twice_leads_further_back_and_resuming_follows_the_present_commit() -> None:
+def test_second_rollback_goes_further_back_and_resume_deploys_the_current_commit() -> None:
     async def story(manager: LiveManager) -> None:
         repository = Repository(manager)
         await repository.follow()
@@ -64,7 +64,7 @@ def test_going_back_twice_leads_further_back_and_resuming_follows_the_present_co
             await manager.calls.call(GO_BACK, GoBackRequest(), ANN)
             assert repository.images() == {"shop_web": expected}
             assert manager.view.sources.get("main").hold.commit == "commit3"
-        with pytest.raises(NotFound, match="no earlier revision"):
+        with pytest.raises(NotFound, match="no earlier converged revision"):
             await manager.calls.call(GO_BACK, GoBackRequest(), ANN)
         await manager.calls.call(RESUME_SOURCE, ResumeSourceRequest(name="main"), ANN)
         await repository.look()
@@ -77,7 +77,7 @@ def test_going_back_twice_leads_further_back_and_resuming_follows_the_present_co
     play(story)
 
 
-def test_a_revision_is_found_by_the_beginning_of_its_id_which_apply_prints() -> None:
+def test_rollback_finds_a_revision_by_the_id_prefix_that_apply_prints() -> None:
     async def story(manager: LiveManager) -> None:
         repository = Repository(manager)
         await repository.follow()
@@ -91,7 +91,7 @@ def test_a_revision_is_found_by_the_beginning_of_its_id_which_apply_prints() -> 
     play(story)
 
 
-def test_most_stacks_go_only_when_somebody_approves_that() -> None:
+def test_rollback_that_removes_most_stacks_needs_approve_prune() -> None:
     async def story(manager: LiveManager) -> None:
         repository = Repository(manager)
         await repository.follow()
@@ -107,8 +107,8 @@ def test_most_stacks_go_only_when_somebody_approves_that() -> None:
     play(story)
 
 
-def test_nothing_changes_if_the_files_that_a_revision_mounts_are_gone() -> None:
-    """As after a restored backup."""
+def test_rollback_changes_nothing_if_the_revisions_mounted_files_are_gone() -> None:
+    """This happens after a restore from backup."""
 
     async def gone(_contents: object) -> None:
         raise Unavailable("content.nowhere", "no manager gives the content")
@@ -125,7 +125,7 @@ def test_nothing_changes_if_the_files_that_a_revision_mounts_are_gone() -> None:
     play(story)
 
 
-def test_a_difference_names_what_changed_over_all_stacks() -> None:
+def test_revision_diff_lists_changes_across_all_stacks() -> None:
     async def story(manager: LiveManager) -> None:
         repository = Repository(manager)
         await repository.follow()
@@ -148,7 +148,7 @@ def test_a_difference_names_what_changed_over_all_stacks() -> None:
     play(story)
 
 
-def test_each_commit_waits_for_a_person_where_the_source_needs_that() -> None:
+def test_source_that_requires_approval_holds_each_commit_until_approved() -> None:
     async def story(manager: LiveManager) -> None:
         repository = Repository(manager)
         await repository.follow()
@@ -177,7 +177,7 @@ def test_each_commit_waits_for_a_person_where_the_source_needs_that() -> None:
     play(story)
 
 
-def test_a_deployer_goes_back_to_what_the_source_might_ask_of_hosts() -> None:
+def test_deployer_can_roll_back_to_a_revision_with_the_sources_host_permissions() -> None:
     async def story(manager: LiveManager) -> None:
         repository = Repository(manager)
         await repository.follow()

@@ -1,4 +1,4 @@
-"""From loaded stacks to what the writer takes: nothing secret in the clear, nothing too large, nothing twice."""
+"""Tests of staging: secrets are sealed, entries stay within the size limit, and content is not staged twice."""
 
 from __future__ import annotations
 
@@ -45,7 +45,7 @@ def large_stack(services: int) -> StackSpec:
 
 
 class Recorder:
-    """A writer that passes everything on and keeps it."""
+    """Writer wrapper that records each submitted batch."""
 
     def __init__(self, manager: LiveManager) -> None:
         self._manager = manager
@@ -60,7 +60,7 @@ class Recorder:
         return await self._manager.submit(*inputs)
 
 
-def test_no_secret_is_in_the_clear_in_anything_that_is_submitted_or_logged() -> None:
+def test_staging_never_submits_or_logs_a_plaintext_secret() -> None:
     async def story(manager: LiveManager) -> None:
         recorder = Recorder(manager)
         content = prepared(secretive())
@@ -75,20 +75,20 @@ def test_no_secret_is_in_the_clear_in_anything_that_is_submitted_or_logged() -> 
     play(story)
 
 
-def test_one_secret_in_two_stacks_is_one_blob() -> None:
+def test_secret_shared_by_two_stacks_is_staged_as_one_blob() -> None:
     content = prepared(secretive("shop"), secretive("blog"))
     assert len(content.blobs) == 1
     refs = {ref.digest for row in content.specs for ref in row.spec.container.secrets}
     assert refs == {content.blobs[0].digest}
 
 
-def test_a_secret_that_the_stack_names_but_lacks_is_refused() -> None:
+def test_stack_that_uses_an_undefined_secret_is_refused() -> None:
     with pytest.raises(Refused, match="password") as refused:
         prepared(a_stack("shop", a_service(secret="password")))
     assert refused.value.code == "deploy.content.missing"
 
 
-def test_a_client_that_knows_a_secrets_digest_gets_nothing_for_it() -> None:
+def test_client_supplied_secret_digest_is_ignored() -> None:
     digest = prepared(secretive()).blobs[0].digest
     forged = a_stack("thief", a_service(config=b"x"), config=b"x")
     service, (config,) = forged.services[0], forged.configs
@@ -105,13 +105,13 @@ def test_a_client_that_knows_a_secrets_digest_gets_nothing_for_it() -> None:
         prepared(msgspec.structs.replace(forged, configs=()))
 
 
-def test_equal_specs_are_staged_once() -> None:
+def test_identical_specs_are_staged_once() -> None:
     content = prepared(a_stack("shop", a_service("a"), a_service("b"), a_service("c", "other")))
     assert len(content.specs) == 2
     assert len(content.manifests[0].services) == 3
 
 
-def test_pieces_stay_below_the_limit_and_hold_everything() -> None:
+def test_staging_pieces_stay_below_the_size_limit_and_cover_all_content() -> None:
     configs = [a_stack(f"s{n}", a_service(config=bytes([n]) * 100_000), config=bytes([n]) * 100_000) for n in range(12)]
     content = prepared(*configs, large_stack(2000))
     pieces = list(staging(content, EMPTY))
@@ -120,7 +120,7 @@ def test_pieces_stay_below_the_limit_and_hold_everything() -> None:
     assert sum(len(piece.blobs) for piece in pieces) == 12
 
 
-def test_a_config_as_large_as_configs_may_be_travels_alone() -> None:
+def test_config_of_maximum_size_is_staged_in_its_own_entry() -> None:
     async def story(manager: LiveManager) -> None:
         recorder = Recorder(manager)
         data = b"x" * (1000 * 1024)
@@ -134,7 +134,7 @@ def test_a_config_as_large_as_configs_may_be_travels_alone() -> None:
     play(story)
 
 
-def test_two_thousand_services_are_deployed_and_changed_as_a_whole() -> None:
+def test_stack_of_2000_services_is_deployed_and_updated_atomically() -> None:
     async def story(manager: LiveManager) -> None:
         await manager.apply(large_stack(2000))
         assert len(manager.view.services) == 2000
@@ -146,7 +146,7 @@ def test_two_thousand_services_are_deployed_and_changed_as_a_whole() -> None:
     play(story, node=False)
 
 
-def test_a_small_stack_is_one_entry() -> None:
+def test_small_stack_is_deployed_in_one_entry() -> None:
     async def story(manager: LiveManager) -> None:
         recorder = Recorder(manager)
         content = prepared(secretive())
@@ -156,7 +156,7 @@ def test_a_small_stack_is_one_entry() -> None:
     play(story)
 
 
-def test_what_the_state_holds_is_not_staged_again() -> None:
+def test_stored_content_is_not_staged_again() -> None:
     async def story(manager: LiveManager) -> None:
         await manager.apply(secretive())
         assert list(staging(prepared(secretive()), manager.view)) == []
@@ -167,7 +167,7 @@ def test_what_the_state_holds_is_not_staged_again() -> None:
 
 
 class CollectingWriter:
-    """A writer whose state loses what was staged `times` times, just before the deployment."""
+    """Fake writer that garbage-collects the staged content just before the deployment, `times` times."""
 
     def __init__(self, times: int) -> None:
         self.store = Store()
@@ -188,14 +188,14 @@ class CollectingWriter:
         return (*(Applied(changed=True) for _ in others), missing if self.times >= 0 else Applied(changed=True))
 
 
-def test_content_collected_before_the_deployment_is_staged_again() -> None:
+def test_content_garbage_collected_before_deployment_is_staged_again() -> None:
     writer = CollectingWriter(times=1)
     content = prepared(secretive())
     assert run(deploy(writer, content, revision(content))) == Applied(changed=True)
     assert len(writer.staged) == 2
 
 
-def test_content_that_is_gone_each_time_is_an_error_in_the_end() -> None:
+def test_deploy_fails_after_staged_content_is_lost_on_every_attempt() -> None:
     writer = CollectingWriter(times=100)
     content = prepared(secretive())
     reply = run(deploy(writer, content, revision(content)))
@@ -203,7 +203,7 @@ def test_content_that_is_gone_each_time_is_an_error_in_the_end() -> None:
     assert len(writer.staged) == STAGE_ATTEMPTS
 
 
-def test_content_that_is_refused_is_the_answer() -> None:
+def test_deploy_returns_the_rejection_of_its_staged_content() -> None:
     async def story(manager: LiveManager) -> None:
         content = prepared(a_stack("shop", a_service(config=b"right"), config=b"right"))
         forged = Prepared(
@@ -219,7 +219,7 @@ def test_content_that_is_refused_is_the_answer() -> None:
     play(story)
 
 
-def test_a_stored_spec_is_known_by_its_digest_only() -> None:
+def test_staging_recognizes_a_stored_spec_by_its_digest() -> None:
     store = Store()
     content = prepared(a_stack("shop", a_service()))
     rows: tuple[SpecRow, ...] = content.specs

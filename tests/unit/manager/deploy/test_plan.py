@@ -1,4 +1,4 @@
-"""What a plan says, and that it is what then happens."""
+"""Tests of `stackd plan` output, and that plans match what then happens."""
 
 from __future__ import annotations
 
@@ -45,7 +45,7 @@ def numbers(service: ServicePlanView) -> tuple[str, int, int, int, int]:
     return service.action, service.created, service.removed, service.replaced, service.lowest_running
 
 
-def test_a_new_stack_creates_everything() -> None:
+def test_plan_of_a_new_stack_creates_all_tasks() -> None:
     async def story(manager: LiveManager) -> None:
         plan = await manager.plan(a_stack("shop", a_service(replicas=3)))
         assert plan.changes
@@ -59,7 +59,7 @@ def test_a_new_stack_creates_everything() -> None:
     play(story)
 
 
-def test_what_is_so_already_is_unchanged() -> None:
+def test_plan_of_an_unchanged_stack_has_no_changes() -> None:
     async def story(manager: LiveManager) -> None:
         stack = a_stack("shop", a_service(replicas=3))
         await manager.apply(stack)
@@ -71,7 +71,7 @@ def test_what_is_so_already_is_unchanged() -> None:
     play(story)
 
 
-def test_another_image_replaces_every_task() -> None:
+def test_plan_of_an_image_change_replaces_every_task() -> None:
     async def story(manager: LiveManager) -> None:
         await manager.apply(a_stack("shop", a_service(replicas=3), a_service("db")))
         await manager.settle()
@@ -86,7 +86,7 @@ def test_another_image_replaces_every_task() -> None:
     play(story)
 
 
-def test_another_number_scales() -> None:
+def test_plan_of_a_replica_change_is_a_scale_action() -> None:
     async def story(manager: LiveManager) -> None:
         await manager.apply(a_stack("shop", a_service(replicas=3)))
         await manager.settle()
@@ -98,7 +98,7 @@ def test_another_number_scales() -> None:
     play(story)
 
 
-def test_a_service_that_is_no_longer_in_the_file_is_removed() -> None:
+def test_plan_removes_a_service_that_is_no_longer_in_the_file() -> None:
     async def story(manager: LiveManager) -> None:
         await manager.apply(a_stack("shop", a_service(), a_service("db", replicas=2)))
         await manager.settle()
@@ -110,7 +110,7 @@ def test_a_service_that_is_no_longer_in_the_file_is_removed() -> None:
     play(story)
 
 
-def test_a_service_that_is_still_being_removed_is_none_of_the_plans_business() -> None:
+def test_plan_ignores_a_service_that_is_already_being_removed() -> None:
     async def story(manager: LiveManager) -> None:
         await manager.apply(a_stack("shop", a_service(), a_service("db")))
         await manager.settle()
@@ -123,7 +123,7 @@ def test_a_service_that_is_still_being_removed_is_none_of_the_plans_business() -
     play(story)
 
 
-def test_a_mode_that_changes_counts_what_goes_and_what_comes() -> None:
+def test_plan_of_a_mode_change_counts_removed_and_created_tasks() -> None:
     async def story(manager: LiveManager) -> None:
         await manager.apply(a_stack("shop", a_service(replicas=2)))
         await manager.settle()
@@ -134,7 +134,7 @@ def test_a_mode_that_changes_counts_what_goes_and_what_comes() -> None:
     play(story)
 
 
-def test_pruned_stacks_are_in_the_plan() -> None:
+def test_plan_includes_pruned_stacks() -> None:
     async def story(manager: LiveManager) -> None:
         await manager.deploy_from_source(a_stack("shop", a_service()), a_stack("blog", a_service("page", replicas=2)))
         await manager.settle()
@@ -145,7 +145,7 @@ def test_pruned_stacks_are_in_the_plan() -> None:
     play(story)
 
 
-def test_a_deployment_that_would_be_refused_says_so() -> None:
+def test_plan_reports_a_deployment_that_would_be_refused() -> None:
     async def story(manager: LiveManager) -> None:
         await manager.deploy_from_source(a_stack("shop", a_service()))
         plan = plan_of(manager.writer.store, a_stack("shop", a_service(image="img:v2")))
@@ -156,7 +156,7 @@ def test_a_deployment_that_would_be_refused_says_so() -> None:
     play(story)
 
 
-def test_content_that_would_be_refused_says_so() -> None:
+def test_plan_reports_content_that_would_be_refused() -> None:
     store = Store()
     content = prepare([(a_stack("shop", a_service(config=b"a"), config=b"a"), Owner())], KEY)
     forged = msgspec.structs.replace(content, blobs=tuple(msgspec.structs.replace(blob, data=b"b") for blob in content.blobs))
@@ -164,7 +164,7 @@ def test_content_that_would_be_refused_says_so() -> None:
     assert "digest" in make_plan(store.freeze().view, store.fork(), forged, command).refused
 
 
-def test_a_stack_that_cannot_be_placed_says_why() -> None:
+def test_plan_explains_why_tasks_cannot_be_scheduled() -> None:
     async def story(manager: LiveManager) -> None:
         service = a_service()
         greedy = msgspec.structs.replace(
@@ -183,18 +183,18 @@ def test_a_stack_that_cannot_be_placed_says_why() -> None:
     play(story)
 
 
-def test_a_plan_that_is_cut_off_says_so(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_plan_reports_a_truncated_forecast(monkeypatch: pytest.MonkeyPatch) -> None:
     async def story(manager: LiveManager) -> None:
         await manager.apply(a_stack("shop", a_service(replicas=3)))
         await manager.settle()
         monkeypatch.setattr(forecast, "EVENTS_MAX", 6)
         service = planned(await manager.plan(a_stack("shop", a_service(image="img:v2", replicas=3))))
-        assert service.blocked.startswith("not over where the forecast ends: ")
+        assert service.blocked.startswith("still in progress at the end of the forecast: ")
 
     play(story)
 
 
-def test_planning_changes_nothing() -> None:
+def test_plan_does_not_change_the_store() -> None:
     async def story(manager: LiveManager) -> None:
         await manager.apply(a_stack("shop", a_service(replicas=3)))
         await manager.settle()
@@ -208,13 +208,13 @@ def test_planning_changes_nothing() -> None:
     play(story)
 
 
-def test_a_brief_plan_says_the_same_changes_after_one_decision(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_brief_plan_lists_the_same_changes_without_simulating_the_rollout(monkeypatch: pytest.MonkeyPatch) -> None:
     async def story(manager: LiveManager) -> None:
         await manager.apply(a_stack("shop", a_service(replicas=9), a_service("gone"), a_service("same")))
         await manager.settle()
         stack = a_stack("shop", a_service(image="img:v2", replicas=9), a_service("new"), a_service("same"))
         whole = await manager.plan(stack)
-        monkeypatch.setattr(forecast, "EVENTS_MAX", 0)  # nothing may be run forward any more
+        monkeypatch.setattr(forecast, "EVENTS_MAX", 0)  # forbid any simulation
         request = PlanRequest(stacks=(stack,), files=("shop.yaml",), brief=True)
         brief = await manager.calls.call(PLAN, request, ANN)
         assert [(one.name, one.action, one.changes) for one in brief.services] == [
@@ -232,12 +232,12 @@ def test_a_brief_plan_says_the_same_changes_after_one_decision(monkeypatch: pyte
     play(story)
 
 
-def test_the_base_version_is_never_nothing() -> None:
+def test_plan_base_version_is_never_zero() -> None:
     assert base_version(Store().view) != 0
 
 
-def test_a_plan_runs_beside_the_loop_and_ends_when_its_client_goes(monkeypatch: pytest.MonkeyPatch) -> None:
-    """In real time: a plan that would take for ever must neither hold up the loop nor the end of the program."""
+def test_plan_runs_in_a_thread_and_stops_when_the_client_cancels(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Runs in real time. An endless plan must block neither the event loop nor the process's exit."""
     monkeypatch.setattr(forecast, "EVENTS_MAX", 10**9)
     monkeypatch.setattr(forecast, "LOOKS_MAX", 10**9)
 
@@ -255,11 +255,11 @@ def test_a_plan_runs_beside_the_loop_and_ends_when_its_client_goes(monkeypatch: 
     asyncio.run(asyncio.wait_for(story(), 60))
 
 
-# What is planned is what happens.
+# Plans compared with the simulator.
 
 
 def running_now(cluster: SimulatedCluster) -> Counter[str]:
-    """Running containers by service."""
+    """Return the number of running containers of each service."""
     counts: Counter[str] = Counter()
     for node in cluster.nodes:
         for container in node.host.containers.values():
@@ -303,7 +303,7 @@ def random_change(chance: random.Random, service: ServiceSpec) -> ServiceSpec:
 
 
 @pytest.mark.parametrize("seed", range(12))
-def test_a_plan_counts_what_then_happens_on_simulated_nodes(seed: int) -> None:
+def test_plan_task_counts_match_the_simulated_rollout(seed: int) -> None:
     async def story() -> None:
         chance = random.Random(seed)
         names = ["api", "db", "web"]
@@ -328,14 +328,14 @@ def test_a_plan_counts_what_then_happens_on_simulated_nodes(seed: int) -> None:
             assert {name: after[name] for name in lowest} == {service.name: service.wanted for service in plan.services}
             for service in plan.services:
                 assert lowest[service.name] >= service.lowest_running
-                # Whether what scaling adds runs before the first old task stops is a matter of luck.
+                # It depends on timing whether added replicas start before the first old task stops.
                 if service.wanted <= before[service.name]:
                     assert lowest[service.name] == service.lowest_running
 
     run(story())
 
 
-def test_a_plan_says_what_a_change_waits_for() -> None:
+def test_plan_shows_the_dependency_that_an_update_waits_for() -> None:
     cluster = ToyCluster()
     migrated(cluster, "v1")
     cluster.settle()
@@ -349,7 +349,7 @@ def test_a_plan_says_what_a_change_waits_for() -> None:
     assert "order      waits until shop_migrate has completed\n" in plan_text(plan)
 
 
-def test_a_job_that_runs_with_each_deployment_is_in_the_plan() -> None:
+def test_plan_includes_a_job_that_reruns_on_every_deployment() -> None:
     cluster = ToyCluster()
     smoke = after("web", mode=ServiceMode.REPLICATED_JOB, each_deploy=True)
     cluster.deploy(("smoke", run_of("same"), smoke), ("web", a_spec(), settings()))

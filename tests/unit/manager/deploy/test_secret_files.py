@@ -1,4 +1,4 @@
-"""Secrets that lie encrypted beside a stack file: opened by the manager that leads, in the clear nowhere else."""
+"""Tests of SOPS-encrypted secrets, which only the leader decrypts and which are never stored in plaintext."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ CONTENT = b"password: correct horse\nport: 5432\n"
 
 
 async def key_of(manager: LiveManager, **asked: object) -> str:
-    """The cluster's key for files, which is made."""
+    """Add an age key to the cluster and return its recipient."""
     await manager.submit(RaiseLevel(level=FEATURE_LEVEL))
     return (await manager.calls.call(ADD_FILE_KEY, AddFileKeyRequest(**asked), ANN)).items[0].recipient
 
@@ -39,7 +39,7 @@ def content(manager: LiveManager) -> bytes:
     return manager.key.open_blob(blob.data, secret.digest)
 
 
-def test_an_encrypted_secret_is_opened_and_in_the_clear_nowhere() -> None:
+def test_sops_secret_is_decrypted_and_never_logged_in_plaintext() -> None:
     async def story(manager: LiveManager) -> None:
         data = encrypt(CONTENT, "db.yaml", [await key_of(manager)], NOW)
         planned = await manager.plan(a_secretive_stack(data))
@@ -54,12 +54,12 @@ def test_an_encrypted_secret_is_opened_and_in_the_clear_nowhere() -> None:
     play(story)
 
 
-def test_one_value_of_a_file_can_be_the_secret() -> None:
+def test_single_value_of_a_sops_file_can_be_a_secret() -> None:
     async def story(manager: LiveManager) -> None:
         data = encrypt(CONTENT, "db.yaml", [await key_of(manager)], NOW)
         await manager.apply(a_secretive_stack(data, "db.yaml#password"))
         assert content(manager) == b"correct horse"
-        with pytest.raises(StackdError, match='no single value "pasword"') as caught:
+        with pytest.raises(StackdError, match='no scalar value "pasword"') as caught:
             await manager.apply(a_secretive_stack(data, "db.yaml#pasword"))
         assert caught.value.hint == 'did you mean "password"?'
         assert content(manager) == b"correct horse"
@@ -67,7 +67,7 @@ def test_one_value_of_a_file_can_be_the_secret() -> None:
     play(story)
 
 
-def test_a_file_that_was_changed_is_refused_with_its_place_and_changes_nothing() -> None:
+def test_tampered_sops_file_is_refused_with_its_position() -> None:
     async def story(manager: LiveManager) -> None:
         data = encrypt(CONTENT, "db.yaml", [await key_of(manager)], NOW)
         await manager.apply(a_secretive_stack(data))
@@ -87,11 +87,11 @@ def test_a_file_that_was_changed_is_refused_with_its_place_and_changes_nothing()
     play(story)
 
 
-def test_a_cluster_without_the_key_says_whose_it_is() -> None:
+def test_sops_file_for_an_unknown_key_is_refused_and_names_the_recipient() -> None:
     async def story(manager: LiveManager) -> None:
         mine = age.new_identity()
         data = encrypt(CONTENT, "db.yaml", [age.recipient_of(mine)], NOW)
-        for said in ("no key for files yet", "another key"):
+        for said in ("no decryption key yet", "a different key"):
             with pytest.raises(StackdError, match=f"{age.recipient_of(mine)}: .*{said}") as caught:
                 await manager.apply(a_secretive_stack(data))
             assert caught.value.code == "secret.file.no_key"
@@ -103,7 +103,7 @@ def test_a_cluster_without_the_key_says_whose_it_is() -> None:
     play(story)
 
 
-def test_keys_are_made_once_unless_another_is_asked_for_and_old_ones_still_open_files() -> None:
+def test_sops_key_is_created_once_and_old_keys_still_decrypt_after_rotation() -> None:
     async def story(manager: LiveManager) -> None:
         assert (await manager.calls.call(FILE_KEYS, Empty(), ANN)).items == ()
         first = await key_of(manager, only_first=True)
@@ -118,7 +118,7 @@ def test_keys_are_made_once_unless_another_is_asked_for_and_old_ones_still_open_
     play(story)
 
 
-def test_the_key_of_one_file_can_be_had_and_no_other() -> None:
+def test_cluster_returns_a_sops_files_data_key_only_if_it_has_the_age_key() -> None:
     async def story(manager: LiveManager) -> None:
         data = encrypt(CONTENT, "db.yaml", [await key_of(manager)], NOW)
         file = EncryptedFile(data, "db.yaml")
@@ -133,7 +133,7 @@ def test_the_key_of_one_file_can_be_had_and_no_other() -> None:
     play(story)
 
 
-def test_another_leader_opens_what_is_encrypted_for_the_cluster() -> None:
+def test_new_leader_can_decrypt_sops_files_for_the_clusters_key() -> None:
     first, found = LiveManager(), []
 
     async def make(manager: LiveManager) -> None:

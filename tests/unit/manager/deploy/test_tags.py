@@ -1,4 +1,4 @@
-"""What a tag stands for is settled when a service is defined, and stays so until it is defined anew."""
+"""Tests that an image tag is pinned to a digest when a service is defined, and stays pinned until it changes."""
 
 from __future__ import annotations
 
@@ -35,13 +35,13 @@ async def ready(manager: LiveManager) -> None:
     manager.registry = {"nginx:1": OLD, "redis:7": OLD}
 
 
-def test_a_service_keeps_its_bytes_until_it_is_defined_anew() -> None:
+def test_service_keeps_its_image_digest_until_its_definition_changes() -> None:
     async def story(manager: LiveManager) -> None:
         await ready(manager)
         await manager.apply(shop())
         before = manager.service()
         manager.registry["nginx:1"] = NEW
-        again = await manager.apply(shop(a_service(), a_service("db", "redis:7")))  # a change of something else
+        again = await manager.apply(shop(a_service(), a_service("db", "redis:7")))  # changes only another service
         assert (again.changed, manager.service().spec, digest(manager)) == (True, before.spec, OLD)
         assert not any(one.action != "unchanged" and one.name == "shop_web" for one in (await manager.plan(shop())).services)
         await manager.apply(shop(a_service(env=("A=1",))))
@@ -50,7 +50,7 @@ def test_a_service_keeps_its_bytes_until_it_is_defined_anew() -> None:
     play(story)
 
 
-def test_what_nobody_can_tell_runs_by_its_tag() -> None:
+def test_unresolvable_image_runs_by_its_tag() -> None:
     async def story(manager: LiveManager) -> None:
         await ready(manager)
         services = (a_service("here", "local:1"), a_service("own", pull_policy="always"), a_service("fixed", f"nginx@{NEW}"))
@@ -60,7 +60,7 @@ def test_what_nobody_can_tell_runs_by_its_tag() -> None:
     play(story)
 
 
-def test_somebody_hears_of_a_newer_image_and_takes_it() -> None:
+def test_newer_image_is_reported_and_pinned_by_an_update() -> None:
     async def story(manager: LiveManager) -> None:
         await ready(manager)
         await manager.apply(shop())
@@ -76,7 +76,7 @@ def test_somebody_hears_of_a_newer_image_and_takes_it() -> None:
     play(story)
 
 
-def test_dockers_clients_are_told_and_what_they_send_back_is_understood() -> None:
+def test_docker_api_resolves_digests_and_accepts_tag_at_digest_images() -> None:
     async def asked(manager: LiveManager, method: str, *path: str, body: object = None, **query: str) -> tuple[int, Any]:
         request = DockerRequest(method=method, path=path, query=query, body=msgspec.json.encode(body))
         answer = await manager.calls.call(READ_DOCKER if method == "GET" else WRITE_DOCKER, request, ANN)
@@ -101,7 +101,7 @@ def test_dockers_clients_are_told_and_what_they_send_back_is_understood() -> Non
     play(story)
 
 
-def test_digests_come_with_specs_of_their_own() -> None:
+def test_with_digest_returns_a_new_spec_only_if_the_digest_differs() -> None:
     spec = a_service().task
     assert with_digest(spec, "") is spec
     assert with_digest(spec, OLD).container == msgspec.structs.replace(spec.container, digest=OLD)

@@ -1,4 +1,4 @@
-"""Sessions of the dispatcher, with the agent's end played by the test, in virtual time."""
+"""Tests of dispatcher sessions in virtual time, with the test acting as the agent."""
 
 from __future__ import annotations
 
@@ -58,7 +58,7 @@ class AgentEnd:
         self.stream = stream
 
     async def open(self, node: str = NODE) -> Assignments:
-        """Say hello; returns the complete set."""
+        """Send Hello and return the complete assignments."""
         await self.stream.send(a_hello(node))
         assert isinstance(await self.stream.receive(), Welcome)
         complete = await self.next()
@@ -82,7 +82,7 @@ class AgentEnd:
 
 @asynccontextmanager
 async def dispatching(*rows: Any) -> AsyncIterator[tuple[Desk, Callable[[], AgentEnd]]]:
-    """A dispatcher at work; calling the second gives a new connection to it."""
+    """Run a dispatcher, and yield its harness and a function that opens a new agent connection."""
     desk = Desk(*rows)
     assert desk.dispatcher is not None
     dispatcher = desk.dispatcher
@@ -111,7 +111,7 @@ def states(desk: Desk) -> list[NodeState]:
     return [one.state for one in desk.inputs if isinstance(one, ReportNode)]
 
 
-def test_a_hello_registers_the_node_and_is_answered_with_everything_it_has_to_run() -> None:
+def test_hello_registers_the_node_and_returns_its_complete_assignments() -> None:
     async def main(desk: Desk, connect: Callable[[], AgentEnd]) -> None:
         complete = await connect().open()
         assert desk.inputs == [RegisterNode(id=NODE, description=NodeDescription(hostname="n1"), version="1")]
@@ -122,7 +122,7 @@ def test_a_hello_registers_the_node_and_is_answered_with_everything_it_has_to_ru
     scenario(main, *ROWS, a_task("elsewhere", node="n2"), a_task("unplaced"))
 
 
-def test_a_node_that_may_not_join_is_told_why() -> None:
+def test_rejected_node_gets_a_goodbye_with_the_reason() -> None:
     async def main(desk: Desk, connect: Callable[[], AgentEnd]) -> None:
         desk.reply = Rejected(code="node.unknown", message="no such node")
         agent = connect()
@@ -134,7 +134,7 @@ def test_a_node_that_may_not_join_is_told_why() -> None:
     scenario(main)
 
 
-def test_a_stream_that_says_nothing_is_closed() -> None:
+def test_dispatcher_closes_a_stream_that_sends_no_hello() -> None:
     async def main(desk: Desk, connect: Callable[[], AgentEnd]) -> None:
         agent = connect()
         await asyncio.sleep(11)
@@ -143,7 +143,7 @@ def test_a_stream_that_says_nothing_is_closed() -> None:
     scenario(main)
 
 
-def test_a_change_of_a_task_reaches_its_node_and_one_of_its_status_doesnt() -> None:
+def test_task_changes_are_sent_to_the_agent_but_status_changes_are_not() -> None:
     async def main(desk: Desk, connect: Callable[[], AgentEnd]) -> None:
         agent = connect()
         await agent.open()
@@ -161,7 +161,7 @@ def test_a_change_of_a_task_reaches_its_node_and_one_of_its_status_doesnt() -> N
     scenario(main, *ROWS)
 
 
-def test_changes_gather_while_the_agent_is_slow() -> None:
+def test_assignment_changes_are_batched_for_a_slow_agent() -> None:
     async def main(desk: Desk, connect: Callable[[], AgentEnd]) -> None:
         agent = connect()
         await agent.open()
@@ -172,7 +172,7 @@ def test_changes_gather_while_the_agent_is_slow() -> None:
     scenario(main, *ROWS)
 
 
-def test_secrets_go_only_where_a_live_task_needs_them_and_only_once() -> None:
+def test_secrets_are_sent_once_and_only_to_nodes_with_a_live_task_that_uses_them() -> None:
     spec = a_spec(files=[b"key"])
     secret = a_secret(b"key")
 
@@ -191,7 +191,7 @@ def test_secrets_go_only_where_a_live_task_needs_them_and_only_once() -> None:
     scenario(main, a_service(), a_spec_row(spec), secret, a_task(spec=spec), a_task_status())
 
 
-def test_reports_are_handed_over_newest_first_known_only_and_in_batches() -> None:
+def test_dispatcher_submits_the_latest_status_of_known_tasks_in_batches() -> None:
     rows = [row for n in range(300) for row in (a_task(f"t{n:03}"), a_task_status(f"t{n:03}"))]
 
     async def main(desk: Desk, connect: Callable[[], AgentEnd]) -> None:
@@ -213,7 +213,7 @@ def test_reports_are_handed_over_newest_first_known_only_and_in_batches() -> Non
     scenario(main, a_service(), a_spec_row(a_spec()), *rows)
 
 
-def test_a_manager_with_too_much_to_do_gets_the_reports_later() -> None:
+def test_status_reports_are_retried_when_the_manager_is_overloaded() -> None:
     async def main(desk: Desk, connect: Callable[[], AgentEnd]) -> None:
         agent = connect()
         await agent.open()
@@ -227,7 +227,7 @@ def test_a_manager_with_too_much_to_do_gets_the_reports_later() -> None:
     scenario(main, *ROWS)
 
 
-def test_a_manager_that_no_longer_leads_ends_the_session() -> None:
+def test_agent_session_ends_when_the_manager_loses_leadership() -> None:
     async def main(desk: Desk, connect: Callable[[], AgentEnd]) -> None:
         agent = connect()
         await agent.open()
@@ -243,7 +243,7 @@ def test_a_manager_that_no_longer_leads_ends_the_session() -> None:
     scenario(main, *ROWS)
 
 
-def test_a_node_that_falls_silent_is_down() -> None:
+def test_node_without_heartbeats_is_marked_down() -> None:
     async def main(desk: Desk, connect: Callable[[], AgentEnd]) -> None:
         agent = connect()
         await agent.open()
@@ -256,7 +256,7 @@ def test_a_node_that_falls_silent_is_down() -> None:
     scenario(main)
 
 
-def test_a_node_that_hangs_up_is_disconnected_and_later_down() -> None:
+def test_node_that_closes_its_stream_is_marked_disconnected_and_later_down() -> None:
     async def main(desk: Desk, connect: Callable[[], AgentEnd]) -> None:
         agent = connect()
         await agent.open()
@@ -271,7 +271,7 @@ def test_a_node_that_hangs_up_is_disconnected_and_later_down() -> None:
     scenario(main)
 
 
-def test_a_broken_connection_gives_a_node_no_more_time_than_its_silence() -> None:
+def test_grace_period_after_a_broken_connection_counts_from_the_last_message() -> None:
     async def main(desk: Desk, connect: Callable[[], AgentEnd]) -> None:
         agent = connect()
         await agent.open()
@@ -285,7 +285,7 @@ def test_a_broken_connection_gives_a_node_no_more_time_than_its_silence() -> Non
     scenario(main)
 
 
-def test_a_node_that_comes_back_in_time_is_never_down() -> None:
+def test_node_that_reconnects_within_the_grace_period_is_not_marked_down() -> None:
     async def main(desk: Desk, connect: Callable[[], AgentEnd]) -> None:
         agent = connect()
         await agent.open()
@@ -302,7 +302,7 @@ def test_a_node_that_comes_back_in_time_is_never_down() -> None:
     scenario(main)
 
 
-def test_a_newer_session_replaces_the_older_and_the_node_stays_ready() -> None:
+def test_newer_agent_session_replaces_the_older_and_the_node_stays_ready() -> None:
     async def main(desk: Desk, connect: Callable[[], AgentEnd]) -> None:
         first, second = connect(), connect()
         await first.open()
@@ -317,7 +317,7 @@ def test_a_newer_session_replaces_the_older_and_the_node_stays_ready() -> None:
     scenario(main)
 
 
-def test_nodes_of_before_the_start_have_double_the_time_to_come_back() -> None:
+def test_new_leader_gives_known_nodes_twice_the_grace_period() -> None:
     async def main(desk: Desk, connect: Callable[[], AgentEnd]) -> None:
         await asyncio.sleep(29)
         assert states(desk) == []
@@ -327,7 +327,7 @@ def test_nodes_of_before_the_start_have_double_the_time_to_come_back() -> None:
     scenario(main, a_node_status(), a_node_status("n2", NodeState.DOWN))
 
 
-def test_a_node_whose_manager_is_not_reached_either_has_the_simple_time() -> None:
+def test_manager_node_unreachable_in_raft_gets_only_the_normal_grace_period() -> None:
     async def main(desk: Desk, connect: Callable[[], AgentEnd]) -> None:
         await asyncio.sleep(5)
         desk.write(replace(a_node_status(), manager=ManagerStatus(address="10.0.0.1:2377", reachable=False)))
@@ -339,7 +339,7 @@ def test_a_node_whose_manager_is_not_reached_either_has_the_simple_time() -> Non
     scenario(main, a_node_status())
 
 
-def test_a_changed_description_is_registered() -> None:
+def test_changed_node_description_in_a_heartbeat_is_registered() -> None:
     async def main(desk: Desk, connect: Callable[[], AgentEnd]) -> None:
         agent = connect()
         await agent.open()
@@ -351,7 +351,7 @@ def test_a_changed_description_is_registered() -> None:
     scenario(main)
 
 
-def test_a_node_is_registered_again_when_the_cluster_may_keep_more_of_it() -> None:
+def test_node_is_registered_again_when_the_cluster_record_changes() -> None:
     async def main(desk: Desk, connect: Callable[[], AgentEnd]) -> None:
         await connect().open()
         desk.write(Cluster(id="c1", created_at=Instant(0), feature_level=FEATURE_LEVEL))
@@ -362,7 +362,7 @@ def test_a_node_is_registered_again_when_the_cluster_may_keep_more_of_it() -> No
     scenario(main)
 
 
-def test_stopping_says_goodbye_and_reports_no_node_as_gone() -> None:
+def test_stopping_the_dispatcher_sends_goodbye_without_marking_nodes_disconnected() -> None:
     async def main(desk: Desk, connect: Callable[[], AgentEnd]) -> None:
         agents = [connect(), connect()]
         await agents[0].open("n1")
@@ -380,7 +380,7 @@ def test_stopping_says_goodbye_and_reports_no_node_as_gone() -> None:
     scenario(main)
 
 
-def test_many_large_files_come_in_several_messages() -> None:
+def test_large_configs_and_secrets_are_split_over_several_assignment_messages() -> None:
     contents = [bytes([n]) * 1_000_000 for n in range(10)]
     spec = a_spec(files=contents)
 
@@ -407,7 +407,7 @@ IN_BLOCKS = tuple(LogBlock(request=1, lines=(LogLine(at=Instant(1), stream="stdo
 
 
 @pytest.mark.parametrize("messages", [ONE_BY_ONE, IN_BLOCKS], ids=["older node", "node"])
-def test_logs_flow_as_far_as_they_are_read(messages: tuple[LogChunk | LogBlock, ...]) -> None:
+def test_log_stream_is_granted_credit_as_lines_are_read(messages: tuple[LogChunk | LogBlock, ...]) -> None:
     async def main(desk: Desk, connect: Callable[[], AgentEnd]) -> None:
         agent = connect()
         await agent.open()
@@ -426,7 +426,7 @@ def test_logs_flow_as_far_as_they_are_read(messages: tuple[LogChunk | LogBlock, 
     scenario(main, *ROWS)
 
 
-def test_a_node_that_sends_more_of_a_log_than_it_may_loses_its_session() -> None:
+def test_agent_that_exceeds_its_log_window_loses_its_session() -> None:
     async def main(desk: Desk, connect: Callable[[], AgentEnd]) -> None:
         agent = connect()
         await agent.open()
@@ -440,7 +440,7 @@ def test_a_node_that_sends_more_of_a_log_than_it_may_loses_its_session() -> None
     scenario(main, *ROWS)
 
 
-def test_a_reader_that_leaves_cancels_the_log() -> None:
+def test_closing_a_log_reader_cancels_the_stream_on_the_agent() -> None:
     async def main(desk: Desk, connect: Callable[[], AgentEnd]) -> None:
         agent = connect()
         await agent.open()
@@ -453,7 +453,7 @@ def test_a_reader_that_leaves_cancels_the_log() -> None:
     scenario(main, *ROWS)
 
 
-def test_a_reader_learns_that_the_node_was_lost() -> None:
+def test_log_reader_gets_an_error_when_the_agent_disconnects() -> None:
     async def main(desk: Desk, connect: Callable[[], AgentEnd]) -> None:
         agent = connect()
         await agent.open()
@@ -466,7 +466,7 @@ def test_a_reader_learns_that_the_node_was_lost() -> None:
     scenario(main, *ROWS)
 
 
-def test_logs_of_a_node_without_a_session_are_unavailable() -> None:
+def test_logs_of_a_disconnected_node_are_unavailable() -> None:
     async def main(desk: Desk, connect: Callable[[], AgentEnd]) -> None:
         with pytest.raises(Unavailable) as caught:
             await _read(desk, [])
@@ -476,19 +476,19 @@ def test_logs_of_a_node_without_a_session_are_unavailable() -> None:
     scenario(main, *ROWS)
 
 
-def test_a_node_that_a_new_leader_has_not_heard_of_opens_another_session() -> None:
+def test_node_marked_unknown_by_a_new_leader_must_open_a_new_session() -> None:
     async def main(desk: Desk, connect: Callable[[], AgentEnd]) -> None:
         agent = connect()
         await agent.open()
         desk.write(a_node_status(state=NodeState.UNKNOWN))
-        assert await agent.next() == Goodbye(reason="a new leader has to hear from every node")
+        assert await agent.next() == Goodbye(reason="the new leader requires every node to register again")
         await connect().open()
         assert sum(isinstance(one, RegisterNode) for one in desk.inputs) == 2
 
     scenario(main, *ROWS)
 
 
-def test_the_session_of_a_node_that_is_removed_ends() -> None:
+def test_removing_a_node_ends_its_session() -> None:
     async def main(desk: Desk, connect: Callable[[], AgentEnd]) -> None:
         agent = connect()
         await agent.open()
@@ -498,7 +498,7 @@ def test_the_session_of_a_node_that_is_removed_ends() -> None:
     scenario(main)
 
 
-def test_a_node_that_is_removed_in_the_moment_in_which_it_registers_gets_no_session() -> None:
+def test_node_removed_during_its_registration_gets_no_session() -> None:
     async def main(desk: Desk, connect: Callable[[], AgentEnd]) -> None:
         desk.removes_at_once = True
         agent = connect()

@@ -1,4 +1,4 @@
-"""Who hears of networks: agents that say that they know them, and each before it gets tasks there."""
+"""Tests that agents with network support receive a network before any task that uses it."""
 
 from __future__ import annotations
 
@@ -38,7 +38,7 @@ def a_member(task_id: str, address: str, **more: Any) -> Any:
 
 
 def heard(*features: str) -> list[Any]:
-    """What an agent with these features is sent: at first, then when a task comes, when it runs, and when it is to stop."""
+    """Return the messages sent to an agent with these features while a task is assigned, runs and is stopped."""
     messages: list[Any] = []
 
     async def scenario() -> None:
@@ -68,7 +68,7 @@ def heard(*features: str) -> list[Any]:
     return messages
 
 
-def test_an_agent_hears_of_a_network_before_it_gets_tasks_there() -> None:
+def test_agent_receives_a_network_before_tasks_on_it() -> None:
     messages = heard(KNOWS_NETWORKS)
     assert [type(one) for one in messages] == [Welcome, *(3 * [NodeNetworks, Assignments])]
     known, after = [], {}
@@ -86,5 +86,5 @@ def test_an_agent_hears_of_a_network_before_it_gets_tasks_there() -> None:
     ]
 
 
-def test_an_agent_of_an_earlier_version_hears_nothing_of_networks() -> None:
+def test_older_agent_receives_no_network_messages() -> None:
     assert {type(one) for one in heard()} == {Welcome, Assignments}

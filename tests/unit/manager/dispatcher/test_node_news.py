@@ -1,4 +1,4 @@
-"""What becomes of what an agent says of its node beside its tasks."""
+"""Tests of node warnings and faults that agents report in heartbeats."""
 
 from __future__ import annotations
 
@@ -27,15 +27,15 @@ NOON = Instant(1_800_000_000 * SECOND)
         (5 * HOUR, "its clock is more than an hour ahead of the leader's"),
     ],
 )
-def test_people_are_told_of_a_clock_that_is_far_off(off: int, said: str) -> None:
+def test_large_clock_skew_produces_a_node_warning(off: int, said: str) -> None:
     assert remark_on(Heartbeat(at=Instant(NOON + off)), lambda: NOON) == said
 
 
-def test_nothing_is_said_of_the_clock_of_an_agent_that_does_not_tell_the_time() -> None:
+def test_heartbeat_without_a_timestamp_produces_no_clock_warning() -> None:
     assert remark_on(Heartbeat(remark="a stranger"), lambda: NOON) == "a stranger"
 
 
-def test_troubles_are_handed_on_once_and_those_that_last_with_every_heartbeat() -> None:
+def test_node_fault_is_submitted_once_and_a_persistent_fault_on_every_heartbeat() -> None:
     async def main() -> None:
         desk = Desk()
         agent, manager = memory_pair()

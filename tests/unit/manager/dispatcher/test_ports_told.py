@@ -1,4 +1,4 @@
-"""A port without a number: the service's lasting one goes to its tasks, and people see what each was given."""
+"""Tests of automatically allocated published ports in assignments and views."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ def told(cluster: ToyCluster) -> list[Assignment]:
 
 
 @pytest.mark.parametrize(("order", "numbers"), [(UpdateOrder.STOP_FIRST, {30_000}), (UpdateOrder.START_FIRST, {0, 30_000})])
-def test_a_task_that_starts_beside_the_one_before_it_is_not_offered_its_port(order: UpdateOrder, numbers: set[int]) -> None:
+def test_start_first_replacement_task_is_not_assigned_the_services_port(order: UpdateOrder, numbers: set[int]) -> None:
     cluster = ToyCluster()
     wanted = settings(update=UpdateConfig(order=order))
     cluster.run(a_spec("v1", ports=(WEB,)), wanted)
@@ -30,7 +30,7 @@ def test_a_task_that_starts_beside_the_one_before_it_is_not_offered_its_port(ord
     assert {sum(port.published for port in task.ports) for task in told(cluster)} == numbers
 
 
-def test_a_service_shows_the_ports_that_its_tasks_were_given() -> None:
+def test_service_view_shows_the_ports_that_its_tasks_received() -> None:
     cluster = ToyCluster(nodes=2)
     cluster.run(a_spec(ports=(WEB, Port(target=443, published=8443))), settings(2))
     cluster.settle()

@@ -1,4 +1,4 @@
-"""What nodes are told of how they stand in the cluster, and when."""
+"""Tests of the node configuration sent to agents: manager addresses, trusted roots and certificate renewal."""
 
 from __future__ import annotations
 
@@ -41,7 +41,7 @@ def a_node(role: Role = Role.WORKER) -> Node:
 
 
 async def opened(desk: Desk, group: asyncio.TaskGroup, hello: Hello | None = None) -> tuple[Any, Welcome]:
-    """An agent's end of a session, after the welcome and the assignments."""
+    """Open a session and return the agent's stream and the Welcome, after reading the first assignments."""
     agent, manager = memory_pair()
     assert desk.dispatcher is not None
     group.create_task(desk.dispatcher.serve(manager))
@@ -64,26 +64,26 @@ def session(story: Callable[[Desk, Any, Welcome], Awaitable[None]], *rows: Row, 
     asyncio.run(main())
 
 
-def test_the_welcome_says_where_managers_are_the_leader_first_and_what_to_trust() -> None:
+def test_welcome_lists_the_managers_leader_first_and_the_trusted_roots() -> None:
     async def story(_desk: Desk, _agent: Any, welcome: Welcome) -> None:
         assert welcome.standing == Standing(managers=("z:2377", "a:2377"), roots=b"old;")
 
     managers = (
         status("m1", manager=ManagerStatus(address="a:2377")),
         status("m2", manager=ManagerStatus(address="z:2377", leader=True)),
-        status("m3", manager=ManagerStatus()),  # serves no others
+        status("m3", manager=ManagerStatus()),  # has no listener
     )
     session(story, AUTHORITY, a_node(), status(shown=certificate()), *managers)
 
 
-def test_a_node_in_a_cluster_of_its_own_is_told_nothing() -> None:
+def test_standalone_node_gets_an_empty_node_config() -> None:
     async def story(_desk: Desk, _agent: Any, welcome: Welcome) -> None:
         assert welcome.standing == Standing()
 
     session(story, a_node(), status())
 
 
-def test_a_node_is_told_at_once_to_renew_when_its_role_changes() -> None:
+def test_node_is_asked_to_renew_its_certificate_immediately_when_its_role_changes() -> None:
     async def story(desk: Desk, agent: Any, welcome: Welcome) -> None:
         assert welcome.standing.renew_within_ns is None
         desk.write(a_node(Role.MANAGER))
@@ -94,18 +94,18 @@ def test_a_node_is_told_at_once_to_renew_when_its_role_changes() -> None:
     session(story, AUTHORITY, a_node(), status(shown=certificate()))
 
 
-def test_a_demoted_manager_is_told_when_consensus_has_let_go_of_it() -> None:
+def test_demoted_manager_is_asked_to_renew_after_its_removal_from_raft() -> None:
     manager = status(shown=certificate(Role.MANAGER), manager=ManagerStatus(address="a:2377"))
 
     async def story(desk: Desk, agent: Any, welcome: Welcome) -> None:
-        desk.write(a_node(Role.WORKER))  # says nothing that the node has to know
+        desk.write(a_node(Role.WORKER))  # does not change the node's config yet
         desk.write(status(shown=certificate(Role.MANAGER)))
         assert await agent.receive() == Standing(roots=b"old;", renew_within_ns=0)  # type: ignore[arg-type]
 
     session(story, AUTHORITY, a_node(Role.MANAGER), manager)
 
 
-def test_during_a_rotation_nodes_trust_both_roots_and_renew_one_after_the_other() -> None:
+def test_root_rotation_sends_both_roots_and_staggers_renewals() -> None:
     async def story(desk: Desk, agent: Any, welcome: Welcome) -> None:
         desk.write(ROTATING)
         told = await agent.receive()
@@ -117,12 +117,12 @@ def test_during_a_rotation_nodes_trust_both_roots_and_renew_one_after_the_other(
     session(story, AUTHORITY, a_node(), status(shown=certificate()))
 
 
-def test_what_a_node_says_of_its_certificate_is_stored_with_its_first_word_and_when_it_changes() -> None:
+def test_nodes_certificate_info_is_registered_on_hello_and_when_it_changes() -> None:
     hello = Hello(node_id=NODE, description=NodeDescription(hostname="box"), version="1", certificate=certificate())
 
     async def story(desk: Desk, agent: Any, welcome: Welcome) -> None:
         await agent.send(Heartbeat(number=1, certificate=certificate(issuer="k2")))
-        await agent.receive()  # the heartbeat's answer: it has been taken in
+        await agent.receive()  # the renewal shows that the heartbeat was processed
         while len(desk.inputs) < 2:
             await asyncio.sleep(0)
         told = [one.certificate for one in desk.inputs if isinstance(one, RegisterNode)]
@@ -132,7 +132,7 @@ def test_what_a_node_says_of_its_certificate_is_stored_with_its_first_word_and_w
     session(story, AUTHORITY, a_node(), status(), hello=hello)
 
 
-def test_an_agent_that_names_another_node_than_its_certificate_is_sent_away() -> None:
+def test_agent_whose_hello_does_not_match_its_certificate_is_rejected() -> None:
     async def main() -> None:
         desk = Desk(a_node())
         agent, manager = memory_pair()

@@ -1,4 +1,4 @@
-"""Contents of the managers: a majority has them before the state names them, and each catches up by itself."""
+"""Tests of content replication between managers."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ CALLER: Any = None
 
 
 class Managers:
-    """Several managers' disks, and what reaches them. Whoever is `away` doesn't answer."""
+    """Content stores of several managers. Managers listed in `away` do not respond."""
 
     def __init__(self, root: Path, number: int) -> None:
         self.away: set[str] = set()
@@ -67,7 +67,7 @@ class Managers:
     ("number", "away", "stored"),
     [(1, "", True), (3, "", True), (3, "m1", True), (3, "m1 m2", False), (2, "m1", False)],
 )
-def test_a_majority_has_a_content_before_it_is_named(tmp_path: Path, number: int, away: str, stored: bool) -> None:
+def test_content_replication_needs_a_majority_of_managers(tmp_path: Path, number: int, away: str, stored: bool) -> None:
     async def story() -> None:
         managers = Managers(tmp_path, number)
         managers.away = set(away.split())
@@ -83,8 +83,8 @@ def test_a_majority_has_a_content_before_it_is_named(tmp_path: Path, number: int
     asyncio.run(story())
 
 
-def test_a_manager_fetches_what_the_state_names_and_it_lacks(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Also what nobody could give at first."""
+def test_manager_fetches_referenced_content_that_it_lacks(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Content that is unavailable at first is retried."""
     monkeypatch.setattr(contents, "RETRY_SECONDS", 0.01)
 
     async def story() -> None:
@@ -108,7 +108,7 @@ def test_a_manager_fetches_what_the_state_names_and_it_lacks(tmp_path: Path, mon
     asyncio.run(story())
 
 
-def test_people_send_in_pieces_and_nodes_fetch_from_where_they_stopped(tmp_path: Path) -> None:
+def test_content_is_uploaded_in_pieces_and_fetched_from_an_offset(tmp_path: Path) -> None:
     async def story() -> None:
         manager = Managers(tmp_path, 1).all["m0"]
         arrived = 0

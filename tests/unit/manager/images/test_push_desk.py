@@ -1,4 +1,4 @@
-"""Images that people push: what the state says of them, and when."""
+"""Tests of pushing images to the cluster."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ from tests.support.images.archives import an_archive, docker_archive, settings_t
 FILES = tar_of({"a": b"1"})
 
 
-def test_the_state_names_a_pushed_image_once_managers_have_it(tmp_path: Path) -> None:
+def test_pushed_image_is_recorded_only_after_its_archive_is_replicated(tmp_path: Path) -> None:
     store = ContentStore(tmp_path / "content")
     secured: list[str] = []
 

@@ -1,4 +1,4 @@
-"""Logins to registries: how the cluster keeps them, and which nodes are told."""
+"""Tests of how registry logins are stored and which nodes receive them."""
 
 from __future__ import annotations
 
@@ -25,9 +25,9 @@ from tests.support.builders.manager import opened
 HUB = LoginRequest(login=RegistryLogin(registry="https://index.docker.io/v1/", user="ann", password="s3cret"), check=False)
 
 
-def test_a_login_is_sealed_and_shown_to_nobody() -> None:
+def test_registry_login_is_sealed_and_its_password_is_never_returned() -> None:
     async def story(manager: LiveManager) -> None:
-        with pytest.raises(Refused) as early:  # a manager of an earlier version would forget it
+        with pytest.raises(Refused) as early:  # an older manager would drop the login
             await manager.calls.call(LOG_IN, HUB, ANN)
         assert early.value.code == "cluster.upgrading"
         await manager.submit(RaiseLevel(level=FEATURE_LEVEL))
@@ -69,7 +69,7 @@ def test_a_login_is_sealed_and_shown_to_nobody() -> None:
         (RegistryLogin(registry="r.test", authority="no certificate"), "registry.login.bad"),
     ],
 )
-def test_what_cant_be_a_login_is_refused_and_nothing_is_stored(login: RegistryLogin, code: str) -> None:
+def test_invalid_registry_login_is_refused_and_not_stored(login: RegistryLogin, code: str) -> None:
     async def story(manager: LiveManager) -> None:
         await manager.submit(RaiseLevel(level=FEATURE_LEVEL))
         with pytest.raises(StackdError) as refused:
@@ -81,7 +81,7 @@ def test_what_cant_be_a_login_is_refused_and_nothing_is_stored(login: RegistryLo
 
 
 def logged_in(cluster: ToyCluster, *registries: str, password: str = "s3cret") -> None:
-    """As `opened` opens them."""
+    """Store logins, sealed so that the fake `unseal` can read them."""
     logins = tuple(
         SealedLogin(
             registry=name,
@@ -93,7 +93,7 @@ def logged_in(cluster: ToyCluster, *registries: str, password: str = "s3cret") -
     cluster.put(msgspec.structs.replace(cluster.view.cluster, logins=logins))
 
 
-def test_a_node_is_told_the_logins_that_its_tasks_pull_with() -> None:
+def test_node_receives_only_the_registry_logins_that_its_tasks_need() -> None:
     cluster = ToyCluster(nodes=2)
     logged_in(cluster, "shop.test", "other.test")
     cluster.describe_node(1, executors=("docker", "container"))
@@ -118,7 +118,7 @@ def test_a_node_is_told_the_logins_that_its_tasks_pull_with() -> None:
 
 
 @pytest.mark.parametrize(("executor", "told"), [("", None), ("container", ["shop.test"])])
-def test_a_node_that_runs_a_task_on_its_own_files_gets_no_login(executor: str, told: list[str] | None) -> None:
+def test_node_that_runs_a_task_without_an_image_gets_no_registry_login(executor: str, told: list[str] | None) -> None:
     cluster = ToyCluster(nodes=1)
     logged_in(cluster, "shop.test")
     cluster.describe_node(1, executors=("process", "container"))

@@ -1,4 +1,4 @@
-"""Entry nodes are told of the tasks behind each name: those that run, aren't about to stop, and can be reached from there."""
+"""Tests of the routes and certificates sent to ingress nodes, and of their public views."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ NODE1, NODE2 = NodeId("node1"), NodeId("node2")
 
 
 class Told:
-    """A cluster of two nodes that are on each other's networks, and what its entry nodes know of names."""
+    """A two-node cluster with multi-host networking, and the routes that its ingress nodes have received."""
 
     def __init__(self) -> None:
         self.cluster = ToyCluster(2)
@@ -50,7 +50,7 @@ class Told:
         self.cluster.deploy(("web", joining("shop_front", image=image), wanted), objects={"networks": (FRONT,)})
 
     def servers(self, node: NodeId, host: str = "app.test") -> set[str]:
-        """The tasks that a node sends requests for a name to, once it has heard all news."""
+        """Apply all pending updates and return the backend tasks that a node has for a route."""
         changed: set[str] = set()
         for changes in self.cluster.history[self.seen :]:
             changed |= self.sites.notice(changes)
@@ -65,7 +65,7 @@ class Told:
         return {server.task for site in self.known[node].sites if site.host == host for server in site.servers}
 
 
-def test_a_name_leads_to_the_tasks_that_run_on_all_nodes_and_follows_updates() -> None:
+def test_ingress_route_has_the_running_tasks_of_all_nodes_and_follows_updates() -> None:
     told = Told()
     told.deploy()
     told.cluster.settle()
@@ -83,7 +83,7 @@ def test_a_name_leads_to_the_tasks_that_run_on_all_nodes_and_follows_updates() -
     assert told.servers(NODE1) <= {task.id for task in told.view.tasks_of_node(NODE1)}
 
 
-def test_certificates_go_where_their_names_are_served() -> None:
+def test_certificates_are_sent_only_to_ingress_nodes_for_routed_host_names() -> None:
     told = Told()
     told.deploy()
     told.entry(NODE1)
@@ -98,7 +98,7 @@ def test_certificates_go_where_their_names_are_served() -> None:
     assert told.known[NODE1].chains == ()
 
 
-def test_a_certificate_of_ones_own_comes_from_a_secret_and_a_wrong_one_is_not_sent() -> None:
+def test_custom_certificate_comes_from_a_secret_and_an_invalid_one_is_not_sent() -> None:
     told = Told()
     root, key = names.new_root("c", NOW)
     pair = b"".join(names.issue(root, key, "app.test", NOW))
@@ -112,21 +112,21 @@ def test_a_certificate_of_ones_own_comes_from_a_secret_and_a_wrong_one_is_not_se
         assert [chain.pem for chain in told.known[NODE1].chains] == sent
 
 
-def test_people_see_what_a_name_lacks() -> None:
+def test_route_view_explains_why_a_route_is_not_served() -> None:
     told = Told()
     told.deploy("v1", Route(host="app.test", port=80), Route(host="app.example.com", port=80))
     assert [problem.next for problem in name_problems(told.view)] != []
     told.entry(NODE1)
     assert list(name_problems(told.view)) == []
-    assert [one.message for one in name_views(told.view)] == ["no task of shop_web runs"] * 2
+    assert [one.message for one in name_views(told.view)] == ["shop_web has no running task"] * 2
     told.cluster.settle()
     public, own = name_views(told.view)
     assert public.served
-    assert "http alone" in public.message
+    assert "HTTP only" in public.message
     assert (own.name, own.port, own.https) == ("app.test", 80, False)
 
 
-def test_people_see_what_keeps_a_name_from_its_certificate_and_until_when_the_old_one_is_good() -> None:
+def test_route_view_shows_certificate_errors_and_the_old_certificates_expiry() -> None:
     told = Told()
     told.entry(NODE1)
     told.deploy("v1", Route(host="*.example.com", port=80), Route(host="app.example.com", port=80))
@@ -134,7 +134,7 @@ def test_people_see_what_keeps_a_name_from_its_certificate_and_until_when_the_ol
     told.cluster.submit(UpdateCluster(acme=Acme(email="ops@example.com"), principal=SOMEBODY))
     star, app = name_views(told.view)
     assert "--acme-hook PROGRAM" in star.message
-    assert app.message == "its certificate is being asked for"
+    assert app.message == "the certificate is being ordered"
 
     refused = NameOrder(
         host="app.example.com", trouble='the authority refused: "no"', attempts=1, next_try=Instant(90 * MINUTE)
@@ -145,15 +145,15 @@ def test_people_see_what_keeps_a_name_from_its_certificate_and_until_when_the_ol
     told.cluster.submit(PutCertificates(certificates=(old,)))
     app = name_views(told.view)[1]
     assert app.https
-    assert app.message.startswith('no new certificate: the authority refused: "no".')
-    assert app.message.endswith("The one in use is good until 1970-01-10")
+    assert app.message.startswith('certificate renewal failed: the authority refused: "no".')
+    assert app.message.endswith("The current certificate is valid until 1970-01-10")
 
     told.cluster.submit(UpdateCluster(acme=Acme(email="ops@example.com", hook="/bin/dns"), principal=SOMEBODY))
     assert told.view.name_orders["app.example.com"].next_try == 0, "what was wrong may be right now"
-    assert name_views(told.view)[0].message == "its certificate is being asked for"
+    assert name_views(told.view)[0].message == "the certificate is being ordered"
 
 
-def test_a_service_that_publishes_an_entry_nodes_port_takes_its_requests_and_people_are_told() -> None:
+def test_service_that_publishes_an_ingress_port_is_reported_as_a_problem() -> None:
     told = Told()
     told.entry(NODE1)
     spec = joining("shop_front", ports=(Port(target=8000, published=80),))

@@ -1,4 +1,4 @@
-"""When a task that is to stop has no new clients any more, in the order of events."""
+"""Tests of ack tracking for connection draining."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ ONE, TWO = NodeId("n1"), NodeId("n2")
 
 
 def a_node(*, noted: int = 0, confirmed: bool = True) -> Confirmations:
-    """A node that has confirmed what it was told first, and may know of the entry `noted`."""
+    """Return the progress of a node that has acknowledged its snapshot and may have a change at index `noted`."""
     node = Confirmations()
     node.confirm(node.send())
     if noted:
@@ -30,7 +30,7 @@ def a_node(*, noted: int = 0, confirmed: bool = True) -> Confirmations:
     return node
 
 
-def test_a_node_has_followed_when_it_has_confirmed_the_last_that_concerned_it() -> None:
+def test_node_is_settled_once_it_acknowledges_its_latest_update() -> None:
     node = Confirmations()
     assert node.settled == -1
     node.confirm(node.send())
@@ -45,7 +45,7 @@ def test_a_node_has_followed_when_it_has_confirmed_the_last_that_concerned_it() 
     assert node.settled == math.inf
 
 
-def test_a_node_whose_daemon_has_gone_is_waited_for_until_it_has_caught_up() -> None:
+def test_ack_tracker_waits_for_a_disconnected_node_until_it_catches_up() -> None:
     audience, first = Audience(), a_node()
     assert audience.settled({ONE: first, TWO: a_node()}) == math.inf
     audience.leave(TWO)
@@ -57,14 +57,14 @@ def test_a_node_whose_daemon_has_gone_is_waited_for_until_it_has_caught_up() -> 
     assert audience.settled({ONE: first, TWO: second}) == math.inf
 
 
-def test_a_node_that_is_down_is_waited_for_no_more() -> None:
+def test_ack_tracker_does_not_wait_for_a_down_node() -> None:
     audience = Audience()
     audience.leave(TWO)
     audience.drop(TWO)
     assert audience.settled({ONE: a_node()}) == math.inf
 
 
-def test_a_node_uses_up_the_patience_once() -> None:
+def test_ack_tracker_skips_a_timed_out_node_until_it_catches_up() -> None:
     audience, first, second = Audience(), a_node(noted=7), a_node(noted=7, confirmed=False)
     present = {ONE: first, TWO: second}
     assert audience.settled(present) == 0
@@ -73,13 +73,13 @@ def test_a_node_uses_up_the_patience_once() -> None:
     second.note(8)
     assert audience.settled(present) == math.inf
     assert audience.give_up(present, 8) == set()
-    second.confirm(second.send())  # it has caught up, and counts again
+    second.confirm(second.send())  # caught up, so it is awaited again
     assert audience.settled(present) == math.inf
     second.note(9)
     assert audience.settled(present) == 8
 
 
-def test_a_node_that_is_late_and_restarts_counts_again_once_it_has_caught_up() -> None:
+def test_timed_out_node_is_awaited_again_after_it_restarts_and_catches_up() -> None:
     audience, first = Audience(), a_node()
     audience.leave(TWO)
     assert audience.give_up({ONE: first}, 3) == {TWO}
@@ -94,11 +94,13 @@ def test_a_node_that_is_late_and_restarts_counts_again_once_it_has_caught_up() -
     ("other", "published", "waits"),
     [
         (TaskState.RUNNING, True, True),
-        (TaskState.STARTING, True, False),  # nobody else is there to take its clients
-        (TaskState.RUNNING, False, False),  # it has none
+        (TaskState.STARTING, True, False),  # no other task can take its clients
+        (TaskState.RUNNING, False, False),  # the task has no clients
     ],
 )
-def test_a_task_waits_for_nodes_if_others_take_its_clients(other: TaskState, *, published: bool, waits: bool) -> None:
+def test_stopping_task_is_drained_only_if_another_task_can_take_its_clients(
+    other: TaskState, *, published: bool, waits: bool
+) -> None:
     spec = msgspec.structs.replace(a_spec(), ports=(Port(target=80, published=8080),) if published else ())
     stopping = a_task("t1", spec=spec, desired=TaskState.SHUTDOWN)
     statuses = (a_task_status("t1", TaskState.RUNNING), a_task_status("t2", other))

@@ -1,4 +1,4 @@
-"""Which published ports a node answers for the others, and where they lead."""
+"""Tests of the routing mesh's ports and backends as they are sent to a node."""
 
 from __future__ import annotations
 
@@ -31,7 +31,7 @@ def a_node(node: str, *, features: tuple[str, ...] = (LEADS_PORTS_ON,), **more: 
 
 
 class Told:
-    """Two nodes, each with a running task; what the first one knows after each entry."""
+    """Two nodes with one running task each, and the mesh ports that the first node has received."""
 
     def __init__(self, port: Port, *rows: Row) -> None:
         self._store = Store()
@@ -53,13 +53,13 @@ class Told:
         return self._store.apply(self._store.index + 1, encode(Transaction(now=NOW, puts=rows, deletes=())))
 
     def after(self, *rows: Row) -> dict[str, dict[str, int]]:
-        """Tasks by host, for each port."""
+        """Apply an entry and return each port's task count by host."""
         if rows and (doors := self._entrances.notice(self._write(*rows))):
             self._known = entrances_after(self._known, self._entrances.told(HERE, doors))
         return {str(one): {share.host: share.tasks for share in one.shares} for one in self._known.entrances}
 
 
-def test_a_port_leads_to_the_running_tasks_of_all_nodes() -> None:
+def test_mesh_port_routes_to_the_running_tasks_of_all_nodes() -> None:
     told = Told(Port(target=80, published=8080))
     assert told.after() == {"8080/tcp": {"192.0.2.1": 1, "192.0.2.2": 1}}
     assert told.after(msgspec.structs.replace(told.tasks[1], desired=TaskState.SHUTDOWN)) == {"8080/tcp": {"192.0.2.1": 1}}
@@ -67,7 +67,7 @@ def test_a_port_leads_to_the_running_tasks_of_all_nodes() -> None:
 
 
 @pytest.mark.parametrize("node", [a_node("n2", state=NodeState.DOWN), a_node("n2", features=()), a_node("n2", address="")])
-def test_a_dead_node_and_one_of_an_earlier_version_get_nothing(node: NodeStatus) -> None:
+def test_routing_mesh_skips_down_nodes_and_older_nodes(node: NodeStatus) -> None:
     told = Told(Port(target=80, published=8080))
     assert told.after(node) == {"8080/tcp": {"192.0.2.1": 1}}
     assert told.after(a_node("n2")) == {"8080/tcp": {"192.0.2.1": 1, "192.0.2.2": 1}}
@@ -77,11 +77,11 @@ def test_a_dead_node_and_one_of_an_earlier_version_get_nothing(node: NodeStatus)
     "port",
     [Port(target=80, published=8080, mode=PublishMode.HOST), Port(target=80, published=8080, host_ip="127.0.0.1")],
 )
-def test_a_port_of_a_node_stays_there(port: Port) -> None:
+def test_host_mode_and_address_bound_ports_are_not_in_the_routing_mesh(port: Port) -> None:
     assert Told(port).after() == {}
 
 
-def test_a_port_without_a_number_has_that_of_its_service_unless_a_task_could_not_have_it() -> None:
+def test_mesh_uses_the_services_allocated_port_and_skips_tasks_bound_to_another() -> None:
     lasting, other = Port(target=80, published=30000), Port(target=80, published=30007)
     told = Told(Port(target=80), Endpoint(service_id=a_service().id, ports=(lasting,)))
     assert told.after() == {"30000/tcp": {"192.0.2.1": 1, "192.0.2.2": 1}}

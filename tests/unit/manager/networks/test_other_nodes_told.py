@@ -1,4 +1,4 @@
-"""What a node hears of the tasks on others."""
+"""Tests of the overlay endpoints that a node receives for tasks on other nodes."""
 
 from __future__ import annotations
 
@@ -39,7 +39,7 @@ def a_member(task_id: str, node: str, **more: Any) -> Task:
 
 
 class Told:
-    """Two nodes with a task each; what the first one knows of the second's after each entry."""
+    """Two nodes with one task each, and the network state that the first node has received."""
 
     def __init__(self, *rows: Row, options: tuple[tuple[str, str], ...] = ()) -> None:
         self._store = Store()
@@ -65,7 +65,7 @@ class Told:
         return self._store.apply(self._store.index + 1, encode(Transaction(now=NOW, puts=rows, deletes=())))
 
     def after(self, *rows: Row) -> list[tuple[str, bool]]:
-        """Host and share in new connections of each task elsewhere."""
+        """Apply an entry and return each remote task's host and whether it is load-balanced."""
         if rows:
             self._news.mark(self._directory.notice(self._write(*rows)))
             message: NodeNetworks | None = self._news.changes([row.id for row in rows if isinstance(row, Task)])
@@ -74,7 +74,7 @@ class Told:
         return [(one.host, one.balanced) for one in self.known[FRONT].services[-1].members if one.node_id != HERE]
 
 
-def test_a_task_elsewhere_is_known_from_its_assignment_on_and_gets_connections_while_it_runs() -> None:
+def test_remote_task_is_a_member_once_assigned_and_load_balanced_while_running() -> None:
     told = Told()
     assert told.after() == [("192.0.2.2", False)]
     assert told.after(a_task_status("t2", TaskState.RUNNING)) == [("192.0.2.2", True)]
@@ -82,26 +82,26 @@ def test_a_task_elsewhere_is_known_from_its_assignment_on_and_gets_connections_w
     assert told.after(a_task_status("t2", TaskState.SHUTDOWN)) == []
 
 
-def test_the_tasks_of_a_dead_node_get_no_connections_until_it_is_back() -> None:
+def test_tasks_of_a_down_node_get_no_connections_until_it_returns() -> None:
     told = Told(a_task_status("t2", TaskState.RUNNING))
     assert told.after(a_node(THERE, state=NodeState.DOWN)) == [("192.0.2.2", False)]
     assert told.after(a_node(THERE, state=NodeState.UNKNOWN)) == [("192.0.2.2", True)]
 
 
-def test_a_change_of_leader_takes_nobody_out() -> None:
+def test_leader_change_does_not_remove_tasks_from_load_balancing() -> None:
     told = Told(a_task_status("t2", TaskState.RUNNING))
     assert told.after(a_node(THERE, state=NodeState.UNKNOWN)) == [("192.0.2.2", True)]
     assert told.after(a_node(HERE, state=NodeState.UNKNOWN)) == [("192.0.2.2", True)]
 
 
 @pytest.mark.parametrize("old", [HERE, THERE])
-def test_a_node_of_an_earlier_version_has_its_own_tasks_alone_until_it_is_upgraded(old: str) -> None:
+def test_older_node_exchanges_no_remote_endpoints_until_it_is_upgraded(old: str) -> None:
     told = Told(a_node(old, features=(KNOWS_NETWORKS,)))
     assert told.after() == []
     assert told.after(a_node(old)) == [("192.0.2.2", False)]
 
 
-def test_tasks_of_an_encrypted_network_are_on_the_encrypted_way_of_nodes_that_have_keys() -> None:
+def test_encrypted_network_routes_through_wireguard_between_nodes_with_keys() -> None:
     words = (KNOWS_NETWORKS, SPANS_NETWORKS)
     with_keys = [a_node(node, features=(*words, f"{KEY}{node}")) for node in (HERE, THERE)]
     told = Told(*with_keys, options=(("encrypted", ""),))
@@ -111,7 +111,7 @@ def test_tasks_of_an_encrypted_network_are_on_the_encrypted_way_of_nodes_that_ha
     assert told.peers == (Peer(host="192.0.2.1", key="n1"),)
 
 
-def test_a_container_that_is_no_task_is_found_by_its_name_while_it_runs() -> None:
+def test_attached_container_is_resolvable_by_name_while_it_runs() -> None:
     def a_guest(node: str, *, runs: bool = True) -> Guest:
         held = (Attachment(network=FRONT, v4="10.0.0.50/24"),)
         return Guest(id=TaskId("c0ffee"), name="shell", node_id=NodeId(node), created_at=NOW, attachments=held, runs=runs)
@@ -125,6 +125,6 @@ def test_a_container_that_is_no_task_is_found_by_its_name_while_it_runs() -> Non
     assert Told(a_guest(HERE)).guests == (a_guest(HERE),)
 
 
-def test_nothing_of_an_encrypted_network_is_sent_in_the_clear() -> None:
+def test_encrypted_network_has_no_remote_endpoints_without_keys() -> None:
     assert Told(options=(("encrypted", ""),)).after() == []
     assert Told(options=(("encrypted", "false"),)).after() == [("192.0.2.2", False)]

@@ -1,4 +1,4 @@
-"""Tasks go on until no node sends them new connections, or for a while."""
+"""Tests that connection draining delays a task's shutdown until all nodes acknowledge, or until a timeout."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ def a_node(node: str, state: NodeState = NodeState.READY) -> NodeStatus:
 
 
 class Node:
-    """An agent that notes when it hears that a task is to stop, and confirms what it is told unless it `sleeps`."""
+    """Fake agent that records when it is told to stop a task, and sends acks unless it `sleeps`."""
 
     def __init__(self, desk: Desk, name: str, *, sleeps: bool = False) -> None:
         self.sleeps = sleeps
@@ -60,7 +60,7 @@ class Node:
 
 
 def stop_after(*, sleeps: bool) -> float:
-    """After how many seconds a task hears that it is to stop if another node answers, or `sleeps`."""
+    """Return the seconds until a task is told to stop, with another node that acknowledges or `sleeps`."""
     waited: list[float] = []
 
     async def scenario() -> None:
@@ -80,15 +80,15 @@ def stop_after(*, sleeps: bool) -> float:
     return waited[0]
 
 
-def test_a_task_stops_as_soon_as_all_nodes_have_confirmed() -> None:
+def test_drained_task_stops_as_soon_as_all_nodes_acknowledge() -> None:
     assert stop_after(sleeps=False) < 0.1
 
 
-def test_a_node_that_does_not_answer_keeps_no_task() -> None:
+def test_connection_draining_times_out_for_an_unresponsive_node() -> None:
     assert stop_after(sleeps=True) == pytest.approx(PATIENCE_SECONDS, abs=0.1)
 
 
-def test_a_new_leader_lets_nothing_stop_before_the_nodes_are_in_touch_again() -> None:
+def test_new_leader_holds_stopping_tasks_until_nodes_reconnect() -> None:
     stops: list[Any] = []
 
     async def scenario() -> None:

@@ -1,4 +1,4 @@
-"""What people are told of a source: each failure once, its end, and again by nobody else."""
+"""Tests of notifications: each failure and each recovery is sent once, even across leaders."""
 
 from __future__ import annotations
 
@@ -35,12 +35,12 @@ def a_topic(subject: str = "shop_web", commit: str = "aaaa") -> Topic:
 def tell(
     told: tuple[Told, ...], now: int, *topics: Topic, unsettled: tuple[str, ...] = ()
 ) -> tuple[list[str], tuple[Told, ...]]:
-    """What is said, and what is on record afterwards."""
+    """Return the notifications that are due and the records stored afterwards."""
     found = due(Situation(topics, frozenset(unsettled)), told, Instant(now))
     return [news.what for news, _ in found.news], (*found.kept, *(record for _, record in found.news))
 
 
-def test_a_failure_is_told_once_and_its_end_too() -> None:
+def test_failure_and_its_recovery_are_each_notified_once() -> None:
     said, told = tell((), 0, a_topic())
     assert said == ["shop_web fails"]
     said, told = tell(told, 5 * HOUR, a_topic())
@@ -48,29 +48,29 @@ def test_a_failure_is_told_once_and_its_end_too() -> None:
     said, told = tell(told, 5 * HOUR, unsettled=("shop_web",))
     assert said == [], "it is on its way, and nobody knows yet"
     said, told = tell(told, 5 * HOUR)
-    assert said == ["shop_web is well again"]
+    assert said == ["shop_web has recovered"]
     assert tell(told, 5 * HOUR) == ([], ())
 
 
-def test_the_same_failure_is_told_once_an_hour_at_most() -> None:
+def test_recurring_failure_is_notified_at_most_once_an_hour() -> None:
     _, told = tell((), 0, a_topic())
     for minute in range(1, 59, 2):
         said, told = tell(told, minute * MINUTE)
-        assert said == (["shop_web is well again"] if minute == 1 else [])
+        assert said == (["shop_web has recovered"] if minute == 1 else [])
         said, told = tell(told, (minute + 1) * MINUTE, a_topic())
         assert said == []
     assert tell(told, HOUR, a_topic())[0] == ["shop_web fails"]
 
 
-def test_another_commit_that_fails_is_another_failure_with_one_end() -> None:
+def test_each_failing_commit_is_notified_with_a_single_recovery() -> None:
     _, told = tell((), 0, a_topic())
     said, told = tell(told, MINUTE, a_topic(commit="bbbb"))
     assert said == ["shop_web fails"]
-    assert tell(told, 2 * MINUTE)[0] == ["shop_web is well again"]
+    assert tell(told, 2 * MINUTE)[0] == ["shop_web has recovered"]
 
 
 class Targets:
-    """Who is told what. `broken` targets don't answer."""
+    """Fake notification targets that record what they receive. Targets in `broken` fail."""
 
     def __init__(self) -> None:
         self.heard: list[tuple[str, str]] = []
@@ -88,7 +88,7 @@ class Targets:
         self.posts.append(post)
 
     def telling(self, manager: LiveManager) -> Telling:
-        """As each new leader begins."""
+        """Run one pass with a fresh sender, as a new leader would."""
         return Telling(manager.writer, manager.key, VirtualClock(), deliver=self.deliver, send=self.send, off_loop=_at_once)
 
 
@@ -100,7 +100,7 @@ Story = Callable[[LiveManager, Repository, Targets], Awaitable[None]]
 
 
 def play_with_targets(story: Story) -> None:
-    """Run the story with three secrets, each with its own name as an address or token."""
+    """Run a test with three secrets, each containing its own name as the address or token."""
 
     async def whole(manager: LiveManager) -> None:
         repository, targets = Repository(manager), Targets()
@@ -112,7 +112,7 @@ def play_with_targets(story: Story) -> None:
     play(whole, FaultyNode())
 
 
-def test_who_is_named_for_a_stack_hears_of_it_whoever_leads() -> None:
+def test_stacks_notification_targets_are_notified_once_across_leaders() -> None:
     async def story(manager: LiveManager, repository: Repository, targets: Targets) -> None:
         repository.settings = read_settings(b"{notify: [chat], stacks: {shop: {notify: [chat, phone]}}}")
         await repository.push("aaaa1111", shop="v1", blog="v1")
@@ -129,21 +129,21 @@ def test_who_is_named_for_a_stack_hears_of_it_whoever_leads() -> None:
         with pytest.raises(StackdError):
             await repository.look()
         await targets.telling(manager).look()
-        assert targets.heard[2:] == [("chat", "source main can't be followed")]
+        assert targets.heard[2:] == [("chat", "source main cannot be synced")]
         repository.trouble = None
         await repository.push("cccc3333", shop="v2", blog="v1")
         await targets.telling(manager).look()
         await targets.telling(manager).look()
         assert sorted(targets.heard[3:]) == [
-            ("chat", "shop_web is well again"),
-            ("chat", "source main is well again"),
-            ("phone", "shop_web is well again"),
+            ("chat", "shop_web has recovered"),
+            ("chat", "source main has recovered"),
+            ("phone", "shop_web has recovered"),
         ]
 
     play_with_targets(story)
 
 
-def test_a_target_that_does_not_answer_is_tried_again_and_the_others_hear_once() -> None:
+def test_failed_notification_target_is_retried_without_repeating_the_others() -> None:
     async def story(manager: LiveManager, repository: Repository, targets: Targets) -> None:
         repository.settings = read_settings(b"{notify: [chat, phone, pager], stacks: {shop: {approval: manual}}}")
         targets.broken = {"chat"}
@@ -157,14 +157,14 @@ def test_a_target_that_does_not_answer_is_tried_again_and_the_others_hear_once()
         targets.broken = set()
         await asyncio.sleep(60)
         await telling.look()
-        assert targets.heard == [(one, "changes of shop wait for an approval") for one in ("phone", "chat")]
+        assert targets.heard == [(one, "changes to shop are awaiting approval") for one in ("phone", "chat")]
         (source,) = (await manager.calls.call(STATUS, Empty(), ANN)).sources
         assert 'there is no secret "pager"' in source.untold
 
     play_with_targets(story)
 
 
-def test_a_forge_hears_of_each_step_of_a_commit_once() -> None:
+def test_forge_receives_each_commit_status_once() -> None:
     async def story(manager: LiveManager, repository: Repository, targets: Targets) -> None:
         repository.settings = read_settings(b"commit_status: {forge: github, token: forge}")
         source = Source(name="main", kind=SourceKind.GIT, location="https://git.test/ops/infra.git")
@@ -199,10 +199,10 @@ def test_a_forge_hears_of_each_step_of_a_commit_once() -> None:
     play_with_targets(story)
 
 
-def test_a_test_message_shows_who_can_be_told() -> None:
+def test_test_notification_reports_the_result_for_each_target() -> None:
     async def story(manager: LiveManager, repository: Repository, _: Targets) -> None:
         request = TryNewsRequest(name="main")
-        with pytest.raises(NotFound, match="name nobody"):
+        with pytest.raises(NotFound, match="no notification targets"):
             await manager.calls.call(TRY_NEWS, request, ANN)
         with listening() as listener:
             await manager.calls.call(CREATE_SECRET, FileRequest(name="web", data=listener.address.encode()), ANN)
@@ -220,7 +220,7 @@ def test_a_test_message_shows_who_can_be_told() -> None:
     play_with_targets(story)
 
 
-def test_a_commit_that_gave_way_is_told_with_what_its_tasks_said() -> None:
+def test_notification_of_a_reverted_commit_includes_its_tasks_last_log_lines() -> None:
     async def story(manager: LiveManager, repository: Repository, targets: Targets) -> None:
         source = Source(name="main", kind=SourceKind.GIT, location="x", reverts=True)
         await manager.submit(PutSource(source=source, principal=SYSTEM, with_credentials=True))
@@ -233,6 +233,6 @@ def test_a_commit_that_gave_way_is_told_with_what_its_tasks_said() -> None:
         assert targets.evidence[-1] == ("shop_web.1: exit 1", "no such table")
         await repository.push("cccc3333", shop="v2")
         await targets.telling(manager).look()
-        assert targets.heard[1:] == [("chat", "source main is well again")]
+        assert targets.heard[1:] == [("chat", "source main has recovered")]
 
     play_with_targets(story)

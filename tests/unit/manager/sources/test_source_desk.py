@@ -1,4 +1,4 @@
-"""Sources as people add and change them."""
+"""Tests of the handlers that add and change sources."""
 
 from __future__ import annotations
 
@@ -37,7 +37,7 @@ async def upgraded(manager: LiveManager) -> None:
     await manager.submit(RaiseLevel(level=FEATURE_LEVEL))
 
 
-def test_what_opens_a_repository_is_sealed_and_every_manager_can_open_it() -> None:
+def test_source_credentials_are_sealed_and_can_be_unsealed_with_the_cluster_key() -> None:
     async def story(manager: LiveManager) -> None:
         await upgraded(manager)
         shown = await manager.calls.call(PUT_SOURCE, OPS, ANN)
@@ -54,7 +54,7 @@ def test_what_opens_a_repository_is_sealed_and_every_manager_can_open_it() -> No
     play(story)
 
 
-def test_a_change_leaves_what_it_doesnt_name_and_no_key_goes_to_another_host_unasked(tmp_path: Path) -> None:
+def test_source_update_keeps_other_fields_and_never_reuses_credentials_for_a_new_host(tmp_path: Path) -> None:
     root = Authority(tmp_path).certificate.read_text()
 
     async def story(manager: LiveManager) -> None:
@@ -91,7 +91,7 @@ def test_a_change_leaves_what_it_doesnt_name_and_no_key_goes_to_another_host_una
         (PutSourceRequest(name="ops", new=True, git="https://git.test/x", interval_ns=1), "source.interval.bad"),
     ],
 )
-def test_what_cant_be_followed_is_refused_and_nothing_is_stored(request_: PutSourceRequest, code: str) -> None:
+def test_invalid_source_is_refused_and_not_stored(request_: PutSourceRequest, code: str) -> None:
     async def story(manager: LiveManager) -> None:
         with pytest.raises(StackdError) as refused:
             await manager.calls.call(PUT_SOURCE, request_, ANN)
@@ -101,7 +101,7 @@ def test_what_cant_be_followed_is_refused_and_nothing_is_stored(request_: PutSou
     play(story)
 
 
-def test_a_repository_that_was_renamed_goes_on_under_its_new_address() -> None:
+def test_renamed_repository_keeps_its_tasks_under_the_new_url() -> None:
     async def story(manager: LiveManager) -> None:
         repository = Repository(manager)
         await repository.follow()
@@ -116,7 +116,7 @@ def test_a_repository_that_was_renamed_goes_on_under_its_new_address() -> None:
     play(story)
 
 
-def test_suspending_and_removing_are_shown() -> None:
+def test_source_view_reflects_suspend_resume_and_remove() -> None:
     async def story(manager: LiveManager) -> None:
         await upgraded(manager)
         with pytest.raises(NotFound):

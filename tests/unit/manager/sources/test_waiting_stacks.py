@@ -1,4 +1,4 @@
-"""Stacks whose changes wait for an approval or a window, while the rest of their commit is deployed."""
+"""Tests of stacks that wait for an approval or a window while the rest of their commit is deployed."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ async def approve(manager: LiveManager, commit: str, *, at_once: bool = False) -
     await manager.calls.call(APPROVE_SOURCE, ApproveSourceRequest(name="main", commit=commit, at_once=at_once), ANN)
 
 
-def test_a_stack_waits_for_its_approval_while_the_others_go_on() -> None:
+def test_stack_waits_for_approval_while_other_stacks_deploy() -> None:
     async def story(manager: LiveManager) -> None:
         repository = Repository(manager)
         await repository.follow()
@@ -63,7 +63,7 @@ def test_a_stack_waits_for_its_approval_while_the_others_go_on() -> None:
     play(story)
 
 
-def test_a_stack_waits_for_its_window_unless_somebody_says_now() -> None:
+def test_stack_waits_for_its_deployment_window_unless_approved_with_now() -> None:
     async def story(manager: LiveManager) -> None:
         repository = Repository(manager)
         await repository.follow()
@@ -80,7 +80,7 @@ def test_a_stack_waits_for_its_window_unless_somebody_says_now() -> None:
             ("wiki", "window", opens),
         ]
         problems = [problem.what for problem in (await manager.calls.call(STATUS, Empty(), ANN)).problems or ()]
-        assert "changes of shop wait for their window" in problems
+        assert "changes to shop are waiting for their deployment window" in problems
 
         await approve(manager, "bbbb2222")
         await repository.look()
@@ -98,7 +98,7 @@ def test_a_stack_waits_for_its_window_unless_somebody_says_now() -> None:
     play(story)
 
 
-def test_a_removal_waits_as_other_changes_do() -> None:
+def test_stack_removal_waits_for_approval_like_other_changes() -> None:
     async def story(manager: LiveManager) -> None:
         repository = Repository(manager)
         await repository.follow()
@@ -116,7 +116,7 @@ def test_a_removal_waits_as_other_changes_do() -> None:
     play(story)
 
 
-def test_the_way_back_leads_to_a_revision_as_it_ran() -> None:
+def test_rollback_restores_a_partly_deployed_revision_as_it_ran() -> None:
     async def story(manager: LiveManager) -> None:
         repository = Repository(manager)
         await repository.follow()
@@ -132,7 +132,7 @@ def test_the_way_back_leads_to_a_revision_as_it_ran() -> None:
     play(story)
 
 
-def test_nothing_is_approved_where_nothing_waits() -> None:
+def test_approve_is_refused_when_nothing_awaits_approval() -> None:
     async def story(manager: LiveManager) -> None:
         repository = Repository(manager)
         await repository.follow()

@@ -1,4 +1,4 @@
-"""Services of one stack that can't reach each other are a warning, and those that can are none."""
+"""Tests of the warning about services of one stack that cannot reach each other."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ TOGETHER = on("node.hostname == host1")
 
 
 def warned(network: NetworkSpec, placement: Placement | None = None) -> list[str]:
-    """What is said of two services in one network, which two nodes run."""
+    """Return the warnings for two services that share a network in a two-node cluster."""
     cluster = ToyCluster(nodes=2)
     spec = joining(network.name, placement=placement or Placement())
     cluster.deploy(("web", spec, settings()), ("db", spec, settings()), objects={"networks": (network,)})
@@ -19,15 +19,15 @@ def warned(network: NetworkSpec, placement: Placement | None = None) -> list[str
     return [one.message for one in warnings_of(cluster.view, "shop")]
 
 
-def test_services_that_share_a_network_and_run_on_different_nodes_are_a_warning() -> None:
+def test_services_on_different_nodes_without_an_overlay_produce_a_warning() -> None:
     (message,) = warned(a_network())
     assert "shop_db on " in message
     assert "; shop_web on " in message
 
 
-def test_services_on_the_same_nodes_are_none() -> None:
+def test_services_on_the_same_node_produce_no_reachability_warning() -> None:
     assert warned(a_network(), TOGETHER) == []
 
 
-def test_a_network_that_is_meant_for_one_node_is_none() -> None:
+def test_bridge_network_produces_no_reachability_warning() -> None:
     assert warned(a_network(driver="bridge")) == []

@@ -1,4 +1,4 @@
-"""What people are told of revisions."""
+"""Tests of the revision history view."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ def with_environment(*variables: str) -> ServiceSpec:
     return msgspec.structs.replace(service, task=msgspec.structs.replace(service.task, container=container))
 
 
-def test_history_tells_who_deployed_what_with_which_result_and_how_long_it_took() -> None:
+def test_history_shows_each_revisions_author_changes_result_and_duration() -> None:
     async def story(manager: LiveManager) -> None:
         await manager.submit(RaiseLevel(level=FEATURE_LEVEL))
         await manager.deploy_from_source(a_stack("blog", a_service()))
@@ -61,7 +61,7 @@ def test_history_tells_who_deployed_what_with_which_result_and_how_long_it_took(
     play(story)
 
 
-def test_no_history_tells_what_an_environment_holds() -> None:
+def test_history_hides_environment_values() -> None:
     async def story(manager: LiveManager) -> None:
         await manager.submit(RaiseLevel(level=FEATURE_LEVEL))
         for word in ("hunter2", "hunter3"):
@@ -74,7 +74,7 @@ def test_no_history_tells_what_an_environment_holds() -> None:
     play(story)
 
 
-def test_what_shows_why_a_revision_failed_outlives_its_tasks() -> None:
+def test_history_keeps_a_failed_revisions_evidence_after_its_tasks_are_gone() -> None:
     async def story(manager: LiveManager) -> None:
         repository = Repository(manager)
         await repository.follow()
@@ -90,7 +90,7 @@ def test_what_shows_why_a_revision_failed_outlives_its_tasks() -> None:
     play(story, FaultyNode())
 
 
-def test_history_tells_what_a_revision_waits_for() -> None:
+def test_history_shows_what_a_rolling_revision_waits_for() -> None:
     cluster = ToyCluster()
     migrated(cluster, "v1")
     cluster.settle()
@@ -101,7 +101,7 @@ def test_history_tells_what_a_revision_waits_for() -> None:
     ]
 
 
-def test_each_commit_has_its_place_in_the_history_also_if_nothing_came_of_it() -> None:
+def test_history_includes_commits_that_were_not_deployed() -> None:
     async def story(manager: LiveManager) -> None:
         repository = Repository(manager)
         await repository.follow()

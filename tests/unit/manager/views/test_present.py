@@ -1,4 +1,4 @@
-"""Stored records as people see them."""
+"""Tests of the public views of stored records."""
 
 from __future__ import annotations
 
@@ -50,11 +50,11 @@ def a_task_spec(**container: Any) -> TaskSpec:
         (1_767_225_599_999_000_000, "2025-12-31T23:59:59.999Z"),
     ],
 )
-def test_instants_are_in_utc_to_the_millisecond(at: int, text: str | None) -> None:
+def test_timestamps_are_formatted_in_utc_with_milliseconds(at: int, text: str | None) -> None:
     assert rfc3339(Instant(at)) == text
 
 
-def test_mappings_are_objects_also_when_they_are_empty() -> None:
+def test_spec_json_renders_empty_mappings_as_objects() -> None:
     mount = Mount(type=MountType.VOLUME, target="/data", labels=(("keep", "yes"),))
     shown = as_json(a_task_spec(labels=(("a.b", "1"),), mounts=(mount,)))
     assert shown["container"]["labels"] == {"a.b": "1"}
@@ -64,7 +64,7 @@ def test_mappings_are_objects_also_when_they_are_empty() -> None:
     assert as_json(ServiceSettings())["labels"] == {}
 
 
-def test_lists_stay_lists_whatever_is_in_them() -> None:
+def test_spec_json_renders_lists_as_arrays() -> None:
     shown = as_json(a_task_spec(command=("echo", "hi"), env=("A=1", "B=2")))
     assert shown["container"]["command"] == ["echo", "hi"]
     assert shown["container"]["env"] == ["A=1", "B=2"]
@@ -90,7 +90,7 @@ def test_lists_stay_lists_whatever_is_in_them() -> None:
         (ServiceSettings(), ServiceSettings(labels=(("tier", "front"),)), "deploy.labels.tier", ("", "front")),
     ],
 )
-def test_a_changed_field_leads_to_the_key_of_the_file(
+def test_changed_field_maps_to_its_stack_file_key(
     before: msgspec.Struct, after: msgspec.Struct, key: str, values: tuple[str, str]
 ) -> None:
     ((field, was, will),) = changed_fields(before, after)
@@ -104,17 +104,17 @@ def test_equal_records_have_no_changed_fields() -> None:
     assert changed_fields(None, None) == []
 
 
-def test_something_that_was_not_there_is_changed_from_nothing() -> None:
+def test_added_field_is_reported_as_changed_from_empty() -> None:
     fields = changed_fields(None, FileRef(source="a", target="/a"))
     assert ("source", "", "a") in fields
 
 
-def test_the_health_of_many_is_the_worst() -> None:
+def test_combined_health_is_the_worst_of_its_parts() -> None:
     assert present.worst([]) == "healthy"
     assert present.worst(["healthy", "failed", "degraded"]) == "failed"
 
 
-def test_no_secret_is_in_anything_that_is_shown() -> None:
+def test_views_never_contain_secret_content() -> None:
     async def story(manager: LiveManager) -> None:
         stack = a_stack("shop", a_service(secret="password"), secrets={"password": SECRET})
         calls = manager.calls
@@ -138,7 +138,7 @@ def test_no_secret_is_in_anything_that_is_shown() -> None:
     play(story)
 
 
-def test_a_task_shows_how_it_ended() -> None:
+def test_task_view_shows_the_error_and_exit_code() -> None:
     async def story(manager: LiveManager) -> None:
         await manager.apply(a_stack("shop", a_service(restart=RestartCondition.NONE)))
         await manager.settle()
@@ -153,7 +153,7 @@ def test_a_task_shows_how_it_ended() -> None:
     play(story)
 
 
-def test_a_global_service_wants_as_many_tasks_as_it_has_nodes() -> None:
+def test_global_service_view_counts_one_replica_per_node() -> None:
     async def story(manager: LiveManager) -> None:
         await manager.apply(a_stack("shop", a_service(everywhere=True)))
         await manager.settle()
@@ -165,7 +165,7 @@ def test_a_global_service_wants_as_many_tasks_as_it_has_nodes() -> None:
     play(story)
 
 
-def test_of_a_job_what_has_completed_is_counted_of_what_has_to() -> None:
+def test_job_view_counts_completed_runs_against_the_total() -> None:
     cluster = ToyCluster()
     cluster.run(a_spec("v1"), settings(3, mode=ServiceMode.REPLICATED_JOB, max_concurrent=2))
     cluster.until(lambda: len(cluster.running()) == 2)
@@ -176,7 +176,7 @@ def test_of_a_job_what_has_completed_is_counted_of_what_has_to() -> None:
     assert (shown.converged, shown.message) == (False, "1 of 3 runs have completed")
 
 
-def test_a_completed_global_job_wants_what_it_has_done() -> None:
+def test_completed_global_job_view_counts_its_completions_as_replicas() -> None:
     cluster = ToyCluster(nodes=2)
     cluster.run(a_spec(ENDING), settings(mode=ServiceMode.GLOBAL_JOB))
     cluster.settle()
@@ -184,7 +184,7 @@ def test_a_completed_global_job_wants_what_it_has_done() -> None:
     assert (shown.replicas, shown.running, shown.completed, shown.converged) == (2, 0, 2, True)
 
 
-def test_a_source_was_last_seen_when_the_leader_last_looked() -> None:
+def test_source_view_shows_the_time_of_the_leaders_last_poll() -> None:
     async def story(manager: LiveManager) -> None:
         await manager.submit(PutSource(source=Source(name="main", kind=SourceKind.GIT, location="x"), principal=SYSTEM))
         await manager.submit(ReportSource(name="main", seen="abc"))
@@ -201,7 +201,7 @@ def test_a_source_was_last_seen_when_the_leader_last_looked() -> None:
     play(story)
 
 
-def test_status_follows_what_is_said_of_the_source() -> None:
+def test_cluster_sync_status_follows_the_sources_reports() -> None:
     async def story(manager: LiveManager) -> None:
         source = Source(name="main", kind=SourceKind.GIT, location="https://git.test/x", ref="main")
         await manager.submit(PutSource(source=source, principal=SYSTEM))
@@ -224,7 +224,7 @@ def test_status_follows_what_is_said_of_the_source() -> None:
     play(story)
 
 
-def test_a_source_whose_service_has_failed_since_does_not_stand_as_converged() -> None:
+def test_source_is_degraded_when_a_service_fails_after_its_revision_converged() -> None:
     async def story(manager: LiveManager) -> None:
         source = Source(name="main", kind=SourceKind.GIT, location="https://git.test/x", ref="main")
         await manager.submit(PutSource(source=source, principal=SYSTEM))
@@ -245,14 +245,14 @@ def test_a_source_whose_service_has_failed_since_does_not_stand_as_converged() -
     play(story)
 
 
-def test_an_event_names_who_did_it() -> None:
+def test_event_view_names_the_principal() -> None:
     event = Event(
         seq=7, at=Instant(1), kind="stack.changed", subject="shop", message="m", stack="shop", principal=ANN.principal
     )
     assert present.event_view(ToyCluster().view, event).principal == "local-user:ann"
 
 
-def test_a_stack_back_at_an_earlier_spec_is_out_of_sync() -> None:
+def test_rolled_back_stack_is_out_of_sync() -> None:
     async def story(manager: LiveManager) -> None:
         await manager.apply(a_stack("shop", a_service(image="img:v1")))
         await manager.settle()

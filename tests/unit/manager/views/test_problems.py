@@ -1,4 +1,4 @@
-"""What is wrong, in the words that status, lists and `apply` share."""
+"""Tests of the problem reports that status, lists and `apply` share."""
 
 from __future__ import annotations
 
@@ -32,13 +32,13 @@ def problems_of(view: View) -> tuple[ProblemView, ...]:
 
 
 def the_problem(cluster: ToyCluster) -> ProblemView:
-    """The only one there is; the service tells the same."""
+    """Return the cluster's only problem, after asserting that the service view shows the same."""
     (found,) = problems_of(cluster.view)
     assert present.service_view(cluster.view, cluster.service()).problem == found
     return found
 
 
-def test_a_cluster_that_is_well_has_no_problems() -> None:
+def test_healthy_cluster_has_no_problems() -> None:
     cluster = ToyCluster(nodes=2)
     cluster.run(wanted=settings(3))
     assert problems_of(cluster.view) == (), "what is on its way is none"
@@ -46,7 +46,7 @@ def test_a_cluster_that_is_well_has_no_problems() -> None:
     assert problems_of(cluster.view) == ()
 
 
-def test_a_service_that_fails_again_and_again_says_since_when_and_what_it_said_last() -> None:
+def test_crash_loop_problem_shows_the_first_failure_time_and_last_log_lines() -> None:
     cluster = ToyCluster()
     cluster.run()
     cluster.settle()
@@ -59,8 +59,8 @@ def test_a_service_that_fails_again_and_again_says_since_when_and_what_it_said_l
     assert (found.level, found.kind, found.subject, found.stack) == ("know", "failing", "shop_web", "shop")
     assert (found.what, found.why) == ("shop_web.1 failed 2 times", "task: non-zero exit (1)")
     assert found.evidence == ("no such table",)
-    assert rfc3339(began) <= found.since <= rfc3339(cluster.now)  # type: ignore[operator]  # neither is 0
-    for _ in range(10):  # more than are kept on record
+    assert rfc3339(began) <= found.since <= rfc3339(cluster.now)  # type: ignore[operator]  # both are set
+    for _ in range(10):  # more failures than the task history keeps
         cluster.report(cluster.running()[0], TaskState.FAILED, error="task: non-zero exit (1)")
         cluster.until(lambda: len(cluster.running()) == 1)
     assert the_problem(cluster).since == found.since
@@ -68,7 +68,7 @@ def test_a_service_that_fails_again_and_again_says_since_when_and_what_it_said_l
     assert found.revision.startswith("commit-")
 
 
-def test_what_has_failed_three_times_needs_somebody() -> None:
+def test_problem_needs_action_after_three_failures() -> None:
     cluster = ToyCluster()
     cluster.run(a_spec(FLAPPING))
     cluster.until(lambda: any(task.failures == 1 for task in cluster.tasks()))
@@ -77,7 +77,7 @@ def test_what_has_failed_three_times_needs_somebody() -> None:
     assert the_problem(cluster).level == "act"
 
 
-def test_a_task_that_is_not_started_again_needs_somebody() -> None:
+def test_failed_task_that_is_not_restarted_needs_action() -> None:
     cluster = ToyCluster()
     cluster.run(a_spec(FLAPPING, restart=ONCE))
     cluster.until(lambda: cluster.health().health == "failed")
@@ -92,9 +92,7 @@ def test_a_task_that_is_not_started_again_needs_somebody() -> None:
         (Placement(max_per_node=1), "know", "schedule.max_per_node", "add a node"),
     ],
 )
-def test_a_task_without_a_node_names_what_refused_it_and_what_would_help(
-    placement: Placement, level: str, code: str, then: str
-) -> None:
+def test_unschedulable_task_problem_names_the_cause_and_a_fix(placement: Placement, level: str, code: str, then: str) -> None:
     cluster = ToyCluster()
     cluster.run(a_spec(placement=placement), settings(2))
     cluster.until(lambda: cluster.health().health == "degraded")
@@ -108,7 +106,7 @@ def test_a_task_without_a_node_names_what_refused_it_and_what_would_help(
 @pytest.mark.parametrize(
     ("action", "kind", "level"), [(FailureAction.PAUSE, "paused", "act"), (FailureAction.ROLLBACK, "rolled-back", "know")]
 )
-def test_a_paused_update_and_one_that_was_rolled_back_say_why(action: FailureAction, kind: str, level: str) -> None:
+def test_paused_and_rolled_back_updates_report_their_cause(action: FailureAction, kind: str, level: str) -> None:
     cluster = ToyCluster()
     wanted = settings(2, update=UpdateConfig(monitor_ns=SECOND, failure_action=action))
     cluster.run(a_spec("v1"), wanted)
@@ -122,17 +120,17 @@ def test_a_paused_update_and_one_that_was_rolled_back_say_why(action: FailureAct
 
 
 @pytest.mark.parametrize(("source", "way_back"), [("", "`stackd service rollback shop_web`"), ("main", "`stackd rollback`")])
-def test_the_way_back_leads_where_the_file_leads(source: str, way_back: str) -> None:
+def test_rollback_hint_depends_on_whether_a_source_owns_the_stack(source: str, way_back: str) -> None:
     cluster = ToyCluster()
     wanted = settings(2, update=UpdateConfig(monitor_ns=SECOND, failure_action=FailureAction.PAUSE))
     cluster.run(a_spec("v1"), wanted, source=source)
     cluster.settle()
     cluster.run(a_spec(BAD), wanted, source=source)
     cluster.until(lambda: any(one.kind == "paused" for one in problems_of(cluster.view)))
-    assert the_problem(cluster).next.endswith(f"or go back: {way_back}")
+    assert the_problem(cluster).next.endswith(f"or roll back with {way_back}")
 
 
-def test_a_change_by_hand_of_what_a_source_owns_is_told() -> None:
+def test_manual_change_to_a_sources_service_is_reported_as_a_problem() -> None:
     cluster = ToyCluster()
     cluster.run(source="main")
     cluster.settle()
@@ -143,7 +141,7 @@ def test_a_change_by_hand_of_what_a_source_owns_is_told() -> None:
     assert "stackd sync main" in found.next
 
 
-def test_a_node_that_is_away_is_a_problem_and_a_drained_one_is_none() -> None:
+def test_down_node_is_a_problem_and_a_drained_node_is_not() -> None:
     cluster = ToyCluster(nodes=2)
     cluster.drain(1, Availability.DRAIN)
     assert problems_of(cluster.view) == ()
@@ -152,7 +150,7 @@ def test_a_node_that_is_away_is_a_problem_and_a_drained_one_is_none() -> None:
     assert (found.level, found.what, found.why) == ("act", "node host2 is down", "heartbeat expired")
 
 
-def test_sources_say_what_keeps_them_from_being_followed() -> None:
+def test_source_errors_and_held_back_prunes_are_reported_as_problems() -> None:
     async def story(manager: LiveManager) -> None:
         await manager.submit(PutSource(source=Source(name="main", kind=SourceKind.GIT, location="x"), principal=SYSTEM))
         await manager.deploy_from_source(a_stack("shop", a_service()))
@@ -160,7 +158,7 @@ def test_sources_say_what_keeps_them_from_being_followed() -> None:
         report = ReportSource(name="main", seen="abc", error="gone", error_code="source.git.failed", held_prune=("blog",))
         await manager.submit(report)
         error, held = (await manager.calls.call(STATUS, Empty(), ANN)).problems or ()
-        assert (error.code, error.what, error.why) == ("source.git.failed", "source main can't be followed", "gone")
+        assert (error.code, error.what, error.why) == ("source.git.failed", "source main cannot be synced", "gone")
         assert (held.kind, held.what) == ("held-back", "source main no longer has blog")
         assert "stackd sync main --approve-prune" in held.next
         assert error.since
@@ -168,7 +166,7 @@ def test_sources_say_what_keeps_them_from_being_followed() -> None:
     play(story)
 
 
-def test_what_needs_somebody_comes_first_and_then_the_latest() -> None:
+def test_problems_are_sorted_by_need_for_action_and_then_newest_first() -> None:
     def problem(level: str, since: str | None) -> ProblemView:
         return ProblemView(level=level, kind="node", subject="", what="", since=since)
 
@@ -181,7 +179,7 @@ def test_what_needs_somebody_comes_first_and_then_the_latest() -> None:
     ]
 
 
-def test_a_rollout_that_somebody_has_paused_is_told_with_how_it_goes_on() -> None:
+def test_manually_paused_rollout_is_reported_with_the_resume_command() -> None:
     cluster = ToyCluster()
     migrated(cluster, "v1")
     cluster.settle()
@@ -195,7 +193,7 @@ def test_a_rollout_that_somebody_has_paused_is_told_with_how_it_goes_on() -> Non
     assert "stackd service resume shop_web" in problem.next
 
 
-def test_a_stack_says_first_what_it_waits_for() -> None:
+def test_stack_message_prefers_the_dependency_that_it_waits_for() -> None:
     cluster = ToyCluster()
     migrated(cluster, "v1")
     cluster.settle()

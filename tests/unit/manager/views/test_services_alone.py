@@ -1,4 +1,4 @@
-"""A service that is made by itself: it is called as its stack, and its file finds it."""
+"""Tests of standalone services, which have their stack's name and can later be managed by a stack file."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ def alone(stack: StackSpec) -> ApplyRequest:
     return ApplyRequest(stacks=(stack,), files=("web.yaml",), alone=True)
 
 
-def test_its_file_changes_nothing_and_then_goes_on_with_it() -> None:
+def test_standalone_service_is_unchanged_by_its_stack_file_and_can_be_extended() -> None:
     async def story(manager: LiveManager) -> None:
         await manager.submit(RaiseLevel(level=FEATURE_LEVEL))
         made = await manager.calls.call(APPLY, alone(a_stack()), ANN)
@@ -45,7 +45,7 @@ def test_its_file_changes_nothing_and_then_goes_on_with_it() -> None:
     play(story)
 
 
-def test_it_takes_nobodys_name() -> None:
+def test_standalone_service_cannot_take_an_existing_stacks_name() -> None:
     async def story(manager: LiveManager) -> None:
         await manager.submit(RaiseLevel(level=FEATURE_LEVEL))
         await manager.apply(a_stack())

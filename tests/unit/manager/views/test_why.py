@@ -1,4 +1,4 @@
-"""Why a task runs nowhere, what would help, and what has become of others."""
+"""Tests of `stackd why`: reasons for pending tasks, suggested fixes and slot history."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ def told(cluster: ToyCluster) -> WhyView:
 
 
 def do(cluster: ToyCluster, command: str) -> None:
-    """Carry out a `stackd node update` that was advised."""
+    """Apply a suggested `stackd node update` command."""
     *_, words = command.split("`")[:2]
     options = shlex.split(words)
     assert options[:3] == ["stackd", "node", "update"]
@@ -39,7 +39,7 @@ def do(cluster: ToyCluster, command: str) -> None:
         UpdateNode(
             id=node,
             availability=Availability(pairs["--availability"]) if "--availability" in pairs else None,
-            labels=(tuple(label.split("=", 1)),) if label else (),  # type: ignore[arg-type]  # two words
+            labels=(tuple(label.split("=", 1)),) if label else (),  # type: ignore[arg-type]  # key and value
             labels_removed=(pairs["--label-rm"],) if "--label-rm" in pairs else (),
             principal=SOMEBODY,
         )
@@ -56,7 +56,7 @@ def do(cluster: ToyCluster, command: str) -> None:
         (("node.labels.gpu == yes",), (1,), "`stackd node update --label-add gpu=yes host2`"),
     ],
 )
-def test_the_change_that_is_advised_gives_the_task_a_node(
+def test_fix_suggested_by_why_makes_the_task_schedulable(
     constraints: tuple[str, ...], drained: tuple[int, ...], change: str
 ) -> None:
     cluster = ToyCluster(nodes=0)
@@ -73,25 +73,25 @@ def test_the_change_that_is_advised_gives_the_task_a_node(
     assert told(cluster).waiting == ()
 
 
-def test_each_node_says_everything_that_it_has_against_the_task() -> None:
+def test_why_lists_all_obstacles_of_each_node() -> None:
     cluster = ToyCluster(nodes=3, cpus=4)
     cluster.crash(2)
     cluster.run(a_spec(placement=GPU, reservations=Resources(nano_cpus=6 * 10**9)), settings(2))
     (waiting,) = told(cluster).waiting
     assert waiting.more == 1
     assert {node.node: node.reasons for node in waiting.nodes} == {
-        "host1": ("it has 4 of 4 CPUs free, and 6 are asked for", "node.labels.gpu == yes: it has nothing there"),
+        "host1": ("the node has 4 of 4 CPUs free, and the task reserves 6", "node.labels.gpu == yes: not set on the node"),
         "host2": (
-            "it is down: heartbeat expired",
-            "it has 4 of 4 CPUs free, and 6 are asked for",
-            "node.labels.gpu == yes: it has nothing there",
+            "the node is down: heartbeat expired",
+            "the node has 4 of 4 CPUs free, and the task reserves 6",
+            "node.labels.gpu == yes: not set on the node",
         ),
-        "host3": ("it has 4 of 4 CPUs free, and 6 are asked for", "node.labels.gpu == yes: it has nothing there"),
+        "host3": ("the node has 4 of 4 CPUs free, and the task reserves 6", "node.labels.gpu == yes: not set on the node"),
     }
     assert waiting.nearest == "`stackd node update --label-add gpu=yes host1` and reserve at most 4 CPUs"
 
 
-def test_a_port_that_is_taken_is_told_with_who_has_it() -> None:
+def test_why_names_the_task_that_uses_a_conflicting_port() -> None:
     cluster = ToyCluster()
     web = a_spec(ports=(Port(target=80, published=8080, mode=PublishMode.HOST),))
     cluster.deploy(("proxy", web, settings()), stack="edge")
@@ -99,14 +99,14 @@ def test_a_port_that_is_taken_is_told_with_who_has_it() -> None:
     cluster.run(web)
     (waiting,) = told(cluster).waiting
     assert waiting.nodes[0].reasons == ("8080/tcp is taken by edge_proxy.1",)
-    assert waiting.nearest == "publish another port than 8080"
+    assert waiting.nearest == "publish a port other than 8080"
     problem = told(cluster).problem
     assert problem is not None
-    assert problem.next.startswith("publish another port than 8080, or add a node")
-    assert problem.effect == "its task doesn't run"
+    assert problem.next.startswith("publish a port other than 8080, or add a node")
+    assert problem.effect == "0 of 1 task running"
 
 
-def test_a_global_service_says_where_it_is_not_and_why() -> None:
+def test_why_lists_the_nodes_that_a_global_service_skips() -> None:
     cluster = ToyCluster(nodes=0)
     cluster.join(1, labels={"gpu": "yes"})
     cluster.join(2)
@@ -118,11 +118,11 @@ def test_a_global_service_says_where_it_is_not_and_why() -> None:
     ]
 
 
-def test_every_filter_has_its_words() -> None:
+def test_every_scheduler_filter_has_an_explanation() -> None:
     assert {one.code for one in FILTERS} - {"schedule.port_in_use"} == _REASONS.keys()
 
 
-def test_steps_say_why_tasks_were_restarted_moved_and_replaced() -> None:
+def test_why_explains_restarted_moved_and_replaced_tasks() -> None:
     cluster = ToyCluster(nodes=2)
     cluster.run(a_spec("v1"))
     cluster.settle()
@@ -145,17 +145,17 @@ def test_steps_say_why_tasks_were_restarted_moved_and_replaced() -> None:
     assert (again.ended, again.last_lines) == ("task: non-zero exit (1)", ("no such table",))
 
 
-def test_what_runs_as_it_should_says_so_and_what_shall_not_run_too() -> None:
+def test_why_describes_a_converged_service_and_one_scaled_to_zero() -> None:
     cluster = ToyCluster()
     cluster.run(wanted=settings(3))
     cluster.settle()
-    assert told(cluster).sentence == "shop_web is as it was asked to be: 3 of 3 tasks run"
+    assert told(cluster).sentence == "shop_web has converged: 3 of 3 tasks running"
     cluster.run(wanted=settings(0))
     cluster.settle()
-    assert told(cluster).sentence == "shop_web is as it was asked to be: no tasks are asked for"
+    assert told(cluster).sentence == "shop_web has converged: scaled to 0 tasks"
 
 
-def test_a_service_that_crashes_says_how_its_tasks_ended() -> None:
+def test_why_shows_how_a_crashing_services_tasks_exited() -> None:
     cluster = ToyCluster()
     cluster.run(a_spec(FLAPPING))
     cluster.until(lambda: any(task.failures == 3 for task in cluster.tasks()))
@@ -165,7 +165,7 @@ def test_a_service_that_crashes_says_how_its_tasks_ended() -> None:
     assert found.steps[0].ended == "task: non-zero exit (1)"
 
 
-def test_a_task_is_found_by_its_name_and_by_the_beginning_of_its_id() -> None:
+def test_why_finds_a_task_by_name_or_id_prefix() -> None:
     async def story(manager: LiveManager) -> None:
         await manager.apply(a_stack("shop", a_service()))
         await manager.settle()

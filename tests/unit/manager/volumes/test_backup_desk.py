@@ -1,4 +1,4 @@
-"""Backups as people ask for them: what is sealed, what a node is asked for, and what is on record afterwards."""
+"""Tests of the handlers for backup targets, manual backups, restores and volume moves."""
 
 from __future__ import annotations
 
@@ -61,8 +61,10 @@ SNAPSHOTS = (
 
 
 class Node:
-    """The node's end: notes what is asked, and answers as restic would; `failure` is what it says of everything. `restoring` is
-    called when it is to restore."""
+    """Fake agent that records volume requests and responds as restic would.
+
+    If `failure` is set, every request fails with it. `restoring` is called for each restore request.
+    """
 
     def __init__(self) -> None:
         self.asked: list[object] = []
@@ -108,7 +110,7 @@ def beside(story: Callable[..., object]) -> None:
     play(main)
 
 
-def test_a_target_is_tried_and_sealed_and_shown_to_nobody() -> None:
+def test_backup_target_is_verified_and_its_password_is_sealed() -> None:
     async def story(manager: LiveManager, node: Node) -> None:
         assert node.asked == [OpenRepository()]
         (shown,) = (await manager.calls.call(BACKUP_TARGETS, Empty(), ANN)).items
@@ -125,7 +127,7 @@ def test_a_target_is_tried_and_sealed_and_shown_to_nobody() -> None:
     beside(story)
 
 
-def test_what_opens_a_target_is_in_the_clusters_own_backup() -> None:
+def test_backup_target_credentials_survive_a_cluster_state_restore() -> None:
     async def story(manager: LiveManager, node: Node) -> None:
         restored = Store.restore(b"".join(manager.writer.store.freeze().chunks())).view
         backups = VolumeBackups(lambda: restored, manager.submit, manager.key, manager.logs.session)
@@ -134,7 +136,7 @@ def test_what_opens_a_target_is_in_the_clusters_own_backup() -> None:
     beside(story)
 
 
-def test_a_backup_follows_on_the_last_one_and_a_failure_is_on_record() -> None:
+def test_volume_backup_uses_the_last_snapshot_as_parent_and_records_failures() -> None:
     async def story(manager: LiveManager, node: Node) -> None:
         async def back_up(caller: Caller = ANN, **fields: str) -> None:
             async for _ in manager.calls.stream(BACK_UP_VOLUME, BackupRequest(volume="shop_data", **fields), caller):
@@ -160,7 +162,7 @@ def test_a_backup_follows_on_the_last_one_and_a_failure_is_on_record() -> None:
     beside(story)
 
 
-def test_a_restore_takes_the_latest_whole_snapshot_and_has_the_service_make_way() -> None:
+def test_volume_restore_uses_the_latest_complete_snapshot_and_stops_the_service() -> None:
     async def story(manager: LiveManager, node: Node) -> None:
         (before,) = manager.tasks()
         news = [one async for one in manager.calls.stream(RESTORE_VOLUME, RestoreRequest(volume="shop_data"), ANN)]
@@ -170,7 +172,7 @@ def test_a_restore_takes_the_latest_whole_snapshot_and_has_the_service_make_way(
         assert news[-1].restored is not None
         assert (news[-1].restored.snapshot, news[-1].restored.kept) == ("bbbb", kept)
         await manager.settle()
-        assert manager.view.tasks.get(before.id).why_stopped == "its volume is restored"
+        assert manager.view.tasks.get(before.id).why_stopped == "its volume is being restored"
         states = {one.name: one.state for one in (await manager.calls.call(VOLUMES, Empty(), ANN)).items}
         assert states == {"shop_data": "current", kept: "stale"}
         request = RestoreRequest(volume="shop_data", snapshot="cccc")
@@ -181,7 +183,7 @@ def test_a_restore_takes_the_latest_whole_snapshot_and_has_the_service_make_way(
     beside(story)
 
 
-def test_a_restore_onto_a_node_that_is_away_names_it_and_the_way_out() -> None:
+def test_restore_on_a_disconnected_node_names_the_node_and_suggests_another() -> None:
     async def story(manager: LiveManager, node: Node) -> None:
         manager.logs.volumes = None
         with pytest.raises(Unavailable) as refused:
@@ -192,7 +194,7 @@ def test_a_restore_onto_a_node_that_is_away_names_it_and_the_way_out() -> None:
     beside(story)
 
 
-def test_a_volume_moves_with_its_service_and_stays_where_it_was_if_that_fails() -> None:
+def test_volume_moves_with_its_service_and_stays_in_place_on_failure() -> None:
     async def story(manager: LiveManager, node: Node) -> None:
         async def move(to: str) -> None:
             async for _ in manager.calls.stream(MOVE_VOLUME, MoveRequest(volume="shop_data", to=to), ANN):
@@ -210,7 +212,7 @@ def test_a_volume_moves_with_its_service_and_stays_where_it_was_if_that_fails() 
         assert homes(manager) == {"shop_data@node1"}
         node.failure = ""
         node.restoring = lambda: setattr(manager.logs, "volumes", Node())
-        with pytest.raises(Unavailable, match="the connection to host1 was lost"):  # what it has written since is only there
+        with pytest.raises(Unavailable, match="the connection to host1 was lost"):  # newer writes exist only on the source
             await move("west")
         assert homes(manager) == {"shop_data@node1"}
         node = manager.logs.volumes

@@ -1,4 +1,4 @@
-"""The leader has volumes backed up as their services say, and old snapshots go."""
+"""Tests of scheduled volume backups and removal of old snapshots."""
 
 from __future__ import annotations
 
@@ -34,7 +34,7 @@ MAKING_SECONDS = 600
 
 
 class SlowNode:
-    """Takes ten minutes for each backup; those of `broken` fail, as their command does."""
+    """Fake agent that takes ten minutes per backup. Backups of the volume `broken` fail in their pre-backup command."""
 
     broken = "shop_mail"
 
@@ -70,7 +70,7 @@ def a_service(name: str, schedule: str) -> ServiceSpec:
     return ServiceSpec(name=name, task=task, settings=ServiceSettings(backup=backup))
 
 
-def test_each_volume_has_its_backups_and_the_repository_is_tidied_up_while_nobody_else_uses_it() -> None:
+def test_scheduled_backups_run_and_old_snapshots_are_removed_only_while_the_target_is_idle() -> None:
     async def story(manager: LiveManager) -> None:
         await manager.submit(RaiseLevel(level=FEATURE_LEVEL))
         registration = manager.registration()

@@ -1,4 +1,4 @@
-"""When a volume is due for a backup, and what is said of it before the first one."""
+"""Tests of backup due times, warnings and problems."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ def a_copy(since: int = MONDAY, **backup: object) -> Volume:
     return Volume(name="shop_data", node_id="node1", since=Instant(since), backup=known)
 
 
-def test_a_backup_is_due_at_the_first_time_after_the_last_one_however_long_nobody_was_there() -> None:
+def test_backup_is_due_at_the_first_scheduled_time_after_the_last_backup() -> None:
     assert due_at(a_copy(), AT_THREE) == MONDAY + 3 * HOUR
     assert due_at(a_copy(0), AT_THREE) is None, "nothing was written yet"
     made = MONDAY + 3 * HOUR + MINUTE
@@ -31,7 +31,7 @@ def test_a_backup_is_due_at_the_first_time_after_the_last_one_however_long_nobod
     assert due_at(a_copy(at=after_a_week, snapshot="b"), AT_THREE) == MONDAY + 8 * DAY + 3 * HOUR, "one backup, and not seven"
 
 
-def test_after_a_failure_it_is_tried_again_ever_more_seldom() -> None:
+def test_failed_backup_is_retried_with_increasing_delays() -> None:
     due = MONDAY + 3 * HOUR
     pauses = []
     failed = due + MINUTE
@@ -51,24 +51,24 @@ def a_shop(backup: BackupSettings = AT_THREE, *mounts: str) -> ToyCluster:
     return cluster
 
 
-def test_what_keeps_a_service_from_being_backed_up_is_said_beforehand() -> None:
+def test_obstacles_to_scheduled_backups_produce_warnings() -> None:
     cluster = a_shop(AT_THREE, "shop_data")
     assert [one.message for one in backup_warnings(cluster.view, "shop")] == [
-        "shop_web is to be backed up to the target nas, and there is no such target",
-        "shop_web can't be backed up on host1: no restic",
+        "shop_web is set to be backed up to the target nas, which does not exist",
+        "shop_web can't be backed up on host1: restic is not installed",
     ]
     target = BackupTarget(name="nas", location="/nas", sealed=b"", created_at=Instant(1))
     cluster.put(replace(cluster.view.cluster, backup_targets=(target,)))
     cluster.describe_node(1, features=(MAKES_BACKUPS,))
     assert list(backup_warnings(cluster.view, "shop")) == []
-    assert [one.message for one in backup_warnings(a_shop().view, "shop")] == ["shop_web has backups, but no volume"]
+    assert [one.message for one in backup_warnings(a_shop().view, "shop")] == ["shop_web has a backup schedule but no volume"]
 
 
-def test_a_failed_backup_is_a_problem_until_there_is_a_good_one() -> None:
+def test_failed_backup_is_a_problem_until_one_succeeds() -> None:
     cluster = a_shop(AT_THREE, "shop_data")
     ((copy, service, _),) = scheduled(cluster.view)
     assert (copy.name, service.name) == ("shop_data", "shop_web")
     assert list(backup_problems(cluster.view)) == []
     cluster.put(replace(copy, backup=VolumeBackup(target="nas", failed_at=Instant(9), error="no route to host")))
     (problem,) = backup_problems(cluster.view)
-    assert (problem.level, problem.why) == ("act", "no route to host; there is no good one")
+    assert (problem.level, problem.why) == ("act", "no route to host; no backup has succeeded yet")

@@ -1,4 +1,4 @@
-"""Which volumes are brought back from their backups when their node is lost, and where to."""
+"""Tests of which volumes are restored automatically after their node is lost, and on which node."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from tests.support.builders.engine import NO_WAIT, TaskSpec, ToyCluster, setting
 
 
 def a_cluster(when_lost: WhenLost = WhenLost.RESTORE, *, backed_up: bool = True) -> ToyCluster:
-    """A service with two volumes whose node has just gone down."""
+    """Return a cluster with a two-volume service whose node has just gone down."""
     cluster = ToyCluster(nodes=4)
     cluster.submit(RaiseLevel(level=FEATURE_LEVEL))
     mounts = tuple(Mount(type=MountType.VOLUME, source=name, target=f"/{name}") for name in ("data", "wal"))
@@ -34,7 +34,7 @@ def a_cluster(when_lost: WhenLost = WhenLost.RESTORE, *, backed_up: bool = True)
     return cluster
 
 
-def test_all_volumes_of_a_service_come_back_together_once_nobody_expects_the_node_any_more() -> None:
+def test_all_volumes_of_a_service_are_restored_together_after_the_node_is_lost() -> None:
     cluster = a_cluster()
     now = cluster.view.now
     assert list(lost(cluster.view, now)) == []
@@ -44,6 +44,6 @@ def test_all_volumes_of_a_service_come_back_together_once_nobody_expects_the_nod
     assert refuge(cluster.view, found.services) in {"node1", "node2"} - gone, "host4 doesn't suit, host3 has no restic"
 
 
-def test_without_a_backup_or_the_wish_the_service_waits() -> None:
+def test_lost_volume_is_not_restored_without_a_backup_or_opt_in() -> None:
     for cluster in (a_cluster(WhenLost.WAIT), a_cluster(backed_up=False)):
         assert list(lost(cluster.view, Instant(cluster.view.now + 60 * MINUTE))) == []
