@@ -31,6 +31,9 @@ class Metrics:
         self._failures = Counter(
             "stackd_entries_not_stored", "Decisions that could not be stored, by error code.", ["code"], registry=self._registry
         )
+        self._controller_failures = Counter(
+            "stackd_controller_failures", "Failed runs of the leader's controllers.", ["controller"], registry=self._registry
+        )
         self._calls = Histogram(
             "stackd_call_seconds",
             "Duration of API calls, by method, outcome (an error code, or ok) and handling node (here or leader).",
@@ -49,6 +52,9 @@ class Metrics:
 
     def not_stored(self, code: str) -> None:
         self._failures.labels(code).inc()
+
+    def controller_failed(self, controller: str) -> None:
+        self._controller_failures.labels(controller).inc()
 
     def called(self, method: str, outcome: str, answered: str, seconds: float) -> None:
         """Record a finished RPC call (`api.rpc.metrics.CallObserver`)."""

@@ -17,7 +17,8 @@ from stackd.base.errors import Refused, Unavailable
 from stackd.daemon.options import UpOptions
 from stackd.daemon.roles.base import Bystander
 from stackd.daemon.roles.sources import Following
-from stackd.manager.control.handlers import Control, Identity
+from stackd.manager.control.build import Control
+from stackd.manager.control.handlers import Identity
 from stackd.manager.deploy.image_tags import Tags
 from stackd.manager.images.content_replicator import Contents
 from stackd.manager.manager import Manager
@@ -83,7 +84,7 @@ class ControlFactory:
             writer=manager.writer,
             keeper=keys.cluster,
             sources=following,
-            logs=manager.role,
+            session_of=manager.role.session,
             node_idle=self.node_idle,
             stop=self.stop,
             have_contents=contents.have,

@@ -106,7 +106,7 @@ def test_worker_certificate_is_denied_manager_calls_and_raft_connections() -> No
         assert await manager.call(shown, "BecomeManager", BecomeManagerRequest(address="10.0.0.9:2377")) == "api.access.denied"
         assert await manager.call(shown, "JoinToken", JoinTokenRequest(role=Role.MANAGER)) == "api.access.denied"
         assert await manager.call(shown, "UpdateNode", promote) == "api.access.denied"
-        assert "no manager's certificate" in await manager.raft_refusal(shown, worker.node_id)
+        assert "does not have a manager certificate" in await manager.raft_refusal(shown, worker.node_id)
         assert any(f"refused: who=node:{worker.node_id}" in line for line in manager.log.lines)
 
     attack(story)
@@ -127,7 +127,7 @@ def test_agent_session_is_rejected_if_it_claims_another_node_id() -> None:
     async def story(manager: Attacked) -> None:
         worker = await manager.hosts.join(Role.WORKER)
         said = await session_refusal(manager, manager.material(worker), manager.host.node_id)
-        assert said == f"node {worker.node_id} says that it is {manager.host.node_id}"
+        assert said == f"node {worker.node_id} claims to be node {manager.host.node_id}"
 
     attack(story)
 
@@ -161,7 +161,7 @@ def test_raft_rejects_the_old_certificate_of_a_demoted_manager() -> None:
         manager.raft.connected.clear()
         await writer.submit(UpdateNode(id=second.node_id, role=Role.WORKER, principal=ANN.principal))
         await hosts.until(lambda: hosts.voters_of(manager.host) == {manager.host.node_id})
-        assert "any more" in await manager.raft_refusal(old, second.node_id)
+        assert "no longer a manager" in await manager.raft_refusal(old, second.node_id)
         assert await manager.call(old, "Info", Empty(), ANN) == "api.access.denied"
 
     attack(story)

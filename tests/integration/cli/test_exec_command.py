@@ -74,7 +74,7 @@ def test_a_command_has_its_input_its_outputs_and_its_exit_code() -> None:
         assert (missing.code, "not found in $PATH" in missing.err) == (127, True)
         assert "error[service.unknown]" in (await host.run("shop_db", "ls")).err
         told = [event for event in host.manager.view.events.values() if event.kind == "task.command"]
-        assert (told[0].subject, told[0].message, told[0].principal) == ("shop_web.1", "sh is run in it", ANN.principal)
+        assert (told[0].subject, told[0].message, told[0].principal) == ("shop_web.1", "exec of sh", ANN.principal)
 
     beside(story)
 

@@ -56,7 +56,7 @@ def test_source_changed_on_a_follower_applies_at_once_but_prunes_only_after_appr
     for node in cluster.nodes:
         page = node.cli("status").out
         assert "held back: the removal of shop" in page
-        assert "main leads to another place than before, which lacks shop" in page
+        assert "main points to a new location, which lacks shop" in page
 
     leader = cluster.leader()
     leader.kill()
@@ -82,5 +82,5 @@ def test_directory_source_is_read_only_by_the_manager_that_configured_it(cluster
     cluster.eventually(lambda: cluster.leader().status().sources[0].standing == "error", "the leader reports the source error")
     done = cluster.leader().cli("sync")
     assert done.code == 1
-    assert f"the directory {owner.source} belongs to {owner.name}, which doesn't lead" in done.err
+    assert f"{owner.source}: it is on {owner.name}, which is not the leader" in done.err
     assert running(cluster) == before

@@ -114,7 +114,7 @@ def test_database_volume_is_backed_up_under_writes_then_restored_and_moved(clust
     (manager.home / "db.yaml").write_text(json.dumps(DATABASE))
     done = manager.cli("apply", "-f", manager.home / "db.yaml")
     assert done.code == 0, f"{done.err}\n{cluster.report()}"
-    assert "there is no such target" in done.err
+    assert "which does not exist" in done.err
     home = home_of(cluster)
     (manager.home / "secrets.env").write_text("RESTIC_PASSWORD='a b'\n")
     add = ("backup", "target", "add", "nas", tmp_path / "nas", "--credentials", manager.home / "secrets.env")

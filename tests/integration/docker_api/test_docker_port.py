@@ -87,7 +87,7 @@ def test_docker_tls_port_enforces_user_roles(tmp_path: Path) -> None:
                 assert "has the role deployer" in (await docker(bound, deployer, "ps")).err
                 assert "there" in (await docker(bound, admin, "ps")).out
                 await manager.submit(RemoveUser(name="cat", principal=SYSTEM))
-                assert "there is no user cat" in (await docker(bound, admin, "ps")).err
+                assert "user cat does not exist" in (await docker(bound, admin, "ps")).err
                 (viewer / "cert.pem").unlink()
                 assert (await docker(bound, viewer, "service", "ls")).code == 1
 

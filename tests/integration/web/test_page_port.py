@@ -124,7 +124,7 @@ def test_an_invitation_lets_one_phone_in_as_a_user_whose_role_holds() -> None:
 
         await manager.submit(RemoveUser(name="ben", principal=SYSTEM))
         status, text = await other.ask("GET", f"{other.home}why?name=shop_web")
-        assert (status, "there is no user ben" in text) == (409, True)
+        assert (status, "user ben does not exist" in text) == (409, True)
 
     on_a_manager(f"0.0.0.0:{free_port()}", story)
 

@@ -88,7 +88,7 @@ def test_what_a_manager_without_problems_says_is_shown_all_the_same(stackd: Stac
     )
     stackd.control.state = a_status(sources=(source,), stacks=())
     out = stackd("status").out
-    assert "problem[spec.key.unknown]: source main can't be followed: stack.yaml has 1 error" in out
+    assert "problem[spec.key.unknown]: source main cannot be synced: stack.yaml has 1 error" in out
     assert "warning: source main: x has no effect" in out
     assert "problem: source main no longer has blog, wiki: the removal is held back" in out
     assert "stackd sync main --approve-prune" in out
@@ -101,9 +101,7 @@ def test_held_back_is_said_at_the_top_and_in_the_row_of_the_source(stackd: Stack
     head, note, sources, _ = stackd("status").out.split("\n\n")
     assert "Sync       out-of-sync (held back: the removal of blog)\n" in head
     assert "held back" in sources
-    assert note.startswith(
-        "problem: source main leads to another place than before, which lacks blog: the removal is held back"
-    )
+    assert note.startswith("problem: source main points to a new location, which lacks blog: the removal is held back")
 
 
 def test_sync_asks_for_one_source_and_shows_the_result(stackd: Stackd) -> None:
