@@ -1,34 +1,34 @@
-"""What the kernel remembers of UDP clients: where the first datagram of one went, all that follow go, for as long as they come.
+"""Deletion of stale UDP entries from the conntrack table.
 
-So when an endpoint is gone, or has come where nobody was, what leads elsewhere has to be forgotten. TCP needs none of this: its
-connections end. Formats: linux/netfilter/nfnetlink_conntrack.h; attributes have the numbers that they have there.
+conntrack sends all datagrams of a flow to the destination of its first one, for as long as the client keeps sending. So entries
+must be deleted when an endpoint goes away, or appears on a port that had none. TCP needs no such cleanup, because connections
+end. The table can be large, so its dump is parsed here (linux/netfilter/nfnetlink_conntrack.h, docs/design/020-netlink.md).
 """
 
 from __future__ import annotations
 
 import socket
-import struct
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
+from contextlib import suppress
 from pathlib import Path
 from typing import NamedTuple
 
-from stackd.net.kernel.netlink import Netlink, attribute, message, read_attributes
+from stackd.net.kernel.codec import ACK, DUMP, HEADER_BYTES, NESTED, encode, raw_attribute, raw_message, split_attributes
+from stackd.net.kernel.netlink import NETLINK_NETFILTER, NetlinkSocket
 
-_NETLINK_NETFILTER, _SUBSYSTEM = 12, 1
-_GET, _DELETE = (_SUBSYSTEM << 8 | number for number in (1, 2))
-_ORIGINAL, _REPLY = 1, 2
-_IP, _PROTOCOL = 1, 2
-_V4_SOURCE, _V4_DESTINATION = 1, 2
-_PROTOCOL_NUMBER, _DESTINATION_PORT = 1, 3
-_NESTED = 0x8000
-_REQUEST, _ACKNOWLEDGED = 0x1, 0x4
+_CT_DELETE = 0x102
+_CTA_TUPLE_ORIG, _CTA_TUPLE_REPLY = 1, 2
+_CTA_TUPLE_IP, _CTA_TUPLE_PROTO = 1, 2
+_CTA_IP_V4_SRC, _CTA_IP_V4_DST = 1, 2
+_CTA_PROTO_NUM, _CTA_PROTO_DST_PORT = 1, 3
+_IPV4 = {"nfgen_family": socket.AF_INET}
+
 LOOPBACKS = ("7F", "00000000000000000000000001000000")
-"""How addresses of the loopback end in the tables of /proc/net: 127.0.0.0/8, also as IPv6, and ::1."""
-_IPV4 = struct.pack("!BBH", socket.AF_INET, 0, 0)
+"""Suffixes of loopback addresses in the tables of /proc/net: 127.0.0.0/8 (also IPv4-mapped), and ::1."""
 
 
 class Flow(NamedTuple):
-    """What one client sends: to which address and port, and who answers."""
+    """A UDP conntrack entry: the address and port that the client sends to, and the address that replies after NAT."""
 
     address: str
     port: int
@@ -36,29 +36,34 @@ class Flow(NamedTuple):
 
 
 def forget_flows(is_stale: Callable[[Flow], bool]) -> int:
-    """Forget those UDP flows, so that their next datagram is led anew; how many they were. Raises OSError where the kernel
-    doesn't tell."""
-    with _Tracking() as tracking:
-        stale = [original for flow, original in tracking.flows() if is_stale(flow)]
-        return sum(tracking.forget(original) for original in stale)
+    """Delete the UDP entries that `is_stale` selects, so that their next datagram passes the NAT rules again.
+
+    Return the number of deleted entries. Raises OSError if conntrack isn't available over netlink."""
+    deleted = 0
+    with NetlinkSocket(NETLINK_NETFILTER) as netlink:
+        for message in netlink.dump(encode("IPCTNL_MSG_CT_GET", DUMP, _IPV4)):
+            if (flow := _parse_udp_flow(message)) and is_stale(flow):
+                with suppress(FileNotFoundError):  # the entry has expired since the dump
+                    netlink.send_batch(_delete_request(message))
+                    deleted += 1
+    return deleted
 
 
 def has_flows() -> bool:
-    """Whether the kernel follows any connection of this network namespace. It knows that at once, while to look through the
-    table of all takes milliseconds."""
+    """Return True if this network namespace may have conntrack entries. Reads a counter; a dump would take milliseconds."""
     count = Path("/proc/sys/net/netfilter/nf_conntrack_count")
     return not count.exists() or count.read_text().strip() != "0"
 
 
 def has_senders() -> bool:
-    """Whether a program here has a UDP socket with which it may send to others."""
+    """Return True if this network namespace has a UDP socket that isn't bound to a loopback address."""
     tables = (Path("/proc/thread-self/net", name) for name in ("udp", "udp6"))
     rows = (line.split() for table in tables if table.exists() for line in table.read_text().splitlines()[1:])
     return any(not row[1].partition(":")[0].endswith(LOOPBACKS) for row in rows)
 
 
 def is_local(address: str) -> bool:
-    """Whether it is an address of this host."""
+    """Return True if `address` is an IPv4 address of this host."""
     with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as probe:
         try:
             probe.bind((address, 0))
@@ -67,30 +72,25 @@ def is_local(address: str) -> bool:
     return True
 
 
-class _Tracking(Netlink):
-    """The kernel's connection tracking."""
+def _parse_udp_flow(message: bytes) -> Flow | None:
+    """Return the flow of a conntrack entry, or None if the entry isn't for UDP."""
+    entry = split_attributes(message, HEADER_BYTES + 4)
+    if _CTA_TUPLE_ORIG not in entry or _CTA_TUPLE_REPLY not in entry:
+        return None
+    original = split_attributes(entry[_CTA_TUPLE_ORIG])
+    protocol = split_attributes(original[_CTA_TUPLE_PROTO])
+    if protocol[_CTA_PROTO_NUM][0] != socket.IPPROTO_UDP:
+        return None
+    destination = split_attributes(original[_CTA_TUPLE_IP])[_CTA_IP_V4_DST]
+    source = split_attributes(split_attributes(entry[_CTA_TUPLE_REPLY])[_CTA_TUPLE_IP])[_CTA_IP_V4_SRC]
+    return Flow(socket.inet_ntoa(destination), int.from_bytes(protocol[_CTA_PROTO_DST_PORT]), socket.inet_ntoa(source))
 
-    def __init__(self) -> None:
-        super().__init__(_NETLINK_NETFILTER)
 
-    def flows(self) -> Iterator[tuple[Flow, bytes]]:
-        """Each UDP flow, and what the kernel knows it by."""
-        for body in list(self._dump(_GET, _IPV4)):
-            known = dict(read_attributes(body[4:]))
-            if _ORIGINAL not in known or _REPLY not in known:
-                continue
-            there, back = dict(read_attributes(known[_ORIGINAL])), dict(read_attributes(known[_REPLY]))
-            protocol = dict(read_attributes(there[_PROTOCOL]))
-            if protocol[_PROTOCOL_NUMBER][0] != socket.IPPROTO_UDP:
-                continue
-            to, source = dict(read_attributes(there[_IP]))[_V4_DESTINATION], dict(read_attributes(back[_IP]))[_V4_SOURCE]
-            port = int.from_bytes(protocol[_DESTINATION_PORT])
-            yield Flow(socket.inet_ntoa(to), port, socket.inet_ntoa(source)), known[_ORIGINAL]
+def _delete_request(message: bytes) -> bytes:
+    """Return the request that deletes a dumped entry.
 
-    def forget(self, original: bytes) -> bool:
-        """False if it was over by itself."""
-        try:
-            self._request(message(_DELETE, _REQUEST | _ACKNOWLEDGED, _IPV4 + attribute(_ORIGINAL | _NESTED, original)))
-        except FileNotFoundError:
-            return False
-        return True
+    The original tuple is copied unparsed. It may include a conntrack zone, which pyroute2 can't encode."""
+    original = split_attributes(message, HEADER_BYTES + 4)[_CTA_TUPLE_ORIG]
+    return raw_message(
+        _CT_DELETE, ACK, message[HEADER_BYTES : HEADER_BYTES + 4] + raw_attribute(_CTA_TUPLE_ORIG | NESTED, original)
+    )

@@ -1,124 +1,86 @@
-"""The way out for tasks where no nftables are installed: one rule of the kernel, in the messages that it takes itself.
+"""Outbound NAT for tasks on hosts that have neither libnftables nor `nft`: one masquerade rule, sent over netlink.
 
-With nftables the same rule is part of a larger table (see ports.py), which takes this one's place once they are there. Errors
-are OSError with the kernel's errno. Formats: linux/netfilter/nfnetlink.h, linux/netfilter/nf_tables.h; attributes have the
-numbers that they have there.
+Where nftables is installed, the same rule is part of the table in `ports/rules.py`, which replaces this one. Errors are raised
+as OSError with the kernel's errno.
 """
 
 from __future__ import annotations
 
-import os
 import socket
-import struct
 from ipaddress import IPv4Network
 
-from stackd.net.kernel.netlink import attribute, message
+from stackd.net.kernel.codec import ACK, APPEND, CREATE, REQUEST, encode, nested
+from stackd.net.kernel.netlink import NETLINK_NETFILTER, NetlinkSocket
 
-_NETLINK_NETFILTER, _SUBSYSTEM = 12, 10
-_BATCH_BEGIN, _BATCH_END = 0x10, 0x11
-_NEWTABLE, _DELTABLE, _NEWCHAIN, _NEWRULE = (_SUBSYSTEM << 8 | number for number in (0, 2, 3, 6))
-_REQUEST, _ACK, _CREATE, _APPEND = 0x1, 0x4, 0x400, 0x800
+_IPV4 = {"nfgen_family": socket.AF_INET}
+_NFTABLES = {"res_id": 10}
 _POSTROUTING, _PRIORITY_SRCNAT = 4, 100
-_NETWORK_HEADER, _SOURCE_AT, _ADDRESS_BYTES = 1, 12, 4
+_NETWORK_HEADER, _SOURCE_OFFSET, _ADDRESS_BYTES = 1, 12, 4
 _OIFNAME, _NAME_BYTES = 7, 16
 _EQUAL, _NOT_EQUAL = 0, 1
 _REGISTER = 1
-_NESTED = 0x8000
-_RECEIVE_BYTES = 4096
 
 
 def load(table: str, subnet: IPv4Network) -> None:
-    """Replace `table` by one with this rule alone: what leaves `subnet` for other interfaces than the bridge that the table is
-    named after gets the host's address."""
-    _transact(*_drop(table), *_masquerade(table, subnet))
+    """Replace `table` with one rule: masquerade packets from `subnet` unless they leave by the bridge named `table`."""
+    _commit(*_drop(table), *_masquerade(table, subnet))
 
 
 def drop(table: str) -> None:
-    """Remove a table with all that is in it, also if there is none."""
-    _transact(*_drop(table))
+    """Delete a table with its contents, if it exists."""
+    _commit(*_drop(table))
 
 
 def works() -> bool:
-    """Whether the kernel takes such a rule from us. Nothing of the trial is ever seen: it is one transaction."""
+    """Return True if the kernel accepts the masquerade rule. The probe adds and deletes it in one transaction."""
     name = "stackd-trial"
     try:
-        _transact(*_masquerade(name, IPv4Network("192.0.2.0/24")), *_drop(name))
+        _commit(*_masquerade(name, IPv4Network("192.0.2.0/24")), *_drop(name))
     except OSError:
         return False
     return True
 
 
 def _drop(table: str) -> tuple[bytes, bytes]:
-    """The first makes the second succeed."""
-    name = _text(1, table)
-    return _change(_NEWTABLE, name, _CREATE), _change(_DELTABLE, name)
+    """Return the messages that delete a table. It is added first, so that the deletion can't fail."""
+    return _add_table(table), encode("NFT_MSG_DELTABLE", ACK, _IPV4, NFTA_TABLE_NAME=table)
+
+
+def _add_table(table: str) -> bytes:
+    return encode("NFT_MSG_NEWTABLE", CREATE, _IPV4, NFTA_TABLE_NAME=table)
 
 
 def _masquerade(table: str, subnet: IPv4Network) -> tuple[bytes, bytes, bytes]:
-    hook = _number(1, _POSTROUTING) + _number(2, _PRIORITY_SRCNAT)
-    chain = _text(1, table) + _text(3, "postrouting") + _nested(4, hook) + _text(7, "nat")
-    mask = subnet.netmask.packed
-    expressions = (
-        _expression(
-            "payload", _number(1, _REGISTER), _number(2, _NETWORK_HEADER), _number(3, _SOURCE_AT), _number(4, _ADDRESS_BYTES)
-        ),
-        _expression(
-            "bitwise",
-            _number(1, _REGISTER),
-            _number(2, _REGISTER),
-            _number(3, _ADDRESS_BYTES),
-            _value(4, mask),
-            _value(5, bytes(_ADDRESS_BYTES)),
-        ),
+    hook = nested(NFTA_HOOK_HOOKNUM=_POSTROUTING, NFTA_HOOK_PRIORITY=_PRIORITY_SRCNAT)
+    chain = {"NFTA_CHAIN_TABLE": table, "NFTA_CHAIN_NAME": "postrouting", "NFTA_CHAIN_HOOK": hook, "NFTA_CHAIN_TYPE": "nat"}
+    mask, zero = nested(NFTA_DATA_VALUE=subnet.netmask.packed), nested(NFTA_DATA_VALUE=bytes(_ADDRESS_BYTES))
+    expressions = [
+        _expression("payload", dreg=_REGISTER, base=_NETWORK_HEADER, offset=_SOURCE_OFFSET, len=_ADDRESS_BYTES),
+        _expression("bitwise", sreg=_REGISTER, dreg=_REGISTER, len=_ADDRESS_BYTES, mask=mask, xor=zero),
         _compare(_EQUAL, subnet.network_address.packed),
-        _expression("meta", _number(1, _REGISTER), _number(2, _OIFNAME)),
+        _expression("meta", dreg=_REGISTER, key=_OIFNAME),
         _compare(_NOT_EQUAL, table.encode().ljust(_NAME_BYTES, b"\0")),
         _expression("masq"),
-    )
-    rule = _text(1, table) + _text(2, "postrouting") + _nested(4, b"".join(expressions))
+    ]
+    rule = {"NFTA_RULE_TABLE": table, "NFTA_RULE_CHAIN": "postrouting", "NFTA_RULE_EXPRESSIONS": expressions}
     return (
-        _change(_NEWTABLE, _text(1, table), _CREATE),
-        _change(_NEWCHAIN, chain, _CREATE),
-        _change(_NEWRULE, rule, _CREATE | _APPEND),
+        _add_table(table),
+        encode("NFT_MSG_NEWCHAIN", CREATE, _IPV4, **chain),
+        encode("NFT_MSG_NEWRULE", APPEND, _IPV4, **rule),
     )
 
 
-def _compare(how: int, value: bytes) -> bytes:
-    return _expression("cmp", _number(1, _REGISTER), _number(2, how), _value(3, value))
+def _compare(operator: int, value: bytes) -> dict[str, object]:
+    return _expression("cmp", sreg=_REGISTER, op=operator, data=nested(NFTA_DATA_VALUE=value))
 
 
-def _expression(name: str, *attributes: bytes) -> bytes:
-    return _nested(1, _text(1, name) + _nested(2, b"".join(attributes)))
+def _expression(name: str, **attributes: object) -> dict[str, object]:
+    data = nested(**{f"NFTA_{name}_{key}".upper(): value for key, value in attributes.items()})
+    return nested(NFTA_EXPR_NAME=name, NFTA_EXPR_DATA=data)
 
 
-def _transact(*changes: bytes) -> None:
-    """All of `changes` or nothing."""
-    batch = struct.pack("!BBH", socket.AF_UNSPEC, 0, _SUBSYSTEM)
-    with socket.socket(socket.AF_NETLINK, socket.SOCK_RAW, _NETLINK_NETFILTER) as kernel:
-        kernel.bind((0, 0))
-        kernel.send(message(_BATCH_BEGIN, _REQUEST, batch) + b"".join(changes) + message(_BATCH_END, _REQUEST, batch))
-        for _ in changes:
-            code = -struct.unpack_from("=i", kernel.recv(_RECEIVE_BYTES), 16)[0]
-            if code:
-                raise OSError(code, os.strerror(code), "nf_tables")
-
-
-def _change(kind: int, body: bytes, flags: int = 0) -> bytes:
-    return message(kind, _REQUEST | _ACK | flags, struct.pack("!BBH", socket.AF_INET, 0, 0) + body)
-
-
-def _text(kind: int, value: str) -> bytes:
-    return attribute(kind, value.encode() + b"\0")
-
-
-def _number(kind: int, value: int) -> bytes:
-    return attribute(kind, struct.pack("!I", value))
-
-
-def _nested(kind: int, data: bytes) -> bytes:
-    return attribute(kind | _NESTED, data)
-
-
-def _value(kind: int, data: bytes) -> bytes:
-    """A constant of an expression."""
-    return _nested(kind, attribute(1, data))
+def _commit(*changes: bytes) -> None:
+    """Apply `changes` in one transaction."""
+    begin, end = (encode(kind, REQUEST, _NFTABLES) for kind in ("NFNL_MSG_BATCH_BEGIN", "NFNL_MSG_BATCH_END"))
+    with NetlinkSocket(NETLINK_NETFILTER) as netlink:
+        netlink.send_batch(b"".join((begin, *changes, end)))

@@ -1,47 +1,58 @@
-"""The few rtnetlink messages that endpoints need, written out: a request costs about a millisecond and no memory.
+"""Netlink sockets, and the rtnetlink operations on links, addresses, routes and policy rules.
 
-One `Netlink` is a socket in one network namespace, the caller's or (`Netlink.inside`) another one, and stays there
-whatever thread uses it. Not a general library: what isn't needed isn't here. Errors are OSError with the kernel's errno.
-Formats: rtnetlink(7), linux/if_link.h, linux/rtnetlink.h.
+A socket belongs to the network namespace in which it was opened, whichever thread uses it. Errors are raised as OSError with
+the kernel's errno. pyroute2 encodes the requests. The dumps of links, addresses and routes are parsed here, because every
+reconcile reads them for every task (docs/design/020-netlink.md). Formats: rtnetlink(7), linux/if_link.h, linux/rtnetlink.h.
 """
 
 from __future__ import annotations
 
 import errno
+import fcntl
 import os
 import socket
 import struct
-from collections.abc import Iterator
+import sys
+from collections.abc import Container, Iterator, Mapping
+from contextlib import suppress
 from dataclasses import dataclass, field
+from functools import cache
 from ipaddress import IPv4Address, IPv4Interface, IPv4Network, IPv6Interface, IPv6Network
-from types import TracebackType
 from typing import Self
 
 from stackd.net.kernel import namespaces
+from stackd.net.kernel.codec import (
+    ACK,
+    CREATE_NEW,
+    CREATE_OR_REPLACE,
+    DUMP,
+    HEADER_BYTES,
+    decode,
+    encode,
+    nested,
+    split_attributes,
+    split_messages,
+)
 
-_ERROR, _DONE = 2, 3
-_NEWLINK, _DELLINK, _GETLINK = 16, 17, 18
-_NEWADDR, _GETADDR, _NEWROUTE, _GETROUTE = 20, 22, 24, 26
-_REQUEST, _ACK, _DUMP, _CREATE_NEW = 0x1, 0x5, 0x301, 0x605
-_IFF_UP = 1
-_IFLA_ADDRESS, _IFLA_IFNAME, _IFLA_MTU, _IFLA_MASTER = 1, 3, 4, 10
-_IFLA_LINKINFO, _IFLA_IFALIAS, _IFLA_NET_NS_FD, _IFLA_EXT_MASK = 18, 20, 28, 29
-_IFLA_SENDING_QUEUES, _IFLA_RECEIVING_QUEUES = 31, 32
-_SKIP_STATS = 8
-_INFO_KIND, _INFO_DATA, _VETH_PEER = 1, 2, 1
+NETLINK_NETFILTER = 12
+
+_NLMSG_ERROR, _NLMSG_DONE = 2, 3
+_SIOCGIFINDEX = 0x8933
+_IFF_UP, _IFA_F_NODAD, _RTNH_F_ONLINK, _RTEXT_FILTER_SKIP_STATS = 1, 2, 4, 8
+_IFLA_IFNAME, _IFLA_MASTER, _IFLA_IFALIAS = 3, 10, 20
 _IFA_ADDRESS, _IFA_LOCAL = 1, 2
-_IFA_F_NODAD = 2
-_RTA_DST, _RTA_OIF, _RTA_GATEWAY, _RTA_PREFSRC = 1, 4, 5, 7
-_RT_TABLE_MAIN, _RTPROT_KERNEL, _RTPROT_STATIC, _RTN_UNICAST = 254, 2, 4, 1
+_RTA_DST, _RTA_OIF, _RTA_GATEWAY, _RTA_TABLE = 1, 4, 5, 15
+_RT_TABLE_MAIN, _RTPROT_KERNEL, _RTPROT_STATIC, _RTN_UNICAST, _FR_ACT_TO_TBL = 254, 2, 4, 1, 1
 _RT_SCOPE_UNIVERSE, _RT_SCOPE_LINK = 0, 253
-_NESTED = 0x8000
-_TYPE_MASK = 0x3FFF
-_RECEIVE_BYTES = 1 << 18
+_RECEIVE_BYTES = 1 << 16
+
+_UP = {"flags": _IFF_UP, "change": _IFF_UP}
+_STATIC_ROUTE = {"family": socket.AF_INET, "proto": _RTPROT_STATIC, "type": _RTN_UNICAST}
 
 
 @dataclass(frozen=True, slots=True)
 class Link:
-    """An interface; `master` is the index of the bridge it belongs to, 0 for none. One that is up is still the same."""
+    """A network interface. `master` is the index of its bridge, or 0. Comparisons ignore `is_up`."""
 
     index: int
     name: str
@@ -50,8 +61,8 @@ class Link:
     is_up: bool = field(default=False, compare=False)
 
 
-class Netlink:
-    """A routing socket. Not for use by two threads at once."""
+class NetlinkSocket:
+    """A blocking netlink socket of any protocol. Not thread-safe."""
 
     def __init__(self, protocol: int = socket.NETLINK_ROUTE) -> None:
         self._socket = socket.socket(socket.AF_NETLINK, socket.SOCK_RAW, protocol)
@@ -59,209 +70,202 @@ class Netlink:
 
     @classmethod
     def inside(cls, namespace: str) -> Self:
-        """A socket in the network namespace that the file `namespace` stands for."""
+        """Open a socket in the network namespace at the path `namespace`."""
         return namespaces.inside(namespace, cls)
 
     def __enter__(self) -> Self:
         return self
 
-    def __exit__(self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None) -> None:
+    def __exit__(self, *_: object) -> None:
         self.close()
 
     def close(self) -> None:
         self._socket.close()
 
-    def links(self) -> list[Link]:
-        """Every interface of the namespace."""
-        found = []
-        for body in self._dump(_GETLINK, _link_header() + attribute(_IFLA_EXT_MASK, struct.pack("=I", _SKIP_STATS))):
-            attributes = dict(read_attributes(body[16:]))
-            found.append(
-                Link(
-                    index=struct.unpack_from("=i", body, 4)[0],
-                    name=_text(attributes.get(_IFLA_IFNAME, b"")),
-                    master=struct.unpack("=I", attributes[_IFLA_MASTER])[0] if _IFLA_MASTER in attributes else 0,
-                    alias=_text(attributes.get(_IFLA_IFALIAS, b"")),
-                    is_up=bool(struct.unpack_from("=I", body, 8)[0] & _IFF_UP),
-                )
-            )
-        return found
+    def request(self, kind: str, flags: int, fields: Mapping[str, object], **attributes: object) -> None:
+        """Send one change, with the arguments of `codec.encode`, and check its acknowledgement."""
+        self.send_batch(encode(kind, flags, fields, **attributes))
 
-    def routes(self) -> list[IPv4Network]:
-        """The destinations of all IPv4 routes but the default one."""
-        found = []
-        for body in self._dump(_GETROUTE, struct.pack("=BBBBBBBBI", socket.AF_INET, 0, 0, 0, 0, 0, 0, 0, 0)):
-            destination = dict(read_attributes(body[12:])).get(_RTA_DST)
-            if destination:
-                found.append(IPv4Network((destination, body[1])))
-        return found
+    def send_batch(self, batch: bytes, *, ignore: Container[int] = ()) -> None:
+        """Send encoded changes, and raise the first error whose errno isn't in `ignore`.
+
+        The kernel processes the batch during the send, so all acknowledgements are queued when that returns."""
+        self._socket.send(batch)
+        codes = []
+        with suppress(BlockingIOError):
+            while data := self._socket.recv(_RECEIVE_BYTES, socket.MSG_DONTWAIT):
+                codes += [_errno(message) for kind, message in split_messages(data) if kind == _NLMSG_ERROR]
+        for code in codes or [errno.EPROTO]:
+            if code and code not in ignore:
+                raise OSError(code, os.strerror(code))
+
+    def dump(self, request: bytes) -> list[bytes]:
+        """Send a dump request, and return the messages of the response with their headers."""
+        self._socket.send(request)
+        messages: list[bytes] = []
+        while True:
+            for kind, message in split_messages(self._socket.recv(_RECEIVE_BYTES)):
+                if kind == _NLMSG_ERROR and (code := _errno(message)):
+                    raise OSError(code, os.strerror(code))
+                if kind in (_NLMSG_DONE, _NLMSG_ERROR):
+                    return messages
+                messages.append(message)
+
+
+class Netlink(NetlinkSocket):
+    """An rtnetlink socket. Not thread-safe."""
+
+    def links(self) -> list[Link]:
+        """Return all interfaces of the namespace."""
+        links = []
+        for message in self.dump(dump_request("RTM_GETLINK", IFLA_EXT_MASK=_RTEXT_FILTER_SKIP_STATS)):
+            index, flags = struct.unpack_from("=4xiI", message, HEADER_BYTES)
+            attributes = split_attributes(message, HEADER_BYTES + 16)
+            name, alias = (_text(attributes.get(kind, b"")) for kind in (_IFLA_IFNAME, _IFLA_IFALIAS))
+            links.append(Link(index, name, _number(attributes.get(_IFLA_MASTER, b"")), alias, bool(flags & _IFF_UP)))
+        return links
 
     def addresses(self) -> list[tuple[int, IPv4Interface | IPv6Interface]]:
-        """Every address, with the index of its interface."""
-        found: list[tuple[int, IPv4Interface | IPv6Interface]] = []
-        for body in self._dump(_GETADDR, struct.pack("=BBBBi", socket.AF_UNSPEC, 0, 0, 0, 0)):
-            family, prefix, _, _, index = struct.unpack_from("=BBBBi", body)
-            attributes = dict(read_attributes(body[8:]))
-            packed = attributes.get(_IFA_LOCAL) or attributes[_IFA_ADDRESS]
+        """Return all addresses, each with the index of its interface."""
+        addresses: list[tuple[int, IPv4Interface | IPv6Interface]] = []
+        for message in self.dump(dump_request("RTM_GETADDR")):
+            family, prefix, index = struct.unpack_from("=BBxxi", message, HEADER_BYTES)
+            attributes = split_attributes(message, HEADER_BYTES + 8)
             kind = IPv4Interface if family == socket.AF_INET else IPv6Interface
-            found.append((index, kind((packed, prefix))))
-        return found
+            addresses.append((index, kind((attributes.get(_IFA_LOCAL) or attributes[_IFA_ADDRESS], prefix))))
+        return addresses
+
+    def routes(self) -> list[IPv4Network]:
+        """Return the destinations of all IPv4 routes except default routes."""
+        return [
+            IPv4Network((route[_RTA_DST], prefix)) for prefix, _, route in self._routes(socket.AF_INET) if _RTA_DST in route
+        ]
 
     def subnets(self) -> list[tuple[int, IPv4Network | IPv6Network]]:
-        """Every subnet that a route leads to without a gateway, with the index of the interface."""
-        found: list[tuple[int, IPv4Network | IPv6Network]] = []
-        for body in self._dump(_GETROUTE, struct.pack("=BBBBBBBBI", socket.AF_UNSPEC, 0, 0, 0, 0, 0, 0, 0, 0)):
-            family, prefix, table = body[0], body[1], body[4]
-            attributes = dict(read_attributes(body[12:]))
-            if table != _RT_TABLE_MAIN or _RTA_GATEWAY in attributes or not {_RTA_DST, _RTA_OIF} <= attributes.keys():
-                continue
-            index = struct.unpack("=i", attributes[_RTA_OIF])[0]
-            kind = IPv4Network if family == socket.AF_INET else IPv6Network
-            found.append((index, kind((attributes[_RTA_DST], prefix))))
-        return found
+        """Return the directly connected subnets of the main routing table, each with the index of its interface."""
+        return [
+            (_number(route[_RTA_OIF]), (IPv4Network if len(route[_RTA_DST]) == 4 else IPv6Network)((route[_RTA_DST], prefix)))
+            for prefix, table, route in self._routes(socket.AF_UNSPEC)
+            if table == _RT_TABLE_MAIN and _RTA_GATEWAY not in route and _RTA_DST in route and _RTA_OIF in route
+        ]
+
+    def route_tables(self) -> set[int]:
+        """Return the IDs of the routing tables that have an IPv4 route."""
+        return {table for _, table, _ in self._routes(socket.AF_INET)}
+
+    def mark_rules(self) -> set[int]:
+        """Return the firewall marks that an IPv4 policy rule sends to the routing table of the same number."""
+        rules = (decode("RTM_NEWRULE", message) for message in self.dump(dump_request("RTM_GETRULE", socket.AF_INET)))
+        return {mark for rule in rules if (mark := rule.get_attr("FRA_FWMARK")) and mark == rule.get_attr("FRA_TABLE")}
+
+    def index(self, name: str) -> int:
+        """Return the index of an interface. Raises OSError if it doesn't exist."""
+        # Like if_nametoindex(3), but in the namespace of this socket.
+        return int(struct.unpack_from("16xi", fcntl.ioctl(self._socket, _SIOCGIFINDEX, struct.pack("40s", name.encode())))[0])
+
+    def has(self, name: str) -> bool:
+        """Return True if an interface with this name exists."""
+        try:
+            return bool(self.index(name))
+        except OSError:
+            return False
+
+    def add_link(self, name: str, kind: str, data: object = None, *, up: bool = False, **attributes: object) -> None:
+        """Create an interface of a kind such as "vxlan". `data` holds the attributes that are specific to the kind."""
+        info = nested(IFLA_INFO_KIND=kind, IFLA_INFO_DATA=data)
+        self.request("RTM_NEWLINK", CREATE_NEW, _UP if up else {}, IFLA_IFNAME=name, IFLA_LINKINFO=info, **attributes)
 
     def add_bridge(self, name: str, hardware_address: bytes) -> int:
-        """Make a bridge with a fixed hardware address (a derived one would change with its members); its index."""
-        info = attribute(_INFO_KIND, b"bridge\0")
-        body = _link_header() + _name(name) + attribute(_IFLA_ADDRESS, hardware_address) + attribute(_IFLA_LINKINFO, info)
-        self._request(message(_NEWLINK, _CREATE_NEW, body))
+        """Create a bridge and return its index. The MAC address is fixed: the default one changes with the bridge's ports."""
+        self.add_link(name, "bridge", IFLA_ADDRESS=hardware_address.hex(":"))
         return self.index(name)
 
     def add_veth(self, name: str, bridge: int, peer: str, namespace: int, hardware_address: bytes, *, mtu: int = 1500) -> None:
-        """Make a pair: `name` here, up, in the bridge; `peer` in the namespace of the open file `namespace`, still down. Each
-        has one queue, which is all that such interfaces use; unasked the kernel makes one for each processor."""
-        one = struct.pack("=I", 1)
-        queues = attribute(_IFLA_SENDING_QUEUES, one) + attribute(_IFLA_RECEIVING_QUEUES, one)
-        size = attribute(_IFLA_MTU, struct.pack("=I", mtu)) + queues
-        other = (
-            _link_header()
-            + _name(peer)
-            + size
-            + attribute(_IFLA_ADDRESS, hardware_address)
-            + attribute(_IFLA_NET_NS_FD, struct.pack("=I", namespace))
-        )
-        info = attribute(_INFO_KIND, b"veth\0") + attribute(_INFO_DATA | _NESTED, attribute(_VETH_PEER, other))
-        body = (
-            _link_header(flags=_IFF_UP)
-            + _name(name)
-            + size
-            + attribute(_IFLA_MASTER, struct.pack("=I", bridge))
-            + attribute(_IFLA_LINKINFO, info)
-        )
-        self._request(message(_NEWLINK, _CREATE_NEW, body))
+        """Create a veth pair: `name` is up and in the bridge, `peer` is down, in the namespace of the descriptor `namespace`.
 
-    def set_alias(self, index: int, alias: str) -> None:
-        self._request(message(_NEWLINK, _ACK, _link_header(index) + attribute(_IFLA_IFALIAS, alias.encode())))
-
-    def set_mtu(self, index: int, mtu: int) -> None:
-        """The largest packet that an interface sends."""
-        self._request(message(_NEWLINK, _ACK, _link_header(index) + attribute(_IFLA_MTU, struct.pack("=I", mtu))))
-
-    def set_up(self, index: int) -> None:
-        self._request(message(_NEWLINK, _ACK, _link_header(index, flags=_IFF_UP)))
-
-    def join(self, index: int, bridge: int) -> None:
-        """Put an interface into a bridge, and up."""
-        header = _link_header(index, flags=_IFF_UP)
-        self._request(message(_NEWLINK, _ACK, header + attribute(_IFLA_MASTER, struct.pack("=I", bridge))))
-
-    def add_address(self, index: int, interface: IPv4Interface | IPv6Interface) -> None:
-        """An address that can be used at once: nobody is asked whether he has it too."""
-        family, flags = (socket.AF_INET, 0) if interface.version == 4 else (socket.AF_INET6, _IFA_F_NODAD)
-        header = struct.pack("=BBBBi", family, interface.network.prefixlen, flags, 0, index)
-        packed = interface.ip.packed
-        attributes = attribute(_IFA_LOCAL, packed) + attribute(_IFA_ADDRESS, packed)
-        self._request(message(_NEWADDR, _CREATE_NEW, header + attributes))
-
-    def add_subnet_route(self, index: int, interface: IPv4Interface | IPv6Interface) -> None:
-        """The route to an address's own subnet, as the kernel makes it with the address."""
-        family, scope = (socket.AF_INET, _RT_SCOPE_LINK) if interface.version == 4 else (socket.AF_INET6, _RT_SCOPE_UNIVERSE)
-        kind = (_RT_TABLE_MAIN, _RTPROT_KERNEL, scope, _RTN_UNICAST)
-        header = struct.pack("=BBBBBBBBI", family, interface.network.prefixlen, 0, 0, *kind, 0)
-        route = attribute(_RTA_DST, interface.network.network_address.packed) + attribute(_RTA_OIF, struct.pack("=i", index))
-        source = attribute(_RTA_PREFSRC, interface.ip.packed) if interface.version == 4 else b""
-        self._request(message(_NEWROUTE, _CREATE_NEW, header + route + source))
-
-    def add_default_route(self, index: int, gateway: IPv4Address) -> None:
-        kind = (_RT_TABLE_MAIN, _RTPROT_STATIC, _RT_SCOPE_UNIVERSE, _RTN_UNICAST)
-        header = struct.pack("=BBBBBBBBI", socket.AF_INET, 0, 0, 0, *kind, 0)
-        route = attribute(_RTA_GATEWAY, gateway.packed) + attribute(_RTA_OIF, struct.pack("=i", index))
-        self._request(message(_NEWROUTE, _CREATE_NEW, header + route))
+        Each end gets one queue, which is all that a veth uses; by default the kernel allocates one per CPU."""
+        sizes = {"IFLA_MTU": mtu, "IFLA_NUM_TX_QUEUES": 1, "IFLA_NUM_RX_QUEUES": 1}
+        other = nested(IFLA_IFNAME=peer, IFLA_ADDRESS=hardware_address.hex(":"), IFLA_NET_NS_FD=namespace, **sizes)
+        self.add_link(name, "veth", nested(VETH_INFO_PEER=other), up=True, IFLA_MASTER=bridge, **sizes)
 
     def delete(self, name: str) -> bool:
-        """Delete an interface (and the other end of a pair); False if there is none of that name."""
+        """Delete an interface, and its peer if it is a veth. Return False if it doesn't exist."""
         try:
-            self._request(message(_DELLINK, _ACK, _link_header() + _name(name)))
+            self.request("RTM_DELLINK", ACK, {}, IFLA_IFNAME=name)
         except OSError as error:
             if error.errno == errno.ENODEV:
                 return False
             raise
         return True
 
-    def index(self, name: str) -> int:
-        """The index of an interface of this namespace; OSError if there is none of that name."""
-        body = next(self._replies(message(_GETLINK, _REQUEST, _link_header() + _name(name))))
-        return int(struct.unpack_from("=i", body, 4)[0])
+    def set_alias(self, index: int, alias: str) -> None:
+        self.request("RTM_NEWLINK", ACK, {"index": index}, IFLA_IFALIAS=alias)
 
-    def has(self, name: str) -> bool:
-        """Whether there is an interface of this name."""
-        try:
-            return bool(self.index(name))
-        except OSError:
-            return False
+    def set_hardware_address(self, index: int, address: bytes) -> None:
+        self.request("RTM_NEWLINK", ACK, {"index": index}, IFLA_ADDRESS=address.hex(":"))
 
-    def _request(self, message: bytes) -> None:
-        for _ in self._replies(message):
-            pass
+    def set_mtu(self, index: int, mtu: int) -> None:
+        self.request("RTM_NEWLINK", ACK, {"index": index}, IFLA_MTU=mtu)
 
-    def _dump(self, kind: int, header: bytes) -> Iterator[bytes]:
-        return self._replies(message(kind, _DUMP, header))
+    def set_up(self, index: int) -> None:
+        self.request("RTM_NEWLINK", ACK, {"index": index, **_UP})
 
-    def _replies(self, message: bytes) -> Iterator[bytes]:
-        """Send one request and yield the bodies of its answers up to the acknowledgement or the end of the dump."""
-        self._socket.send(message)
-        acknowledged = bool(struct.unpack_from("=H", message, 6)[0] & 0x304)
-        while True:
-            data = self._socket.recv(_RECEIVE_BYTES)
-            at = 0
-            while at < len(data):
-                length, kind = struct.unpack_from("=IH", data, at)
-                body = data[at + 16 : at + length]
-                at += (length + 3) & ~3
-                if kind == _DONE:
-                    return
-                if kind == _ERROR:
-                    code = -struct.unpack_from("=i", body)[0]
-                    if code:
-                        raise OSError(code, os.strerror(code))
-                    return
-                yield body
-            if not acknowledged:
-                return
+    def join(self, index: int, bridge: int) -> None:
+        """Add an interface to a bridge and bring it up."""
+        self.request("RTM_NEWLINK", ACK, {"index": index, **_UP}, IFLA_MASTER=bridge)
 
+    def add_address(self, index: int, interface: IPv4Interface | IPv6Interface) -> None:
+        """Add an address that is usable at once: IPv6 duplicate address detection is skipped."""
+        family, flags = (socket.AF_INET, 0) if interface.version == 4 else (socket.AF_INET6, _IFA_F_NODAD)
+        fields = {"family": family, "prefixlen": interface.network.prefixlen, "flags": flags, "index": index}
+        self.request("RTM_NEWADDR", CREATE_NEW, fields, IFA_LOCAL=str(interface.ip), IFA_ADDRESS=str(interface.ip))
 
-def message(kind: int, flags: int, body: bytes) -> bytes:
-    return struct.pack("=IHHII", 16 + len(body), kind, flags, 1, 0) + body
+    def add_subnet_route(self, index: int, interface: IPv4Interface | IPv6Interface) -> None:
+        """Add the route to an address's own subnet, in the form that the kernel creates along with the address."""
+        is_v4, subnet = interface.version == 4, interface.network
+        family, scope = (socket.AF_INET, _RT_SCOPE_LINK) if is_v4 else (socket.AF_INET6, _RT_SCOPE_UNIVERSE)
+        fields = {"family": family, "dst_len": subnet.prefixlen, "proto": _RTPROT_KERNEL, "scope": scope, "type": _RTN_UNICAST}
+        source = str(interface.ip) if is_v4 else None
+        self.request("RTM_NEWROUTE", CREATE_NEW, fields, RTA_DST=str(subnet.network_address), RTA_OIF=index, RTA_PREFSRC=source)
 
+    def add_default_route(self, index: int, gateway: IPv4Address) -> None:
+        self.request("RTM_NEWROUTE", CREATE_NEW, _STATIC_ROUTE, RTA_GATEWAY=str(gateway), RTA_OIF=index)
 
-def _link_header(index: int = 0, *, flags: int = 0) -> bytes:
-    return struct.pack("=BxHiII", socket.AF_UNSPEC, 0, index, flags, flags)
+    def set_table_route(self, table: int, index: int, gateway: str) -> None:
+        """Set the default route of a routing table. The gateway is on-link, so it needn't be in a subnet of the interface."""
+        fields = {**_STATIC_ROUTE, "flags": _RTNH_F_ONLINK}
+        self.request("RTM_NEWROUTE", CREATE_OR_REPLACE, fields, RTA_GATEWAY=gateway, RTA_OIF=index, RTA_TABLE=table)
 
+    def add_mark_rule(self, mark: int, priority: int) -> None:
+        """Add an IPv4 policy rule that sends packets with a firewall mark to the routing table of the same number."""
+        self._change_mark_rule("RTM_NEWRULE", CREATE_NEW, mark, priority)
 
-def attribute(kind: int, data: bytes) -> bytes:
-    return struct.pack("=HH", 4 + len(data), kind) + data + b"\0" * (-len(data) % 4)
+    def delete_mark_rule(self, mark: int, priority: int) -> None:
+        self._change_mark_rule("RTM_DELRULE", ACK, mark, priority)
 
+    def _change_mark_rule(self, kind: str, flags: int, mark: int, priority: int) -> None:
+        fields = {"family": socket.AF_INET, "action": _FR_ACT_TO_TBL}
+        self.request(kind, flags, fields, FRA_PRIORITY=priority, FRA_FWMARK=mark, FRA_TABLE=mark)
 
-def _name(name: str) -> bytes:
-    return attribute(_IFLA_IFNAME, name.encode() + b"\0")
+    def _routes(self, family: int) -> Iterator[tuple[int, int, dict[int, bytes]]]:
+        """Yield the prefix length, the table and the raw attributes of each route."""
+        for message in self.dump(dump_request("RTM_GETROUTE", family)):
+            attributes = split_attributes(message, HEADER_BYTES + 12)
+            yield message[HEADER_BYTES + 1], _number(attributes.get(_RTA_TABLE, b"")), attributes
 
 
-def read_attributes(data: bytes) -> Iterator[tuple[int, bytes]]:
-    at = 0
-    while at + 4 <= len(data):
-        length, kind = struct.unpack_from("=HH", data, at)
-        yield kind & _TYPE_MASK, data[at + 4 : at + length]
-        at += max(4, (length + 3) & ~3)
+@cache
+def dump_request(kind: str, family: int = socket.AF_UNSPEC, **attributes: int) -> bytes:
+    """Return the rtnetlink request for all objects of one type and address family."""
+    return encode(kind, DUMP, {"family": family}, **attributes)
+
+
+def _errno(message: bytes) -> int:
+    return -int(struct.unpack_from("=i", message, HEADER_BYTES)[0])
+
+
+def _number(data: bytes) -> int:
+    return int.from_bytes(data, sys.byteorder)
 
 
 def _text(data: bytes) -> str:

@@ -8,31 +8,24 @@ from __future__ import annotations
 
 import ctypes
 import errno
-import os
 import shutil
-import socket
-import struct
 import subprocess
 import threading
 from collections.abc import Iterator
-from contextlib import contextmanager, suppress
+from contextlib import contextmanager
 from functools import cache
 from typing import Protocol
 
 from stackd.base.errors import StackdError
 from stackd.net.kernel import namespaces
+from stackd.net.kernel.codec import REQUEST, decode, encode
 from stackd.net.kernel.low_fds import LowDescriptors
+from stackd.net.kernel.netlink import NETLINK_NETFILTER, NetlinkSocket
 
 _LIBRARY = "libnftables.so.1"
 
-_GET_GENERATION, _NEW_GENERATION = 0xA10, 0xA0F
-"""Of the subsystem nftables (linux/netfilter/nf_tables.h)."""
-
-_NETLINK_NETFILTER = 12
+_NFT_MSG_NEWGEN = 0xA0F
 _SOL_NETLINK, _NETLINK_CAP_ACK = 270, 10
-_ERROR = 2
-_RECEIVE_BYTES = 1 << 16
-
 _NEVER = -1
 """The generation of rules before ours."""
 
@@ -69,59 +62,48 @@ def open_nft(namespace: str = "") -> Nft | None:
     return _Command(command, namespace) if command else None
 
 
-def generation(reader: socket.socket) -> int:
-    """Changes with every change of a namespace's rules, whoever makes it. `reader` is a netfilter socket there."""
-    reader.send(struct.pack("=IHHIIBBH", 20, _GET_GENERATION, 1, 1, 0, 0, 0, 0))
-    answer = reader.recv(4096)
-    if struct.unpack_from("=H", answer, 4)[0] != _NEW_GENERATION:
-        raise OSError(errno.EPROTO, "no generation of nftables")
-    return int(struct.unpack_from(">I", answer, 24)[0])
-
-
-class Vigil:
+class Vigil(NetlinkSocket):
     """Notices when somebody else changes the rules of the caller's network namespace. Raises OSError where there are none."""
 
     def __init__(self) -> None:
-        self._reader = socket.socket(socket.AF_NETLINK, socket.SOCK_RAW, _NETLINK_NETFILTER)
-        self._reader.setsockopt(_SOL_NETLINK, _NETLINK_CAP_ACK, 1)  # what it refuses isn't sent back
-        self._reader.bind((0, 0))
+        super().__init__(NETLINK_NETFILTER)
+        self._socket.setsockopt(_SOL_NETLINK, _NETLINK_CAP_ACK, 1)  # what it refuses isn't sent back
         self._known = _NEVER
 
-    def close(self) -> None:
-        self._reader.close()
+    def generation(self) -> int:
+        """Return the ruleset generation, which changes with every nftables transaction in the namespace."""
+        self._socket.send(_generation_request())
+        response = decode("NFT_MSG_GETGEN", self._socket.recv(4096))
+        if response["header"]["type"] != _NFT_MSG_NEWGEN:
+            raise OSError(errno.EPROTO, "cannot read the nftables ruleset generation")
+        return int(response.get_attr("NFTA_GEN_ID"))
 
     def load(self, batch: bytes) -> None:
         """Change rules by the kernel's own messages: all of it or nothing. Raises OSError.
 
         This socket stays, because the kernel takes 10 ms to close one after a change."""
-        self._reader.send(batch)
-        codes = list(_codes(self._reader))  # it has answered by now
-        if failed := next(filter(None, codes), 0 if codes else errno.EPROTO):
-            raise OSError(failed, os.strerror(failed))
+        self.send_batch(batch)
 
     @contextmanager
     def changing(self) -> Iterator[None]:
         """Within it we change the rules ourselves. What somebody has changed before is still noticed."""
-        undisturbed = self._known == _NEVER or self._known == generation(self._reader)
+        undisturbed = self._known == _NEVER or self._known == self.generation()
         yield
         if undisturbed:
-            self._known = generation(self._reader)
+            self._known = self.generation()
 
     def is_disturbed(self) -> bool:
         """Whether somebody has changed rules since ours were loaded, whichever."""
-        return self._known != _NEVER and self._known != generation(self._reader)
+        return self._known != _NEVER and self._known != self.generation()
 
     def settle(self) -> None:
         """All is as it should be now."""
-        self._known = generation(self._reader)
+        self._known = self.generation()
 
 
-def _codes(reader: socket.socket) -> Iterator[int]:
-    """The errors (0: none) in all answers that wait at a socket."""
-    with suppress(BlockingIOError):
-        while answers := reader.recv(_RECEIVE_BYTES, socket.MSG_DONTWAIT):
-            if struct.unpack_from("=H", answers, 4)[0] == _ERROR:
-                yield -struct.unpack_from("=i", answers, 16)[0]
+@cache
+def _generation_request() -> bytes:
+    return encode("NFT_MSG_GETGEN", REQUEST, {})
 
 
 @cache

@@ -1,40 +1,33 @@
-"""Where programs listen for TCP connections, by the kernel's table of listeners (sock_diag(7), linux/inet_diag.h).
+"""Listening TCP sockets of a network namespace, from sock_diag(7).
 
-/proc/net/tcp says it as well, but for that it looks through the connections of the whole host, which takes milliseconds.
+/proc/net/tcp has the same information, but reading it scans all connections of the host, which takes milliseconds.
 """
 
 from __future__ import annotations
 
 import socket
-import struct
-from collections.abc import Iterator
 
-from stackd.net.kernel.netlink import Netlink
+from stackd.net.kernel import namespaces
+from stackd.net.kernel.codec import DUMP, decode, encode
+from stackd.net.kernel.netlink import NetlinkSocket
 
-_NETLINK_SOCK_DIAG, _BY_FAMILY = 4, 20
-_LISTEN = 10
-
-_LOOPBACK = b"\x7f"
-_V6_LOOPBACKS = (bytes(15) + b"\1", bytes(10) + b"\xff\xff" + _LOOPBACK)
+_NETLINK_SOCK_DIAG = 4
+_TCP_LISTEN = 10
 
 
 def open_ports(namespace: str) -> set[int]:
-    """The TCP ports on which others reach the network namespace that a file stands for. Raises OSError if the kernel doesn't
-    tell, or doesn't let us in there."""
-    with _Sockets.inside(namespace) as sockets:
-        return {port for address, port in sockets.listeners() if not _is_loopback(address)}
+    """Return the TCP ports that listen on a non-loopback address in the network namespace at the path `namespace`.
+
+    Raises OSError if the kernel lacks sock_diag, or if the namespace can't be entered."""
+    query = {"sdiag_protocol": socket.IPPROTO_TCP, "idiag_states": 1 << _TCP_LISTEN}
+    with namespaces.inside(namespace, lambda: NetlinkSocket(_NETLINK_SOCK_DIAG)) as netlink:
+        listeners = [
+            decode("INET_DIAG_RESPONSE", message)
+            for family in (socket.AF_INET, socket.AF_INET6)
+            for message in netlink.dump(encode("INET_DIAG_REQUEST", DUMP, {"sdiag_family": family, **query}))
+        ]
+    return {listener["idiag_sport"] for listener in listeners if not _is_loopback(listener["idiag_src"])}
 
 
-class _Sockets(Netlink):
-    def __init__(self) -> None:
-        super().__init__(_NETLINK_SOCK_DIAG)
-
-    def listeners(self) -> Iterator[tuple[bytes, int]]:
-        """Address and port of each."""
-        for family, length in ((socket.AF_INET, 4), (socket.AF_INET6, 16)):
-            for body in self._dump(_BY_FAMILY, struct.pack("=BBxxI48x", family, socket.IPPROTO_TCP, 1 << _LISTEN)):
-                yield body[8 : 8 + length], int.from_bytes(body[4:6])
-
-
-def _is_loopback(address: bytes) -> bool:
-    return address.startswith(_V6_LOOPBACKS if len(address) == 16 else _LOOPBACK)
+def _is_loopback(address: str) -> bool:
+    return address == "::1" or address.startswith(("127.", "::ffff:127."))

@@ -12,7 +12,7 @@ from functools import lru_cache
 from ipaddress import ip_address
 from typing import NamedTuple
 
-from stackd.net.kernel.netlink import attribute, message
+from stackd.net.kernel.codec import NESTED, raw_attribute, raw_message
 from stackd.net.overlay.load_balancer import TABLE, Balance, chain_of
 
 MOST_TASKS = 1000
@@ -23,7 +23,6 @@ _BATCH_BEGIN, _BATCH_END = 0x10, 0x11
 _NEW_RULE, _DELETE_RULE, _NEW_SET, _NEW_ELEMENTS = 6, 8, 9, 12
 _REQUEST, _ACKNOWLEDGED, _CREATE, _APPEND = 0x1, 0x4, 0x400, 0x800
 _BATCH_HEAD, _INET_HEAD = struct.pack("!BBH", 0, 0, _SUBSYSTEM), struct.pack("!BBH", 1, 0, 0)
-_NESTED = 0x8000
 
 _MAP = "__map%d"
 """The kernel puts a number in place of the last two characters."""
@@ -56,9 +55,9 @@ def _batch(changed: tuple[tuple[str, tuple[str, ...]], ...]) -> bytes:
     parts.append(last._replace(flags=last.flags | _ACKNOWLEDGED))
     return b"".join(
         (
-            message(_BATCH_BEGIN, _REQUEST, _BATCH_HEAD),
-            *(message(_SUBSYSTEM << 8 | kind, _REQUEST | flags, _INET_HEAD + body) for kind, flags, body in parts),
-            message(_BATCH_END, _REQUEST, _BATCH_HEAD),
+            raw_message(_BATCH_BEGIN, _REQUEST, _BATCH_HEAD),
+            *(raw_message(_SUBSYSTEM << 8 | kind, _REQUEST | flags, _INET_HEAD + body) for kind, flags, body in parts),
+            raw_message(_BATCH_END, _REQUEST, _BATCH_HEAD),
         )
     )
 
@@ -74,7 +73,7 @@ def _lead(number: int, address: str, tasks: Sequence[str]) -> Iterator[_Part]:
         choice = _expression("numgen", _number(1, _REGISTER), _number(2, len(tasks)), _number(3, _RANDOM), _number(4, 0))
         choice += _expression("lookup", _text(1, _MAP), _number(2, _REGISTER), _number(3, _REGISTER), _number(4, number))
         yield _Part(_NEW_RULE, _CREATE | _APPEND, table + chain + _nested(4, choice, nat))
-    first = _expression("immediate", _number(1, _REGISTER), _nested(2, attribute(1, ip_address(tasks[0]).packed)))
+    first = _expression("immediate", _number(1, _REGISTER), _nested(2, raw_attribute(1, ip_address(tasks[0]).packed)))
     yield _Part(_NEW_RULE, _CREATE | _APPEND, table + chain + _nested(4, first, nat))
 
 
@@ -89,11 +88,11 @@ def _map(number: int, table: bytes, targets: Sequence[bytes]) -> Iterator[_Part]
         _number(7, length),
         _nested(9, _number(1, len(targets))),
         _number(10, number),
-        attribute(13, _ORDER_OF_BYTES),
+        raw_attribute(13, _ORDER_OF_BYTES),
     )
     yield _Part(_NEW_SET, _CREATE, table + _text(2, _MAP) + b"".join(settings))
     elements = (
-        _nested(1, _nested(1, attribute(1, struct.pack("=I", key))), _nested(2, attribute(1, target)))
+        _nested(1, _nested(1, raw_attribute(1, struct.pack("=I", key))), _nested(2, raw_attribute(1, target)))
         for key, target in enumerate(targets)
     )
     yield _Part(_NEW_ELEMENTS, _CREATE, table + _text(2, _MAP) + _number(4, number) + _nested(3, *elements))
@@ -104,12 +103,12 @@ def _expression(name: str, *settings: bytes) -> bytes:
 
 
 def _nested(kind: int, *attributes: bytes) -> bytes:
-    return attribute(_NESTED | kind, b"".join(attributes))
+    return raw_attribute(NESTED | kind, b"".join(attributes))
 
 
 def _text(kind: int, text: str) -> bytes:
-    return attribute(kind, text.encode() + b"\0")
+    return raw_attribute(kind, text.encode() + b"\0")
 
 
 def _number(kind: int, number: int) -> bytes:
-    return attribute(kind, struct.pack("!I", number))
+    return raw_attribute(kind, struct.pack("!I", number))

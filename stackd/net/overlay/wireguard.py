@@ -17,7 +17,6 @@ import os
 import random
 import shutil
 import socket
-import struct
 import subprocess
 import time
 from collections.abc import Sequence
@@ -27,7 +26,7 @@ from pathlib import Path
 
 from stackd.engine.state import nodekeys
 from stackd.net.desired_state import Peer
-from stackd.net.kernel.netlink import Netlink, attribute, message
+from stackd.net.kernel.netlink import Netlink
 
 log = logging.getLogger(__name__)
 
@@ -46,8 +45,6 @@ MTU = 1420
 _PREFIX = int(IPv6Address("fd53:7461:636b:6400::"))
 """A local prefix of our own (RFC 4193)."""
 
-_NEWLINK, _CREATE_NEW = 16, 0x605
-_IFNAME, _LINKINFO, _INFO_KIND = 3, 18, 1
 _TUNNEL_DEVICE = Path("/dev/net/tun")
 _APPEAR_SECONDS = 3.0
 
@@ -241,9 +238,8 @@ def _section(peer: Peer) -> str:
 
 def _make(netlink: Netlink, name: str) -> bool:
     """Whether the kernel makes such a device."""
-    info = attribute(_LINKINFO, attribute(_INFO_KIND, b"wireguard\0"))
     try:
-        netlink._request(message(_NEWLINK, _CREATE_NEW, struct.pack("=16x") + attribute(_IFNAME, name.encode() + b"\0") + info))
+        netlink.add_link(name, "wireguard")
     except OSError as error:
         if error.errno in (errno.EOPNOTSUPP, errno.EPERM):
             return False

@@ -7,7 +7,6 @@ Rules and routes outlive the daemon, as the tasks do.
 from __future__ import annotations
 
 import logging
-import socket
 import threading
 from collections import deque
 from collections.abc import Callable, Collection, Mapping, Sequence
@@ -16,7 +15,7 @@ from pathlib import Path
 
 from stackd.net.kernel import forward_chain as passage
 from stackd.net.kernel.conntrack import forget_flows
-from stackd.net.kernel.nftables import Nft, NftFailed, generation, open_nft
+from stackd.net.kernel.nftables import Nft, NftFailed, Vigil, open_nft
 from stackd.net.overlay.path_mtu import Paths
 from stackd.net.overlay.tunnel import inner_mtu
 from stackd.net.routing_mesh import rules
@@ -31,7 +30,6 @@ LOOK_SECONDS = 2.0
 
 _ALIAS = "stackd "
 _ALIAS_BYTES = 240
-_NETLINK_NETFILTER = 12
 _TRIAL = ("192.0.2.1", "192.0.2.2")
 """Examples (RFC 5737)."""
 
@@ -58,7 +56,7 @@ class Mesh:
         self._due = threading.Event()
         self._closed = threading.Event()
         self._routes = Routes()
-        self._reader = socket.socket(socket.AF_NETLINK, socket.SOCK_RAW, _NETLINK_NETFILTER)
+        self._watcher = Vigil()
         self._nft: Nft | None = None
         self._has_zones = True
         self._loaded = self._listing = ""
@@ -84,8 +82,7 @@ class Mesh:
         try:
             trial = rules.table(_TRIAL[:1], (), _TRIAL[1], has_zones=self._has_zones) + rules.drop_table()
             self._nft.run(trial if device is None else "list tables")
-            self._reader.bind((0, 0))
-            generation(self._reader)
+            self._watcher.generation()
         except (NftFailed, OSError) as error:
             return f"the kernel refuses: {error}"
         self._thread.start()
@@ -114,7 +111,7 @@ class Mesh:
         if self._nft is not None:
             self._nft.close()
             self._nft = None
-        self._reader.close()
+        self._watcher.close()
         self._routes.close()
 
     def remove(self) -> None:
@@ -170,7 +167,7 @@ class Mesh:
     def _load(self, hosts: Sequence[str], entrances: Sequence[Entrance], here: str, *, counts: bool) -> None:
         assert self._nft is not None
         text = rules.table(hosts, entrances, here, has_zones=self._has_zones)
-        if text == self._loaded and generation(self._reader) == self._generation:
+        if text == self._loaded and self._watcher.generation() == self._generation:
             return
         is_intact = bool(self._loaded) and self._list() == self._listing
         if text != self._loaded or not is_intact:
@@ -181,7 +178,7 @@ class Mesh:
                 self._count("rules of published ports", counts)
             self._loaded, self._listing, self._entrances = text, self._list(), entrances
             self._forget_flows(entrances, here)
-        self._generation = generation(self._reader)
+        self._generation = self._watcher.generation()
 
     def _list(self) -> str:
         assert self._nft is not None

@@ -6,31 +6,18 @@ Formats: linux/fib_rules.h, linux/rtnetlink.h; attributes have the numbers that 
 from __future__ import annotations
 
 import os
-import socket
-import struct
-import sys
 from collections.abc import Collection
 from contextlib import suppress
 from ipaddress import IPv4Address, IPv4Interface
 from pathlib import Path
 
-from stackd.net.kernel.netlink import Link, attribute, message, read_attributes
+from stackd.net.kernel.netlink import Link
 from stackd.net.kernel.vxlan import Forwarding, Reach
 from stackd.net.overlay.tunnel import PORT, hardware_address
 from stackd.net.routing_mesh.rules import DEVICE, mark_of
 
 _VNI = 0
 """Networks have ids from 4096 on."""
-
-_NEWLINK = 16
-_NEWROUTE, _GETROUTE = 24, 26
-_NEWRULE, _DELRULE, _GETRULE = 32, 33, 34
-_ACK, _CREATE_NEW, _CREATE_OR_REPLACE = 0x5, 0x605, 0x505
-_IFLA_ADDRESS = 1
-_RULE_PRIORITY, _RULE_MARK, _RULE_TABLE = 6, 10, 15
-_TO_TABLE = 1
-_ROUTE_LINK, _ROUTE_GATEWAY, _ROUTE_TABLE = 4, 5, 15
-_UNSPECIFIED_TABLE, _STATIC, _UNICAST, _ON_LINK = 0, 4, 1, 4
 
 _PRIORITY = 2000
 """After the host's own addresses, before its usual routes (0 and 32766)."""
@@ -55,8 +42,7 @@ class Routes(Forwarding):
             os.close(namespace)
         index = self.index(DEVICE)
         self.set_alias(index, alias)
-        hardware = attribute(_IFLA_ADDRESS, _hardware(here))
-        self._request(message(_NEWLINK, _ACK, struct.pack("=BxHiII", socket.AF_UNSPEC, 0, index, 0, 0) + hardware))
+        self.set_hardware_address(index, _hardware(here))
         self.add_address(index, IPv4Interface(here))
         self.set_up(index)
 
@@ -71,14 +57,14 @@ class Routes(Forwarding):
         wanted = Reach({hardware: host for host, hardware in known.items()}, known)
         missing = self.change_reach(index, self.reach(index), wanted)
         marks = {mark_of(host): host for host in hosts}
-        rules, routes = self._marks(), self._tables()
+        rules, routes = self._marks(), self.route_tables()
         for mark in rules - marks.keys():
-            self._rule(_DELRULE, _ACK, mark)
+            self.delete_mark_rule(mark, _PRIORITY)
         for mark, host in marks.items():
             if mark not in routes:
-                self._add_route(mark, host, index)
+                self.set_table_route(mark, index, host)
             if mark not in rules:
-                self._rule(_NEWRULE, _CREATE_NEW, mark)
+                self.add_mark_rule(mark, _PRIORITY)
             missing += mark not in routes or mark not in rules
         return missing
 
@@ -86,49 +72,12 @@ class Routes(Forwarding):
         """Remove the device and all that leads to it."""
         for mark in self._marks():
             with suppress(FileNotFoundError):
-                self._rule(_DELRULE, _ACK, mark)
+                self.delete_mark_rule(mark, _PRIORITY)
         self.delete(DEVICE)
 
     def _marks(self) -> set[int]:
         """Those for which there is a rule of ours."""
-        marks = set()
-        for body in self._dump(_GETRULE, struct.pack("=12B", socket.AF_INET, *bytes(11))):
-            known = dict(read_attributes(body[12:]))
-            mark, table = (int.from_bytes(known.get(kind, b""), sys.byteorder) for kind in (_RULE_MARK, _RULE_TABLE))
-            if mark and mark == table and mark >> 24 == mark_of("0.0.0.0") >> 24:
-                marks.add(mark)
-        return marks
-
-    def _tables(self) -> set[int]:
-        """Those that have a route."""
-        dump = self._dump(_GETROUTE, struct.pack("=BBBBBBBBI", socket.AF_INET, 0, 0, 0, 0, 0, 0, 0, 0))
-        return {int.from_bytes(dict(read_attributes(body[12:])).get(_ROUTE_TABLE, b""), sys.byteorder) for body in dump}
-
-    def _rule(self, kind: int, flags: int, mark: int) -> None:
-        header = struct.pack("=BBBBBBBBI", socket.AF_INET, 0, 0, 0, _UNSPECIFIED_TABLE, 0, 0, _TO_TABLE, 0)
-        self._request(
-            message(
-                kind,
-                flags,
-                header
-                + attribute(_RULE_PRIORITY, struct.pack("=I", _PRIORITY))
-                + attribute(_RULE_MARK, struct.pack("=I", mark))
-                + attribute(_RULE_TABLE, struct.pack("=I", mark)),
-            )
-        )
-
-    def _add_route(self, table: int, host: str, index: int) -> None:
-        header = struct.pack("=BBBBBBBBI", socket.AF_INET, 0, 0, 0, _UNSPECIFIED_TABLE, _STATIC, 0, _UNICAST, _ON_LINK)
-        self._request(
-            message(
-                _NEWROUTE,
-                _CREATE_OR_REPLACE,
-                header
-                + attribute(_ROUTE_GATEWAY, IPv4Address(host).packed)
-                + attribute(_ROUTE_LINK, struct.pack("=i", index))
-                + attribute(_ROUTE_TABLE, struct.pack("=I", table)),
-            )
-        )
+        return {mark for mark in self.mark_rules() if mark >> 24 == mark_of("0.0.0.0") >> 24}
 
 
 def _hardware(host: str) -> bytes:

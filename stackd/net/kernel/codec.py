@@ -1,0 +1,99 @@
+"""Encoding and decoding of netlink messages. The only module that imports pyroute2 (docs/design/020-netlink.md).
+
+Only pyroute2's message classes are used. Its sockets run an asyncio loop, can't be called from a running one, and reopen
+themselves in each calling thread, in that thread's network namespace.
+"""
+
+from __future__ import annotations
+
+import _socket
+import socket
+import struct
+from collections.abc import Iterator, Mapping
+from functools import cache
+from typing import Any
+
+REQUEST, ACK, DUMP = 0x1, 0x5, 0x301
+CREATE, CREATE_NEW, CREATE_OR_REPLACE, APPEND = 0x405, 0x605, 0x505, 0xC05
+"""Combinations of the NLM_F_* flags. All but REQUEST and DUMP ask for an acknowledgement."""
+
+HEADER_BYTES = 16
+NESTED = 0x8000
+_TYPE_MASK = 0x3FFF
+
+
+def encode(kind: str, flags: int, fields: Mapping[str, object], **attributes: object) -> bytes:
+    """Encode a message of a type such as "RTM_NEWLINK". Fields and attributes have pyroute2's names; None is omitted."""
+    number, message_class = _message_types()[kind]
+    message = message_class()
+    message["header"].update(type=number, flags=flags, sequence_number=1)
+    message.update(fields, **nested(**attributes))
+    message.encode()
+    return bytes(message.data)
+
+
+def nested(**attributes: object) -> dict[str, object]:
+    """Return the value of an attribute that contains other attributes."""
+    return {"attrs": [[name, value] for name, value in attributes.items() if value is not None]}
+
+
+def decode(kind: str, data: bytes) -> Any:
+    """Decode one message, including its header, into pyroute2's class for the type `kind`."""
+    message = _message_types()[kind][1](data)
+    message.decode()
+    return message
+
+
+def raw_message(kind: int, flags: int, body: bytes) -> bytes:
+    """Put a netlink header before an encoded body. For large batches, where `encode` is too slow."""
+    return struct.pack("=IHHII", HEADER_BYTES + len(body), kind, flags, 1, 0) + body
+
+
+def raw_attribute(kind: int, data: bytes) -> bytes:
+    """Encode one attribute for `raw_message`."""
+    return struct.pack("=HH", 4 + len(data), kind) + data + bytes(-len(data) % 4)
+
+
+def split_attributes(data: bytes, offset: int = 0) -> dict[int, bytes]:
+    """Return the raw attributes from `offset` on, by number. For large or periodic dumps, where `decode` is too slow."""
+    attributes = {}
+    while offset + 4 <= len(data):
+        length, kind = struct.unpack_from("=HH", data, offset)
+        attributes[kind & _TYPE_MASK] = data[offset + 4 : offset + length]
+        offset += max(4, (length + 3) & ~3)
+    return attributes
+
+
+def split_messages(data: bytes) -> Iterator[tuple[int, bytes]]:
+    """Yield the type and the bytes of each message in a datagram."""
+    offset = 0
+    while offset < len(data):
+        length, kind = struct.unpack_from("=IH", data, offset)
+        yield kind, data[offset : offset + length]
+        offset += (length + 3) & ~3
+
+
+@cache
+def _message_types() -> dict[str, tuple[int, Any]]:
+    """Return the number and class of each message type. pyroute2 is imported on first use, because it is slow to load."""
+    socket.inet_ntop = _socket.inet_ntop  # pysyncobj installs a Windows-only version, which pyroute2 would bind on import
+    from pyroute2.netlink import diag, rtnl
+    from pyroute2.netlink.nfnetlink import NFNL_SUBSYS_CTNETLINK, NFNL_SUBSYS_NFTABLES, nfctsocket, nfgen_msg, nftsocket
+    from pyroute2.netlink.rtnl.marshal import MarshalRtnl
+
+    routing = {name: number for name, number in vars(rtnl).items() if name.startswith(("RTM_NEW", "RTM_DEL", "RTM_GET"))}
+    conntrack, nftables = NFNL_SUBSYS_CTNETLINK << 8, NFNL_SUBSYS_NFTABLES << 8
+    return {
+        # The kernel numbers rtnetlink types in groups of four that share one format; the first of each is RTM_NEW*.
+        **{name: (number, MarshalRtnl.msg_map.get(number & ~3)) for name, number in routing.items()},
+        "INET_DIAG_REQUEST": (diag.SOCK_DIAG_BY_FAMILY, diag.inet_diag_req),
+        "INET_DIAG_RESPONSE": (diag.SOCK_DIAG_BY_FAMILY, diag.inet_diag_msg),
+        "IPCTNL_MSG_CT_GET": (conntrack | nfctsocket.IPCTNL_MSG_CT_GET, nfctsocket.nfct_msg),
+        "NFNL_MSG_BATCH_BEGIN": (0x10, nfgen_msg),
+        "NFNL_MSG_BATCH_END": (0x11, nfgen_msg),
+        "NFT_MSG_NEWTABLE": (nftables | nftsocket.NFT_MSG_NEWTABLE, nftsocket.nft_table_msg),
+        "NFT_MSG_DELTABLE": (nftables | nftsocket.NFT_MSG_DELTABLE, nftsocket.nft_table_msg),
+        "NFT_MSG_NEWCHAIN": (nftables | nftsocket.NFT_MSG_NEWCHAIN, nftsocket.nft_chain_msg),
+        "NFT_MSG_NEWRULE": (nftables | nftsocket.NFT_MSG_NEWRULE, nftsocket.nft_rule_msg),
+        "NFT_MSG_GETGEN": (nftables | nftsocket.NFT_MSG_GETGEN, nftsocket.nft_gen_msg),
+    }
