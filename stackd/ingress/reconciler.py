@@ -13,9 +13,7 @@ import shutil
 import signal
 import socket
 import subprocess
-import threading
 import time
-from collections import deque
 from collections.abc import Callable, Sequence
 from concurrent.futures import Future
 from pathlib import Path
@@ -27,6 +25,8 @@ from stackd.engine.state.values import Attachment
 from stackd.ingress.desired_state import NOTHING, NodeEntry, known_after
 from stackd.ingress.haproxy_config import BACKENDS, FILES, ROOM, configuration, mark_of
 from stackd.ingress.haproxy_runtime import Runtime
+from stackd.util.reconciler import ReconcilerThread
+from stackd.util.retry import Backoff
 
 log = logging.getLogger(__name__)
 
@@ -86,25 +86,23 @@ class Proxy:
         self._around = surroundings
         self._known = NOTHING
         self._took = Latest()
-        self._news: deque[tuple[float, NodeEntry]] = deque()
-        self._waiting: deque[Future[None]] = deque()
-        self._due = threading.Event()
-        self._closed = threading.Event()
+        self._has_removed_orphans = False
+        self._checked_at = 0.0
+        self._drain_backoff = Backoff(SWEEP_SECONDS, LOOK_SECONDS)
         self._runtime: Runtime | None = None
         self._child: subprocess.Popen[bytes] | None = None
         self._connected: tuple[Attachment, ...] | None = None
         self._folder: Path | None = None
         self._doors: tuple[tuple[int, int], bool] | None = None
         """Where the proxy that is known listens, and whether it answers authorities there."""
-        self._thread = threading.Thread(target=self._keep, name="entry", daemon=True)
+        self._thread = ReconcilerThread[tuple[float, NodeEntry]]("entry", self._reconcile, self._idle)
 
     def open(self) -> None:
         self._thread.start()
 
     def heed(self, message: NodeEntry) -> None:
         """A manager says what is to be served. Returns at once."""
-        self._news.append((time.monotonic(), message))
-        self._due.set()
+        self._thread.submit((time.monotonic(), message))
 
     def seconds(self, share: float) -> float:
         """Within which time this share of the last changes was served."""
@@ -112,56 +110,41 @@ class Proxy:
 
     def settled(self) -> Future[None]:
         """Done once all that managers have said so far is served, or can't be."""
-        future: Future[None] = Future()
-        self._waiting.append(future)
-        self._due.set()
-        return future
+        return self._thread.barrier()
 
     def close(self) -> None:
         """Let go; the proxy goes on."""
-        self._closed.set()
-        self._due.set()
-        if self._thread.is_alive():
-            self._thread.join()
+        self._thread.close()
 
     def remove(self) -> None:
         """End, and the proxy with it."""
         self.close()
         self._stop()
 
-    def _keep(self) -> None:
-        try:
-            self._around.sweep(end_proxy)
-        except OSError as error:
-            log.warning("proxies of former nodes stay: error=%s", error)
-        pause: float | None = None
-        looked_at = 0.0
-        while not self._closed.is_set():
-            self._due.wait(pause)
-            self._due.clear()
-            waiting = [self._waiting.popleft() for _ in range(len(self._waiting))]
-            heard_at = [self._take(*self._news.popleft()) for _ in range(len(self._news))]
-            has_changed = bool(heard_at)
-            if has_changed and not self._closed.is_set():
-                self._try_to_settle(has_changed=True, is_look=False)
-                self._took.note(time.monotonic() - heard_at[0])
-            for future in waiting:
-                if future.set_running_or_notify_cancel():  # a session that has ended waits no more
-                    future.set_result(None)
-            if self._closed.is_set():
-                return
-            is_look = self._runtime is None or time.monotonic() - looked_at >= LOOK_SECONDS
-            looked_at = time.monotonic() if is_look else looked_at
-            self._try_to_settle(has_changed=False, is_look=is_look)
-            is_draining = self._runtime is not None and self._runtime.is_draining
-            if is_draining:  # a websocket may take hours
-                pause = SWEEP_SECONDS if has_changed or pause is None else min(2 * pause, LOOK_SECONDS)
-            else:
-                pause = LOOK_SECONDS if self._known.ports is not None else None
+    def _reconcile(self, _is_requested: bool) -> None:
+        updates = self._thread.drain()
+        for _, message in updates:
+            self._known = known_after(self._known, message)
+        if updates:
+            self._try_to_settle(has_changed=True, is_look=False)
+            self._took.note(time.monotonic() - updates[0][0])
+            self._drain_backoff.reset()
 
-    def _take(self, heard_at: float, message: NodeEntry) -> float:
-        self._known = known_after(self._known, message)
-        return heard_at
+    def _idle(self) -> float | None:
+        """Check the proxy for drift and remove drained servers. Return the seconds until the next check."""
+        if not self._has_removed_orphans:
+            self._has_removed_orphans = True
+            try:
+                self._around.sweep(end_proxy)
+            except OSError as error:
+                log.warning("failed to remove orphaned ingress proxies: error=%s", error)
+        is_look = self._runtime is None or time.monotonic() - self._checked_at >= LOOK_SECONDS
+        if is_look:
+            self._checked_at = time.monotonic()
+        self._try_to_settle(has_changed=False, is_look=is_look)
+        if self._runtime is not None and self._runtime.is_draining:
+            return self._drain_backoff.next_delay()  # draining a WebSocket can take hours
+        return LOOK_SECONDS if self._known.ports is not None else None
 
     def _try_to_settle(self, *, has_changed: bool, is_look: bool) -> None:
         """What has changed is served first; whoever waits for that needn't wait until everything was looked at."""

@@ -41,7 +41,7 @@ from stackd.net.overlay.plan import (
 )
 from stackd.net.overlay.state_file import KnownFile
 from stackd.net.overlay.wireguard import WireGuard
-from stackd.net.waiters import tell
+from stackd.util.reconciler import ReconcilerThread
 
 log = logging.getLogger(__name__)
 
@@ -93,16 +93,13 @@ class Wiring:
         self._changed = changed
         self._mend_others = mend_others
         self._lock = threading.RLock()
-        self._news: deque[NodeNetworks] = deque()
-        self._waiting: deque[Future[None]] = deque()
         self._turns: deque[tuple[TaskId, bool]] = deque()
-        self._due = threading.Event()
-        self._closed = threading.Event()
         self._members: dict[TaskId, Member] = {}
         self._endpoints: dict[str, Endpoint] = {}
         self._known: Known = {}
         self._found: Known = {}
-        self._thread = threading.Thread(target=self._keep, name="networks", daemon=True)
+        self._next_check_at = 0.0
+        self._thread = ReconcilerThread[NodeNetworks]("networks", self._reconcile, self._idle)
 
     @property
     def key_words(self) -> tuple[str, ...]:
@@ -130,14 +127,12 @@ class Wiring:
             remove_orphans()
             self._look(counts=False)
             self._resize()
+        self._next_check_at = time.monotonic() + LOOK_SECONDS
         self._thread.start()
 
     def close(self) -> None:
         """Let go; everything stays as it is in the kernel."""
-        self._closed.set()
-        self._due.set()
-        if self._thread.is_alive():
-            self._thread.join()
+        self._thread.close()
         with self._lock:
             for endpoint in self._endpoints.values():
                 endpoint.close()
@@ -146,8 +141,7 @@ class Wiring:
 
     def heed(self, message: NodeNetworks) -> None:
         """A manager says how networks are to be. Returns at once."""
-        self._news.append(message)
-        self._due.set()
+        self._thread.submit(message)
 
     def has_company(self, task_id: TaskId) -> bool:
         """Whether another task of its service takes connections, on whatever node."""
@@ -161,10 +155,7 @@ class Wiring:
 
     def settled(self) -> Future[None]:
         """Done once all that managers have said so far is in the kernel, or can't be."""
-        future: Future[None] = Future()
-        self._waiting.append(future)
-        self._due.set()
-        return future
+        return self._thread.barrier()
 
     def attach(self, member: Member, namespace: str) -> None:
         """Give a task its interfaces, and the virtual addresses that it reaches. One that is known may have others than before;
@@ -323,33 +314,28 @@ class Wiring:
 
     # The thread
 
-    def _keep(self) -> None:
-        """Look every few seconds, however often managers have something to say meanwhile."""
-        look_at = time.monotonic() + LOOK_SECONDS
-        while not self._closed.is_set():
-            is_news = self._due.wait(max(0.0, min(look_at, self._encryption.greet_at) - time.monotonic()))
-            self._due.clear()
-            began, work = time.monotonic(), time.thread_time()
-            waiting = [self._waiting.popleft() for _ in range(len(self._waiting))]
-            try:
-                with self._lock:
-                    if self._closed.is_set():
-                        return
-                    if began >= self._encryption.greet_at:
-                        self._greet_again()
-                    is_news = is_news or bool(waiting or self._news)  # whoever spoke since the pause ended woke nobody
-                    if is_news:
-                        self._take_news()
-                        self._spans.tell(self._used())
-                        self._balance()
-                    if began >= look_at:
-                        self._look(counts=not is_news)
-            except Exception:
-                log.exception("networks not compared with the kernel")
-            tell(waiting)
-            self._file.keep(self._known)  # nobody waits for that
-            if began >= look_at:
-                look_at = time.monotonic() + max(LOOK_SECONDS, LOOK_SHARE * (time.thread_time() - work))
+    def _reconcile(self, is_requested: bool) -> None:
+        """Apply pending updates, and run the drift check when it is due, however often updates arrive."""
+        began, cpu_began = time.monotonic(), time.thread_time()
+        is_check_due = began >= self._next_check_at
+        try:
+            with self._lock:
+                if began >= self._encryption.greet_at:
+                    self._greet_again()
+                if is_requested:
+                    self._take_news()
+                    self._spans.tell(self._used())
+                    self._balance()
+                if is_check_due:
+                    self._look(counts=not is_requested)
+        finally:
+            if is_check_due:
+                self._next_check_at = time.monotonic() + max(LOOK_SECONDS, LOOK_SHARE * (time.thread_time() - cpu_began))
+
+    def _idle(self) -> float:
+        """Save the desired state to disk, and return the seconds until the next drift check or WireGuard handshake retry."""
+        self._file.keep(self._known)
+        return max(0.0, min(self._next_check_at, self._encryption.greet_at) - time.monotonic())
 
     def _look(self, *, counts: bool = True) -> None:
         """Compare everything with the kernel, and put it right."""
@@ -405,8 +391,7 @@ class Wiring:
 
     def _take_news(self) -> None:
         before, peers = self._known, self._peers
-        while self._news:
-            message = self._news.popleft()
+        for message in self._thread.drain():
             self._known = known_after(self._known, message)
             if message.peers is not None:
                 self._peers, self._key_round = message.peers, message.key_round

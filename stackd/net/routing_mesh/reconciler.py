@@ -7,8 +7,6 @@ Rules and routes outlive the daemon, as the tasks do.
 from __future__ import annotations
 
 import logging
-import threading
-from collections import deque
 from collections.abc import Callable, Collection, Mapping, Sequence
 from concurrent.futures import Future
 from pathlib import Path
@@ -21,7 +19,7 @@ from stackd.net.overlay.tunnel import inner_mtu
 from stackd.net.routing_mesh import rules
 from stackd.net.routing_mesh.desired_state import NOWHERE, Entrance, NodeEntrances, entrances_after
 from stackd.net.routing_mesh.routes import Routes
-from stackd.net.waiters import tell
+from stackd.util.reconciler import ReconcilerThread
 
 log = logging.getLogger(__name__)
 
@@ -51,10 +49,6 @@ class Mesh:
         self._leads_past = leads_past
         self._known = NOWHERE
         self._is_expecting = False
-        self._news: deque[NodeEntrances] = deque()
-        self._waiting: deque[Future[None]] = deque()
-        self._due = threading.Event()
-        self._closed = threading.Event()
         self._routes = Routes()
         self._watcher = Vigil()
         self._nft: Nft | None = None
@@ -64,7 +58,7 @@ class Mesh:
         """Those of the loaded table."""
         self._generation = -1
         self._said = ""
-        self._thread = threading.Thread(target=self._keep, name="mesh", daemon=True)
+        self._thread = ReconcilerThread[NodeEntrances]("mesh", self._reconcile, lambda: LOOK_SECONDS)
 
     def open(self) -> str:
         """Begin, if this host can have it; else why it can't."""
@@ -90,24 +84,20 @@ class Mesh:
 
     def heed(self, message: NodeEntrances) -> None:
         """A manager says which ports there are. Returns at once."""
-        self._news.append(message)
-        self._due.set()
+        self._thread.submit(message)
 
     def expect(self) -> None:
         """Be ready for clients from other hosts before there is a port: some ask already, as a swarm answers them still."""
         self._is_expecting = True
-        self._due.set()
+        self._thread.wake()
 
     def settled(self) -> Future[None]:
         """Done once all that managers have said so far is in the kernel, or can't be."""
-        future: Future[None] = Future()
-        self._waiting.append(future)
-        self._due.set()
-        return future
+        return self._thread.barrier()
 
     def close(self) -> None:
         """Let go; everything stays as it is in the kernel."""
-        self._end()
+        self._thread.close()
         if self._nft is not None:
             self._nft.close()
             self._nft = None
@@ -116,29 +106,16 @@ class Mesh:
 
     def remove(self) -> None:
         """End, and leave nothing behind."""
-        self._end()
+        self._thread.close()
         self._clear()
 
-    def _end(self) -> None:
-        self._closed.set()
-        self._due.set()
-        if self._thread.is_alive():
-            self._thread.join()
-
-    def _keep(self) -> None:
-        while not self._closed.is_set():
-            is_news = self._due.wait(LOOK_SECONDS)
-            self._due.clear()
-            waiting = [self._waiting.popleft() for _ in range(len(self._waiting))]
-            while self._news:
-                self._known = entrances_after(self._known, self._news.popleft())
-            if not self._closed.is_set() and self._known != NOWHERE:
-                self._try_to_settle(counts=not is_news)
-            tell(waiting)
-
-    def _try_to_settle(self, *, counts: bool) -> None:
+    def _reconcile(self, is_requested: bool) -> None:
+        for message in self._thread.drain():
+            self._known = entrances_after(self._known, message)
+        if self._known == NOWHERE:
+            return
         try:
-            self._settle(counts=counts)
+            self._settle(counts=not is_requested)
             self._said = ""
         except (OSError, NftFailed) as error:
             if self._said != str(error):
