@@ -62,6 +62,33 @@ def open_nft(namespace: str = "") -> Nft | None:
     return _Command(command, namespace) if command else None
 
 
+class OwnedTable:
+    """An nftables table that only stackd writes, and always replaces whole. Thread-safe.
+
+    `table` is the family and name, such as "ip stackd0". libnftables is opened on first use."""
+
+    def __init__(self, table: str) -> None:
+        self._table = table
+        self._nft: Nft | None = None
+        self._lock = threading.Lock()
+
+    @property
+    def is_available(self) -> bool:
+        """Return True if libnftables or the `nft` command is installed."""
+        with self._lock:
+            self._nft = self._nft or open_nft()
+            return self._nft is not None
+
+    def replace(self, ruleset: str) -> None:
+        """Replace the table with its definition in `ruleset` in one transaction; "" deletes the table. Raises NftFailed."""
+        with self._lock:
+            self._nft = self._nft or open_nft()
+            if self._nft is not None:
+                self._nft.run(f"add table {self._table}\ndelete table {self._table}\n{ruleset}")
+            elif ruleset:
+                raise NftFailed("neither libnftables nor the nft command is installed")
+
+
 class Vigil(NetlinkSocket):
     """Notices when somebody else changes the rules of the caller's network namespace. Raises OSError where there are none."""
 

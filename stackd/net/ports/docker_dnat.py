@@ -8,11 +8,10 @@ Clients on this host, and in other containers, take the relay that has the port.
 from __future__ import annotations
 
 import logging
-import threading
 from collections.abc import Sequence
 from dataclasses import dataclass
 
-from stackd.net.kernel.nftables import Nft, NftFailed, open_nft
+from stackd.net.kernel.nftables import NftFailed, OwnedTable
 from stackd.net.ports import rules as ports
 from stackd.net.ports.rules import Place, Target
 
@@ -33,26 +32,21 @@ class Forwards:
     """One table. Safe to call from any thread."""
 
     def __init__(self, table: str) -> None:
-        self._table = table
-        self._nft: Nft | None = None
-        self._lock = threading.Lock()
+        self._name = table
+        self._table = OwnedTable(f"ip {table}")
 
     def load(self, forwards: Sequence[Forward]) -> None:
         """Have exactly these. Without rules clients come through the relay, so a kernel that refuses them is no fault."""
-        with self._lock:
-            self._nft = self._nft or open_nft()
-            if self._nft is None:
-                return
-            try:
-                self._nft.run(table(self._table, forwards) if forwards else ports.drop_table(self._table))
-            except NftFailed as error:
-                log.warning("containers see this host's address in place of their clients': error=%s", error)
+        try:
+            if self._table.is_available:
+                self._table.replace(table(self._name, forwards) if forwards else "")
+        except NftFailed as error:
+            log.warning("containers see this host's address in place of their clients': error=%s", error)
 
 
 def table(name: str, forwards: Sequence[Forward]) -> str:
     """The whole table; replaces one that exists."""
     rules = f"""\
-{ports.drop_table(name)}\
 table ip {name} {{
 {ports.MAPS}\
     chain prerouting {{

@@ -6,11 +6,10 @@ that are there already stay where they are.
 
 from __future__ import annotations
 
-import threading
 from collections.abc import Iterable
 from dataclasses import dataclass
 
-from stackd.net.kernel.nftables import Nft, NftFailed, open_nft
+from stackd.net.kernel.nftables import OwnedTable
 from stackd.net.ports.rules import ANY_ADDRESS, Place
 
 
@@ -26,33 +25,24 @@ class Detours:
     """One table. Safe to call from any thread."""
 
     def __init__(self, table: str) -> None:
-        self._table = table
-        self._nft: Nft | None = None
-        self._lock = threading.Lock()
+        self._name = table
+        self._table = OwnedTable(f"inet {table}")
 
     @property
     def is_possible(self) -> bool:
         """Whether this host can have rules."""
-        with self._lock:
-            self._nft = self._nft or open_nft()
-            return self._nft is not None
+        return self._table.is_available
 
     def load(self, detours: Iterable[Detour]) -> None:
         """Have exactly these. Raises NftFailed."""
         wanted = tuple(dict.fromkeys(detours))
-        with self._lock:
-            self._nft = self._nft or open_nft()
-            if self._nft is not None:
-                self._nft.run(table(self._table, wanted) if wanted else drop_table(self._table))
-            elif wanted:
-                raise NftFailed("neither libnftables nor the nft command is installed")
+        self._table.replace(table(self._name, wanted) if wanted else "")
 
 
 def table(name: str, detours: Iterable[Detour]) -> str:
     """The whole table; replaces one that exists."""
     rules = "".join(f"        {_rule(one)}\n" for one in detours)
     return f"""\
-{drop_table(name)}\
 table inet {name} {{
     chain prerouting {{
         type nat hook prerouting priority dstnat - 4
@@ -64,11 +54,6 @@ table inet {name} {{
     }}
 }}
 """
-
-
-def drop_table(name: str) -> str:
-    """Remove everything, also if there is nothing."""
-    return f"add table inet {name}\ndelete table inet {name}\n"
 
 
 def _rule(detour: Detour) -> str:

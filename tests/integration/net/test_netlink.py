@@ -16,6 +16,7 @@ import pytest
 from stackd.net.kernel import masquerade, namespaces
 from stackd.net.kernel.conntrack import Flow, forget_flows
 from stackd.net.kernel.netlink import Link, Netlink
+from stackd.net.kernel.nftables import OwnedTable
 from stackd.net.kernel.vxlan import Forwarding, Reach
 
 pytestmark = pytest.mark.needs("root", "net")
@@ -80,6 +81,14 @@ def test_masquerade_over_netlink_creates_the_expected_nftables_rule(namespace: s
     namespaces.inside(namespace, lambda: masquerade.load("stackd0", IPv4Network("10.213.0.0/20")))
     assert 'ip saddr 10.213.0.0/20 oifname != "stackd0" masquerade' in run(namespace, "nft list ruleset")
     namespaces.inside(namespace, lambda: masquerade.drop("stackd0"))
+    assert run(namespace, "nft list ruleset") == ""
+
+
+def test_owned_nftables_table_is_replaced_whole_and_deleted_by_an_empty_ruleset(namespace: str) -> None:
+    table = OwnedTable("inet owned")
+    namespaces.inside(namespace, lambda: [table.replace(f"table inet owned {{ chain {name} {{ }}; }}") for name in ("a", "b")])
+    assert run(namespace, "nft list ruleset").split() == ["table", "inet", "owned", "{", "chain", "b", "{", "}", "}"]
+    namespaces.inside(namespace, lambda: table.replace(""))
     assert run(namespace, "nft list ruleset") == ""
 
 

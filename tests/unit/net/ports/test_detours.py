@@ -15,7 +15,7 @@ def test_new_clients_of_a_port_go_to_another_one_ahead_of_an_engine() -> None:
             Detour(Place("tcp", 443, "192.0.2.1"), 40003),
         ],
     )
-    assert text.startswith("add table inet moves\ndelete table inet moves\ntable inet moves {")
+    assert text.startswith("table inet moves {")
     for chain in ("prerouting priority dstnat - 4\n", "output priority -104\n"):
         rules = text.partition(chain)[2].partition("}")[0].split("\n")
         assert [rule.strip() for rule in rules if rule.strip()] == [

@@ -9,7 +9,7 @@ from stackd.net.ports.rules import Place
 def test_a_port_leads_to_its_containers_but_not_from_their_own_network() -> None:
     forwards = [Forward(Place("tcp", 8080), f"172.17.0.{number}", 80, "172.17.0.0/16") for number in (2, 3)]
     text = table("stackd-docker-1", forwards)
-    assert text.startswith("add table ip stackd-docker-1\ndelete table ip stackd-docker-1\ntable ip stackd-docker-1 {\n")
+    assert text.startswith("table ip stackd-docker-1 {\n")
     assert text.endswith(
         "flush chain ip stackd-docker-1 tcp_8080\n"
         "add rule ip stackd-docker-1 tcp_8080 ip saddr 172.17.0.0/16 accept\n"
