@@ -6,7 +6,6 @@ A line is a stack with a dot before it, addresses with commas between them ("-" 
 from __future__ import annotations
 
 import logging
-import os
 from collections.abc import Iterator
 from pathlib import Path
 from urllib.parse import quote
@@ -14,6 +13,7 @@ from urllib.parse import quote
 from stackd.base.ids import NetworkId
 from stackd.net.desired_state import NetworkService
 from stackd.net.dns.table import NetworkTable
+from stackd.util.files import write_atomic
 
 log = logging.getLogger(__name__)
 
@@ -33,12 +33,10 @@ class Notes:
         if self._versions.get(network) == table.version:
             return
         path = self.path(network)
-        fresh = path.with_suffix(".new")
         try:
             if text := "".join(line for service in table.services for line in _lines(service)):
                 self._directory.mkdir(mode=0o700, parents=True, exist_ok=True)
-                fresh.write_text(text)
-                os.replace(fresh, path)
+                write_atomic(path, text.encode())
             else:
                 path.unlink(missing_ok=True)
         except OSError as error:

@@ -9,6 +9,7 @@ import msgspec
 
 from stackd.base.records import decoder, encode
 from stackd.net.desired_state import Known, NodeNetworks, known_after
+from stackd.util.files import write_atomic
 
 log = logging.getLogger(__name__)
 
@@ -38,10 +39,8 @@ class KnownFile:
         """Write it down, unless it is there. What a full disk refuses is there after a later call."""
         if known is self._kept:
             return
-        fresh = self._path.with_suffix(".new")
         try:
-            fresh.write_bytes(encode(NodeNetworks(generation=0, complete=True, networks=tuple(known.values()))))
-            fresh.replace(self._path)
+            write_atomic(self._path, encode(NodeNetworks(generation=0, complete=True, networks=tuple(known.values()))))
             self._kept, self._has_failed = known, False
         except OSError as error:
             if not self._has_failed:  # it is tried every few seconds

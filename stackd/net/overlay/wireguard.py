@@ -27,6 +27,7 @@ from pathlib import Path
 from stackd.engine.state import nodekeys
 from stackd.net.desired_state import Peer
 from stackd.net.kernel.netlink import Netlink
+from stackd.util.files import write_atomic
 
 log = logging.getLogger(__name__)
 
@@ -219,10 +220,7 @@ class WireGuard:
 
 
 def _make_key(path: Path) -> None:
-    fresh = path.with_suffix(".new")
-    fresh.touch(mode=0o600)
-    fresh.write_text(_run("wg", "genkey"))
-    fresh.replace(path)
+    write_atomic(path, _run("wg", "genkey").encode(), mode=0o600)
 
 
 def _public(path: Path) -> str:
