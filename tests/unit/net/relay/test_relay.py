@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import errno
 import os
 import socket
 import subprocess
@@ -15,7 +16,7 @@ import pytest
 
 from stackd.net.relay import sockets
 from stackd.net.relay.datagrams import SILENT_SECONDS
-from stackd.net.relay.relay import Relay
+from stackd.net.relay.server import Server
 
 PATIENCE = 10.0
 MEGABYTES = 20
@@ -56,18 +57,53 @@ def a_free_port(kind: int = socket.SOCK_STREAM) -> int:
         return number
 
 
+class Relay:
+    """A relay server in this process, with a client for its control socket."""
+
+    def __init__(self) -> None:
+        self._control = socket.socket(socket.AF_UNIX)
+        self._control.bind("")  # an unused abstract address
+        self._control.listen()
+        self.server = Server(self._control)
+        self._thread = threading.Thread(target=self._serve, daemon=True)
+
+    def configure(self, ports: str) -> str:
+        """Send the server its complete list of ports, and return its response."""
+        with socket.socket(socket.AF_UNIX) as client:
+            client.settimeout(PATIENCE)
+            client.connect(self._control.getsockname())
+            client.sendall(f"{ports}\n".encode())
+            client.shutdown(socket.SHUT_WR)
+            if not self._thread.is_alive():
+                self.server.turn()
+            return client.recv(256).decode()
+
+    def start(self) -> None:
+        self._thread.start()
+
+    def stop(self) -> None:
+        """Release all ports and wait for the server to exit, unless it is already stopped."""
+        if self._control.fileno() >= 0:
+            self.configure("")
+            if self._thread.is_alive():
+                self._thread.join(PATIENCE)
+            self._control.close()
+
+    def _serve(self) -> None:
+        while self.server.is_needed:
+            self.server.turn()
+
+
 @contextmanager
 def relayed(target: tuple[str, int], protocol: str = "tcp", host_ip: str = "") -> Iterator[tuple[Relay, int]]:
-    """A relay that serves one port."""
-    kind = socket.SOCK_STREAM if protocol == "tcp" else socket.SOCK_DGRAM
-    port = a_free_port(kind)
-    relay = Relay()
-    relay.listen(protocol, host_ip, port, target)
+    """Run a relay that forwards one free port to `target`. Yield the relay and the port."""
+    port, relay = a_free_port(socket.SOCK_STREAM if protocol == "tcp" else socket.SOCK_DGRAM), Relay()
+    assert relay.configure(f"{protocol} {port} {host_ip or '-'} {target[0]}:{target[1]}").startswith("ok ")
     relay.start()
     try:
         yield relay, port
     finally:
-        relay.finish(0.1)
+        relay.stop()
 
 
 def connect(port: int, host: str = "127.0.0.1") -> socket.socket:
@@ -164,7 +200,7 @@ client.sendall(b"x" * int(sys.argv[1]))
         assert task.stdout is not None
         with relayed(("127.0.0.1", int(task.stdout.readline()))) as (relay, port):
             client = connect(port)
-            ending = threading.Thread(target=lambda: (task.wait(), relay.finish(PATIENCE)))
+            ending = threading.Thread(target=lambda: (task.wait(), relay.stop()))
             ending.start()
             assert len(everything(client)) == size
             ending.join()
@@ -181,10 +217,9 @@ def test_an_address_of_the_host_is_the_only_one_that_answers() -> None:
 
 def test_a_port_that_is_taken_is_refused() -> None:
     with socket.create_server(("::1", 0), family=socket.AF_INET6) as taken:
-        relay = Relay()
-        with pytest.raises(OSError, match="in use"):
-            relay.listen("tcp", "", taken.getsockname()[1], ("127.0.0.1", 9))
-        relay.close()
+        relay, port = Relay(), taken.getsockname()[1]
+        assert relay.configure(f"tcp {port} - 127.0.0.1:9") == f"unusable {port}/tcp {errno.EADDRINUSE}"
+        relay.stop()
 
 
 @contextmanager
@@ -235,15 +270,16 @@ def test_each_client_of_a_udp_port_gets_its_own_answers() -> None:
 
 def test_a_udp_client_that_was_silent_for_long_is_forgotten() -> None:
     relay, port = Relay(), a_free_port(socket.SOCK_DGRAM)
-    relay.listen("udp", "127.0.0.1", port, ("127.0.0.1", 9))
+    relay.configure(f"udp {port} 127.0.0.1 127.0.0.1:9")
     with socket.socket(type=socket.SOCK_DGRAM) as client:
         client.sendto(b"hello", ("127.0.0.1", port))
-    before = relay._loop.files_left
-    relay._loop.turn(PATIENCE)
-    assert relay._loop.files_left == before - 1
-    relay._datagrams[0].expire(time.monotonic() + SILENT_SECONDS)
-    assert relay._loop.files_left == before
-    relay.close()
+    before = relay.server._loop.files_left
+    relay.server._loop.turn(PATIENCE)
+    assert relay.server._loop.files_left == before - 1
+    (shared_port,) = relay.server._doors.values()
+    shared_port.expire(time.monotonic() + SILENT_SECONDS)
+    assert relay.server._loop.files_left == before
+    relay.stop()
 
 
 def test_where_there_is_no_room_the_udp_client_that_was_silent_longest_goes(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -252,4 +288,4 @@ def test_where_there_is_no_room_the_udp_client_that_was_silent_longest_goes(monk
         for number in range(5):
             with socket.socket(type=socket.SOCK_DGRAM) as client:
                 assert ask(client, b"%d" % number, ("127.0.0.1", port))[1] == b"%d" % number
-        assert relay._loop.files_left == 0
+        assert relay.server._loop.files_left == 0
