@@ -1,1 +1,1 @@
-"""Host names on entry nodes: what they are told, and the proxy that takes the requests."""
+"""HTTP ingress: the desired state of an ingress node, the HAProxy process that serves it, and ACME certificate issuance."""

@@ -1,4 +1,4 @@
-"""How authorities see that a name is ours, and what they are shown (RFC 8555, section 8; RFC 8737). Without I/O."""
+"""ACME challenge types and their responses (RFC 8555, section 8; RFC 8737). No I/O."""
 
 from __future__ import annotations
 
@@ -16,34 +16,34 @@ BY_HTTP, BY_TLS, BY_DNS = "http-01", "tls-alpn-01", "dns-01"
 CHALLENGES = (BY_HTTP, BY_TLS, BY_DNS)
 
 TLS_WORD = "acme-tls/1"
-"""The protocol that an authority asks for, where browsers ask for `h2`."""
+"""ALPN protocol name that an ACME server requests in a tls-alpn-01 challenge."""
 
 _IDENTIFIER = x509.ObjectIdentifier("1.3.6.1.5.5.7.1.31")
 _OCTETS = b"\x04\x20"
-"""Before 32 bytes in DER."""
+"""DER header of a 32-byte OCTET STRING."""
 
 _LIFE = timedelta(days=7)
 
 
 def challenge_for(host: str, acme: Acme) -> str:
-    """The one by which a name is proved; "" for a `*` without a program that changes DNS: there is no other way for that."""
+    """Return the ACME challenge type for a host name, or "" for a wildcard without a DNS hook: wildcards require dns-01."""
     if host.startswith("*"):
         return BY_DNS if acme.hook else ""
     return acme.challenge or BY_HTTP
 
 
 def record_of(host: str) -> str:
-    """The name in DNS that an authority asks for, the same for `*.example.com` and `example.com`."""
+    """Return the name of the TXT record for a dns-01 challenge. `*.example.com` and `example.com` share one record."""
     return f"_acme-challenge.{host.removeprefix('*.')}"
 
 
 def text_of(answer: str) -> str:
-    """The text that it is to have."""
+    """Return the value of the dns-01 TXT record for a key authorization."""
     return base64.urlsafe_b64encode(_digest(answer)).rstrip(b"=").decode()
 
 
 def chain_for(host: str, answer: str) -> bytes:
-    """The certificate that an authority is shown at the port for https, with its key, in PEM form."""
+    """Create the self-signed certificate for a tls-alpn-01 challenge. Return it with its private key, as PEM."""
     key, now, nobody = ec.generate_private_key(ec.SECP256R1()), datetime.now(UTC), x509.Name([])
     certificate = (
         x509.CertificateBuilder()
@@ -63,7 +63,7 @@ def chain_for(host: str, answer: str) -> bytes:
 
 
 def is_shown_by(certificate: bytes, answer: str) -> bool:
-    """Whether a certificate in DER form is the one for this answer."""
+    """Return True if a DER certificate is the tls-alpn-01 response for this key authorization."""
     return _OCTETS + _digest(answer) in certificate
 
 

@@ -1,6 +1,7 @@
-"""What an entry node is to serve: host names, the tasks behind them, and their certificates.
+"""Desired state of an ingress node: HTTP routes, their backend tasks and their TLS certificates.
 
-Managers make it from the replicated state and send it to entry nodes alone; keys are in memory there, and never in a file.
+Managers derive it from the replicated state and send it only to ingress nodes, which keep private keys in memory and never on
+disk.
 """
 
 from __future__ import annotations
@@ -13,15 +14,18 @@ from stackd.engine.state.values import Attachment
 
 
 class Server(Record):
-    """A task that takes requests, at its address on a network that the entry node is on too."""
+    """A backend task of a route, with its address on a network that the ingress proxy is also attached to."""
 
     task: TaskId
     address: str
 
 
 class Site(Record):
-    """Requests for `host` whose path is `path` or lies below it go to the port of these tasks. `secure`: the name has https,
-    and http leads there, once there is a certificate. One without a `service` is served no longer."""
+    """An HTTP route: requests for `host`, at or below `path`, go to `port` of the tasks in `servers`.
+
+    With `secure`, the host is served over HTTPS, and HTTP redirects there once a certificate exists. An empty `service` deletes
+    the route.
+    """
 
     host: str
     path: str
@@ -37,7 +41,7 @@ class Site(Record):
 
 
 class Chain(Record):
-    """The certificate of a host name with its key, in PEM form; b"": there is none any more."""
+    """The TLS certificate chain and private key of a host name, as PEM. An empty `pem` deletes the certificate."""
 
     host: str
     pem: bytes
@@ -47,7 +51,7 @@ class Chain(Record):
 
 
 class Answer(Record):
-    """What an authority is to be shown that asks for a token, or for the certificate of the `host` at the port for https."""
+    """The response to an ACME challenge: served by `token` for http-01, or as a certificate for `host` for tls-alpn-01."""
 
     token: str
     answer: str
@@ -55,9 +59,14 @@ class Answer(Record):
 
 
 class NodeEntry(Record, tag="node-entry"):
-    """What an entry node serves. `ports` are those for http and https, None: it serves nothing. `attachments` are its own
-    addresses on the networks of the tasks, `answers` all that authorities may ask for. `complete`: these are all sites and
-    chains; else those that have changed. `by_tls`: authorities ask at the port for https."""
+    """The desired state of an ingress node, or an update to it.
+
+    - `ports`: the HTTP and HTTPS ports, or None if the node serves nothing.
+    - `attachments`: the proxy's own addresses on the networks of the backend tasks.
+    - `complete`: `sites` and `chains` are full lists; otherwise they hold only the changes.
+    - `answers`: the responses to all pending ACME challenges.
+    - `by_tls`: ACME servers validate with tls-alpn-01 on the HTTPS port.
+    """
 
     ports: tuple[int, int] | None
     attachments: tuple[Attachment, ...] = ()
@@ -72,7 +81,7 @@ NOTHING = NodeEntry(ports=None)
 
 
 def known_after(known: NodeEntry, message: NodeEntry) -> NodeEntry:
-    """What a node knows once it has heard `message`; complete, and in order."""
+    """Merge `message` into the node's desired state. The result is complete and sorted."""
     sites = {} if message.complete else {site.key: site for site in known.sites}
     chains = {} if message.complete else {chain.host: chain for chain in known.chains}
     sites |= {site.key: site for site in message.sites}

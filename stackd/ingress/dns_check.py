@@ -1,6 +1,7 @@
-"""Whether the name servers of a zone show a text. They are asked themselves: others remember for a while that there was none.
+"""Propagation check for dns-01 TXT records.
 
-Of DNS (RFC 1035) it knows what that takes: short questions and answers over UDP. All calls block.
+It queries the zone's authoritative name servers, because recursive resolvers cache negative responses. Only short UDP queries
+are implemented (RFC 1035). All calls block.
 """
 
 from __future__ import annotations
@@ -22,11 +23,11 @@ _HEAD = 12
 _RECURSION_WANTED = 0x0100
 _POINTER = 0xC0
 _ROOM = b"\0" + struct.pack(">HHIH", 41, 1232, 0, 0)
-"""Says that the answer may be longer than 512 bytes (RFC 6891)."""
+"""EDNS OPT record that allows responses longer than 512 bytes (RFC 6891)."""
 
 
 class Record(NamedTuple):
-    """`name` is what it leads to, if that is a name."""
+    """A DNS resource record. `name` is the target of an NS or CNAME record, and empty for other types."""
 
     kind: int
     name: str
@@ -34,7 +35,7 @@ class Record(NamedTuple):
 
 
 def resolvers(file: Path = Path("/etc/resolv.conf")) -> tuple[str, ...]:
-    """Those of this host."""
+    """Return the addresses of this host's DNS resolvers, from resolv.conf."""
     try:
         lines = [line.split() for line in file.read_text().splitlines()]
     except OSError:
@@ -43,8 +44,10 @@ def resolvers(file: Path = Path("/etc/resolv.conf")) -> tuple[str, ...]:
 
 
 def shows(name: str, text: str, known: Sequence[str] | None = None) -> bool | None:
-    """Whether all name servers of the name that answer have this text for it; None if none of them can be asked. `known` are
-    the resolvers that know them."""
+    """Return True if every authoritative server that responds has the TXT record `text` for `name`.
+
+    Return None if no server responds. `known` overrides the resolvers that are used to find the authoritative servers.
+    """
     through = resolvers() if known is None else known
     for _ in range(_ALIASES):
         answers = [found for server in _servers_of(name, through) if (found := _ask(server, name, _TXT)) is not None]
@@ -58,7 +61,7 @@ def shows(name: str, text: str, known: Sequence[str] | None = None) -> bool | No
 
 
 def _servers_of(name: str, through: Sequence[str]) -> Iterator[str]:
-    """The addresses of the name servers of the zone that a name is in."""
+    """Yield the addresses of the authoritative name servers for the zone that contains `name`."""
     labels = name.split(".")
     for first in range(len(labels) - 1):
         servers = [one.name for one in _looked_up(".".join(labels[first:]), _NS, through) if one.kind == _NS]
@@ -72,17 +75,17 @@ def _addresses_of(name: str, through: Sequence[str]) -> Iterator[str]:
     for kind in (_A, _AAAA):
         found = [one.data for one in _looked_up(name, kind, through) if one.kind == kind]
         if found:
-            yield str(ip_address(found[0]))  # a library of consensus has replaced `socket.inet_ntop`
+            yield str(ip_address(found[0]))  # pysyncobj replaces `socket.inet_ntop` with a broken version
             return
 
 
 def _looked_up(name: str, kind: int, through: Sequence[str]) -> list[Record]:
-    """What the first resolver says that answers."""
+    """Return the records from the first resolver that responds."""
     return next((found for server in through if (found := _ask(server, name, kind)) is not None), [])
 
 
 def _ask(server: str, name: str, kind: int) -> list[Record] | None:
-    """The records of an answer; None if there is none that can be read."""
+    """Query one DNS server and return the answer records, or None if there is no valid response."""
     id = secrets.randbits(16)
     labels = b"".join(bytes((len(label),)) + label for label in name.encode("ascii").split(b"."))
     question = struct.pack(">6H", id, _RECURSION_WANTED, 1, 0, 0, 1) + labels + b"\0" + struct.pack(">HH", kind, 1) + _ROOM
@@ -92,14 +95,14 @@ def _ask(server: str, name: str, kind: int) -> list[Record] | None:
             asking.connect((server, 53))
             asking.send(question)
             while (answer := asking.recv(65_536))[:2] != question[:2]:
-                pass  # that of somebody else's question
+                pass  # the response belongs to a different query
         return list(_records(answer))
     except (OSError, struct.error, IndexError, ValueError):
         return None
 
 
 def _records(data: bytes) -> Iterator[Record]:
-    """Those that answer the question. Raises struct.error, IndexError or ValueError for what is no message."""
+    """Yield the answer records of a DNS message. Raises struct.error, IndexError or ValueError if it is malformed."""
     _, _, questions, answers = struct.unpack_from(">4H", data)
     at = _HEAD
     for _ in range(questions):
@@ -113,7 +116,7 @@ def _records(data: bytes) -> Iterator[Record]:
 
 
 def _name(data: bytes, at: int) -> tuple[str, int]:
-    """A name, and where it ends. The second half of one may lie further up."""
+    """Parse a DNS name, following compression pointers. Return the name and the offset after it."""
     labels, end = [], 0
     for _ in range(128):
         length = data[at]
@@ -125,4 +128,4 @@ def _name(data: bytes, at: int) -> tuple[str, int]:
             at += length + 1
         else:
             return ".".join(labels), end or at + 1
-    raise ValueError("a name without an end")
+    raise ValueError("unterminated DNS name")

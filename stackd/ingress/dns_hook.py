@@ -1,4 +1,6 @@
-"""The program that changes DNS for us: `PROGRAM present NAME TEXT`, and `PROGRAM cleanup NAME TEXT` once that isn't needed."""
+"""The user's dns-01 hook, run as `PROGRAM present NAME TEXT` to add a TXT record and `PROGRAM cleanup NAME TEXT` to remove
+it.
+"""
 
 from __future__ import annotations
 
@@ -12,37 +14,40 @@ from pathlib import Path
 from stackd.base.errors import StackdError
 
 HOOK_SECONDS = 300.0
-"""Some return only when all name servers have the record."""
+"""Timeout for the DNS hook. Some hooks wait until the record has reached all name servers."""
 
 _SAID = 200
 
 
 class HookFailed(StackdError):
-    """The program isn't there, or says that it has failed."""
+    """The DNS hook couldn't be run, timed out or exited with an error."""
 
     def __init__(self, message: str) -> None:
         super().__init__("entry.hook.failed", message)
 
 
 def lacking(program: str) -> str:
-    """Why a program can't be used on this host, as a clause; "" if it can. Nobody but root and we may be able to change it."""
+    """Return the reason why the DNS hook can't be run on this host, or "" if it can.
+
+    Only root and the daemon's user may have write access to the program.
+    """
     path = Path(program)
     if not path.is_absolute():
-        return "it has no absolute path"
+        return "the path is not absolute"
     try:
         found = path.stat()
     except OSError as error:
-        return error.strerror.lower() if error.strerror else "it can't be read"
+        return error.strerror.lower() if error.strerror else "the file cannot be read"
     if not stat.S_ISREG(found.st_mode) or not os.access(path, os.X_OK):
-        return "it is no program"
+        return "not an executable file"
     is_safe = found.st_uid in (0, os.geteuid()) and not found.st_mode & (stat.S_IWGRP | stat.S_IWOTH)
-    return "" if is_safe else "others may change it"
+    return "" if is_safe else "the file is writable by other users"
 
 
 async def run(program: str, *words: str) -> None:
-    """Raises HookFailed with the last line that it has printed."""
+    """Run the DNS hook. Raises HookFailed, with the hook's last line of output if it exits with an error."""
     if why := lacking(program):
-        raise HookFailed(f"{program} can't be run on the leader: {why}")
+        raise HookFailed(f"cannot run DNS hook {program} on the leader: {why}")
     try:
         process = await asyncio.create_subprocess_exec(
             program,
@@ -53,17 +58,17 @@ async def run(program: str, *words: str) -> None:
             start_new_session=True,
         )
     except OSError as error:
-        raise HookFailed(f"{program} can't be run on the leader: {error.strerror}") from error
+        raise HookFailed(f"cannot run DNS hook {program} on the leader: {error.strerror}") from error
     try:
         async with asyncio.timeout(HOOK_SECONDS):
             output, _ = await process.communicate()
     except TimeoutError:
-        raise HookFailed(f"{program} takes longer than {HOOK_SECONDS:.0f} s") from None
+        raise HookFailed(f"DNS hook {program} timed out after {HOOK_SECONDS:.0f} s") from None
     finally:
         if process.returncode is None:
             with contextlib.suppress(ProcessLookupError):
-                os.killpg(process.pid, signal.SIGKILL)  # with what it has started
+                os.killpg(process.pid, signal.SIGKILL)  # also kills the hook's child processes
             await process.wait()
     if process.returncode:
         said = output.decode(errors="replace").strip().rpartition("\n")[2][:_SAID]
-        raise HookFailed(f"{program} has failed: {said or f'exit code {process.returncode}'}")
+        raise HookFailed(f"DNS hook {program} failed: {said or f'exit code {process.returncode}'}")

@@ -1,7 +1,7 @@
-"""The proxy's configuration. Pure.
+"""HAProxy configuration of the ingress proxy. No I/O.
 
-It never changes while the proxy runs: names are in maps, tasks are servers that come and go in prepared backends, certificates
-come over the runtime socket. So no change cuts a connection, as a reload would.
+The file never changes while HAProxy runs. Routes are map entries, tasks are dynamic servers in preallocated backends, and
+certificates are loaded over the runtime socket. So no change needs a reload, which would cut connections.
 """
 
 from __future__ import annotations
@@ -12,21 +12,21 @@ from collections.abc import Sequence
 from stackd.ingress.acme_challenges import TLS_WORD
 
 BACKENDS = 400
-"""Each service behind a name takes one; they are there from the start, and cost 15 KB each."""
+"""Number of preallocated HAProxy backends. Each routed service port uses one, and each costs 15 KB."""
 
 MAX_CONNECTIONS = 8_000
-"""Of clients, at a time. The proxy makes room for their descriptors when it starts."""
+"""Maximum number of concurrent client connections. HAProxy reserves file descriptors for them at startup."""
 
 ROUTES, SECURE, ANSWERS, CERTIFICATES, PROOFS = "routes.map", "secure.map", "answers.map", "certificates.list", "proofs.list"
 FILES = (ROUTES, SECURE, ANSWERS, CERTIFICATES, PROOFS)
-"""Empty files that give the maps and the lists their names."""
+"""Empty files that declare HAProxy's maps and certificate lists, which are filled at run time."""
 
 SOCKET = "proxy.sock"
 ROOM = "empty"
-"""The directory that is all the proxy sees of the disk once it runs."""
+"""Name of the empty directory that HAProxy chroots into."""
 
 READY = "."
-"""The key in SECURE that says that names are known. Until then it is too early to say that there is no such name."""
+"""Key in the HTTPS map that marks the routes as loaded. Until it is set, HAProxy responds with 503 instead of 404."""
 
 _NOBODY = 65534
 
@@ -103,9 +103,11 @@ frontend proof
   tcp-request inspect-delay 5s
   tcp-request content reject if WAIT_END
 """
-"""Looks at the first packet of each https connection, and leads authorities to their own certificates; both sockets are in the
-proxy's own network namespace. An authority leaves once it has seen the certificate. Each https client counts as two of
-MAX_CONNECTIONS then, and takes one more step, so this is there only where authorities are to ask by TLS."""
+"""Extra frontend for tls-alpn-01. It inspects each TLS ClientHello and sends ACME servers to the challenge certificates.
+
+Both abstract sockets are in the proxy's own network namespace. An ACME server disconnects after the handshake. Each HTTPS
+client takes an extra hop and counts twice against MAX_CONNECTIONS, so this frontend exists only if tls-alpn-01 is in use.
+"""
 
 
 def backend(number: int) -> str:
@@ -115,8 +117,10 @@ def backend(number: int) -> str:
 def configuration(
     folder: str, plain: Sequence[int], secure: Sequence[int], ports: tuple[int, int], *, by_tls: bool = False
 ) -> str:
-    """The whole file. `plain` and `secure` are descriptors of sockets that listen at the `ports` for http and https. `by_tls`:
-    authorities ask at the latter."""
+    """Return the contents of haproxy.cfg.
+
+    `plain` and `secure` are descriptors of sockets that listen on the HTTP and HTTPS `ports`. `by_tls` enables tls-alpn-01.
+    """
     outside = [f"  bind fd@{number}" for number in secure]
     inside = ["  bind abns@names accept-proxy"] if by_tls else outside
     binds = [f"  bind fd@{number}" for number in plain]
@@ -141,6 +145,6 @@ def configuration(
 
 
 def mark_of(ports: tuple[int, int], *, by_tls: bool = False) -> str:
-    """What a running proxy says of itself: a later daemon sees whether it is one of its own, at these ports."""
+    """Return the description string by which a restarted daemon recognizes a running HAProxy with the same configuration."""
     text = configuration("", (0,), (1,), ports, by_tls=by_tls)
     return f"stackd {ports[0]} {ports[1]} {hashlib.sha256(text.encode()).hexdigest()[:16]}"

@@ -1,6 +1,6 @@
-"""Brings a running HAProxy to what is to be served, over its runtime socket: only the difference is sent.
+"""Client for HAProxy's runtime API. It sends only the difference between the current and the desired state.
 
-What it serves is read from the proxy itself, so it doesn't matter who has started it, or what somebody else has changed.
+The current state is read from HAProxy, so it doesn't matter which daemon started it or what another process has changed.
 """
 
 from __future__ import annotations
@@ -27,38 +27,43 @@ log = logging.getLogger(__name__)
 TALK_SECONDS = 10.0
 
 _STAR = "_"
-"""Stands for the star of a name, where that can't be."""
+"""Replaces the `*` of a wildcard host in certificate names, where HAProxy doesn't allow it."""
 
 _PEM = re.compile(rb"-----BEGIN CERTIFICATE-----(.*?)-----END CERTIFICATE-----", re.DOTALL)
 _FINGERPRINT = re.compile(r"SHA1 FingerPrint: ([0-9A-F]+)")
 _CHECKS = "check inter 30s fastinter 500ms downinter 1s fall 2 rise 1 observe layer4 error-limit 1 on-error fastinter"
-"""Managers say who takes requests, so only a task that can't be reached is looked at closely: some servers log each look."""
+"""Health check options. Managers decide which tasks get requests, so only unreachable tasks are checked often: some servers log
+every check.
+"""
 
 _POOL = "pool-max-conn -1 pool-purge-delay 10ms"
-"""Half of the idle connections to a task are closed this often, so the proxy closes them long before the task does. A request
-is lost if the task closes its connection just as the request is sent, and a POST can't be tried again. HAProxy 2.6 keeps
-no connections to a server that was added at run time, unless it is given both settings."""
+"""Connection pool options. HAProxy closes half of its idle connections to a task at this interval, long before the task would.
+
+A request is lost if the task closes the connection just as it is sent, and a POST can't be retried. HAProxy 2.6 pools no
+connections to a dynamic server unless both options are set.
+"""
 
 _LINE_BYTES = 12_000
-"""Each connection to the socket takes longer than what it is for, on a busy host ten times as long. A line has to fit the
-proxy's buffer."""
+"""Maximum length of a batch of commands, which must fit HAProxy's buffer. Batching matters because connecting takes longer than
+a command, ten times as long on a busy host.
+"""
 
 CHAINS_PER_TALK = 100
-"""What the proxy answers to so many has to fit the socket's buffer: it isn't read meanwhile."""
+"""Number of certificates loaded per connection. The responses aren't read meanwhile, so they must fit the socket's buffer."""
 
 _DONE = ("", "New server registered.")
-"""What the proxy answers to a change that it has made."""
+"""HAProxy's responses to a successful command."""
 
 
 class Refused(StackdError):
-    """The proxy doesn't do what it was told."""
+    """HAProxy rejected a runtime API command."""
 
     def __init__(self, command: str, answer: str) -> None:
-        super().__init__("entry.proxy.refused", f"the proxy refuses `{command[:80]}`: {answer[:200]}")
+        super().__init__("entry.proxy.refused", f"HAProxy rejected the command `{command[:80]}`: {answer[:200]}")
 
 
 class Target(NamedTuple):
-    """What has a backend: a port of a service."""
+    """A service port and protocol. Each one is assigned an HAProxy backend."""
 
     service: str
     port: int
@@ -67,9 +72,13 @@ class Target(NamedTuple):
 
 @dataclass(slots=True)
 class Served:
-    """What a proxy has: the backend of each key of a route; by backend the servers that take requests, and those that finish
-    what they have; the names that are https alone; the fingerprint of each name's certificate; the answers for authorities, and
-    the tokens of those that are certificates."""
+    """The current state of HAProxy.
+
+    - `routes`: the backend for each route key.
+    - `servers`: the active servers of each backend; `draining`: the (backend, server) pairs that finish their requests.
+    - `secure`: the hosts that redirect to HTTPS; `fingerprints`: the certificate fingerprint of each host.
+    - `http_challenges`: the http-01 responses by token; `tls_challenges`: the tokens of the tls-alpn-01 certificates.
+    """
 
     routes: dict[str, str] = field(default_factory=dict)
     servers: dict[str, set[str]] = field(default_factory=dict)
@@ -81,27 +90,27 @@ class Served:
 
 
 class Runtime:
-    """The proxy whose files lie in `folder`. Not for use by two threads at once."""
+    """Runtime API client for the HAProxy whose files are in `folder`. Not thread-safe."""
 
     def __init__(self, folder: Path) -> None:
         self._folder = folder
         self._served = Served()
         self._pems: dict[str, bytes] = {}
-        """The certificates that were looked at last."""
+        """The certificates of the previous `apply`, by host."""
         self._refused: dict[str, bytes] = {}
 
     @property
     def is_draining(self) -> bool:
-        """Whether there are tasks that get no new requests, and may still have some."""
+        """Return True if any server is draining: it gets no new requests, but may still have active ones."""
         return bool(self._served.leaving)
 
     def info(self) -> dict[str, str]:
-        """What it says of itself. Raises OSError if none runs."""
+        """Return the fields of HAProxy's `show info`. Raises OSError if HAProxy isn't running."""
         lines = (line.partition(": ") for line in self._say("show info").splitlines())
         return {name: value for name, colon, value in lines if colon}
 
     def read(self, *, chains: bool = True) -> None:
-        """Look at what it serves; certificates take a question each."""
+        """Read the current state from HAProxy. Certificates are optional, because each needs its own command."""
         known = self._served.chains
         self._pems = {}
         self._served = Served(routes=_map(self._say(f"show map {self._folder}/{ROUTES}")))
@@ -117,7 +126,7 @@ class Runtime:
         self._served.chains = {host: self._fingerprint(host) for host in hosts} if chains else known
 
     def apply(self, wanted: NodeEntry) -> None:
-        """Returns when it serves this. Whoever is to go gets no new requests from then on."""
+        """Apply the desired state to HAProxy. Once this returns, removed tasks get no new requests."""
         chains = {chain.host: chain.pem for chain in wanted.chains}
         self._put_new_chains({host: pem for host, pem in chains.items() if host not in self._served.chains})
         for host, pem in chains.items():
@@ -142,7 +151,7 @@ class Runtime:
             self._drop_chain(host)
 
     def sweep(self) -> None:
-        """Let go of the tasks that have finished what they had: their idle connections are closed at once."""
+        """Delete the draining servers that have no active requests. Their idle connections are closed at once."""
         if not self._served.leaving:
             return
         busy = {
@@ -156,11 +165,11 @@ class Runtime:
                 self._served.leaving.discard((place, name))
 
     def lacking_room(self, wanted: NodeEntry) -> bool:
-        """Whether there are more services behind names than backends."""
+        """Return True if the routes need more backends than HAProxy has preallocated."""
         return len({_target(site) for site in wanted.sites}) > BACKENDS
 
     def _backends(self, sites: Iterable[Site]) -> dict[Target, str]:
-        """The backend of each target: the one that it has, else a free one."""
+        """Assign a backend to each service port: its current one if it has one, otherwise a free one."""
         found: dict[Target, str] = {}
         taken: set[str] = set()
         targets = dict.fromkeys(map(_target, sites))
@@ -178,15 +187,15 @@ class Runtime:
                 found[target] = place
         return found
 
-    # Each of these says what to tell the proxy, and takes it for done: after a refusal the proxy is read anew
+    # These methods yield commands and record them as applied. If HAProxy rejects one, its state is read again.
 
     def _added(self, place: str, named: Mapping[str, str]) -> Iterator[str]:
-        """The servers of a backend that aren't there yet."""
+        """Yield the commands that add the missing servers of a backend."""
         present = self._served.servers.setdefault(place, set())
         for name, address in named.items():
             if name in present:
                 continue
-            if (place, name) in self._served.leaving:  # withdrawn, and wanted again
+            if (place, name) in self._served.leaving:  # the server is draining, but is wanted again
                 yield f"set server {place}/{name} state ready"
                 self._served.leaving.discard((place, name))
             else:
@@ -197,7 +206,7 @@ class Runtime:
             present.add(name)
 
     def _withdrawn(self, servers: Mapping[str, Mapping[str, str]]) -> Iterator[str]:
-        """Those that are to get no new requests."""
+        """Yield the commands that drain the servers that are no longer wanted."""
         for place, present in self._served.servers.items():
             for name in present - servers.get(place, {}).keys():
                 yield f"set server {place}/{name} state drain"
@@ -205,7 +214,7 @@ class Runtime:
                 self._served.leaving.add((place, name))
 
     def _mapped(self, name: str, present: dict[str, str], wanted: Mapping[str, str]) -> Iterator[str]:
-        """What differs in a map."""
+        """Yield the commands that bring an HAProxy map to the desired entries."""
         path = f"{self._folder}/{name}"
         changed = {key: value for key, value in wanted.items() if present.get(key) != value}
         for key, value in changed.items():
@@ -218,7 +227,7 @@ class Runtime:
     # Certificates
 
     def _put_new_chains(self, chains: Mapping[str, bytes]) -> None:
-        """Many go in one talk. What isn't taken there is left, and tried by itself."""
+        """Load new certificates in batches. The caller retries rejected ones individually."""
         hosts = [host for host, pem in chains.items() if self._refused.get(host) != pem]
         for first in range(0, len(hosts) if len(hosts) > 1 else 0, CHAINS_PER_TALK):
             some = hosts[first : first + CHAINS_PER_TALK]
@@ -229,12 +238,12 @@ class Runtime:
             self._served.chains |= {host: fingerprint_of(chains[host]) for host in taken}
 
     def _try_to_put_chain(self, host: str, pem: bytes) -> None:
-        """One that the proxy doesn't take keeps no other name waiting."""
+        """Load one certificate. A rejection is only logged, so that it doesn't block other hosts."""
         try:
             self._put_chain(host, pem)
         except Refused as refused:
             self._refused[host] = pem
-            log.warning("certificate not served: host=%s error=%s", host, refused.message)
+            log.warning("failed to load a certificate into HAProxy: host=%s error=%s", host, refused.message)
             self._give_up(self._path(host), is_new=host not in self._served.chains)
 
     def _put_chain(self, host: str, pem: bytes) -> None:
@@ -248,7 +257,7 @@ class Runtime:
         self._served.chains.pop(host, None)
 
     def _settle_proofs(self, wanted: Mapping[str, Answer]) -> None:
-        """Have the certificates that authorities ask for, by their tokens."""
+        """Load and unload tls-alpn-01 challenge certificates to match `wanted`, which is keyed by token."""
         for token in self._served.proofs - wanted.keys():
             self._unload(PROOFS, self._path(token))
             self._served.proofs.discard(token)
@@ -257,18 +266,22 @@ class Runtime:
                 self._load(PROOFS, self._path(token), chain_for(wanted[token].host, wanted[token].answer), is_new=True)
                 self._served.proofs.add(token)
             except Refused as refused:
-                log.warning("no answer for the authority: host=%s error=%s", wanted[token].host, refused.message)
+                log.warning(
+                    "failed to load an ACME challenge certificate into HAProxy: host=%s error=%s",
+                    wanted[token].host,
+                    refused.message,
+                )
                 self._give_up(self._path(token), is_new=True)
 
     def _load(self, where: str, path: str, pem: bytes, *, is_new: bool) -> None:
-        """Have a certificate, and have it in a list. Raises Refused."""
+        """Load a certificate and, if it is new, add it to a crt-list. Raises CommandRejected."""
         begin, end = self._loading(where, path, pem, is_new=is_new)
         self._expect(begin, "ransaction")
         self._expect(end, "Success")
 
     def _loading(self, where: str, path: str, pem: bytes, *, is_new: bool) -> tuple[str, str]:
-        """The two commands for that."""
-        text = "\n".join(line for line in pem.decode().splitlines() if line)  # an empty line ends it
+        """Return the two commands that upload and commit a certificate."""
+        text = "\n".join(line for line in pem.decode().splitlines() if line)  # an empty line would end the payload
         begin = f"{f'new ssl cert {path}; ' if is_new else ''}set ssl cert {path} <<\n{text}\n"
         return begin, f"commit ssl cert {path}{f'; add ssl crt-list {self._folder}/{where} {path}' if is_new else ''}"
 
@@ -277,17 +290,17 @@ class Runtime:
         self._say(f"del ssl cert {path}")
 
     def _give_up(self, path: str, *, is_new: bool) -> None:
-        """A certificate wasn't taken: leave nothing of it behind."""
+        """Abort the transaction of a rejected certificate, and delete the certificate if it is new."""
         self._say(f"abort ssl cert {path}")
         if is_new:
             self._say(f"del ssl cert {path}")
 
     def _path(self, host: str) -> str:
-        """What it calls the certificate of a name; no file."""
+        """Return HAProxy's name for the certificate of a host. No such file exists."""
         return f"{self._folder}/{host.replace('*', _STAR)}.pem"
 
     def _listed(self, where: str) -> list[str]:
-        """What the certificates of a list are called; nothing if the proxy has no such list."""
+        """Return the names of the certificates in a crt-list, or an empty list if HAProxy has no such crt-list."""
         lines = self._say(f"show ssl crt-list {self._folder}/{where}").splitlines()
         names = (line.split()[0].rpartition("/")[2] for line in lines if line.strip())
         return [name.removesuffix(".pem") for name in names if name.endswith(".pem")]
@@ -296,10 +309,10 @@ class Runtime:
         found = _FINGERPRINT.search(self._say(f"show ssl cert {self._path(host)}"))
         return found[1] if found else ""
 
-    # The socket
+    # Runtime socket
 
     def _change(self, commands: Iterable[str]) -> None:
-        """Carry these out in their order, as many at a time as it takes. Raises Refused."""
+        """Run commands in order, batched into as few lines as possible. Raises CommandRejected."""
         line = ""
         for command in (*commands, ""):
             if line and (not command or len(line) + len(command) > _LINE_BYTES):
@@ -310,13 +323,13 @@ class Runtime:
             line += f"; {command}" if line else command
 
     def _expect(self, command: str, word: str) -> None:
-        """Raises Refused unless the answer has this word in it; "" stands for no answer."""
+        """Run a command, and raise CommandRejected unless its response contains `word`. "" expects an empty response."""
         answer = self._say(command).strip()
         if word not in answer or (not word and answer):
             raise Refused(command.partition("\n")[0], answer)
 
     def _say(self, command: str) -> str:
-        """Raises OSError if nobody is there."""
+        """Send a command and return the response. Raises OSError if HAProxy isn't listening."""
         with socket.socket(socket.AF_UNIX) as connection:
             connection.settimeout(TALK_SECONDS)
             connection.connect(str(self._folder / SOCKET))
@@ -329,7 +342,7 @@ class Runtime:
 
 
 def _key(site: Site) -> str:
-    """What requests begin with: a slash follows each path, so that /api doesn't mean /apix."""
+    """Return the map key of a route: its host and path. The trailing slash keeps /api from matching /apix."""
     return f"{site.host}{site.path.rstrip('/')}/"
 
 
@@ -342,7 +355,7 @@ def _suffix(target: Target) -> str:
 
 
 def _servers_of(site: Site) -> dict[str, str]:
-    """The servers of a backend by name, with the place where each listens. What a task is asked for is part of the name."""
+    """Return the addresses of a route's servers by name. A name consists of the task ID, the port and the protocol."""
     return {f"{one.task}{_suffix(_target(site))}": _place(one.address, site.port) for one in site.servers}
 
 
@@ -352,7 +365,7 @@ def _place(address: str, port: int) -> str:
 
 @lru_cache(4096)
 def fingerprint_of(pem: bytes) -> str:
-    """That of the first certificate, as the proxy shows it; "" if there is none."""
+    """Return the SHA-1 fingerprint of the first certificate in `pem`, in HAProxy's format, or "" if there is none."""
     found = _PEM.search(pem)
     try:
         content = base64.b64decode(found[1]) if found else b""
@@ -362,17 +375,17 @@ def fingerprint_of(pem: bytes) -> str:
 
 
 def _map(text: str) -> dict[str, str]:
-    """The entries of a map: each line has a number, a key and a value."""
+    """Parse the output of `show map`. Each line has an ID, a key and a value."""
     rows = (line.split() for line in text.splitlines())
     return {row[1]: row[2] for row in rows if len(row) == 3 and row[0].startswith("0x")}
 
 
 def _servers(text: str) -> Iterable[tuple[str, str, bool]]:
-    """Backend and name of each server, and whether it gets no new requests. The columns are named in the second line."""
+    """Parse `show servers state` into (backend, server, is_draining) tuples. The second line names the columns."""
     lines = [line.split() for line in text.splitlines()]
     head = next((line[1:] for line in lines if line[:1] == ["#"]), [])
     for row in lines:
         if len(row) == len(head) and row[0].isdecimal():
             said = dict(zip(head, row, strict=True))
-            if said["be_name"][1:].isdecimal():  # others are the proxy's own
+            if said["be_name"][1:].isdecimal():  # skips the internal backends for tls-alpn-01
                 yield said["be_name"], said["srv_name"], int(said["srv_admin_state"]) != 0

@@ -1,4 +1,6 @@
-"""Whether a host name leads to this cluster: asked here before an authority is, which counts failures."""
+"""Checks that a host name resolves to this cluster before a certificate is ordered. ACME servers rate-limit failed
+validations.
+"""
 
 from __future__ import annotations
 
@@ -19,14 +21,14 @@ Resolve = Callable[[str], list[str]]
 
 
 class Elsewhere(StackdError):
-    """The name doesn't lead here (yet)."""
+    """The DNS records of a host name aren't ready for an ACME challenge yet."""
 
     def __init__(self, message: str) -> None:
         super().__init__("entry.name.elsewhere", message)
 
 
 def addresses_of(host: str) -> list[str]:
-    """What DNS says; nothing if it knows no such name."""
+    """Return the IP addresses of a host name, or an empty list if it doesn't resolve."""
     try:
         return sorted({str(found[4][0]) for found in socket.getaddrinfo(host, 80, type=socket.SOCK_STREAM)})
     except OSError:
@@ -36,8 +38,11 @@ def addresses_of(host: str) -> list[str]:
 def check(
     host: str, token: str, answer: str, entries: Collection[str], challenge: str, resolve: Resolve = addresses_of
 ) -> None:
-    """Raises Elsewhere unless the name shows our answer, or at least has the address of an entry node: some routers let nobody
-    inside use the address that they have outside. Addresses that mean this host alone are never asked."""
+    """Raise DnsNotReady unless the host serves our challenge response or resolves to an ingress node.
+
+    The address alone is enough, because some routers don't support hairpin NAT. Loopback, link-local, unspecified and multicast
+    addresses are never contacted.
+    """
     found = resolve(host)
     if (
         found
@@ -45,13 +50,13 @@ def check(
         and (set(found) & set(entries) or _is_ours(host, found[0], token, answer, challenge))
     ):
         return
-    points = f"it points to {in_words(found)}" if found else "it has no address"
-    ours = f", this cluster is {in_words(sorted(entries))}" if entries else ""
-    raise Elsewhere(f"waits for DNS: {points}{ours}. Set an A record; the authority hasn't been asked")
+    points = f"the name resolves to {in_words(found)}" if found else "the name has no address"
+    ours = f", but this cluster is at {in_words(sorted(entries))}" if entries else ""
+    raise Elsewhere(f"waiting for DNS: {points}{ours}. Set an A record; the ACME server has not been contacted yet")
 
 
 def in_words(addresses: Sequence[str]) -> str:
-    """`192.0.2.1, 192.0.2.2 and 192.0.2.3`."""
+    """Format addresses as `192.0.2.1, 192.0.2.2 and 192.0.2.3`."""
     *others, last = addresses
     return f"{', '.join(others)} and {last}" if others else last
 
@@ -62,13 +67,13 @@ def _is_local(text: str) -> bool:
 
 
 def _is_ours(host: str, address: str, token: str, answer: str, challenge: str) -> bool:
-    """Whether an entry node of ours answers there, as it would to the authority."""
+    """Return True if `address` serves our challenge response, requested in the way that the ACME server would."""
     return _proves(host, address, answer) if challenge == BY_TLS else _shows(host, address, token, answer)
 
 
 def _proves(host: str, address: str, answer: str) -> bool:
     context = ssl.create_default_context()
-    context.check_hostname, context.verify_mode = False, ssl.CERT_NONE  # what it proves is in the certificate
+    context.check_hostname, context.verify_mode = False, ssl.CERT_NONE  # the challenge certificate is self-signed
     context.set_alpn_protocols([TLS_WORD])
     try:
         with (

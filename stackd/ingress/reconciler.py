@@ -1,7 +1,7 @@
-"""Keeps this node's proxy as managers say: starts it, finds it again after a restart of the daemon, and repairs it.
+"""Reconciler for this node's ingress proxy: starts HAProxy, adopts it after a daemon restart, and repairs drift.
 
-The proxy listens in the host's own network, and lives in one of its own that has nothing but the networks of the tasks. It has
-its sockets from us, so it needs no right to open any. It runs while there is a name to serve, and outlives the daemon.
+HAProxy runs in its own network namespace, attached only to the tasks' networks. It inherits listening sockets from the host's
+namespace, so it needs no privilege to bind ports. It runs while there is a route to serve, and outlives the daemon.
 """
 
 from __future__ import annotations
@@ -31,10 +31,10 @@ from stackd.util.retry import Backoff
 log = logging.getLogger(__name__)
 
 LOOK_SECONDS = 2.0
-"""How often the proxy is looked at though nothing has changed."""
+"""Interval between drift checks of HAProxy when no update arrives."""
 
 SWEEP_SECONDS = 0.02
-"""How soon tasks are looked at that are to go, and have requests left; then ever less often."""
+"""First delay before draining servers are checked for remaining requests. The delay then doubles."""
 
 START_SECONDS = 10.0
 END_SECONDS = 5.0
@@ -42,47 +42,49 @@ END_SECONDS = 5.0
 BACKLOG = 4096
 
 NAMESPACE = "namespace"
-"""The file of the proxy's network namespace, in its directory."""
+"""Name of the file that holds the proxy's network namespace, in the proxy's directory."""
 
 _PATH = ":/usr/local/sbin:/usr/sbin:/sbin"
 _NO_IPV6 = (errno.EAFNOSUPPORT, errno.EADDRNOTAVAIL)
 
 
 class Surroundings(Protocol):
-    """What the proxy needs of its host."""
+    """The host operations that the ingress reconciler depends on."""
 
     def connect(self, attachments: Sequence[Attachment]) -> Path | None:
-        """Have the proxy's network namespace on these networks, and no others; its file. None if the host can't have one."""
+        """Attach the proxy's network namespace to exactly these networks. Return its path, or None if the host can't create
+        it.
+        """
         ...
 
     def forget(self, folder: Path) -> None:
-        """Remove the directory of a proxy that has ended, and its network namespace."""
+        """Remove the directory and the network namespace of a proxy that has exited."""
         ...
 
     def inside(self, namespace: Path, function: Callable[[], Any]) -> Any:
-        """What `function` returns in a network namespace."""
+        """Call `function` inside a network namespace and return its result."""
         ...
 
     def sweep(self, end: Callable[[Path], None]) -> None:
-        """Remove what other nodes of this host have left that are gone for good. `end` ends the proxy in a directory."""
+        """Remove the proxies left behind by deleted nodes on this host. `end` stops the proxy in a given directory."""
         ...
 
     def holder(self, port: int) -> str:
-        """Who listens at a TCP port of this host; "" if that can't be told."""
+        """Describe the process that listens on a TCP port of this host, or return "" if it is unknown."""
         ...
 
 
 def haproxy() -> str | None:
-    """The program, if it is installed."""
+    """Return the path of the haproxy executable, or None if it isn't installed."""
     return shutil.which("haproxy", path=os.environ.get("PATH", "") + _PATH)
 
 
 class Proxy:
-    """That of one node. Safe to call from any thread."""
+    """Keeps the HAProxy process of one ingress node in its desired state. Thread-safe."""
 
     def __init__(self, surroundings: Surroundings) -> None:
         self.remark = ""
-        """Why requests aren't taken, as a clause; "" if they are, or needn't be."""
+        """The reason why routes aren't being served, or "" if there is no problem."""
         self._around = surroundings
         self._known = NOTHING
         self._took = Latest()
@@ -94,30 +96,30 @@ class Proxy:
         self._connected: tuple[Attachment, ...] | None = None
         self._folder: Path | None = None
         self._doors: tuple[tuple[int, int], bool] | None = None
-        """Where the proxy that is known listens, and whether it answers authorities there."""
+        """The ports of the running proxy, and whether it serves tls-alpn-01 challenges."""
         self._thread = ReconcilerThread[tuple[float, NodeEntry]]("entry", self._reconcile, self._idle)
 
     def open(self) -> None:
         self._thread.start()
 
     def heed(self, message: NodeEntry) -> None:
-        """A manager says what is to be served. Returns at once."""
+        """Queue an update of the desired state from a manager, without blocking."""
         self._thread.submit((time.monotonic(), message))
 
     def seconds(self, share: float) -> float:
-        """Within which time this share of the last changes was served."""
+        """Return a quantile of the time that recent updates took to apply, in seconds."""
         return self._took.within(share)
 
     def settled(self) -> Future[None]:
-        """Done once all that managers have said so far is served, or can't be."""
+        """Return a future that completes when all updates so far have been applied to HAProxy, or have failed."""
         return self._thread.barrier()
 
     def close(self) -> None:
-        """Let go; the proxy goes on."""
+        """Stop the reconciler thread and leave HAProxy running."""
         self._thread.close()
 
     def remove(self) -> None:
-        """End, and the proxy with it."""
+        """Stop the reconciler thread and HAProxy."""
         self.close()
         self._stop()
 
@@ -147,7 +149,9 @@ class Proxy:
         return LOOK_SECONDS if self._known.ports is not None else None
 
     def _try_to_settle(self, *, has_changed: bool, is_look: bool) -> None:
-        """What has changed is served first; whoever waits for that needn't wait until everything was looked at."""
+        """Reconcile HAProxy and record any failure. Updates get their own pass, so that barriers don't wait for a drift
+        check.
+        """
         try:
             if self._known.ports is None or not self._known.sites:
                 if has_changed:
@@ -157,23 +161,23 @@ class Proxy:
                 remark = self._settle(self._known, self._known.ports, has_changed=has_changed, is_look=is_look)
         except (OSError, StackdError) as error:
             remark = error.message if isinstance(error, StackdError) else error.strerror or str(error)
-            self._runtime = None  # it is looked at anew
+            self._runtime = None  # read HAProxy's state again on the next pass
         except Exception:
-            log.exception("host names not compared with the proxy")
-            self._runtime, remark = None, "an error in stackd, which its log has"
+            log.exception("failed to reconcile the ingress proxy")
+            self._runtime, remark = None, "internal error, see the daemon's log"
         if remark and remark != self.remark:
-            log.warning("host names aren't served here: reason=%s", remark)
+            log.warning("cannot serve HTTP routes on this node: reason=%s", remark)
         self.remark = remark
 
     def _settle(self, known: NodeEntry, ports: tuple[int, int], *, has_changed: bool, is_look: bool) -> str:
-        """Bring everything to what is wanted; what keeps that from being so."""
+        """Bring HAProxy and its networks to the desired state. Return the reason why that isn't possible, or ""."""
         program = haproxy()
         if program is None:
-            return "haproxy isn't installed (on Debian: apt-get install haproxy)"
+            return "haproxy is not installed (on Debian: apt-get install haproxy)"
         if self._connected != known.attachments or is_look:
             namespace = self._around.connect(known.attachments)
             if namespace is None:
-                return "this node has no networks of the cluster, which takes root, nftables and VXLAN"
+                return "overlay networks are unavailable on this node: they require root, nftables and VXLAN"
             self._connected, self._folder = known.attachments, namespace.parent
         assert self._folder is not None
         doors = ports, known.by_tls
@@ -185,14 +189,14 @@ class Proxy:
             self._runtime.apply(known)
         if not has_changed:
             self._runtime.sweep()
-        return f"more than {BACKENDS} services have names" if self._runtime.lacking_room(known) else ""
+        return f"too many services have HTTP routes (the limit is {BACKENDS})" if self._runtime.lacking_room(known) else ""
 
     def _find_or_start(self, program: str, folder: Path, ports: tuple[int, int], *, by_tls: bool) -> bool:
-        """Have a proxy that is ours and listens at these ports; whether it wasn't known."""
+        """Adopt or start an HAProxy with the right configuration and ports. Return True if it wasn't known before."""
         runtime = self._runtime or Runtime(folder)
         is_known = self._runtime is not None
         if self._child is not None and self._child.poll() is not None:
-            log.warning("the proxy has ended: code=%s", self._child.returncode)
+            log.warning("the ingress proxy exited unexpectedly: code=%s", self._child.returncode)
             self._child, is_known = None, False
         try:
             info = runtime.info()
@@ -211,7 +215,7 @@ class Proxy:
         return not is_known
 
     def _start(self, program: str, folder: Path, ports: tuple[int, int], runtime: Runtime, *, by_tls: bool) -> None:
-        """Raises StackdError if a port is taken, or it doesn't start."""
+        """Start HAProxy. Raises StackdError if a port is in use or HAProxy fails to start."""
         for name in FILES:
             (folder / name).write_text("")
         (folder / ROOM).mkdir(mode=0o755, exist_ok=True)
@@ -250,11 +254,11 @@ class Proxy:
                     break
                 time.sleep(0.01)
         alerts = [line for line in notes.read_text(errors="replace").splitlines() if "[ALERT]" in line]
-        why = alerts[0].partition(" : ")[2] if alerts else "it says nothing"
-        raise StackdError("entry.proxy.start", f"haproxy doesn't start: {why}")
+        why = alerts[0].partition(" : ")[2] if alerts else "no error in its log"
+        raise StackdError("entry.proxy.start", f"failed to start haproxy: {why}")
 
     def _listen(self, port: int) -> list[socket.socket]:
-        """One socket for IPv4, and one for IPv6 where the host has that."""
+        """Listen on a port with an IPv4 socket and, if the host has IPv6, an IPv6 socket."""
         found: list[socket.socket] = []
         for family, address in ((socket.AF_INET, "0.0.0.0"), (socket.AF_INET6, "::")):
             try:
@@ -266,12 +270,12 @@ class Proxy:
                     one.close()
                 holder = self._around.holder(port)
                 who = f" by {holder}" if holder else ""
-                why = f"is taken{who}" if error.errno == errno.EADDRINUSE else f"can't be used ({error.strerror})"
+                why = f"is already in use{who}" if error.errno == errno.EADDRINUSE else f"cannot be bound ({error.strerror})"
                 raise StackdError("entry.port.taken", f"port {port} {why}") from error
         return found
 
     def _stop(self) -> None:
-        """End the proxy, and leave the networks."""
+        """Stop HAProxy and detach its namespace from all networks."""
         folder = self._folder
         if folder is None:
             if (namespace := self._around.connect(())) is None:
@@ -290,15 +294,17 @@ class Proxy:
 
 
 def _lives_in(pid: str, namespace: Path) -> bool:
-    """Whether a process is in the network namespace that a file stands for: somebody may have made that anew."""
+    """Return True if a process is in the network namespace at this path. The namespace may have been recreated since it
+    started.
+    """
     try:
         return Path("/proc", pid, "ns", "net").stat().st_ino == namespace.stat().st_ino
     except OSError:
-        return True  # it has ended, which is found out otherwise
+        return True  # the process has exited, which is detected elsewhere
 
 
 def end_proxy(folder: Path) -> None:
-    """End the proxy whose files lie there, if one runs."""
+    """Stop the HAProxy whose files are in `folder`, if it is running: SIGTERM first, SIGKILL after a timeout."""
     runtime = Runtime(folder)
     deadline = time.monotonic() + END_SECONDS
     try:
@@ -309,7 +315,7 @@ def end_proxy(folder: Path) -> None:
             time.sleep(0.01)
         os.kill(pid, signal.SIGKILL)
     except (OSError, KeyError):
-        pass  # it has ended
+        pass  # HAProxy has exited
 
 
 def _listener(family: int, address: str, port: int) -> socket.socket:

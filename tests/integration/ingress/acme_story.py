@@ -1,6 +1,7 @@
-"""A program for a network namespace of its own: public host names get their certificates from pebble, whatever comes between.
+"""ACME scenario, run in its own network namespace: host names get certificates from pebble despite various failures.
 
-The state is that of a small cluster in this process; the proxy, the authority and its DNS are real. Prints what became of it.
+The cluster state is simulated in this process; HAProxy, the ACME server and its DNS server are real. Prints the results as
+JSON.
 """
 
 from __future__ import annotations
@@ -46,11 +47,11 @@ echo "$1" >> calls
 [ -e key ] || { echo "no key for the zone"; exit 1; }
 if [ "$1" = present ]; then echo "$2 $3" >> zone; else grep -vF -e "$3" zone > rest; mv rest zone; fi
 """
-"""Changes the zone of the server below, once it has a key for that."""
+"""DNS hook that edits the test server's zone file. It fails until a file named `key` exists."""
 
 
 class Story:
-    """`dies_after`: the leader is lost once it has stored so many steps."""
+    """A one-node cluster with an ingress proxy. The leader fails after `dies_after` more writes to the store."""
 
     def __init__(self, folder: Path, authority: PublicAuthority) -> None:
         self.authority = authority
@@ -64,7 +65,7 @@ class Story:
         self.address = NODE
         self.dies_after = -1
         self.is_deaf = False
-        """Whether the entry node never hears what the authority is to be shown."""
+        """If True, the ingress node never receives the ACME challenge responses."""
         self.account = Acme(
             email="ops@example.com",
             directory=authority.directory,
@@ -78,11 +79,11 @@ class Story:
         self.tell()
 
     def prove(self, **how: str) -> None:
-        """From now on the authority sees in another way that names are ours."""
+        """Change the cluster's ACME challenge settings."""
         self.cluster.submit(UpdateCluster(acme=msgspec.structs.replace(self.account, **how), principal=SOMEBODY))
 
     def tell(self) -> None:
-        """The entry node hears what there is, as it would from a dispatcher."""
+        """Send the current routes and certificates to the ingress proxy, as the dispatcher would."""
         for changes in self.cluster.history:
             self.sites.notice(changes)
         for message in self.sites.told(NodeId("node1")):
@@ -98,7 +99,7 @@ class Story:
         return reply
 
     def look(self, host: str = HOST) -> dict[str, Any]:
-        """One try of a manager that has just become the leader."""
+        """Make one attempt to obtain a certificate, as a newly elected leader, and return the outcome."""
         view, index = (lambda: self.cluster.view), (lambda: self.cluster.store.index)
         claims = Claims(view, self.submit, self.key, self, index, index, lambda _host: [self.address], in_dns)
         with contextlib.suppress(Unavailable):
@@ -168,7 +169,7 @@ def main(folder: str) -> None:
 
 
 def served(host: str = HOST) -> str:
-    """Who has signed what the entry node shows for the name."""
+    """Return the issuer and names of the certificate that the ingress proxy serves for `host`."""
     shown = f"echo | openssl s_client -connect {NODE}:443 -servername {host} 2>/dev/null"
     command = f"{shown} | openssl x509 -noout -issuer -ext subjectAltName"
     return subprocess.run(command, shell=True, capture_output=True, text=True, check=False).stdout

@@ -1,4 +1,4 @@
-"""A program for a network namespace of its own: what clients get from a proxy, whatever is done to it. Prints that as JSON."""
+"""Ingress proxy scenario, run in its own network namespace: real clients use it through changes and failures. Prints JSON."""
 
 from __future__ import annotations
 
@@ -48,7 +48,7 @@ class Page(BaseHTTPRequestHandler):
 
 class Pages(ThreadingHTTPServer):
     def handle_error(self, *_: object) -> None:
-        """The proxy looks whether somebody listens, and says nothing."""
+        """Ignore errors from HAProxy's health checks, which connect and send nothing."""
 
 
 class Calls(grpc.GenericRpcHandler):
@@ -59,7 +59,7 @@ class Calls(grpc.GenericRpcHandler):
 
 
 def upgrade(listener: socket.socket) -> None:
-    """A websocket that repeats what it hears; the key is the one that the client below has."""
+    """Serve a WebSocket echo. The accept header matches the fixed key of this test's client."""
     while True:
         client, _ = listener.accept()
         if b"Upgrade" not in client.recv(4096):
@@ -72,7 +72,7 @@ def upgrade(listener: socket.socket) -> None:
 
 
 class Keeper:
-    """A task that keeps idle connections for two seconds, as gunicorn does. `closed_by` says who ended each one."""
+    """A backend that closes idle connections after two seconds, like gunicorn. `closed_by` records which side closed each."""
 
     def __init__(self) -> None:
         self.connections = 0
@@ -98,7 +98,7 @@ class Keeper:
 
 
 def kept_connections() -> dict[str, Any]:
-    """What a task sees of a client that sends many requests, and then stays without a word."""
+    """Send many requests and then go idle. Return whether backend connections were reused, and which side closed them."""
     task, client = Keeper(), HTTPConnection("127.0.0.1", 8080, timeout=5)
     until(lambda: get("http://kept.test:8080/", "-w", "%{http_code}") == "204", "the proxy has found the task")
     for _ in range(REQUESTS):
@@ -183,7 +183,7 @@ def main(folder: str) -> None:
     proxy.remove()
     found["removed"] = get("http://a.test:8080/")
     print(json.dumps(found), flush=True)
-    os._exit(0)  # gRPC's threads may not end
+    os._exit(0)  # gRPC's threads may never exit
 
 
 if __name__ == "__main__":

@@ -1,4 +1,4 @@
-"""The proxy of an entry node, with real clients: curl, gRPC, a websocket."""
+"""The ingress proxy with real clients: curl, gRPC and a WebSocket."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from tests.support.fakes.ingress_namespace import told_alone
 pytestmark = pytest.mark.needs("root", "net", "haproxy")
 
 
-def test_clients_get_what_they_ask_for_whatever_changes_and_a_proxy_is_found_again_and_mended(tmp_path: Path) -> None:
+def test_ingress_proxy_keeps_serving_through_route_changes_daemon_restarts_and_crashes(tmp_path: Path) -> None:
     found = told_alone(Path(__file__).with_name("proxy_story.py"), tmp_path)
     first, second, third = (f"127.0.1.{number}" for number in (1, 2, 3))
     assert found["paths"] == [first, second, second, first, third, "No service h"], "the longest path wins"

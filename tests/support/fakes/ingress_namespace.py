@@ -1,4 +1,4 @@
-"""A network namespace that a proxy has to itself, as its host; and how a program gets one."""
+"""A fake host for the ingress reconciler, and a helper that runs a scenario in its own network namespace."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ ALONE = ("unshare", "--net", "sh", "-c", 'ip link set lo up; exec "$@"', "sh")
 
 
 class Place:
-    """What `Proxy` needs of a host."""
+    """A fake `IngressHost` that runs HAProxy in the current network namespace."""
 
     def __init__(self, folder: Path) -> None:
         self._folder = folder
@@ -25,20 +25,20 @@ class Place:
         return self._folder / "namespace"
 
     def forget(self, folder: Path) -> None:
-        """The test's own directory."""
+        """Do nothing, because the test owns the directory."""
 
     def inside(self, namespace: Path, function: Any) -> Any:
         return function()
 
     def sweep(self, end: Any) -> None:
-        """There is nobody else."""
+        """Do nothing, because there are no other nodes."""
 
     def holder(self, port: int) -> str:
         return ""
 
 
 def told_alone(story: Path, folder: Path) -> Any:
-    """What a program prints as JSON that has a network to itself."""
+    """Run a scenario script in a new network namespace, and return its parsed JSON output."""
     paths = os.pathsep.join(filter(None, sys.path))
     done = subprocess.run(
         [*ALONE, sys.executable, story, folder],

@@ -1,4 +1,4 @@
-"""What an entry node knows after each message, and the configuration of its proxy."""
+"""Merging of ingress updates, and the HAProxy configuration."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ def a_site(host: str, *tasks: str, path: str = "/") -> Site:
     return Site(host=host, path=path, service="shop_web", port=80, servers=servers)
 
 
-def test_changes_come_on_top_of_what_was_known() -> None:
+def test_partial_ingress_update_is_merged_into_the_known_state() -> None:
     first = NodeEntry(ports=PORTS, sites=(a_site("b.test", "1"), a_site("a.test")), chains=(Chain(host="a.test", pem=b"x"),))
     known = known_after(NOTHING, first)
     assert [site.host for site in known.sites] == ["a.test", "b.test"]
@@ -25,11 +25,11 @@ def test_changes_come_on_top_of_what_was_known() -> None:
     assert known_after(known, NodeEntry(ports=None)).sites == ()
 
 
-def test_a_key_is_in_no_log() -> None:
+def test_ingress_state_repr_hides_private_keys() -> None:
     assert "secret" not in repr(NodeEntry(ports=PORTS, chains=(Chain(host="a.test", pem=b"secret"),)))
 
 
-def test_a_proxy_of_other_ports_or_of_another_version_is_told_from_ours() -> None:
+def test_haproxy_config_has_the_given_sockets_and_a_description_that_depends_on_the_ports() -> None:
     text = configuration("/run/p", (3, 4), (5,), (8080, 8443))
     assert f"description {mark_of((8080, 8443))}\n" in text
     assert mark_of((8080, 8443)) != mark_of(PORTS)

@@ -1,4 +1,4 @@
-"""Certificates are renewed when their authority suggests it, else when a third of their life is left."""
+"""Certificates are renewed in the window that the ACME server suggests, or otherwise when a third of their lifetime is left."""
 
 from __future__ import annotations
 
@@ -32,7 +32,7 @@ def a_chain(serial: int, signer: str) -> bytes:
 
 CHAIN = a_chain(0x87654321, "69885B6B87464041E1B37B847BA0AE2CDE01C8D4")
 NAME = "aYhba4dGQEHhs3uEe6CuLN4ByNQ.AIdlQyE"
-"""The example of RFC 9773, 4.1."""
+"""The certificate identifier from the example in RFC 9773, section 4.1."""
 
 
 class Authority(BaseHTTPRequestHandler):
@@ -50,7 +50,7 @@ class Authority(BaseHTTPRequestHandler):
 
 @pytest.fixture(scope="module")
 def authority(tmp_path_factory: pytest.TempPathFactory) -> Iterator[tuple[str, bytes]]:
-    """Its address, and whom to trust for it."""
+    """Run a fake ACME server, and yield its URL and its root certificate."""
     now = Instant(int(datetime.now(UTC).timestamp()) * SECOND)
     root, key = names.new_root("c", now)
     file = Path(tmp_path_factory.mktemp("authority"), "pair.pem")
@@ -64,7 +64,7 @@ def authority(tmp_path_factory: pytest.TempPathFactory) -> Iterator[tuple[str, b
         server.shutdown()
 
 
-def test_an_authority_is_asked_by_the_certificates_own_name(authority: tuple[str, bytes]) -> None:
+def test_acme_client_requests_the_renewal_window_by_certificate_identifier(authority: tuple[str, bytes]) -> None:
     place, root = authority
     assert name_of(CHAIN) == NAME
     begin, end = AcmeClient(f"{place}/dir", new_key(), roots=root).suggested(CHAIN) or (0, 0)
@@ -75,6 +75,6 @@ def test_an_authority_is_asked_by_the_certificates_own_name(authority: tuple[str
 
 
 @pytest.mark.parametrize(("days", "after"), [(90, 60), (45, 30), (6, 3)])
-def test_without_a_suggestion_it_goes_by_the_life_of_the_certificate(days: int, after: int) -> None:
+def test_renewal_time_without_a_suggested_window_depends_on_the_certificate_lifetime(days: int, after: int) -> None:
     begin = Instant(1_000 * DAY)
     assert renewal_of(begin, Instant(begin + days * DAY)) == begin + after * DAY

@@ -1,4 +1,4 @@
-"""What authorities are shown, and what name servers say of it."""
+"""ACME challenge responses, the DNS hook, and the DNS checks before an order."""
 
 from __future__ import annotations
 
@@ -31,16 +31,18 @@ HOOKED = Acme(email="a@b", challenge="tls-alpn-01", hook="/bin/hook")
         ("*.example.com", Acme(email="a@b"), ""),
     ],
 )
-def test_a_star_is_proved_in_dns_and_other_names_as_people_say(host: str, acme: Acme, challenge: str) -> None:
+def test_acme_uses_dns_01_for_wildcards_and_the_configured_challenge_for_other_names(
+    host: str, acme: Acme, challenge: str
+) -> None:
     assert challenge_for(host, acme) == challenge
 
 
-def test_a_star_and_the_name_above_it_have_one_record() -> None:
+def test_dns_01_record_name_is_the_same_for_a_wildcard_and_its_base_domain() -> None:
     assert record_of("*.example.com") == record_of("example.com") == "_acme-challenge.example.com"
     assert text_of("token.print") == "geGXac0jpnr_GBoGGXIb8nnygzls1TYLC3imeqgZSLw"
 
 
-def test_a_certificate_for_an_authority_proves_its_own_answer_alone() -> None:
+def test_tls_alpn_01_certificate_matches_only_its_own_key_authorization() -> None:
     pem = chain_for("app.example.com", "token.print")
     certificate = x509.load_pem_x509_certificate(pem)
     names = certificate.extensions.get_extension_for_class(x509.SubjectAlternativeName).value
@@ -52,7 +54,7 @@ def test_a_certificate_for_an_authority_proves_its_own_answer_alone() -> None:
     assert not is_shown_by(der, "token.other")
 
 
-def test_records_are_read_also_where_names_are_shortened() -> None:
+def test_dns_response_parser_follows_compression_pointers_and_rejects_truncation() -> None:
     question = wire_name("example.com") + struct.pack(">HH", 2, 1)
     pointed = b"\xc0\x0c" + struct.pack(">HHIH", 2, 1, 60, 5) + b"\x02ns\xc0\x0c"
     text = b"\xc0\x0c" + struct.pack(">HHIH", 16, 1, 60, 6) + b"\x05proof"
@@ -61,32 +63,32 @@ def test_records_are_read_also_where_names_are_shortened() -> None:
     assert server.name == "ns.example.com"
     assert proof.data == b"\x05proof"
     for length in range(12, len(message)):
-        with suppress(struct.error, IndexError, ValueError):  # nothing else comes of one that was cut off
+        with suppress(struct.error, IndexError, ValueError):  # a truncated message may raise only these errors
             assert [one.data for one in _records(message[:length])] != [pointed[-5:], text[-6:]]
-    with pytest.raises(ValueError, match="without an end"):
+    with pytest.raises(ValueError, match="unterminated DNS name"):
         list(_records(struct.pack(">6H", 7, 0x8180, 1, 0, 0, 0) + b"\xc0\x0c\0\0\0\0"))
 
 
-def test_the_resolvers_are_those_of_the_host(tmp_path: Path) -> None:
+def test_dns_check_reads_resolvers_from_resolv_conf_and_defaults_to_localhost(tmp_path: Path) -> None:
     file = tmp_path / "resolv.conf"
     file.write_text("# nameserver 192.0.2.1\nsearch example.com\nnameserver 192.0.2.2\nnameserver 2001:db8::1\n")
     assert resolvers(file) == ("192.0.2.2", "2001:db8::1")
     assert resolvers(tmp_path / "none") == ("127.0.0.1",)
 
 
-def test_a_program_that_others_may_change_is_not_run(tmp_path: Path) -> None:
+def test_dns_hook_must_be_an_absolute_executable_path_that_others_cannot_write(tmp_path: Path) -> None:
     program = tmp_path / "hook"
     program.write_text("#!/bin/sh\necho first\necho no key\nexit 1\n")
-    assert hook.lacking("hook") == "it has no absolute path"
+    assert hook.lacking("hook") == "the path is not absolute"
     assert hook.lacking(str(tmp_path / "none")) == "no such file or directory"
-    assert hook.lacking(str(program)) == "it is no program"
+    assert hook.lacking(str(program)) == "not an executable file"
     program.chmod(0o777)
-    assert hook.lacking(str(program)) == "others may change it"
+    assert hook.lacking(str(program)) == "the file is writable by other users"
     program.chmod(0o755)
     assert hook.lacking(str(program)) == ""
 
 
-def test_a_program_that_fails_says_why(tmp_path: Path) -> None:
+def test_dns_hook_failure_reports_the_last_line_of_output(tmp_path: Path) -> None:
     program = tmp_path / "hook"
     program.write_text('#!/bin/sh\necho "$@" > "$0.said"\necho first\necho no key >&2\nexit 1\n')
     program.chmod(0o755)
@@ -98,14 +100,14 @@ def test_a_program_that_fails_says_why(tmp_path: Path) -> None:
         asyncio.run(hook.run(str(program)))
 
 
-def test_a_name_that_leads_elsewhere_is_told_from_one_that_leads_here() -> None:
+def test_reachability_check_fails_unless_the_name_resolves_to_an_ingress_node() -> None:
     check("a.example.com", "token", "answer", {"192.0.2.1"}, "http-01", lambda _host: ["192.0.2.1"])
-    with pytest.raises(Elsewhere, match=r"it has no address, this cluster is 192.0.2.1 and 192.0.2.2. Set an A record"):
+    with pytest.raises(Elsewhere, match=r"has no address, but this cluster is at 192.0.2.1 and 192.0.2.2. Set an A record"):
         check("a.example.com", "token", "answer", {"192.0.2.2", "192.0.2.1"}, "http-01", lambda _host: [])
-    with pytest.raises(Elsewhere, match=r"it points to 127.0.0.1, this cluster is 192.0.2.1\."):
+    with pytest.raises(Elsewhere, match=r"resolves to 127.0.0.1, but this cluster is at 192.0.2.1\."):
         check("a.example.com", "token", "answer", {"192.0.2.1"}, "http-01", lambda _host: ["127.0.0.1"])
 
 
-def test_failures_are_counted_as_the_authority_counts_them() -> None:
-    """They come 1, 10 and 100 minutes after each other, then daily."""
+def test_acme_failure_count_includes_only_attempts_of_the_last_hour() -> None:
+    """Retries follow after 1, 10 and 100 minutes, and then daily."""
     assert [_lately(attempts) for attempts in range(1, 7)] == [1, 2, 3, 1, 1, 1]
