@@ -1,1 +1,4 @@
-"""From a desired network to the kernel. Knows endpoints, addresses and ports; knows no tasks."""
+"""Networking on a node: applies the desired networks, DNS names and published ports to the kernel.
+
+It deals with endpoints, addresses and ports, and doesn't run tasks.
+"""

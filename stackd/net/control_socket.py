@@ -1,4 +1,4 @@
-"""Where our own programs (monitors, relays, the keeper of names) take requests: the socket `control` in their directory."""
+"""The Unix socket `control`, on which task monitors, relays and the DNS keeper accept requests in their directory."""
 
 from __future__ import annotations
 
@@ -12,7 +12,10 @@ CONTROL = "control"
 
 @contextlib.contextmanager
 def control_address(directory: Path) -> Iterator[str]:
-    """An address of that socket, good within the block. Its path won't do: an address has 107 bytes at most. Raises OSError."""
+    """Yield a short address for the control socket in `directory`, valid within the block. Raises OSError.
+
+    The real path may exceed the 107-byte limit of Unix socket addresses.
+    """
     descriptor = os.open(directory, os.O_PATH)
     try:
         yield f"/proc/self/fd/{descriptor}/{CONTROL}"

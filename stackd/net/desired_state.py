@@ -1,8 +1,8 @@
-"""What a node's networks are to be: who is on them, under which names and addresses, and who takes new connections.
+"""Desired state of a node's networks: their members, DNS names and addresses, and which tasks accept new connections.
 
-Managers make it from the replicated state and send it to each node whose tasks are on a network; the agent brings the kernel to
-it (bridges, virtual addresses) and answers names from it. It is a state of its own with a generation, not a part of a task,
-since it changes with tasks elsewhere.
+Managers derive it from the replicated state and send it to each node that has tasks on a network. The agent applies it to the
+kernel (bridges, virtual IPs) and serves DNS from it. It has its own generation, separate from task assignments, because it
+changes with tasks on other nodes.
 """
 
 from __future__ import annotations
@@ -17,10 +17,14 @@ from stackd.engine.state.model import Guest
 
 
 class Member(Record):
-    """A task on a network that the node's own tasks can reach; without a way between nodes those are the node's own. Addresses
-    have no prefix; "" is none. `balanced`: it takes new connections; a task that is about to stop keeps its address and its
-    connections. Whether a task of its own runs and is healthy the node knows best. `hostname` is the task's own name, "" if it
-    has none. `host` is the address of the node where a task of another node is, "" for the node's own."""
+    """A task on a network that this node's tasks can reach. Without VXLAN, only local tasks are listed.
+
+    - `v4`, `v6`: addresses without a prefix length, or "".
+    - `balanced`: the task gets new connections. A stopping task keeps its address and existing connections. For local tasks,
+      the node also checks that they are running and healthy.
+    - `hostname`: the task's own host name, or "".
+    - `host`: the address of the task's node, or "" for a local task.
+    """
 
     task_id: TaskId
     node_id: NodeId
@@ -33,11 +37,14 @@ class Member(Record):
 
 
 class NetworkService(Record):
-    """A service on a network. `name` is its name in the cluster (`shop_web`), `aliases` are its further names there, the short
-    one (`web`) among them. The virtual addresses are "" where names lead to the tasks themselves (`endpoint_mode: dnsrr`).
+    """A service on a network, with its names, virtual IPs and tasks.
 
-    What `known_after` makes is always `complete`, its members in the order of their ids. In a message `members` may be those
-    alone that have changed, and `left` those that are none any more: a large service changes all the time."""
+    `name` is the full name (`shop_web`); `aliases` include the short one (`web`). The virtual IPs are "" with `endpoint_mode:
+    dnsrr`, where names resolve to the tasks.
+
+    The result of `merge_update` is always `complete`, with members sorted by ID. Because a large service changes constantly, a
+    message may instead list only the changed `members` and the removed ones in `left`.
+    """
 
     id: ServiceId
     name: str
@@ -50,23 +57,26 @@ class NetworkService(Record):
     left: tuple[TaskId, ...] = ()
 
     def task_name(self, member: Member) -> str:
-        """`shop_web.3.<id>`, for a global task `shop_web.<node>.<id>` (semantics 1.1)."""
+        """Return the DNS name of a task: `shop_web.3.<id>`, or `shop_web.<node>.<id>` for a global task (semantics 1.1)."""
         return f"{self.name}.{member.slot or member.node_id}.{member.task_id}"
 
 
 class Subnet(Record):
-    """A subnet ("10.0.16.0/20") and the address in it that nobody else has."""
+    """A subnet, such as "10.0.16.0/20", and its reserved gateway address."""
 
     subnet: str
     gateway: str
 
 
 class NetworkIntent(Record):
-    """One network as a node is to have it. `internal`: its tasks reach each other, and through it nobody else. `vni` is the id
-    of what carries its packets between nodes, 0 where nothing does. Those of an `encrypted` one nobody can read there.
+    """The desired state of one network on a node.
 
-    What `known_after` makes is always `complete`. In a message it may also say what has changed since the one before: then
-    `services` are those that have, as they are now, and `gone` those that have left the network."""
+    An `internal` network connects its tasks only to each other. `vni` is the VXLAN ID, or 0 if the network doesn't span nodes.
+    Traffic of an `encrypted` network crosses nodes over WireGuard.
+
+    The result of `merge_update` is always `complete`. A message may instead be a delta, with the changed services in `services`
+    and the removed ones in `gone`.
+    """
 
     id: NetworkId
     name: str
@@ -81,8 +91,7 @@ class NetworkIntent(Record):
 
 
 class Peer(Record):
-    """A node that can encrypt what it sends to others: its address, and its public key. `next` is the one that it is about to
-    use."""
+    """A node that supports WireGuard: its address, its public key and, during a key rotation, its `next` public key."""
 
     host: str
     key: str
@@ -90,10 +99,14 @@ class Peer(Record):
 
 
 class NodeNetworks(Record, tag="node-networks"):
-    """Networks of a node that have changed, and those that it needs no more. `complete`: all that it needs. Messages apply in
-    the order of their generations. `peers` are the nodes of encrypted networks, this one included; `guests` are the node's
-    containers that are no tasks, and on networks all the same. None: as before. `key_round`: how often nodes were asked for
-    new keys; said with `peers`."""
+    """An update of a node's networks. Updates apply in order of their generations.
+
+    - `networks`, `dropped`: the changed networks, and those that the node no longer needs.
+    - `complete`: `networks` lists all networks that the node needs.
+    - `peers`: the nodes of encrypted networks, including this one. None means unchanged.
+    - `guests`: the node's standalone containers that are attached to networks. None means unchanged.
+    - `key_round`: the number of key rotations requested so far; sent along with `peers`.
+    """
 
     generation: int
     complete: bool
@@ -105,7 +118,9 @@ class NodeNetworks(Record, tag="node-networks"):
 
 
 class NetworkSight(Record):
-    """What a node has of a network: where each virtual address `leads`, and what isn't as it is to be, in words."""
+    """The observed state of a network on a node: the backends of each virtual IP (`leads`), and descriptions of drift
+    (`faults`).
+    """
 
     network: NetworkId
     leads: tuple[tuple[str, tuple[str, ...]], ...] = ()
@@ -113,11 +128,11 @@ class NetworkSight(Record):
 
 
 Known = Mapping[NetworkId, NetworkIntent]
-"""The networks of a node, each complete."""
+"""The complete desired state of a node's networks, by ID."""
 
 
 def known_after(known: Known, message: NodeNetworks) -> dict[NetworkId, NetworkIntent]:
-    """What a node knows once it has heard `message`. Services are in the order of their names."""
+    """Merge `message` into the node's desired networks. Services are sorted by name."""
     after = {} if message.complete else {id: intent for id, intent in known.items() if id not in message.dropped}
     for news in message.networks:
         after[news.id] = news if news.complete else _changed(after.get(news.id), news)
@@ -125,7 +140,7 @@ def known_after(known: Known, message: NodeNetworks) -> dict[NetworkId, NetworkI
 
 
 def _with_others(before: NetworkService | None, news: NetworkService) -> NetworkService:
-    """A service after news of it."""
+    """Merge a full or partial update into a service."""
     if news.complete:
         return news
     members = {member.task_id: member for member in before.members} if before is not None else {}

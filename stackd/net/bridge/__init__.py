@@ -1,1 +1,1 @@
-"""TODO: say in one sentence what this package does."""
+"""The node-local bridge network, which gives process tasks outbound access and published ports."""

@@ -1,10 +1,10 @@
-"""The node's own network: one bridge per data directory, a pair of interfaces per endpoint, published ports, the way out.
+"""The node-local bridge network: one bridge per data directory, a veth pair per endpoint, published ports and outbound NAT.
 
-What belongs to us is known by the kernel alone: the bridge carries the data directory as its alias, the pairs are the
-bridge's members, the rules are in a table of the bridge's name. So a new daemon finds it all again (`reopen`), sweeps
-what nobody holds any more, and the last endpoint to go takes everything with it.
+Ownership is recorded only in the kernel. The bridge's alias names the data directory, the veths are its ports, and the nftables
+table has its name. So a restarted daemon can find everything (`reopen`) and remove leftovers. The bridge is removed with its
+last endpoint.
 
-All operations may be repeated, are safe to call from any thread, and take a millisecond or two.
+All operations are idempotent and thread-safe, and take a few milliseconds.
 """
 
 from __future__ import annotations
@@ -35,16 +35,16 @@ log = logging.getLogger(__name__)
 
 _ALIAS = "stackd "
 _ALIAS_BYTES = 240
-"""The kernel keeps 255 bytes of an interface's alias."""
+"""Maximum length of the bridge's alias. The kernel stores at most 255 bytes."""
 
 _INSIDE = "eth0"
 
 
 class HostNetwork:
-    """Endpoints of one data directory on this host."""
+    """The bridge and the endpoints of one data directory on this host."""
 
     def __init__(self, owner: Path, pools: Sequence[IPv4Network] = pool.DEFAULT_POOLS) -> None:
-        """`owner` is the data directory."""
+        """Prepare the bridge network of the data directory `owner`. The bridge is created with the first endpoint."""
         self.publishing = find_publishing()
         self._nft = self.publishing.nft
         self._alias = (_ALIAS + str(owner.resolve()))[-_ALIAS_BYTES:]
@@ -63,15 +63,17 @@ class HostNetwork:
         published: Mapping[str, tuple[PublishedPort, ...]],
         closed: Set[str] = frozenset(),
     ) -> None:
-        """After a restart: hold exactly `endpoints` and `published` (both by endpoint name), sweep all else that is ours. Those
-        in `closed` take no new connections."""
+        """Restore exactly `endpoints` and `published` (both by endpoint name) after a restart, and remove our other interfaces.
+
+        Endpoints in `closed` get no new connections.
+        """
         with self._lock:
             links = self._netlink.links()
             self._bridge = next((link for link in links if link.alias == self._alias), None)
             self._endpoints = {name: Endpoint(name, address) for name, address in endpoints.items()}
             self._sharing.clear()
             if self._bridge is None:
-                self._endpoints.clear()  # the bridge is gone, and with it every connection; new tasks make a new one
+                self._endpoints.clear()  # all connectivity was lost with the bridge; the next task creates a new one
                 return
             for name, held in published.items():
                 self._sharing.hold(name, str(endpoints[name]), held)
@@ -87,7 +89,7 @@ class HostNetwork:
             self._open_passages()
 
     def allocate(self, name: str) -> Endpoint:
-        """An address for a new endpoint; makes the bridge with the first one. Raises TaskFault if there is no address."""
+        """Allocate an address for an endpoint, creating the bridge if needed. Raises TaskFault if no address is free."""
         with self._lock:
             if name in self._endpoints:
                 return self._endpoints[name]
@@ -99,14 +101,16 @@ class HostNetwork:
 
     @property
     def gateway(self) -> IPv4Address:
-        """Where endpoints reach the host; known once there is an endpoint."""
+        """Return the host's address on the bridge. Requires at least one endpoint."""
         with self._lock:
             assert self._subnet is not None
             return pool.gateway(self._subnet)
 
     def attach(self, endpoint: Endpoint, namespace: str, *, routed: bool = True) -> None:
-        """Give the network namespace (a path such as /proc/PID/ns/net) its interface and address, and, unless it isn't
-        `routed` and so reaches other endpoints only, the default route."""
+        """Give a network namespace (a path such as /proc/PID/ns/net) its interface and address.
+
+        With `routed` it also gets a default route; without one it reaches only other endpoints.
+        """
         with self._lock:
             assert self._bridge is not None
             assert self._subnet is not None
@@ -126,13 +130,15 @@ class HostNetwork:
                     inner.add_default_route(index, pool.gateway(self._subnet))
 
     def reserve(self, name: str, published: Sequence[PublishedPort]) -> tuple[PublishedPort, ...]:
-        """An endpoint is to have these ports, by rules: those that `publishing` relays are no matter of ours. Returns those
-        that no other endpoint here shares with it. Until `publish` none of them leads to it."""
+        """Reserve ports that nftables will forward to an endpoint; relayed ports are handled elsewhere.
+
+        Return the ports that it doesn't share with another endpoint. Nothing is forwarded to it until `publish`.
+        """
         with self._lock:
             return self._sharing.hold(name, str(self._endpoints[name].address), published)
 
     def publish(self, name: str) -> None:
-        """Lead new connections at the ports of an endpoint to it, and to all others that share them. Raises TaskFault."""
+        """Start forwarding new connections to an endpoint, along with the others that share its ports. Raises TaskFault."""
         with self._lock:
             assert self._bridge is not None
             changed = self._sharing.open(name)
@@ -140,31 +146,31 @@ class HostNetwork:
                 return
             try:
                 if self._nft is None:
-                    raise NftFailed("they are gone since the task was prepared")
+                    raise NftFailed("no longer available since the task was prepared")
                 passage.grant(self._nft, self._bridge.name)
                 self._lead(changed)
             except NftFailed as error:
                 self._sharing.close(name)
-                raise TaskFault("net.port.publish", f"the ports can't be published: {error.message}") from error
+                raise TaskFault("net.port.publish", f"cannot publish ports: {error.message}") from error
             self._forget(changed, lambda flow: flow.answered_by == flow.address and is_local(flow.address))
 
     def has_company(self, name: str) -> bool:
-        """Whether another endpoint has one of its ports too."""
+        """Return True if another endpoint holds one of this endpoint's ports."""
         with self._lock:
             return self._sharing.has_company(name)
 
     def withdraw(self, name: str) -> None:
-        """Lead no new connections to an endpoint; those that it has go on."""
+        """Stop forwarding new connections to an endpoint. Existing connections continue."""
         with self._lock:
             self._lead(self._sharing.close(name))
 
     def vacate(self, name: str) -> None:
-        """Give back the ports of an endpoint that nobody answers at any more."""
+        """Release the published ports of an endpoint whose task has stopped."""
         with self._lock:
             self._vacate(name)
 
     def release(self, name: str) -> None:
-        """Remove an endpoint with its ports, and everything else with the last one."""
+        """Remove an endpoint and its ports. Removing the last one also removes the bridge and its rules."""
         with self._lock:
             if name not in self._endpoints:
                 return
@@ -175,13 +181,15 @@ class HostNetwork:
                 self._take_down()
 
     def mend(self) -> list[str]:
-        """Put back what somebody else has changed; what that was, in words. An endpoint's interface that is gone stays gone.
-        Raises OSError, NftFailed and TaskFault."""
+        """Repair external changes to the bridge and its rules, and return a description of each repair.
+
+        An endpoint's deleted interface isn't recreated. Raises OSError, NftFailed or TaskFault.
+        """
         with self._lock:
             return [*self._mend_bridge(), *self._mend_rules()] if self._bridge is not None else []
 
     def close(self) -> None:
-        """Let go; everything stays as it is in the kernel."""
+        """Close the netlink sockets and leave the kernel state unchanged."""
         self._netlink.close()
         if self._vigil is not None:
             self._vigil.close()
@@ -192,25 +200,25 @@ class HostNetwork:
         links = {link.name: link for link in self._netlink.links()}
         found = links.get(self._bridge.name)
         if found != self._bridge:
-            yield f"the bridge {self._bridge.name}"
+            yield f"bridge {self._bridge.name}"
             self._remove_own()
             self._make_bridge(self._subnet)
         elif not found.is_up:
-            yield f"the bridge {found.name}, which was down"
+            yield f"bridge {found.name} (was down)"
             self._netlink.set_up(found.index)
         address = IPv4Interface((pool.gateway(self._subnet), self._subnet.prefixlen))
         if (self._bridge.index, address) not in self._netlink.addresses():
-            yield f"the address {address} of {self._bridge.name}"
+            yield f"address {address} of bridge {self._bridge.name}"
             self._netlink.add_address(self._bridge.index, address)
         for name in self._endpoints:
             link = links.get(name)
             if link is not None and not (link.is_up and link.master == self._bridge.index):
-                yield f"the connection of {name}"
+                yield f"bridge port {name}"
                 self._netlink.join(link.index, self._bridge.index)
 
     def _mend_rules(self) -> Iterator[str]:
         assert self._bridge is not None
-        yield from (f"the setting {name}" for name in self._settings() if _write_setting(name))
+        yield from (f"sysctl {name}" for name in self._settings() if _write_setting(name))
         if self._vigil is None or not self._vigil.is_disturbed():
             return
         before = self._listing()
@@ -218,15 +226,15 @@ class HostNetwork:
         passage.grant(self._nft, self._bridge.name)
         self._vigil.settle()
         if self._listing() != before:
-            yield f"the rules of {self._bridge.name}"
+            yield f"nftables rules of bridge {self._bridge.name}"
 
     def _listing(self) -> list[str]:
-        """Our table, whatever the order in it."""
+        """Return the lines of our nftables table, sorted so that comparisons ignore their order."""
         assert self._bridge is not None
         try:
             return sorted(self._nft.run(f"list table ip {self._bridge.name}").splitlines()) if self._nft is not None else []
         except NftFailed:
-            return []  # it is gone
+            return []  # the table has been deleted
 
     def _vacate(self, name: str) -> None:
         places = [port.place for port in self._sharing.published(name)]
@@ -236,22 +244,26 @@ class HostNetwork:
             self._forget(places, lambda flow: flow.answered_by == address)
 
     def _lead(self, places: Sequence[Place]) -> None:
-        """Bring to the kernel where these ports lead now."""
+        """Write the current targets of these host ports to nftables."""
         if places and self._bridge is not None:
             self._change("".join(ports.lead(self._bridge.name, place, self._sharing.targets(place)) for place in places))
 
     def _forget(self, places: Sequence[Place], is_stale: Callable[[Flow], bool]) -> None:
-        """Have UDP clients at these ports led anew whose flows are stale."""
+        """Delete the stale UDP conntrack entries of these host ports, so that their clients get a new target."""
         numbers = {place.number for place in places if place.protocol == "udp"}
         if not numbers:
             return
         try:
             forget_flows(lambda flow: flow.port in numbers and is_stale(flow))
         except OSError as error:
-            log.info("UDP clients may go on to where nobody answers, until they pause: error=%s", error)
+            log.info(
+                "failed to delete stale conntrack entries, UDP clients may keep sending to a stopped task: error=%s", error
+            )
 
     def _change(self, change: str) -> None:
-        """Apply a change to our table; if the table isn't what we left (someone flushed the rules), load all of it."""
+        """Apply an incremental change to our table. If that fails, for example after a ruleset flush, reload the whole
+        table.
+        """
         if self._nft is None:
             self._load_table()
             return
@@ -265,11 +277,13 @@ class HostNetwork:
         return self._vigil.changing() if self._vigil is not None else nullcontext()
 
     def _bring_up(self) -> IPv4Network:
-        """The bridge with address, forwarding and rules; its subnet. Made anew if someone has deleted it."""
+        """Ensure that the bridge exists with its address, sysctls and rules, recreating it if it was deleted. Return its
+        subnet.
+        """
         if self._bridge is not None and self._subnet is not None:
             if self._bridge not in self._netlink.links():
                 for what in self._mend_bridge():
-                    log.warning("network mended, somebody else has changed it: what=%s", what)
+                    log.warning("repaired an external change to the network: what=%s", what)
             return self._subnet
         self._remove_orphans()
         subnet = pool.choose_subnet(self._netlink.routes(), self._pools)
@@ -290,13 +304,15 @@ class HostNetwork:
             except OSError as error:
                 if error.errno == errno.EEXIST:
                     continue
-                raise TaskFault("net.bridge", f"the bridge {name} can't be made: {error.strerror}") from error
+                raise TaskFault("net.bridge", f"cannot create bridge {name}: {error.strerror}") from error
             self._netlink.set_alias(index, self._alias)
             return Link(index, name, alias=self._alias)
-        raise TaskFault("net.bridge", "every bridge name from stackd0 on is taken", retry=Retry.LATER)
+        raise TaskFault(
+            "net.bridge", "cannot create a bridge: all names from stackd0 to stackd255 are in use", retry=Retry.LATER
+        )
 
     def _open_passages(self) -> None:
-        """Forwarding, and our rules."""
+        """Enable IP forwarding and load the bridge's firewall rules."""
         assert self._bridge is not None
         for name in self._settings():
             _write_setting(name)
@@ -305,14 +321,18 @@ class HostNetwork:
             passage.grant(self._nft, self._bridge.name)
 
     def _settings(self) -> tuple[str, ...]:
-        """Those of the kernel that have to be on. Answers to clients on 127.0.0.1 come in over the bridge; the table's first
-        chain keeps others from abusing that."""
+        """Return the sysctls that must be enabled.
+
+        route_localnet lets replies to clients on 127.0.0.1 arrive over the bridge. The table's first chain prevents its abuse.
+        """
         assert self._bridge is not None
         return "net/ipv4/ip_forward", f"net/ipv4/conf/{self._bridge.name}/route_localnet"
 
     def _load_table(self) -> None:
-        """Replace our table by what it should be: every port that is published. Without nftables that is the way out alone; a
-        table of theirs that still leads to tasks stays."""
+        """Reload our nftables table with all published ports.
+
+        Without nftables, only the masquerade rule is loaded, and an existing table that still forwards to tasks is kept.
+        """
         assert self._bridge is not None
         assert self._subnet is not None
         if self._nft is None:
@@ -332,21 +352,21 @@ class HostNetwork:
         self._sharing.clear()
 
     def _remove_orphans(self) -> None:
-        """Remove bridges whose data directory is gone: nobody is left who would."""
+        """Remove the bridges of deleted data directories, since no daemon is left to do so."""
         for link in self._netlink.links():
             directory = link.alias.removeprefix(_ALIAS)
             if link.alias.startswith(_ALIAS + "/") and not os.path.isdir(directory):
                 self._remove(link.name)
 
     def _remove_own(self) -> None:
-        """Remove our bridge. Where somebody has deleted it, another daemon's may have its name by now: that one stays."""
+        """Remove our bridge. If it was deleted and another daemon's bridge now has its name, leave that one alone."""
         assert self._bridge is not None
         found = next((link for link in self._netlink.links() if link.name == self._bridge.name), self._bridge)
         if found.alias == self._alias:
             self._remove(found.name)
 
     def _remove(self, bridge: str) -> None:
-        """Remove a bridge and all that goes with it."""
+        """Remove a bridge with its nftables table and FORWARD rules."""
         if self._nft is not None:
             self._nft.run(ports.drop_table(bridge))
         elif self.publishing.way_out:
@@ -356,18 +376,20 @@ class HostNetwork:
 
 
 def open_loopback(namespace: str) -> None:
-    """Give a network namespace what every program expects, and nothing else: its own loopback."""
+    """Bring up the loopback interface of a network namespace."""
     with Netlink.inside(namespace) as inner:
         inner.set_up(inner.index("lo"))
 
 
 def _subnet_around(address: IPv4Address, pools: Sequence[IPv4Network]) -> IPv4Network:
-    """The bridge's subnet that an endpoint's address tells."""
+    """Return the bridge subnet that contains an endpoint's address."""
     return IPv4Network((address, pool.prefix_length(next((p for p in pools if address in p), pools[0]))), strict=False)
 
 
 def _write_setting(name: str) -> bool:
-    """Turn a kernel setting on; left alone where it is on already (it may be read-only in a container). Whether it was off."""
+    """Enable a sysctl, and return True if it was off. An enabled one isn't written, because it may be read-only in a
+    container.
+    """
     path = Path("/proc/sys", name)
     if path.read_text().strip() == "1":
         return False

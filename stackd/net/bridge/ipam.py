@@ -1,4 +1,4 @@
-"""Which names, subnets and addresses a node's own bridge gets. Pure; the facts of the host are arguments."""
+"""Allocation of names, subnets and addresses for the node-local bridge. No I/O."""
 
 from __future__ import annotations
 
@@ -9,55 +9,55 @@ from ipaddress import IPv4Address, IPv4Network
 from stackd.base.errors import Retry, TaskFault
 
 DEFAULT_POOLS = (IPv4Network("10.213.0.0/16"), IPv4Network("10.214.0.0/16"), IPv4Network("172.29.0.0/16"))
-"""Private ranges that Docker and common home networks don't use by default."""
+"""Default address pools: private ranges that Docker and common home networks don't use."""
 
 _BRIDGE_PREFIX = 20
-"""Each data directory's bridge gets a /20: 4093 endpoints, and 16 bridges in one pool."""
+"""Prefix length of a bridge's subnet. A /20 allows 4093 endpoints, and 16 bridges per pool."""
 
 
 @dataclass(frozen=True, slots=True)
 class Endpoint:
-    """One attachment to the bridge: `name` is the interface on the host's side."""
+    """An attachment to the bridge. `name` is the host side of its veth pair."""
 
     name: str
     address: IPv4Address
 
 
 def choose_subnet(taken: Collection[IPv4Network], pools: Collection[IPv4Network] = DEFAULT_POOLS) -> IPv4Network:
-    """The first subnet that overlaps no route of this host; raises TaskFault if there is none."""
+    """Return the first subnet that overlaps no route of this host. Raises TaskFault if there is none."""
     for pool in pools:
         for subnet in pool.subnets(new_prefix=prefix_length(pool)):
             if not any(subnet.overlaps(other) for other in taken):
                 return subnet
     names = ", ".join(map(str, pools))
-    raise TaskFault("net.pool.conflict", f"no subnet of {names} is free: routes of this host overlap all of them")
+    raise TaskFault("net.pool.conflict", f"no free subnet in {names}: all of them overlap routes of this host")
 
 
 def prefix_length(pool: IPv4Network) -> int:
-    """How long the prefix of a bridge's subnet is in a pool."""
+    """Return the prefix length of the bridge subnets in a pool."""
     return max(_BRIDGE_PREFIX, pool.prefixlen)
 
 
 def choose_address(subnet: IPv4Network, taken: Collection[IPv4Address]) -> IPv4Address:
-    """The lowest free address after the bridge's own; raises TaskFault when the subnet is full."""
+    """Return the lowest free address after the gateway. Raises TaskFault if the subnet is full."""
     hosts = iter(subnet.hosts())
     next(hosts)
     for address in hosts:
         if address not in taken:
             return address
-    raise TaskFault("net.pool.exhausted", f"no address of {subnet} is free", retry=Retry.LATER)
+    raise TaskFault("net.pool.exhausted", f"no free IP address in subnet {subnet}", retry=Retry.LATER)
 
 
 def gateway(subnet: IPv4Network) -> IPv4Address:
-    """The bridge's own address: the first of the subnet."""
+    """Return the bridge's own address, which is the first of the subnet."""
     return next(iter(subnet.hosts()))
 
 
 def hardware_address(address: IPv4Address) -> bytes:
-    """A locally administered address that tells the IPv4 address, as Docker makes them."""
+    """Return a locally administered MAC address that embeds the IPv4 address, as Docker does."""
     return b"\x02\x42" + address.packed
 
 
 def bridge_names() -> Iterator[str]:
-    """Names to try, in this order."""
+    """Yield the candidate bridge names in order of preference."""
     yield from (f"stackd{number}" for number in range(256))

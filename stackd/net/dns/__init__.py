@@ -1,5 +1,11 @@
-"""Names for tasks: each asks 127.0.0.11 in its own network namespace, and the agent answers.
+"""Embedded DNS for tasks. Each task queries 127.0.0.11 in its own network namespace, and the agent responds.
 
-`message` is the format, `table` says who has which name, `answers` makes an answer of both; all three are pure. `sockets` are
-what a task's questions arrive at, `server` answers them, and `upstream` asks the host's resolvers for everything else.
+message       the DNS wire format
+table         the names and addresses on each network
+resolver      builds a response from a query and the tables
+sockets       the sockets in a task's namespace
+server        serves those sockets in the agent's event loop
+upstream      forwards all other queries to external resolvers
+table_files   saves the tables to disk for the fallback
+fallback      responds while the daemon is down
 """

@@ -1,7 +1,7 @@
-"""Answers a task while there is no daemon: with the names that the daemon knew last, and from resolvers for everything else.
+"""Fallback DNS server for a task while the daemon is down. It serves the last saved names and forwards other queries.
 
-It runs in the task's monitor, so it imports nothing that costs memory, and does without whatever a task can miss for a while:
-lookups of addresses, TCP, many questions at once.
+It runs in the task's monitor, so it avoids imports that cost memory. It omits what a task can briefly do without: reverse
+lookups, TCP and many concurrent queries.
 """
 
 from __future__ import annotations
@@ -23,8 +23,11 @@ _SECONDS = 1
 
 
 class StandIn:
-    """`questions` is where the task asks. `names` is a file with the task's stack (after a dot) and the paths of its networks'
-    `notes`. `way_out` is a socket from which the `resolvers` are asked, the host's if none are given; without it nobody is."""
+    """A minimal DNS server for one task, on the socket `listener`.
+
+    `names` is a file with the task's stack (after a dot) and the paths of its networks' table files. Other queries are sent
+    from `upstream` to `resolvers`, by default the host's. Without `upstream` they fail.
+    """
 
     def __init__(self, questions: socket.socket, names: str, way_out: socket.socket | None, resolvers: Sequence[str]) -> None:
         self._questions = questions
@@ -34,12 +37,12 @@ class StandIn:
         self._under_way: dict[bytes, tuple[bytes, Any]] = {}
 
     def hear(self) -> None:
-        """Answer the next question, or pass it on. Never raises: the task's life depends on who calls this."""
+        """Respond to the next query or forward it. Never raises, because the task would die with its monitor."""
         try:
             question, client = self._questions.recvfrom(_QUESTION_BYTES)
             self._respond(question, client)
         except (OSError, IndexError, ValueError):
-            pass  # that was no question, or a file is damaged
+            pass  # a malformed query or a corrupt file
 
     def _respond(self, question: bytes, client: Any) -> None:
         name, kind, end = _read(question)
@@ -52,21 +55,21 @@ class StandIn:
             self._pass_on(self._way_out, question, client)
 
     def hear_back(self) -> None:
-        """Give the next answer of a resolver to who has asked."""
+        """Relay the next response from an upstream resolver to the client that sent the query."""
         assert self._way_out is not None
         try:
             answer, (resolver, *_) = self._way_out.recvfrom(_ANSWER_BYTES)
         except OSError:
             return
         if len(answer) < _HEADER_BYTES or answer[3] & 0xF in _FAILURES or resolver not in self._servers(self._way_out):
-            return  # another one may know better
+            return  # another resolver may still succeed
         asked = self._under_way.pop(answer[:2], None)
         if asked is not None:
             id, client = asked
             self._send(id + answer[2:], client)
 
     def _pass_on(self, way_out: socket.socket, question: bytes, client: Any) -> None:
-        """To all resolvers at once: the first answer counts."""
+        """Forward a query to all resolvers at once. The first response wins."""
         id = os.urandom(2)
         if len(self._under_way) >= _UNDER_WAY:
             del self._under_way[next(iter(self._under_way))]
@@ -75,17 +78,17 @@ class StandIn:
             try:
                 way_out.sendto(id + question[2:], (server, 53))
             except OSError:
-                pass  # there may be others
+                pass  # try the other resolvers
 
     def _servers(self, way_out: socket.socket) -> list[str]:
-        """The resolvers that the socket can reach."""
+        """Return the resolvers that match the socket's address family."""
         servers = self._resolvers or [
             words[1] for words in _lines("/etc/resolv.conf") if words[0] == "nameserver" and words[1:]
         ]
         return [server for server in servers if (":" in server) == (way_out.family == socket.AF_INET6)]
 
     def _find(self, name: str) -> list[str] | None:
-        """What a name means: addresses of the own stack if it has the name itself, else of whoever has it."""
+        """Return the addresses of a name, preferring the task's own stack, or None if the name is unknown."""
         found: dict[bool, list[str]] = {}
         (stack,), *notes = _lines(self._names) or [["."]]
         for (path,) in notes:
@@ -98,7 +101,7 @@ class StandIn:
         try:
             self._questions.sendto(answer, client)
         except OSError:
-            pass  # who misses an answer asks again
+            pass  # the client retries if it gets no response
 
 
 def _lines(path: str) -> list[list[str]]:
@@ -110,7 +113,7 @@ def _lines(path: str) -> list[list[str]]:
 
 
 def _read(question: bytes) -> tuple[str, int, int]:
-    """Name and kind, and where the question ends; raises IndexError for what is none."""
+    """Return the name, the record type and the end offset of a query. Raises IndexError if it is malformed."""
     if question[2] & _RESPONSE or question[4:6] != b"\0\1":
         raise IndexError
     labels, at = [], _HEADER_BYTES
@@ -121,7 +124,7 @@ def _read(question: bytes) -> tuple[str, int, int]:
 
 
 def _answer(question: bytes, end: int, addresses: list[str], *, failure: int = 0) -> bytes:
-    count = min(len(addresses), 25)  # what fits an answer that everybody takes
+    count = min(len(addresses), 25)  # fits into a 512-byte response
     header = question[:2] + bytes((0x81, 0x80 | failure, 0, 1, 0, count, 0, 0, 0, 0))
     record = b"\xc0\x0c\0\1\0\1" + _SECONDS.to_bytes(4, "big") + b"\0\4"
     return header + question[_HEADER_BYTES:end] + b"".join(record + socket.inet_aton(address) for address in addresses[:count])

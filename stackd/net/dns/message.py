@@ -1,7 +1,7 @@
-"""The messages of DNS (RFC 1035, EDNS in RFC 6891), written out: reading a question and making its answer take microseconds.
+"""The DNS wire format (RFC 1035; EDNS: RFC 6891). Parsing a query and building its response take microseconds.
 
-Only what a resolver on the same machine needs: one question in, records of a few kinds out. Names are kept in the form in which
-they travel, in lower case (`\\x03web\\x00`), so a question needs no decoding to be looked up.
+Only what a local resolver needs is implemented: one question per query, and a few record types. Names stay in lower-case wire
+format (`\\x03web\\x00`), so a query can be looked up without decoding.
 """
 
 from __future__ import annotations
@@ -12,7 +12,7 @@ from typing import NamedTuple
 
 HEADER_BYTES = 12
 PLAIN_BYTES = 512
-"""The longest answer over UDP to somebody who doesn't say that he takes longer ones."""
+"""Maximum size of a UDP response to a client that doesn't advertise a larger one with EDNS."""
 
 LONGEST_BYTES = 0xFFFF
 _OUR_ROOM_BYTES = 4096
@@ -20,16 +20,16 @@ _NAME_BYTES, _LABEL_BYTES = 255, 63
 
 _RESPONSE, _TRUNCATED, _RECURSION_AVAILABLE = 0x8000, 0x0200, 0x0080
 _OPERATION, _KEPT = 0x7800, 0x7910
-"""Of a question's flags an answer repeats the operation, "recursion desired" and "checking disabled"."""
+"""Masks for the opcode, and for the flags that a response copies from the query: opcode, RD and CD."""
 
 _INTERNET = 1
 _POINTER = 0xC0
 _QUESTIONS_NAME = b"\xc0\x0c"
-"""Points to the name in the question: most records of an answer are about that."""
+"""Compression pointer to the name in the question, which most answer records refer to."""
 
 
 class Kind(IntEnum):
-    """Kinds of records."""
+    """DNS record types."""
 
     A = 1
     PTR = 12
@@ -40,7 +40,7 @@ class Kind(IntEnum):
 
 
 class Code(IntEnum):
-    """How an answer says whether it is one."""
+    """DNS response codes (RCODE)."""
 
     NOERROR = 0
     FORMERR = 1
@@ -51,7 +51,9 @@ class Code(IntEnum):
 
 
 class Query(NamedTuple):
-    """A question. `end` is where it ends in its message, `room` how long an answer over UDP may be; `extended`: EDNS."""
+    """A parsed DNS query. `end` is the offset after the question, `max_udp_bytes` the client's limit, and `has_edns` marks
+    EDNS.
+    """
 
     id: int
     flags: int
@@ -63,7 +65,7 @@ class Query(NamedTuple):
 
 
 class Unanswerable(Exception):
-    """Not a question that can be looked up; `reply` is what to say to it, b"" nothing."""
+    """A DNS query that is malformed or unsupported. `reply` is the error response to send, or b"" for none."""
 
     def __init__(self, reply: bytes) -> None:
         super().__init__()
@@ -71,12 +73,12 @@ class Unanswerable(Exception):
 
 
 def read_query(data: bytes) -> Query:
-    """Read a question. Raises Unanswerable, and nothing else, whatever `data` is."""
+    """Parse a DNS query. Raises only InvalidQuery, whatever `data` contains."""
     if len(data) < HEADER_BYTES:
         raise Unanswerable(b"")
     id, flags, questions, answers, authorities, further = struct.unpack_from(">6H", data)
     if flags & _RESPONSE:
-        raise Unanswerable(b"")  # two servers that answered each other's answers would never end
+        raise Unanswerable(b"")  # responding to responses could make two servers loop forever
     if flags & _OPERATION:
         raise Unanswerable(_bare(id, flags, Code.NOTIMP))
     try:
@@ -94,7 +96,7 @@ def read_query(data: bytes) -> Query:
 
 
 def _bare(id: int, flags: int, code: Code) -> bytes:
-    """An answer to what has no question that could be repeated."""
+    """Build a header-only error response, for a query whose question can't be copied."""
     return struct.pack(">6H", id, _RESPONSE | flags & _KEPT | code, 0, 0, 0, 0)
 
 
@@ -102,15 +104,15 @@ def _end_of_question(data: bytes) -> int:
     at = HEADER_BYTES
     while length := data[at]:
         if length > _LABEL_BYTES:
-            raise ValueError("no label")
+            raise ValueError("DNS label is too long")
         at += length + 1
     if at - HEADER_BYTES >= _NAME_BYTES:
-        raise ValueError("the name is too long")
+        raise ValueError("DNS name is too long")
     return at + 5
 
 
 def _options(data: bytes, at: int, records: int) -> tuple[bool, int]:
-    """Whether there are extended options among the records after the question, and how long an answer may be."""
+    """Scan the records after the question. Return whether EDNS is present, and the maximum size of a UDP response."""
     extended, room = False, PLAIN_BYTES
     for _ in range(records):
         owner = at
@@ -120,11 +122,11 @@ def _options(data: bytes, at: int, records: int) -> tuple[bool, int]:
         kind, size, _, length = struct.unpack_from(">HHIH", data, at)
         if kind == Kind.OPT:
             if extended or at - owner != 1:
-                raise ValueError("options belong to the root, and there is one record of them")
+                raise ValueError("a DNS query may have only one OPT record, with the root name")
             extended, room = True, max(size, PLAIN_BYTES)
         at += 10 + length
     if at != len(data):
-        raise ValueError("the message is longer or shorter than it says")
+        raise ValueError("DNS message length does not match its records")
     return extended, room
 
 
@@ -137,7 +139,7 @@ def reply(
     code: Code = Code.NOERROR,
     truncated: bool = False,
 ) -> bytes:
-    """The answer to `query`, which was read from `data`."""
+    """Build the response to `query`, which was parsed from `data`."""
     flags = _RESPONSE | _RECURSION_AVAILABLE | query.flags & _KEPT | code
     if truncated:
         flags |= _TRUNCATED
@@ -147,16 +149,16 @@ def reply(
 
 
 def room_for_records(query: Query, limit: int) -> int:
-    """How many bytes the records of an answer may have that is to have at most `limit`."""
+    """Return the number of bytes available for records in a response of at most `limit` bytes."""
     return limit - query.end - (len(_OUR_OPTIONS) if query.extended else 0)
 
 
 def is_answer(data: bytes, question: bytes) -> bool:
-    """Whether `data` answers the message `question`, of which it has to repeat id and question."""
+    """Return True if `data` is a response to the query `question`: its ID and question section must match."""
     if len(data) < HEADER_BYTES or data[:2] != question[:2] or not data[2] & 0x80:
         return False
     if data[4:6] == b"\0\0":
-        return code_of(data) != Code.NOERROR  # a refusal needn't repeat anything
+        return code_of(data) != Code.NOERROR  # an error response may omit the question
     end = _end_of_question(question)
     return data[HEADER_BYTES:end].lower() == question[HEADER_BYTES:end].lower()
 
@@ -170,18 +172,18 @@ def is_truncated(answer: bytes) -> bool:
 
 
 def wire_name(text: str) -> bytes:
-    """`tasks.web` as it travels, in lower case; raises ValueError for what can't be a name."""
+    """Encode a name such as `tasks.web` in lower-case DNS wire format. Raises ValueError if it is invalid."""
     labels = text.lower().rstrip(".").encode().split(b".")
     if any(not 0 < len(label) <= _LABEL_BYTES for label in labels):
-        raise ValueError(f"no name: {text}")
+        raise ValueError(f"invalid DNS name: {text}")
     name = b"".join(bytes((len(label),)) + label for label in labels) + b"\0"
     if len(name) > _NAME_BYTES:
-        raise ValueError(f"the name is too long: {text}")
+        raise ValueError(f"DNS name is too long: {text}")
     return name
 
 
 def address_record(address: bytes, seconds: int, owner: bytes = _QUESTIONS_NAME) -> bytes:
-    """`owner` has the address, which is 4 or 16 bytes, for `seconds`."""
+    """Build an A or AAAA record for `owner` from a 4- or 16-byte address, with a TTL of `seconds`."""
     return _record(owner, Kind.A if len(address) == 4 else Kind.AAAA, seconds, address)
 
 

@@ -1,4 +1,4 @@
-"""From a question to its answer, as far as a task's networks know it. Pure but for the order of addresses."""
+"""Resolves DNS queries from the name tables of a task's networks. No I/O; addresses are returned in random order."""
 
 from __future__ import annotations
 
@@ -27,8 +27,10 @@ _REVERSE_V4, _REVERSE_V6 = b"\x07in-addr\x04arpa\x00", b"\x03ip6\x04arpa\x00"
 
 
 def answer(data: bytes, view: TaskView, *, stream: bool = False) -> bytes | None:
-    """What to answer to the message `data`: b"" is nothing, None that somebody else has to be asked. Over a `stream` there is
-    room for everything. Never raises."""
+    """Return the response to the DNS query `data`: b"" to ignore it, or None if it must be forwarded upstream.
+
+    With `stream` (TCP), the UDP size limit doesn't apply. Never raises.
+    """
     try:
         query = read_query(data)
     except Unanswerable as error:
@@ -43,13 +45,15 @@ def answer(data: bytes, view: TaskView, *, stream: bool = False) -> bytes | None
 
 
 def failure(data: bytes, code: Code = Code.SERVFAIL) -> bytes:
-    """An answer that says that there is none, to a message that `answer` has read."""
+    """Build an error response to a query that `resolve_query` has parsed successfully."""
     return reply(data, read_query(data), code=code)
 
 
 def _addresses(data: bytes, query: Query, entries: Sequence[Entry], limit: int) -> bytes:
-    """The addresses in random order, so that clients who take the first one spread. A name that has none of the kind asked for
-    exists nevertheless: its answer is empty."""
+    """Build an address response, shuffled so that clients that use the first address spread their load.
+
+    A name without an address of the requested type still exists, so its response is empty and not NXDOMAIN.
+    """
     if query.kind == Kind.A:
         records: Sequence[bytes] = entries[0].v4 if len(entries) == 1 else [r for entry in entries for r in entry.v4]
     elif query.kind == Kind.AAAA:
@@ -64,13 +68,13 @@ def _addresses(data: bytes, query: Query, entries: Sequence[Entry], limit: int) 
 
 
 def _shuffled(data: bytes, query: Query, records: Sequence[bytes], limit: int) -> bytes:
-    """As many records as there is room for; whoever needs all of them asks again over TCP."""
+    """Build a response from a random sample of the records that fit. If it is truncated, the client can retry over TCP."""
     fitting = min(len(records), max(0, room_for_records(query, limit)) // max(map(len, records)))
     return reply(data, query, random.sample(records, fitting), truncated=fitting < len(records))
 
 
 def _owner(data: bytes, query: Query, view: TaskView) -> bytes | None:
-    """Who has the address that a name such as `2.0.0.10.in-addr.arpa` stands for."""
+    """Build the response to a PTR query such as `2.0.0.10.in-addr.arpa`, or return None for an address outside our networks."""
     address = _reversed_address(query.name)
     owner = view.owner(address) if address else None
     if owner is None:
@@ -81,7 +85,7 @@ def _owner(data: bytes, query: Query, view: TaskView) -> bytes | None:
 
 
 def _reversed_address(name: bytes) -> bytes:
-    """b"" if the name stands for no address."""
+    """Return the packed address of a reverse-lookup name, or b"" if the name isn't one."""
     try:
         if name.endswith(_REVERSE_V4):
             labels = _labels(name.removesuffix(_REVERSE_V4))
@@ -103,7 +107,9 @@ def _labels(name: bytes) -> list[str]:
 
 
 def _places(data: bytes, query: Query, view: TaskView, limit: int) -> bytes | None:
-    """Where `_http._tcp.web` or `_8080._tcp.web` is served: the port says the question, the rest the name in it."""
+    """Build the response to an SRV query such as `_http._tcp.web` or `_8080._tcp.web`. The port is taken from the first
+    label.
+    """
     service, protocol = query.name[1 : 1 + query.name[0]], query.name[query.name[0] + 3 :][:3]
     entries = view.find(query.name[query.name[0] + 6 :])
     port = _port(service, protocol.decode("ascii")) if entries else 0
@@ -128,7 +134,7 @@ def _places(data: bytes, query: Query, view: TaskView, limit: int) -> bytes | No
 
 @lru_cache(maxsize=256)
 def _port(service: bytes, protocol: str) -> int:
-    """The number behind `_http` or `_8080`; 0 for none."""
+    """Return the port number for a label such as `_http` or `_8080`, or 0 if it is unknown."""
     text = service[1:].decode("ascii", "replace")
     if text.isascii() and text.isdigit():
         return int(text) if len(text) <= 5 and int(text) <= 0xFFFF else 0

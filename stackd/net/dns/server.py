@@ -1,7 +1,6 @@
-"""Answering tasks' questions, from the agent's loop: from the tables of their networks at once, else from other resolvers.
+"""The embedded DNS server, run in the agent's event loop. It responds from the network tables, or forwards queries upstream.
 
-Everything a task can do here is bounded by its own share: questions under way, conversations, and how many of its questions are
-read before others have their turn.
+Each task has its own limits on forwarded queries, TCP connections, and queries read before other tasks are served.
 """
 
 from __future__ import annotations
@@ -18,12 +17,12 @@ from stackd.net.dns.table import TaskView
 from stackd.net.dns.upstream import HostResolvers, Server, Upstream
 
 _TURN = 32
-"""Questions of one task that are read in a row."""
+"""Maximum number of UDP queries read from one task before other tasks are served."""
 
 _QUESTION_BYTES = 4096
 
 _UNDER_WAY = 100
-"""Questions of one task that other resolvers have. Each holds a descriptor of the agent."""
+"""Maximum number of pending forwarded queries per task. Each holds one of the agent's file descriptors."""
 
 _CONVERSATIONS = 16
 _IDLE_SECONDS = 10.0
@@ -31,36 +30,41 @@ _IDLE_SECONDS = 10.0
 
 @dataclass(frozen=True, slots=True)
 class Elsewhere:
-    """Who is asked for names that no network of the task has: the `servers` that it names itself, from its own network
-    namespace; else the host's resolvers, if it `reaches_out`; else nobody."""
+    """Upstream DNS settings of a task, for names that aren't on its networks.
+
+    The task's own `servers` are queried from its network namespace. If it has none, the host's resolvers are used when
+    `use_host_resolvers` is set; otherwise such queries fail.
+    """
 
     reaches_out: bool = True
     servers: tuple[str, ...] = ()
 
 
 class NameServer:
-    """The tasks of a node that ask us. For use in the loop only."""
+    """The DNS server for all tasks of a node. Use it only from the event loop."""
 
     def __init__(self, resolvers: Callable[[], Sequence[Server]] | None = None) -> None:
-        """`resolvers` are the host's."""
+        """Create the server. `resolvers` returns the host's upstream resolvers, by default from /etc/resolv.conf."""
         self._host = Upstream(resolvers or HostResolvers())
         self._desks: dict[TaskId, _Desk] = {}
 
     async def serve(self, task: TaskId, namespace: str, view: TaskView, elsewhere: Elsewhere = Elsewhere()) -> Sockets:
-        """Answer the task in `namespace` (a path such as /proc/PID/ns/net) from `view`, and with what is known `elsewhere`.
-        Returns the sockets, to be kept for a later `resume`. Raises OSError and NftFailed."""
+        """Start serving DNS from `view` to the task in `namespace` (a path such as /proc/PID/ns/net).
+
+        Return the sockets, which the caller keeps for a later `resume`. Raises OSError or NftFailed.
+        """
         sockets = await asyncio.to_thread(open_sockets, namespace)
         await self.resume(task, sockets, view, elsewhere)
         return sockets
 
     async def resume(self, task: TaskId, sockets: Sockets, view: TaskView, elsewhere: Elsewhere = Elsewhere()) -> None:
-        """The same at sockets of an earlier daemon. They are closed with `forget`."""
+        """Serve a task on existing sockets, such as those of a previous daemon. `forget` closes them."""
         self.forget(task)
         self._desks[task] = desk = _Desk(sockets, view, self._upstream(sockets, elsewhere))
         await desk.open()
 
     def forget(self, task: TaskId) -> None:
-        """Answer no longer; fine if the task isn't known. Until then its network namespace can't go."""
+        """Stop serving a task, if it is known. Until then, its sockets keep its network namespace alive."""
         if desk := self._desks.pop(task, None):
             desk.close()
 
@@ -76,7 +80,7 @@ class NameServer:
 
 
 class _Desk:
-    """Where one task's questions are answered."""
+    """Serves the DNS sockets of one task."""
 
     def __init__(self, sockets: Sockets, view: TaskView, upstream: Upstream | None) -> None:
         self._sockets = sockets
@@ -103,7 +107,7 @@ class _Desk:
             try:
                 question, client = self._sockets.datagrams.recvfrom(_QUESTION_BYTES)
             except OSError:
-                return  # no more for now
+                return  # no more queries are waiting
             said = answer(question, self._view)
             if said is None:
                 self._forward(question, client)
@@ -114,7 +118,7 @@ class _Desk:
         try:
             self._sockets.datagrams.sendto(said, client)
         except OSError:
-            pass  # the task doesn't take its answers; whoever misses one asks again
+            pass  # the task isn't reading its responses; it retries if it misses one
 
     def _forward(self, question: bytes, client: Any) -> None:
         if self._upstream is None or len(self._under_way) >= _UNDER_WAY:
@@ -132,7 +136,7 @@ class _Desk:
         task.add_done_callback(where.discard)
 
     async def _converse(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-        """Questions over TCP, one after the other, as long as they keep coming."""
+        """Serve the queries of one TCP connection in sequence, until it closes or goes idle."""
         me = asyncio.current_task()
         assert me is not None
         self._conversations.add(me)
@@ -147,7 +151,7 @@ class _Desk:
                     writer.write(len(said).to_bytes(2, "big") + said)
                     await writer.drain()
         except (OSError, EOFError, TimeoutError):
-            pass  # the task has heard enough
+            pass  # the connection was closed or timed out
         finally:
             self._conversations.discard(me)
             writer.close()

@@ -1,8 +1,8 @@
-"""The two sockets at which a task's questions arrive: on the loopback of its own network namespace, used by the agent.
+"""The UDP and TCP sockets for a task's DNS queries. They are in the task's network namespace, and the agent serves them.
 
-Tasks ask 127.0.0.11, as in Docker. The sockets have ports that the kernel chose, and a rule in the namespace leads port 53
-there: so a task may listen on port 53 of all its addresses itself. They belong to the loopback interface, where nothing from
-outside arrives, whatever the namespace's settings are: nobody but the task can ask.
+Tasks query 127.0.0.11, as in Docker. The sockets use ephemeral ports and a DNAT rule redirects port 53 to them, so a task can
+itself listen on port 53 of all addresses. They are bound to the loopback device, so only the task can reach them, whatever the
+namespace's sysctls.
 """
 
 from __future__ import annotations
@@ -21,16 +21,16 @@ PORT = 53
 TABLE = "ip stackd-names"
 
 PASSING = 0x5364
-"""The mark of questions that are for whoever else answers at ADDRESS: a Docker engine does so on networks of its own."""
+"""Firewall mark of queries that skip our DNAT rule, to reach Docker Engine's resolver at the same address on its networks."""
 
 _WAITING = 64
 _GET_NAMESPACE = 0x894C
-"""SIOCGSKNS of linux/sockios.h."""
+"""The SIOCGSKNS ioctl, from linux/sockios.h."""
 
 
 @dataclass(frozen=True, slots=True)
 class Sockets:
-    """Where questions arrive, over UDP and over TCP."""
+    """The UDP and TCP sockets on which a task's DNS queries arrive."""
 
     datagrams: socket.socket
     stream: socket.socket
@@ -41,13 +41,15 @@ class Sockets:
 
 
 def open_sockets(namespace: str) -> Sockets:
-    """New sockets in the namespace, which has to have its loopback; they take the place of older ones. Blocks for some
-    milliseconds. Raises OSError and NftFailed."""
+    """Open DNS sockets in a namespace whose loopback is up, and redirect port 53 from any earlier sockets to them.
+
+    Blocks for a few milliseconds. Raises OSError or NftFailed.
+    """
     return inside(namespace, _open)
 
 
 def socket_beside(other: socket.socket, family: int, kind: int) -> socket.socket:
-    """A socket in the network namespace of another one. What it asks doesn't come back to us."""
+    """Open a socket in the same network namespace as `other`. It is marked so that its queries aren't redirected back to us."""
     namespace = fcntl.ioctl(other, _GET_NAMESPACE)
     try:
         made = inside(f"/proc/self/fd/{namespace}", lambda: socket.socket(family, kind))
@@ -83,8 +85,11 @@ def _lead(ruleset: str) -> None:
 
 
 def rules(datagrams: int, stream: int) -> str:
-    """The rules that lead questions to these ports, in place of earlier ones, and ahead of those of a Docker engine. To delete
-    the table first would take ten times as long, also if there is none."""
+    """Return the nftables rules that redirect DNS queries to these ports. They replace earlier ones and precede Docker
+    Engine's.
+
+    The table is flushed, because deleting it takes ten times as long even if it doesn't exist.
+    """
     return f"""\
 add table {TABLE}
 flush table {TABLE}

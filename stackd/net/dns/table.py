@@ -1,12 +1,13 @@
-"""Who has which name. Each network of the node has one table, which all its tasks here share; a task's view of them says which
-of them it is on, and whose name comes first.
+"""DNS name tables. Each network has one table, shared by its local tasks. A task's view lists its tables in order of
+precedence.
 
-A service has its full name, its aliases, and the same with `tasks.` before them; a task has its own name and its host name.
-All of them may have the network's name behind them, as in Docker. Stacks that share a network may have services of the same
-name. For a task such a name means its own stack's service, as long as that is on the network, also while none of its tasks
-runs: the other one's would be worse than none.
+A service has its full name and its aliases, each also with the prefix `tasks.`. A task has its own name and its host name. As
+in Docker, any name may be qualified with the network's name.
 
-Names are in the form of `message`. Changing a service costs what that service costs, however many others there are.
+Stacks that share a network may use the same service name. A task then resolves it to its own stack's service, even while that
+has no running tasks, because reaching the wrong service is worse than reaching none.
+
+Names are in DNS wire format. The cost of updating a service doesn't depend on the number of other services.
 """
 
 from __future__ import annotations
@@ -22,14 +23,14 @@ from stackd.net.desired_state import NetworkIntent, NetworkService, NodeNetworks
 from stackd.net.dns.message import address_record, wire_name
 
 SERVICE_SECONDS = 30
-"""How long a virtual address may be kept: it stays as long as its service."""
+"""DNS TTL of a virtual IP, which is stable for the lifetime of its service."""
 
 TASK_SECONDS = 1
-"""How long a task's own address may be kept. Docker says 600, and clients then call tasks that are long gone."""
+"""DNS TTL of a task's address. With Docker's TTL of 600 seconds, clients keep calling tasks that have long stopped."""
 
 
 class Target(NamedTuple):
-    """One place that a name leads to: its own name, and its addresses as bytes (b"": none)."""
+    """A task or virtual IP that a name resolves to: its canonical name and its packed addresses (b"" for none)."""
 
     name: bytes
     v4: bytes
@@ -41,7 +42,7 @@ class Target(NamedTuple):
 
 
 class Entry(NamedTuple):
-    """What a name of one service means. `v4` and `v6` are records as they are sent."""
+    """The DNS data for one name of a service. `v4` and `v6` are encoded address records."""
 
     service: ServiceId
     stack: str
@@ -52,11 +53,11 @@ class Entry(NamedTuple):
 
 
 class NetworkTable:
-    """The names on one network."""
+    """The DNS names on one network."""
 
     def __init__(self, name: str = "") -> None:
         self.version = 0
-        """Another one after each change of a service."""
+        """Counter that increases whenever a service changes."""
         self.suffix = _name_or_nothing(name)
         self._subnets: tuple[IPv4Network | IPv6Network, ...] = ()
         self._entries: dict[bytes, tuple[Entry, ...]] = {}
@@ -64,7 +65,7 @@ class NetworkTable:
         self._services: dict[ServiceId, tuple[NetworkService, Mapping[bytes, Entry]]] = {}
 
     def apply(self, news: NetworkIntent) -> None:
-        """Take over a network as it is now, or what has changed of it; only services that differ are looked at."""
+        """Apply a full or partial update of the network. Only services that changed are rebuilt."""
         self.suffix = _name_or_nothing(news.name)
         self._subnets = tuple(ip_network(subnet.subnet, strict=False) for subnet in news.subnets)
         gone = self._services.keys() - {service.id for service in news.services} if news.complete else news.gone
@@ -74,7 +75,7 @@ class NetworkTable:
             self.put(service)
 
     def put(self, service: NetworkService) -> None:
-        """Take over one service as it is now."""
+        """Add or replace one service."""
         known = self._services.get(service.id)
         if known is None or (known[0] is not service and known[0] != service):
             entries = {name: entry for name, entry in _entries(service) if name}
@@ -82,12 +83,14 @@ class NetworkTable:
             self._services[service.id] = (service, entries)
 
     def remove(self, id: ServiceId) -> None:
-        """Forget a service; fine if it isn't known."""
+        """Remove a service, if it is present."""
         _, entries = self._services.pop(id, (None, {}))
         self._change(id, entries, {})
 
     def _change(self, id: ServiceId, before: Mapping[bytes, Entry], after: Mapping[bytes, Entry]) -> None:
-        """Each name goes from the old to the new in one step: who asks meanwhile hears one of them."""
+        """Replace a service's entries. Each name is swapped atomically, so a concurrent lookup sees the old or the new
+        entry.
+        """
         self.version += before != after
         for name in before.keys() | after.keys():
             entries = [entry for entry in self._entries.get(name, ()) if entry.service != id]
@@ -112,23 +115,23 @@ class NetworkTable:
         return self._entries.get(name, ())
 
     def owner(self, address: bytes) -> bytes:
-        """The name of whoever has an address, with the network's behind it; b"" if nobody has."""
+        """Return the name that owns an address, qualified with the network's name, or b"" if the address is unassigned."""
         target = self._owners.get(address)
         return target.name[:-1] + self.suffix if target else b""
 
     def covers(self, address: bytes) -> bool:
-        """Whether nobody outside of this network can know the address."""
+        """Return True if the address is in one of this network's subnets, so that no upstream resolver can know it."""
         return any(ip_address(address) in subnet for subnet in self._subnets)
 
 
 class NodeTables:
-    """The tables of all networks of a node."""
+    """The DNS tables of all networks on a node."""
 
     def __init__(self) -> None:
         self._tables: dict[NetworkId, NetworkTable] = {}
 
     def apply(self, change: NodeNetworks) -> None:
-        """Take over what a manager says. Tables stay the same objects, so the tasks' views stay right."""
+        """Apply an update from a manager. Tables are changed in place, so the tasks' views remain valid."""
         kept = {network.id for network in change.networks}
         for id in self._tables.keys() - kept if change.complete else change.dropped:
             self.table(id).apply(NetworkIntent(id=id, name=""))
@@ -136,7 +139,7 @@ class NodeTables:
             self.table(network.id).apply(network)
 
     def table(self, id: NetworkId) -> NetworkTable:
-        """A network's table; an empty one as long as nothing is known of it."""
+        """Return the table of a network, creating an empty one if the network isn't known yet."""
         return self._tables.setdefault(id, NetworkTable())
 
     def items(self) -> list[tuple[NetworkId, NetworkTable]]:
@@ -145,13 +148,13 @@ class NodeTables:
 
 @dataclass(frozen=True, slots=True)
 class TaskView:
-    """What a task of `stack` finds on its networks, the first one first."""
+    """The DNS tables visible to a task of `stack`, in order of precedence."""
 
     stack: str
     networks: tuple[NetworkTable, ...]
 
     def find(self, name: bytes) -> Sequence[Entry]:
-        """What a name means: entries of one stack if it has the name itself, else of whoever has it. None: nobody does."""
+        """Return the entries for a name, preferring the task's own stack. The result is empty if the name is unknown."""
         return self._find(name, self.networks) or self._find_qualified(name)
 
     def _find(self, name: bytes, networks: Iterable[NetworkTable]) -> Sequence[Entry]:
@@ -168,14 +171,14 @@ class TaskView:
         return others
 
     def _find_qualified(self, name: bytes) -> Sequence[Entry]:
-        """The same for `web.shop_default`, which says on which network."""
+        """Look up a name that is qualified with a network, such as `web.shop_default`."""
         for network in self.networks:
             if network.suffix and name.endswith(network.suffix):
                 return self._find(name[: -len(network.suffix)] + b"\0", (network,))
         return ()
 
     def owner(self, address: bytes) -> bytes | None:
-        """The name of whoever has an address: b"" if nobody has an address of these networks, None if it is none of them."""
+        """Return the name that owns an address: b"" if it is unassigned in these networks, or None if it is outside them."""
         for network in self.networks:
             if name := network.owner(address):
                 return name
@@ -183,7 +186,7 @@ class TaskView:
 
 
 def _entries(service: NetworkService) -> Iterator[tuple[bytes, Entry]]:
-    """All names that a service and its tasks have. The same name twice is fine: the last one counts."""
+    """Yield the DNS entries of a service and its tasks. If a name occurs twice, the last entry wins."""
     own = [(member, _target(service.task_name(member), member.v4, member.v6)) for member in service.members]
     ready = _entry(service, [target for member, target in own if member.balanced], TASK_SECONDS)
     virtual = _target(service.name, service.v4, service.v6)
@@ -215,7 +218,7 @@ def _target(name: str, v4: str, v6: str) -> Target:
 
 
 def _name_or_nothing(text: str) -> bytes:
-    """b"" for what nobody can ask for, such as an alias of 64 characters."""
+    """Encode a name in wire format, or return b"" if it is invalid, such as an alias of 64 characters."""
     try:
         return wire_name(text)
     except ValueError:

@@ -1,6 +1,6 @@
-"""The tables of a node as files, one for each network: for those who answer its tasks while there is no daemon (`standin`).
+"""The DNS tables on disk, one file per network, for the fallback server that runs while the daemon is down.
 
-A line is a stack with a dot before it, addresses with commas between them ("-" for none), and the names that lead there.
+Each line has a dot and the stack, comma-separated addresses ("-" for none), and the names that resolve to them.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ log = logging.getLogger(__name__)
 
 
 class Notes:
-    """The files in `directory`. Not for use by two threads at once."""
+    """The DNS table files in `directory`. Not thread-safe."""
 
     def __init__(self, directory: Path) -> None:
         self._directory = directory
@@ -29,7 +29,9 @@ class Notes:
         return self._directory / f"{quote(network, safe='')}.names"
 
     def take(self, network: NetworkId, table: NetworkTable) -> None:
-        """Write a network's file if its table has changed. A full disk costs only those who read it later."""
+        """Write a network's file if its table has changed. Errors such as a full disk are only logged: they affect only the
+        fallback.
+        """
         if self._versions.get(network) == table.version:
             return
         path = self.path(network)
@@ -40,13 +42,13 @@ class Notes:
             else:
                 path.unlink(missing_ok=True)
         except OSError as error:
-            log.warning("names not on file: network=%s error=%s", network, error)
+            log.warning("failed to save the DNS table to disk: network=%s error=%s", network, error)
             return
         self._versions[network] = table.version
 
 
 def _lines(service: NetworkService) -> Iterator[str]:
-    """Names and addresses by the rules of `table`."""
+    """Yield the file's lines for a service, with the same naming rules as the `table` module."""
     ready = [member.v4 for member in service.members if member.balanced]
     names = (*service.aliases, service.name)
     yield _line(service.stack, [service.v4] if service.v4 or service.v6 else ready, *names)

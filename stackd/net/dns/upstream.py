@@ -1,7 +1,7 @@
-"""Asking other resolvers for the names that no network of ours has.
+"""Forwarding of DNS queries to upstream resolvers, for names outside our networks.
 
-Each question goes out from a socket of its own, connected to the resolver, with an id of its own: whoever wants to forge an
-answer has to guess both. A resolver that is silent is asked after the others for a while.
+Each query uses a new connected socket and a random ID, so an attacker must guess both port and ID to forge a response. A
+resolver that times out is tried last for a while.
 """
 
 from __future__ import annotations
@@ -18,19 +18,21 @@ from stackd.net.dns.message import LONGEST_BYTES, Code, code_of, is_answer, is_t
 from stackd.net.dns.sockets import PORT, socket_beside
 
 Server = tuple[str, int]
-"""A numeric address and a port."""
+"""A resolver's IP address and port."""
 
 TRY_SECONDS = 1.5
 PATIENCE_SECONDS = 4.5
-"""Programs ask again after 5 seconds."""
+"""Total timeout for a forwarded query. Clients typically retry after 5 seconds."""
 
 _TRIES = 3
 _AVOIDED_SECONDS = 30.0
 
 
 class Upstream:
-    """Resolvers, the first one first. Their list is looked up for each question. They are asked from the network namespace of
-    the socket `beside`, if one is given; that takes a little longer."""
+    """A client for upstream resolvers in order of preference. `servers` is called for each query.
+
+    If `namespace_socket` is given, queries are sent from its network namespace, which is slightly slower.
+    """
 
     def __init__(self, servers: Callable[[], Sequence[Server]], *, beside: socket.socket | None = None) -> None:
         self._servers = servers
@@ -38,7 +40,7 @@ class Upstream:
         self._avoided: dict[Server, float] = {}
 
     async def ask(self, question: bytes, *, stream: bool = False) -> bytes | None:
-        """The answer to a message; None if there is none in time. Over UDP it may be truncated, for a `stream` it is whole."""
+        """Forward a query and return the response, or None on timeout. The response may be truncated unless `stream` is set."""
         refusal = None
         useless: set[Server] = set()
         try:
@@ -64,7 +66,7 @@ class Upstream:
         return refusal
 
     def _order(self) -> list[Server]:
-        """Whom to ask one after the other: whoever is silent may have lost the question, and is asked again."""
+        """Return the order in which to try the resolvers. They may repeat, because a timeout can mean a lost packet."""
         now = time.monotonic()
         self._avoided = {server: until for server, until in self._avoided.items() if until > now}
         servers = sorted(self._servers(), key=self._avoided.__contains__)
@@ -92,7 +94,7 @@ class Upstream:
         finally:
             writer.close()
         if not is_answer(answer, question):
-            raise ConnectionError("that was no answer")
+            raise ConnectionError("the DNS response does not match the query")
         return answer
 
     async def _connected(self, server: Server, kind: socket.SocketKind) -> socket.socket:
@@ -111,7 +113,7 @@ class Upstream:
 
 
 class HostResolvers:
-    """The resolvers that a resolv.conf names, as it is now."""
+    """Returns the current resolvers from a resolv.conf file, rereading it when it changes."""
 
     def __init__(self, path: Path = Path("/etc/resolv.conf")) -> None:
         self._path = path
@@ -125,12 +127,12 @@ class HostResolvers:
                 self._servers = tuple((address, PORT) for address in nameservers(self._path.read_text(errors="replace")))
                 self._seen = (status.st_mtime_ns, status.st_ino)
         except OSError:
-            pass  # it is just being replaced
+            pass  # the file is being replaced
         return self._servers
 
 
 def nameservers(text: str) -> list[str]:
-    """The numeric addresses of a resolv.conf."""
+    """Return the IP addresses of the `nameserver` lines in a resolv.conf."""
     lines = (line.split() for line in text.splitlines())
     return [words[1] for words in lines if len(words) > 1 and words[0] == "nameserver" and _is_address(words[1])]
 

@@ -1,1 +1,1 @@
-"""TODO: say in one sentence what this package does."""
+"""Adapters for Linux networking: netlink, VXLAN, conntrack, nftables, iptables and network namespaces."""

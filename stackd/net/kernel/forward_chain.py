@@ -1,8 +1,8 @@
-"""Leave to pass through a packet filter that drops what it doesn't know.
+"""Accept rules for our bridge on hosts whose iptables FORWARD chain drops by default.
 
-Docker sets the FORWARD chain's policy to DROP, and an accept in one nftables table can't overrule a drop in another. So
-where the policy is DROP, two rules for our bridge are put where Docker leaves room for others (DOCKER-USER), or else at
-the head of FORWARD. They are made with `iptables`, in whichever of its two forms the host uses.
+Docker sets the FORWARD policy to DROP, and an accept in one nftables table can't override a drop in another. So two rules are
+inserted into DOCKER-USER, or at the top of FORWARD if that chain is missing. They are added with `iptables`, in either its
+legacy or its nft variant.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ _DIRECTIONS = ("-i", "-o")
 
 
 def grant(nft: Nft | None, bridge: str) -> None:
-    """Let forwarded packets of `bridge` pass; nothing to do where nothing is dropped. May be repeated at little cost."""
+    """Accept forwarded packets to and from `bridge` if the FORWARD policy is DROP. Idempotent and cheap to repeat."""
     if not _may_drop(nft):
         return
     rules = _iptables("-S").splitlines()
@@ -31,7 +31,7 @@ def grant(nft: Nft | None, bridge: str) -> None:
 
 
 def revoke(nft: Nft | None, bridge: str) -> None:
-    """Take the rules away again, wherever they are."""
+    """Delete the accept rules for `bridge` from all chains."""
     if not _may_drop(nft):
         return
     for rule in _iptables("-S").splitlines():
@@ -40,7 +40,9 @@ def revoke(nft: Nft | None, bridge: str) -> None:
 
 
 def _may_drop(nft: Nft | None) -> bool:
-    """Whether a look by iptables (a process) is worth it: there is a drop policy, or a filter we can't see from here."""
+    """Return True if running `iptables` is worthwhile: FORWARD has a drop policy, or there are rules that nftables can't
+    see.
+    """
     if nft is None:
         return True
     if _LEGACY_TABLES.exists() and "filter" in _LEGACY_TABLES.read_text().split():
@@ -48,7 +50,7 @@ def _may_drop(nft: Nft | None) -> bool:
     try:
         return "policy drop" in nft.run("list chain ip filter FORWARD")
     except NftFailed:
-        return False  # no such chain
+        return False  # the chain doesn't exist
 
 
 def _iptables(*arguments: str) -> str:

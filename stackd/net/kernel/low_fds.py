@@ -1,7 +1,7 @@
-"""File descriptors below 1,024, kept free for libnftables.
+"""Reserves file descriptors below 1024 for libnftables.
 
-It waits with select(2), which knows no others: the C library ends the whole process at the first of them. A daemon has some
-eight descriptors for each task, and one for each node that it serves, so it needs higher ones soon.
+libnftables uses select(2), and the C library aborts the process if it is given a higher descriptor. A daemon holds about eight
+descriptors per task and one per connected node, so it soon exceeds that limit.
 """
 
 from __future__ import annotations
@@ -17,25 +17,28 @@ T = TypeVar("T")
 
 SELECTABLE = 1024
 KEPT = 64
-"""How many are kept free: each thread that changes rules needs one, and a few are always in use."""
+"""Number of reserved descriptors. Each thread that changes rules needs one, and a few are always in use."""
 
 
 class LowDescriptors:
-    """Those of this process. Safe to use from any thread."""
+    """This process's pool of reserved low file descriptors. Thread-safe."""
 
     def __init__(self) -> None:
         self._kept: list[int] = []
         self._lock = threading.Lock()
 
     def use(self, opened: Callable[[], T], close: Callable[[T], None]) -> T | None:
-        """What `opened` returns, which opens one netlink socket and doesn't wait for it. None if there is no room for it."""
+        """Call `open_socket` so that the non-blocking netlink socket that it opens gets a low descriptor.
+
+        Return its result, or None if no low descriptor is available.
+        """
         if resource.getrlimit(resource.RLIMIT_NOFILE)[0] <= SELECTABLE:
             return opened()
         with self._lock:
             self._keep()
             while self._kept:
                 number = self._kept.pop()
-                os.close(number)  # the lowest that is free, unless another thread is faster
+                os.close(number)  # now the lowest free descriptor, unless another thread takes it first
                 made = opened()
                 if _is_ours(number):
                     return made
@@ -43,14 +46,14 @@ class LowDescriptors:
         return None
 
     def give_back(self, close: Callable[[], None]) -> None:
-        """Call `close`, and keep the descriptor that it frees before somebody else has it for long."""
+        """Call `close`, then reserve the freed descriptor again before a long-lived file takes it."""
         close()
         with self._lock:
             if self._kept:
                 self._keep()
 
     def _keep(self) -> None:
-        """Occupy those that are free."""
+        """Refill the pool by opening /dev/null on free low descriptors."""
         while len(self._kept) < KEPT:
             number = os.open(os.devnull, os.O_RDONLY)
             if number >= SELECTABLE:
@@ -61,7 +64,7 @@ class LowDescriptors:
 
 
 def _is_ours(number: int) -> bool:
-    """Whether this is the library's socket. Those that we open for netlink ourselves wait when they are read."""
+    """Return True if the descriptor is libnftables' socket. It is non-blocking, unlike stackd's own netlink sockets."""
     try:
         found = socket.socket(fileno=number)
     except OSError:

@@ -1,8 +1,7 @@
-"""Network namespaces: work inside of any, and named ones that outlive the daemon. Sockets that are made inside stay there,
-whatever thread uses them.
+"""Network namespaces: running code inside one, and named namespaces that outlive the daemon.
 
-A named namespace is a file that the namespace is mounted on, as `ip netns` makes them, in a directory of our own: so `nsenter
---net=FILE` leads there. It lasts until it is unmounted or the host goes down.
+A socket stays in the namespace in which it was opened, whichever thread uses it. A named namespace is bind-mounted on a file,
+as with `ip netns`, so `nsenter --net=FILE` enters it. It lasts until it is unmounted or the host reboots.
 """
 
 from __future__ import annotations
@@ -24,7 +23,9 @@ _libc = ctypes.CDLL(None, use_errno=True)
 
 
 def inside(namespace: str, function: Callable[[], T]) -> T:
-    """What `function` returns in the network namespace that a file stands for. Only the calling thread goes there, and back."""
+    """Call `function` in the network namespace at the path `namespace`. Only the calling thread enters it, and returns
+    afterwards.
+    """
     with _away():
         descriptor = os.open(namespace, os.O_RDONLY)
         try:
@@ -35,7 +36,7 @@ def inside(namespace: str, function: Callable[[], T]) -> T:
 
 
 def make(path: Path) -> None:
-    """A new namespace under this name; one that is there stays."""
+    """Create a named network namespace at `path`, unless one exists there."""
     if is_namespace(path):
         return
     path.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
@@ -47,14 +48,14 @@ def make(path: Path) -> None:
 
 
 def remove(path: Path) -> None:
-    """Let go of a named namespace; fine if there is none."""
+    """Unmount and delete a named network namespace, if it exists."""
     while is_namespace(path):
         _call("umount2", os.fsencode(path), _MNT_DETACH, about=str(path))
     path.unlink(missing_ok=True)
 
 
 def is_namespace(path: Path) -> bool:
-    """Whether a namespace is mounted there: after a crash there may be the bare file."""
+    """Return True if a namespace is mounted at `path`. A crash may leave only the empty file."""
     try:
         return path.stat().st_dev == os.stat(_OWN).st_dev
     except FileNotFoundError:
@@ -63,14 +64,14 @@ def is_namespace(path: Path) -> bool:
 
 @contextmanager
 def _away() -> Iterator[None]:
-    """Within it the thread may change its network namespace."""
+    """Restore the calling thread's network namespace at the end of the block."""
     home = os.open(_OWN, os.O_RDONLY)
     try:
         yield
     finally:
-        is_home = os.path.samestat(os.fstat(home), os.stat(_OWN))  # who isn't root gets nowhere, and couldn't come back
+        is_home = os.path.samestat(os.fstat(home), os.stat(_OWN))  # without root, the thread never left and setns would fail
         if not is_home and _libc.setns(home, _CLONE_NEWNET) != 0:
-            os.abort()  # can't be; but a thread that went on elsewhere would change the wrong host
+            os.abort()  # should never happen, but a thread left in the wrong namespace would change the wrong network
         os.close(home)
 
 

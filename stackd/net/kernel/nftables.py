@@ -1,7 +1,6 @@
-"""nftables in process through libnftables (a transaction takes about a millisecond), else through the `nft` command (20 ms).
+"""Runs nftables rulesets through libnftables (about 1 ms per transaction), or through the `nft` command (20 ms) as a fallback.
 
-A ruleset is text, the same for both, so what is loaded can be read and tested as text. A text is one transaction: all of
-it is applied or nothing.
+Both take the same text, so rules can be read and tested as text. Each ruleset is applied atomically.
 """
 
 from __future__ import annotations
@@ -27,29 +26,31 @@ _LIBRARY = "libnftables.so.1"
 _NFT_MSG_NEWGEN = 0xA0F
 _SOL_NETLINK, _NETLINK_CAP_ACK = 270, 10
 _NEVER = -1
-"""The generation of rules before ours."""
+"""Placeholder for the ruleset generation before our first change."""
 
 
 class NftFailed(StackdError):
-    """The kernel refused a ruleset; nothing of it was applied."""
+    """An nftables ruleset was rejected, and none of it was applied."""
 
     def __init__(self, text: str) -> None:
         super().__init__("net.nftables", f"nftables: {text.strip().splitlines()[0] if text.strip() else 'unknown error'}")
 
 
 class Nft(Protocol):
-    """One transaction at a time; not for use by two threads at once."""
+    """Runs nftables transactions, one at a time. Not thread-safe."""
 
     def run(self, ruleset: str) -> str:
-        """Apply `ruleset` and return what it printed; raises NftFailed."""
+        """Apply `ruleset` and return its output. Raises NftFailed."""
         ...
 
     def close(self) -> None: ...
 
 
 def open_nft(namespace: str = "") -> Nft | None:
-    """The best way this host has; None if it has neither library nor command. For the rules of the caller's network namespace,
-    or of the one that the file `namespace` stands for; the file has to stay."""
+    """Open libnftables or the `nft` command, or return None if neither is installed.
+
+    Rules apply to the caller's network namespace, or to the one at the path `namespace`, which must remain valid.
+    """
     try:
         library = _library()
     except OSError:
@@ -90,11 +91,11 @@ class OwnedTable:
 
 
 class Vigil(NetlinkSocket):
-    """Notices when somebody else changes the rules of the caller's network namespace. Raises OSError where there are none."""
+    """Detects external changes to the nftables ruleset of the caller's network namespace. Raises OSError without nftables."""
 
     def __init__(self) -> None:
         super().__init__(NETLINK_NETFILTER)
-        self._socket.setsockopt(_SOL_NETLINK, _NETLINK_CAP_ACK, 1)  # what it refuses isn't sent back
+        self._socket.setsockopt(_SOL_NETLINK, _NETLINK_CAP_ACK, 1)  # don't echo rejected messages in errors
         self._known = _NEVER
 
     def generation(self) -> int:
@@ -106,25 +107,26 @@ class Vigil(NetlinkSocket):
         return int(response.get_attr("NFTA_GEN_ID"))
 
     def load(self, batch: bytes) -> None:
-        """Change rules by the kernel's own messages: all of it or nothing. Raises OSError.
+        """Apply a batch of nftables netlink messages atomically. Raises OSError.
 
-        This socket stays, because the kernel takes 10 ms to close one after a change."""
+        The watcher's long-lived socket is used, because closing a socket after a change takes the kernel 10 ms.
+        """
         self.send_batch(batch)
 
     @contextmanager
     def changing(self) -> Iterator[None]:
-        """Within it we change the rules ourselves. What somebody has changed before is still noticed."""
+        """Treat ruleset changes within the block as our own. Earlier external changes are still detected."""
         undisturbed = self._known == _NEVER or self._known == self.generation()
         yield
         if undisturbed:
             self._known = self.generation()
 
     def is_disturbed(self) -> bool:
-        """Whether somebody has changed rules since ours were loaded, whichever."""
+        """Return True if another process has changed any nftables rules since ours were loaded."""
         return self._known != _NEVER and self._known != self.generation()
 
     def settle(self) -> None:
-        """All is as it should be now."""
+        """Accept the current ruleset as the expected one."""
         self._known = self.generation()
 
 
@@ -135,7 +137,7 @@ def _generation_request() -> bytes:
 
 @cache
 def _library() -> ctypes.CDLL:
-    """libnftables(3), told once what its functions take. Raises OSError."""
+    """Load libnftables(3) once and declare its function signatures. Raises OSError."""
     library = ctypes.CDLL(_LIBRARY)
     library.nft_ctx_new.restype = ctypes.c_void_p
     library.nft_ctx_new.argtypes = [ctypes.c_uint32]
@@ -155,12 +157,12 @@ _closers = threading.BoundedSemaphore(16)
 
 
 def _context(library: ctypes.CDLL) -> int | None:
-    """A context of the library in the network namespace of the calling thread; None if too many are open."""
+    """Create a libnftables context in the calling thread's network namespace, or return None if too many are open."""
     return _descriptors.use(lambda: int(library.nft_ctx_new(0)), library.nft_ctx_free)
 
 
 class _Library:
-    """The library with one of its contexts."""
+    """Runs nftables transactions in a libnftables context."""
 
     def __init__(self, library: ctypes.CDLL, context: int) -> None:
         self._library = library
@@ -177,8 +179,10 @@ class _Library:
         return output.decode(errors="replace")
 
     def close(self) -> None:
-        """In the background: after a change the kernel takes 10 ms for it. The caller waits if many are being closed: each
-        keeps a whole table in memory."""
+        """Free the context in a background thread, because that takes the kernel 10 ms after a change.
+
+        If many are already being freed, block instead: each context caches a whole table in memory.
+        """
         if _closers.acquire(blocking=False):
             threading.Thread(target=self._close, name="nftables", daemon=True).start()
         else:
@@ -195,7 +199,7 @@ class _Library:
 
 
 class _Command:
-    """The same through a process per transaction."""
+    """Runs each nftables transaction in a new `nft` process."""
 
     def __init__(self, command: str, namespace: str = "") -> None:
         self._command = command
@@ -205,7 +209,7 @@ class _Command:
         return namespaces.inside(self._namespace, lambda: self._run(ruleset)) if self._namespace else self._run(ruleset)
 
     def close(self) -> None:
-        """There is nothing to let go of."""
+        """Do nothing, because no resources are held."""
 
     def _run(self, ruleset: str) -> str:
         done = subprocess.run([self._command, "-f", "-"], input=ruleset, capture_output=True, text=True, check=False)

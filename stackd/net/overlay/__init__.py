@@ -1,8 +1,14 @@
-"""The cluster's networks on this node: a bridge for each in a namespace of its own, and an interface in each of their tasks.
+"""Overlay networks on this node. Each has a bridge in its own network namespace, and an interface in each attached task.
 
-plan       from the interfaces that there are to be and those that there are to what has to be done; pure
-balance    virtual addresses: who is behind them, and that as nftables text; pure
-endpoint   what is done inside a task's network namespace
-kernel     carries plans out, and reads back what there is
-wiring     holds what is wanted, and keeps the kernel to it
+reconciler              holds the desired state and keeps the kernel in sync with it
+plan                    computes the operations from the observed to the desired interfaces
+apply                   runs those operations and reads the kernel's state
+endpoint                operations inside a task's network namespace
+load_balancer           virtual IPs and their backends, as nftables rules
+load_balancer_netlink   the fast path for backend changes
+isolation               the filter between tasks on the node-local bridge
+tunnel, peers           VXLAN parameters and forwarding entries for remote tasks
+path_mtu                path MTU discovery between nodes
+wireguard               encryption between nodes
+state_file              the last desired state, on disk
 """

@@ -1,7 +1,7 @@
-"""Networks in the kernel: a named namespace for each, with a bridge in it. Carries plans out, and reads back what there is.
+"""Applies overlay plans to the kernel and reads its state back. Each network is a bridge in its own named namespace.
 
-In a namespace of its own a bridge has nothing to do with the host's routes and packet filters, subnets may be the same as
-elsewhere, and `nsenter --net=/run/stackd/networks/OWNER/NETWORK` shows all there is to a network.
+The namespace separates the bridge from the host's routes and firewall, and lets subnets overlap. Inspect a network with
+`nsenter --net=/run/stackd/networks/OWNER/NETWORK`.
 """
 
 from __future__ import annotations
@@ -37,39 +37,41 @@ from stackd.net.overlay.plan import (
 from stackd.net.overlay.tunnel import PORT, USUAL_MTU, Tunnel, hardware_address, inner_mtu
 
 NAMESPACES = Path("/run/stackd/networks")
-"""Not in the data directory: that may be removed while networks are there, and outlives the host's going down."""
+"""Directory of the networks' namespaces. The data directory is unsuitable: it may be deleted while they exist, and survives
+reboots.
+"""
 
 _OWNER = "owner"
-"""The file that names the data directory."""
+"""Name of the file that holds the path of the owning data directory."""
 
 _BRIDGE = "bridge"
 
 _TRIAL_VNI = (1 << 24) - 1
-"""The last id that a network would get."""
+"""VXLAN ID for probing kernel support. It is the last one that a network would be assigned."""
 
 
 class Kernel:
-    """The networks of one data directory, `owner`. Not for use by two threads at once."""
+    """The kernel state of the overlay networks of the data directory `owner`. Not thread-safe."""
 
     def __init__(self, owner: Path) -> None:
         self._owner = owner
         self.place = NAMESPACES / hashlib.sha256(os.fsencode(owner)).hexdigest()[:12]
         self.outer_mtu, self.version = USUAL_MTU, 4
-        """The largest packet between the hosts, and their IP version: interfaces leave room for what carries theirs."""
+        """The path MTU and IP version between hosts. Interface MTUs leave room for the encapsulation."""
         self.encrypted: frozenset[NetworkId] = frozenset()
-        """The networks in which there has to be room for encryption as well."""
+        """The encrypted networks, whose MTU must also leave room for WireGuard."""
         self.has_tunnels = False
-        """Whether networks can lead to other nodes; known once `try_out` has returned."""
+        """True if the kernel supports VXLAN, so that networks can span nodes. Set by `probe`."""
         self._sockets: dict[NetworkId, Forwarding] = {}
 
     def close(self) -> None:
-        """Let go; everything stays as it is."""
+        """Close the netlink sockets and leave the kernel state unchanged."""
         for netlink in self._sockets.values():
             netlink.close()
         self._sockets.clear()
 
     def try_out(self) -> None:
-        """Raises OSError or NftFailed if this host lacks what networks take."""
+        """Check that this host supports overlay networks. Raises OSError or NftFailed if it doesn't."""
         probe = self.place / "probe"
         try:
             namespaces.make(probe)
@@ -85,7 +87,7 @@ class Kernel:
                 _remove_place(self.place)
 
     def look(self, endpoints: Mapping[str, Endpoint]) -> Found:
-        """All networks, and the interfaces of these endpoints."""
+        """Read all networks, and the interfaces of these endpoints, from the kernel."""
         names = os.listdir(self.place) if self.place.is_dir() else []
         return Found(
             networks={NetworkId(name): self._bridge(NetworkId(name)) for name in sorted(names) if name != _OWNER},
@@ -97,11 +99,13 @@ class Kernel:
         )
 
     def has(self, network: NetworkId) -> bool:
-        """Whether the network was there when it was last used. To look at it takes as long as it has tasks."""
+        """Return True if the network existed when it was last used. Asking the kernel would take time proportional to its
+        tasks.
+        """
         return network in self._sockets
 
     def carry_out(self, operation: Operation, endpoints: Mapping[str, Endpoint]) -> None:
-        """Raises OSError."""
+        """Apply one planned operation to the kernel. Raises OSError."""
         match operation:
             case AddNetwork(network=network):
                 self._add(network)
@@ -122,12 +126,12 @@ class Kernel:
                 assert_never(unknown)
 
     def reach(self, network: NetworkId) -> Reach:
-        """What the network's tunnel knows of other nodes. Raises OSError if there is none."""
+        """Return the forwarding entries of a network's VXLAN device. Raises OSError if the device doesn't exist."""
         inside = self._inside(network)
         return inside.reach(inside.index(TUNNEL))
 
     def change_reach(self, network: NetworkId, before: Reach, after: Reach) -> int:
-        """Have a tunnel that knows `before` know `after`; how many entries it lacked. Raises OSError."""
+        """Change a network's VXLAN entries from `before` to `after`. Return the number added or replaced. Raises OSError."""
         inside = self._inside(network)
         return inside.change_reach(inside.index(TUNNEL), before, after)
 
@@ -166,8 +170,11 @@ class Kernel:
         inside.join(inside.index(TUNNEL), inside.index(_BRIDGE))
 
     def _remove(self, network: NetworkId) -> None:
-        """The kernel takes down what is in it, in the background: one by one each interface would take 10 ms. The tunnel goes
-        first: as long as it is there nobody else can have its id."""
+        """Remove a network by deleting its namespace.
+
+        The kernel removes the interfaces in the background; deleting them individually would take 10 ms each. The VXLAN device
+        is deleted first, to free its ID at once.
+        """
         if namespaces.is_namespace(self.place / network):
             self._inside(network).delete(TUNNEL)
         self._forget(network)
@@ -176,7 +183,7 @@ class Kernel:
             _remove_place(self.place)
 
     def _connect(self, plug: Plug, endpoint: Endpoint) -> None:
-        """Mostly there is nothing of these names yet, so nobody looks first."""
+        """Create an endpoint's veth pair. Leftovers with the same names are rare, so they are removed only after a conflict."""
         try:
             self._add_pair(plug, endpoint)
         except FileExistsError:
@@ -191,7 +198,7 @@ class Kernel:
         inside.add_veth(plug.endpoint, bridge, plug.interface, endpoint.descriptor, address, mtu=self._mtu(plug.network))
 
     def resize(self, network: NetworkId, endpoints: Mapping[str, Endpoint], plugs: Iterable[Plug]) -> None:
-        """Have all interfaces of a network take the largest packets that get through now. Raises OSError."""
+        """Set the MTU of all interfaces on a network to match the current path MTU. Raises OSError."""
         inside, mtu = self._inside(network), self._mtu(network)
         for link in inside.links():
             if link.name != "lo":
@@ -216,20 +223,22 @@ class Kernel:
 
 
 def _takes_tunnels(namespace: int) -> bool:
-    """Whether the kernel knows VXLAN, and lets us have it."""
+    """Return True if a VXLAN device can be created on this host."""
     try:
         with Forwarding() as host:
             host.add_tunnel(TUNNEL, _TRIAL_VNI, PORT, namespace, mtu=USUAL_MTU)
     except FileExistsError:
-        return True  # another daemon is just trying, too
+        return True  # another daemon is running the same probe
     except OSError:
         return False
     return True
 
 
 def remove_orphans() -> None:
-    """Remove the networks of data directories that are gone: nobody is left who would. Where that fails another daemon is just
-    making or removing them, or the next one tries again."""
+    """Remove the networks of deleted data directories, since no daemon is left to do so.
+
+    Errors are ignored: either another daemon is creating or removing them, or the next daemon retries.
+    """
     for place in NAMESPACES.iterdir() if NAMESPACES.is_dir() else ():
         with suppress(OSError):
             if Path((place / _OWNER).read_text()).is_dir():
@@ -245,5 +254,5 @@ def _remove_place(place: Path) -> None:
     try:
         place.rmdir()
     except OSError as error:
-        if error.errno != errno.ENOTEMPTY:  # somebody has just made one again
+        if error.errno != errno.ENOTEMPTY:  # a network has just been created in the directory
             raise

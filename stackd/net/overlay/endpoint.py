@@ -1,6 +1,6 @@
-"""What is done inside a task's network namespace: its interfaces on networks, and the virtual addresses that it knows.
+"""Operations inside a task's network namespace: its overlay interfaces and its load balancer rules.
 
-An open `Endpoint` keeps the namespace alive, so it is closed as soon as the task has ended.
+An open `OverlayEndpoint` keeps the namespace alive, so it must be closed as soon as the task has stopped.
 """
 
 from __future__ import annotations
@@ -23,11 +23,11 @@ from stackd.net.overlay.load_balancer_netlink import moves
 from stackd.net.overlay.plan import Configure, Interface, subnet_of
 
 GATEWAY_INTERFACE = "eth0"
-"""The way out, and to published ports: not ours."""
+"""The task's interface for outbound traffic and published ports. The overlay doesn't manage it."""
 
 
 class Endpoint:
-    """The namespace that the file `namespace` stands for now."""
+    """A handle on a task's network namespace, opened from the path `namespace`."""
 
     def __init__(self, namespace: str) -> None:
         self.descriptor = os.open(namespace, os.O_RDONLY)
@@ -36,16 +36,16 @@ class Endpoint:
         self._balance: Balance | None = None
         self._gate = ""
         self._left: set[str] = set()
-        """The virtual addresses that have lost tasks, and whose UDP clients may still send to those."""
+        """Virtual IPs that have lost backends, and may still have stale UDP conntrack entries."""
 
     def close(self) -> None:
-        """Let go of the namespace; what is in it stays."""
+        """Close the handle on the namespace, and leave its interfaces and rules in place."""
         self._netlink.close()
         self._vigil.close()
         os.close(self.descriptor)
 
     def interfaces(self) -> dict[str, Interface]:
-        """Those that networks may have given it."""
+        """Return the namespace's overlay interfaces by name: all except loopback and the gateway interface."""
         links = {link.index: link for link in self._netlink.links() if link.name not in ("lo", GATEWAY_INTERFACE)}
         addresses, subnets = self._netlink.addresses(), self._netlink.subnets()
         return {
@@ -58,14 +58,16 @@ class Endpoint:
         }
 
     def resize(self, interface: str, mtu: int) -> None:
-        """Have an interface send packets of this size at most. Connections follow."""
+        """Set the MTU of an interface. Existing connections adapt to it."""
         self._netlink.set_mtu(self._netlink.index(interface), mtu)
 
     def remove(self, interface: str) -> None:
         self._netlink.delete(interface)
 
     def configure(self, missing: Configure) -> None:
-        """Give an interface what it lacks. Once it is up, the kernel adds the routes of its addresses by itself."""
+        """Bring an interface up, and add its missing addresses and routes. The kernel adds the routes of new addresses
+        itself.
+        """
         index = self._netlink.index(missing.plug.interface)
         self._netlink.set_up(index)
         if any(":" in address for address in missing.addresses):
@@ -78,11 +80,11 @@ class Endpoint:
                     self._netlink.add_subnet_route(index, ip_interface(address))
 
     def balance(self, wanted: Balance, gate: str = "") -> None:
-        """Load these virtual addresses, and with them the chain of the gate. Raises NftFailed."""
+        """Load these virtual IPs and the isolation chain into nftables. Raises NftFailed."""
         before, former = self._balance, self._gate
         if wanted == (before or {}) and gate == former:
             return
-        self._balance, self._gate = None, ""  # unless it works
+        self._balance, self._gate = None, ""  # the state is unknown if loading fails
         with self._vigil.changing():
             has_place = before and wanted and bool(gate) == bool(former)
             if not (has_place and self._change(before or {}, wanted, former, gate)):
@@ -94,10 +96,13 @@ class Endpoint:
             self.forget_flows(thoroughly=False)
 
     def forget_flows(self, *, thoroughly: bool = True) -> None:
-        """Have UDP clients no longer send to tasks that have gone. The kernel takes milliseconds to look for them; if it isn't
-        done `thoroughly`, that is left for later where no program has a socket to go on with."""
+        """Delete the UDP conntrack entries that point to removed backends.
+
+        Scanning the table takes milliseconds. So without `force`, it is deferred while the namespace has no UDP socket that
+        could use them.
+        """
         if self._left:
-            with suppress(OSError):  # the kernel doesn't tell: they are forgotten after two minutes
+            with suppress(OSError):  # without conntrack access, the entries expire after two minutes
                 namespaces.inside(self._path, partial(self._forget_flows, thoroughly))
 
     def _forget_flows(self, thoroughly: bool) -> None:
@@ -108,13 +113,17 @@ class Endpoint:
         self._left = set()
 
     def clear(self) -> None:
-        """Remove all rules of ours, those for names as well. What fails stays, and does no harm without a network."""
+        """Delete our load balancer and DNS tables. Errors are ignored, because leftover rules are harmless without a
+        network.
+        """
         for table in (rules.TABLE, names.TABLE):
             with suppress(NftFailed):
                 self._run(f"add table {table}\ndelete table {table}\n")
 
     def mend(self) -> bool:
-        """Load virtual addresses and gate again if somebody has changed them; whether that was so. Raises NftFailed."""
+        """Reload the virtual IPs and the isolation chain after an external change. Return True if they differed. Raises
+        NftFailed.
+        """
         if not self._vigil.is_disturbed():
             return False
         before = self._listing()
@@ -123,7 +132,7 @@ class Endpoint:
         return self._listing() != before
 
     def _change(self, before: Balance, wanted: Balance, former: str, gate: str) -> bool:
-        """False if the tables aren't what we left: then all of it has to be loaded."""
+        """Apply an incremental change. Return False if the table isn't as we left it and needs a full reload."""
         try:
             if gate == former and (batch := moves(before, wanted)):
                 self._vigil.load(batch)
@@ -137,13 +146,15 @@ class Endpoint:
         try:
             return self._run(f"list table {rules.TABLE}")
         except NftFailed:
-            return ""  # it is gone, or there never was one
+            return ""  # the table was deleted or never loaded
 
     def _run(self, text: str) -> str:
-        """Opens the rules for just this: they would keep the whole table in memory, megabytes if there are many services."""
+        """Run a ruleset in a temporary nftables context. A long-lived one would cache the table: megabytes with many
+        services.
+        """
         nft = open_nft(self._path)
         if nft is None:
-            raise NftFailed("nftables are gone")
+            raise NftFailed("libnftables and the nft command are no longer available")
         try:
             return nft.run(text)
         finally:
@@ -151,7 +162,9 @@ class Endpoint:
 
 
 def _allow_v6(interface: str) -> None:
-    """Docker turns IPv6 off in containers; left alone where it is on (the setting may be read-only)."""
+    """Enable IPv6 on an interface, since Docker disables it in containers. Skip the write if it is on: the sysctl may be
+    read-only.
+    """
     setting = Path("/proc/sys/net/ipv6/conf", interface, "disable_ipv6")
     if setting.exists() and setting.read_text().strip() != "0":
         setting.write_text("0")

@@ -1,11 +1,11 @@
-"""Whom a task lets in from the node's own network, as a chain for the nftables of its network namespace. Pure.
+"""The inbound filter that isolates tasks on the node-local bridge, as an nftables chain in each task's namespace. No I/O.
 
-All tasks of a node have an address in that network: it is the way out, and the way of published ports and of the host itself.
-Tasks reach each other on networks that they share. Only where one of them has no address there, as those of earlier versions,
-they do so here.
+Every task has an address on that bridge, for outbound traffic, published ports and access from the host. Tasks should reach
+each other only over networks that they share. They may use the bridge only if one of them has no address on the shared network,
+like tasks started by earlier versions.
 
-The rules are those of the task, as a bridge with isolated ports would keep clients of published ports out as well: where
-br_netfilter is loaded, it leads them from task to task without a way through the host.
+Isolated bridge ports wouldn't work, because they also block published ports: with br_netfilter loaded, that traffic goes from
+task to task without being routed by the host.
 """
 
 from __future__ import annotations
@@ -22,19 +22,21 @@ Key = TypeVar("Key")
 
 @dataclass(frozen=True, slots=True)
 class Gate:
-    """A task at `address` in the node's own network, `subnet`. `networks` are those on which others find it, `bare` those among
-    them on which it has no address."""
+    """Isolation settings of a task with `address` in the node-local `subnet`.
+
+    `networks` are the networks that it belongs to, and `unaddressed` those among them on which it has no address.
+    """
 
     address: str
     subnet: IPv4Network
     networks: frozenset[str] = frozenset()
     bare: frozenset[str] = frozenset()
     gateway: str = ""
-    """The host's address there, if the network is an engine's."""
+    """The host's address in the subnet, if that is a Docker Engine network."""
 
 
 def let_in(gates: Mapping[Key, Gate]) -> dict[Key, tuple[str, ...]]:
-    """The addresses of other tasks that each of them lets in."""
+    """Return, for each task, the addresses of the other tasks that may reach it over the node-local bridge."""
     bare = {network for gate in gates.values() for network in gate.bare}
     if not bare:
         return dict.fromkeys(gates, ())
@@ -55,9 +57,11 @@ def let_in(gates: Mapping[Key, Gate]) -> dict[Key, tuple[str, ...]]:
 
 
 def chain(gate: Gate, interface: str, addresses: Sequence[str]) -> str:
-    """The chain as it stands in the table of virtual addresses: a table of its own would take as long again to load.
-    `interface` is the one in the node's own network. An engine's has no IPv6 unless its owner wants it so, and the host's
-    address there isn't known."""
+    """Return the isolation chain for `interface`, the task's interface on the node-local bridge.
+
+    The chain is part of the load balancer's table, because a separate table would double the load time. IPv6 isn't filtered on
+    a Docker Engine network: it is off unless the user enables it, and the host's address there is unknown.
+    """
     own = pool.gateway(gate.subnet)
     of_host = pool.hardware_address(own).hex(":")
     others = f'        iifname "{interface}" meta nfproto ipv6 ether saddr != {of_host} drop\n' if not gate.gateway else ""

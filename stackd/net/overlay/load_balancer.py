@@ -1,8 +1,8 @@
-"""Virtual addresses: who is behind them, and that as nftables text for the network namespace of a task. Pure.
+"""Virtual IPs and their backends, rendered as nftables rules for a task's network namespace. No I/O.
 
-A client's own namespace chooses who answers it, so no packet makes a detour and the server sees the client's address. Each
-virtual address has a chain, found by a map: a change of one service touches nothing else, and costs as much as the service has
-tasks. Connections stay with the task that they were made to, whatever changes. An address that nobody answers refuses at once.
+The client's own namespace picks the backend, so packets take no extra hop and the server sees the client's address. Each
+virtual IP has its own chain, found through a map, so the cost of changing a service depends only on its number of tasks.
+Existing connections keep their backend. A virtual IP without backends rejects connections at once.
 """
 
 from __future__ import annotations
@@ -17,15 +17,18 @@ from stackd.base.ids import NetworkId, TaskId
 from stackd.net.desired_state import Member, NetworkIntent, NetworkService
 
 Balance = Mapping[str, tuple[str, ...]]
-"""The tasks' addresses behind each virtual address."""
+"""The backend addresses of each virtual IP."""
 
 TABLE = "inet stackd"
 
 
 @dataclass(frozen=True, slots=True)
 class Presence:
-    """What the node knows of a task of its own: whether it `serves` (runs and is healthy), the networks that it has an
-    interface on, its address in the node's own network ("" for none), and its host name if no manager knows that."""
+    """The node's own knowledge of a local task.
+
+    `serves`: it is running and healthy. `networks`: those on which it has an interface. `address`: its address on the
+    node-local bridge, or "". `hostname`: its host name, if managers don't know it.
+    """
 
     serves: bool
     networks: frozenset[NetworkId]
@@ -37,7 +40,7 @@ ABSENT = Presence(serves=False, networks=frozenset())
 
 
 def as_found(network: NetworkIntent, own: Mapping[TaskId, Presence]) -> NetworkIntent:
-    """A network as a task on it finds it now, by what the node knows of its `own` tasks."""
+    """Return a network as its tasks should see it: the managers' state, adjusted by the status of the local tasks."""
     services = tuple(_service_as_found(network.id, service, own) for service in network.services)
     return msgspec.structs.replace(network, services=services)
 
@@ -48,8 +51,10 @@ def _service_as_found(network: NetworkId, service: NetworkService, own: Mapping[
 
 
 def _member_as_found(network: NetworkId, member: Member, presence: Presence) -> Member:
-    """A task without an interface on the network, as those of earlier versions, is reached through the node's own. Of tasks on
-    other nodes no more is known than what managers say."""
+    """Adjust a member by its local status. Remote members are returned unchanged.
+
+    A task without an interface on the network, like one started by an earlier version, is reached over the node-local bridge.
+    """
     if member.host:
         return member
     balanced = member.balanced and presence.serves
@@ -61,7 +66,7 @@ def _member_as_found(network: NetworkId, member: Member, presence: Presence) -> 
 
 
 def balance_of(found: NetworkIntent) -> Balance:
-    """Who is behind the virtual addresses of a network."""
+    """Return the backend addresses of each virtual IP on a network."""
     balance: dict[str, tuple[str, ...]] = {}
     for service in found.services:
         serving = [member for member in service.members if member.balanced]
@@ -73,7 +78,7 @@ def balance_of(found: NetworkIntent) -> Balance:
 
 
 def load(balance: Balance, way_out: str, gate: str = "") -> str:
-    """The whole table, with the chain of the task's `gate` if it has one; replaces a table that exists."""
+    """Return the ruleset that replaces the whole table, including the task's isolation chain if it has one."""
     return f"""\
 add table {TABLE}
 delete table {TABLE}
@@ -85,13 +90,16 @@ table {TABLE} {{
 
 
 def change_gate(gate: str) -> str:
-    """Another gate in a loaded table."""
+    """Return the ruleset that replaces the isolation chain in a loaded table."""
     return f"flush chain {TABLE} gate\ntable {TABLE} {{\n{gate}}}\n"
 
 
 def _virtual(balance: Balance, way_out: str) -> str:
-    """A task without an interface on the network is reached through `way_out`, the interface to the node's own; its answers
-    have to find the way back."""
+    """Return the chains and maps for the virtual IPs.
+
+    A backend without an interface on the network is reached through `gateway_interface`, with masquerading so that replies
+    return.
+    """
     chains = "".join(_chain_with_rules(address, balance[address]) for address in balance)
     return f"""\
 {chains}\
@@ -110,8 +118,10 @@ def _virtual(balance: Balance, way_out: str) -> str:
 
 
 def change(before: Balance, after: Balance) -> str:
-    """From one loaded table to another; "" if nothing has changed.
-    Neither may be empty: such a table has no place for others."""
+    """Return the ruleset that changes the virtual IPs from `before` to `after`, or "" if they are equal.
+
+    Neither may be empty, because a table without virtual IPs has no maps to add to.
+    """
     return "".join(_changes(before, after))
 
 
@@ -136,8 +146,11 @@ def _chain_with_rules(address: str, backends: Sequence[str]) -> str:
 
 
 def _rules(address: str, backends: Sequence[str]) -> Sequence[str]:
-    """Random, not in turn: each client counts for itself, and all would begin with the same task. The rule without a map
-    takes packets that meet a change of the chain, as in `ports.lead`."""
+    """Return the rules of one virtual IP's chain.
+
+    Backends are picked at random: with round robin, every client would start with the same one. The last rule catches packets
+    that are in the chain while it is replaced, as in `ports.rules.render_port`.
+    """
     if not backends:
         return "meta l4proto tcp reject with tcp reset", "reject"
     family = "ip6" if ":" in address else "ip"
@@ -159,5 +172,5 @@ def _map_of(address: str) -> str:
 
 
 def chain_of(address: str) -> str:
-    """The chain to which the map of a virtual address leads."""
+    """Return the name of the nftables chain for a virtual IP."""
     return f"to_{ip_address(address).packed.hex()}"

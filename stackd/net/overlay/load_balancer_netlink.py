@@ -1,7 +1,7 @@
-"""Where virtual addresses lead, as the kernel's own messages: the rules that `balance` writes as text, ten times as fast.
+"""Fast path for backend changes: the rules of `load_balancer` as raw netlink messages, ten times faster than text.
 
-Only for what changes all the time: other tasks behind an address that is loaded. Formats: linux/netfilter/nf_tables.h;
-attributes have the numbers that they have there.
+It handles only the frequent case, new backends for a virtual IP that is already loaded. pyroute2 encodes large maps too slowly
+(docs/design/020-netlink.md). Attribute numbers are from linux/netfilter/nf_tables.h.
 """
 
 from __future__ import annotations
@@ -16,7 +16,9 @@ from stackd.net.kernel.codec import NESTED, raw_attribute, raw_message
 from stackd.net.overlay.load_balancer import TABLE, Balance, chain_of
 
 MOST_TASKS = 1000
-"""Behind one address: an attribute has 64 KB at most. For more there is the text."""
+"""Maximum number of backends per virtual IP, because a netlink attribute is limited to 64 KB. Larger services use the text
+form.
+"""
 
 _SUBSYSTEM = 10
 _BATCH_BEGIN, _BATCH_END = 0x10, 0x11
@@ -25,11 +27,11 @@ _REQUEST, _ACKNOWLEDGED, _CREATE, _APPEND = 0x1, 0x4, 0x400, 0x800
 _BATCH_HEAD, _INET_HEAD = struct.pack("!BBH", 0, 0, _SUBSYSTEM), struct.pack("!BBH", 1, 0, 0)
 
 _MAP = "__map%d"
-"""The kernel puts a number in place of the last two characters."""
+"""Name template for an anonymous map. The kernel replaces `%d` with a number."""
 _ANONYMOUS_CONSTANT_MAP = 0x1 | 0x2 | 0x8
 _INTEGER, _V4, _V6 = 4, 7, 8
 _ORDER_OF_BYTES = struct.pack("=BBIBBI", 0, 4, 1, 1, 4, 2)
-"""Types of keys and data, and how they are written down: the kernel keeps that for whoever lists the rules."""
+"""Data types of the map's keys and values, and their byte order. The kernel only stores them, for `nft list`."""
 
 _REGISTER, _RANDOM, _DESTINATION = 1, 1, 1
 
@@ -41,7 +43,10 @@ class _Part(NamedTuple):
 
 
 def moves(before: Balance, after: Balance) -> bytes:
-    """The change from one loaded table to another if nothing but tasks has changed, and each address has some; else b""."""
+    """Return the netlink batch that changes `before` to `after`, or b"" if the fast path doesn't apply.
+
+    It applies if only backends have changed, and each changed virtual IP still has at least one.
+    """
     if before.keys() != after.keys():
         return b""
     changed = tuple((address, tasks) for address, tasks in after.items() if before[address] != tasks)
@@ -50,7 +55,10 @@ def moves(before: Balance, after: Balance) -> bytes:
 
 @lru_cache(16)
 def _batch(changed: tuple[tuple[str, tuple[str, ...]], ...]) -> bytes:
-    """It is the same for every namespace that knows these addresses. Only the last part is acknowledged, after what fails."""
+    """Encode a batch, which is cached because every namespace with these virtual IPs gets the same one.
+
+    Only the last message requests an acknowledgement, which arrives after any errors.
+    """
     *parts, last = (part for number, one in enumerate(changed, 1) for part in _lead(number, *one))
     parts.append(last._replace(flags=last.flags | _ACKNOWLEDGED))
     return b"".join(
@@ -63,7 +71,7 @@ def _batch(changed: tuple[tuple[str, tuple[str, ...]], ...]) -> bytes:
 
 
 def _lead(number: int, address: str, tasks: Sequence[str]) -> Iterator[_Part]:
-    """The chain of an address with new rules. `number` is that of their map in the batch."""
+    """Yield the messages that replace the rules in a virtual IP's chain. `number` identifies its map within the batch."""
     table, chain = _text(1, TABLE.split()[1]), _text(2, chain_of(address))
     family = 10 if ":" in address else 2
     nat = _expression("nat", _number(1, _DESTINATION), _number(2, family), _number(3, _REGISTER))
@@ -78,7 +86,7 @@ def _lead(number: int, address: str, tasks: Sequence[str]) -> Iterator[_Part]:
 
 
 def _map(number: int, table: bytes, targets: Sequence[bytes]) -> Iterator[_Part]:
-    """From 0, 1, 2, ... to each of the targets."""
+    """Yield the messages that create an anonymous map from 0, 1, 2, ... to the targets."""
     length = len(targets[0])
     settings = (
         _number(3, _ANONYMOUS_CONSTANT_MAP),

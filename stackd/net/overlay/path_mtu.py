@@ -1,8 +1,8 @@
-"""How large packets may be on the way to other hosts.
+"""Path MTU discovery between hosts.
 
-The kernel knows the limits of this host's interfaces and routes, and of hops that complain. Some networks drop what is too
-large without a word: then small answers arrive and large ones never do. So each host is sent echo requests of several sizes
-(ICMP, not to be fragmented), and the largest that is answered counts. Where nobody answers at all, the kernel's word does.
+The kernel knows the MTU of local interfaces and routes, and of hops that send ICMP errors. But some networks silently drop
+large packets, so that small responses arrive and large ones don't. Each host is therefore pinged with several sizes and
+fragmentation disabled, and the largest reply wins. If a host never replies, the kernel's value is used.
 """
 
 from __future__ import annotations
@@ -20,23 +20,25 @@ from ipaddress import ip_address
 from stackd.net.overlay.tunnel import PORT, USUAL_MTU
 
 SIZES = (8900, 4000, 1500, 1492, 1480, 1472, 1460, 1450, 1440, 1420, 1400, 1380, 1360, 1340, 1320, 1300, 1280)
-"""What ways are usually limited to. The largest packet that the kernel would send is tried as well."""
+"""Common path MTUs to probe. The kernel's own value is probed as well."""
 
 FIRST_SECONDS = 0.05
-"""How long the largest one is waited for, before others are sent."""
+"""Time to wait for a reply to the largest probe before sending smaller ones."""
 
 SECONDS = 0.2
 
 _DISCOVER, _V6_DISCOVER, _PROBE = 10, 23, 3
 _IP_MTU, _IPV6_MTU = 14, 24
-"""linux/in.h, linux/in6.h"""
+"""Socket options from linux/in.h and linux/in6.h."""
 
 _ANSWER_BYTES = 128
 
 
 @dataclass(frozen=True, slots=True)
 class _Version:
-    """What echo requests need in one IP version. `head` is the size of its header, `skipped` what raw sockets give of it."""
+    """ICMP echo parameters for one IP version. `header_bytes` is the IP header's size; raw sockets return `skipped` bytes of
+    it.
+    """
 
     family: int
     protocol: int
@@ -71,14 +73,14 @@ _V6 = _Version(
 
 
 class Paths:
-    """What was found out of the ways to other hosts. A way is tried again when the kernel thinks otherwise of it."""
+    """Cache of the path MTU to each host. A path is probed again when the kernel's value for it changes."""
 
     def __init__(self) -> None:
         self._known: dict[str, tuple[int, int]] = {}
-        """The kernel's word, and what came of trying."""
+        """The kernel's MTU and the probed MTU, by host."""
 
     def largest(self, hosts: Collection[str]) -> int:
-        """The largest packet that arrives at all of these hosts. Takes a moment where it isn't known yet."""
+        """Return the largest packet size that reaches all of these hosts. Blocks briefly to probe unknown paths."""
         said = {host: kernels_word(host) for host in hosts}
         news = {host: size for host, size in said.items() if self._known.get(host, (0, 0))[0] != size}
         found = tried(news) if news else {}
@@ -87,18 +89,18 @@ class Paths:
 
 
 def kernels_word(host: str) -> int:
-    """The largest packet that the kernel would send to another host."""
+    """Return the kernel's path MTU to a host."""
     version = _version_of(host)
     with socket.socket(version.family, socket.SOCK_DGRAM) as probe:
         try:
             probe.connect((host, PORT))
             return probe.getsockopt(*version.mtu)
         except OSError:
-            return USUAL_MTU  # no way there now
+            return USUAL_MTU  # there is currently no route to the host
 
 
 def tried(sizes: Mapping[str, int]) -> dict[str, int]:
-    """For each host the largest packet that it answers, up to what the kernel says."""
+    """Return the largest packet size that each host replies to, up to the given maximum. A silent host gets the maximum."""
     with ExitStack() as stack:
         echoes = {host: _Echo(host, size) for host, size in sizes.items()}
         for echo in echoes.values():
@@ -113,7 +115,9 @@ def tried(sizes: Mapping[str, int]) -> dict[str, int]:
 
 
 class _Echo:
-    """Echo requests to one host. `most` is the largest size, `answered` the largest that came back; 0 for none."""
+    """ICMP echo probes to one host. `max_size` is the largest size to try, `answered` the largest that got a reply (0 for
+    none).
+    """
 
     def __init__(self, host: str, most: int) -> None:
         self.most = most
@@ -121,13 +125,13 @@ class _Echo:
         self._version = _version_of(host)
         self._id = int.from_bytes(os.urandom(2))
         self.socket: socket.socket | None = None
-        with suppress(OSError):  # no right
+        with suppress(OSError):  # raw sockets require CAP_NET_RAW
             self.socket = socket.socket(self._version.family, socket.SOCK_RAW, self._version.protocol)
             try:
                 self.socket.setblocking(False)
                 self.socket.setsockopt(*self._version.discover, _PROBE)
                 self.socket.connect((host, 0))
-            except OSError:  # no way there
+            except OSError:  # no route to the host
                 self.close()
 
     def close(self) -> None:
@@ -140,7 +144,7 @@ class _Echo:
         return self.answered == self.most or self.socket is None
 
     def send(self, sizes: Collection[int]) -> None:
-        """The size of a request is its number, so that the answer tells it."""
+        """Send one echo request per size. The sequence number carries the size, so that replies identify it."""
         for size in sizes:
             room = size - self._version.head - 8
             head = struct.pack("!BBHHH", self._version.request, 0, 0, self._id, size)
@@ -158,7 +162,7 @@ class _Echo:
 
 
 def _listen(echoes: Collection[_Echo], seconds: float) -> None:
-    """Take in answers until all have come, or for so long."""
+    """Receive echo replies until all probes are done or `seconds` have passed."""
     deadline = time.monotonic() + seconds
     waiting = {echo.socket.fileno(): echo for echo in echoes if echo.socket is not None}
     poll = select.poll()
@@ -167,7 +171,7 @@ def _listen(echoes: Collection[_Echo], seconds: float) -> None:
     is_over = False
     while waiting and not is_over:
         left = max(0.0, deadline - time.monotonic())
-        is_over = not left  # what has come while a busy host held us up counts all the same
+        is_over = not left  # poll once more, for replies that arrived while this thread was delayed
         for descriptor, _ in poll.poll(left * 1000):
             waiting[descriptor].hear()
             if waiting[descriptor].is_done:
@@ -176,7 +180,9 @@ def _listen(echoes: Collection[_Echo], seconds: float) -> None:
 
 
 def _checksum(head: bytes) -> int:
-    """That of RFC 1071; what follows the header is all zeros. The kernel writes that of ICMPv6 itself."""
+    """Return the RFC 1071 checksum of an ICMP header with an all-zero payload. The kernel computes the ICMPv6 checksum
+    itself.
+    """
     total: int = sum(struct.unpack("!4H", head))
     return ~((total & 0xFFFF) + (total >> 16)) & 0xFFFF
 

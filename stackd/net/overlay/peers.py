@@ -1,6 +1,6 @@
-"""The ways of this node's networks to other nodes: keeps the tunnels told of the tasks that are there.
+"""Keeps the forwarding entries of each network's VXLAN device in sync with the tasks on other nodes.
 
-Not for use by two threads at once. What fails is found again by the next look.
+Not thread-safe. Failed changes are retried by the next drift check.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ log = logging.getLogger(__name__)
 
 
 class Spans:
-    """Those of the networks of one `kernel`."""
+    """The VXLAN devices of one node's overlay networks, and their entries for remote tasks."""
 
     def __init__(self, kernel: Kernel) -> None:
         self._kernel = kernel
@@ -31,26 +31,26 @@ class Spans:
         self._refused: dict[NetworkId, str] = {}
 
     def heed(self, known: Known, peers: Sequence[Peer] = ()) -> None:
-        """This is what managers say of the networks now. `peers` are the nodes of encrypted ones."""
+        """Store the desired networks from the managers. `peers` are the nodes of the encrypted networks."""
         self._known = known
         self._kernel.encrypted = frozenset(id for id, network in known.items() if network.encrypted)
         plain = frozenset(host for network in known.values() if not network.encrypted for host in hosts_of(network))
         self._hosts = plain | {peer.host for peer in peers}
 
     def measure(self) -> bool:
-        """See how large packets may be on the ways to the hosts; whether that has changed."""
+        """Measure the path MTU to the other hosts. Return True if it or the IP version has changed."""
         before = self._kernel.outer_mtu, self._kernel.version
         if self._hosts:
             self._kernel.outer_mtu, self._kernel.version = self._paths.largest(self._hosts), version_of(self._hosts)
         return before != (self._kernel.outer_mtu, self._kernel.version)
 
     def wanted(self, used: Collection[NetworkId]) -> Mapping[NetworkId, Tunnel]:
-        """The tunnels that there are to be if these networks have tasks here."""
+        """Return the VXLAN tunnels that are needed when the networks in `used` have local tasks."""
         found = ((id, tunnel_of(network)) for id, network in self._known.items() if id in used)
         return {id: tunnel for id, tunnel in found if tunnel is not None}
 
     def tell(self, used: Collection[NetworkId]) -> None:
-        """Bring the tunnels up to date, as far as they are as they were left."""
+        """Update the VXLAN entries, assuming that they haven't changed since the last update."""
         wanted = self.wanted(used)
         for id in self._told.keys() - wanted.keys():
             del self._told[id]
@@ -67,12 +67,14 @@ class Spans:
                 self._refuse(id, error)
 
     def renew(self, id: NetworkId) -> bool:
-        """A tunnel is gone, or isn't as it was made: the next `tell` makes another one. Whether it was there before."""
+        """Delete a missing or broken VXLAN device, so that the next `sync` recreates it. Return True if it had been set up
+        before.
+        """
         self._kernel.carry_out(RemovePort(id, TUNNEL), {})
         return self._told.pop(id, None) is not None
 
     def mend(self) -> list[str]:
-        """Put back what tunnels have been told and don't know any more; what that was, in words."""
+        """Restore VXLAN entries that were removed externally, and return a description of each repair."""
         lacking = []
         for id, reach in list(self._told.items()):
             try:
@@ -83,27 +85,27 @@ class Spans:
                 self._refuse(id, error)
                 continue
             if missing:
-                lacking.append(f"{missing} entries of network {id} for tasks on other nodes")
+                lacking.append(f"{missing} VXLAN entries for remote tasks on network {id}")
         return lacking
 
     def faults(self, used: Collection[NetworkId]) -> list[str]:
-        """What the tunnels should know of other nodes and don't, in words. Changes nothing."""
+        """Describe the VXLAN entries that are missing from the kernel, without changing anything."""
         found = []
         for id, tunnel in self.wanted(used).items():
             try:
                 present = self._kernel.reach(id)
             except OSError:
-                continue  # there is no tunnel: a plan says so
+                continue  # the plan already reports a missing VXLAN device
             wanted = reach_of(self._known[id], tunnel.version)
             missing = len(wanted.hosts.items() - present.hosts.items()) + len(
                 wanted.neighbours.items() - present.neighbours.items()
             )
             if missing:
-                found.append(f"network {id} lacks {missing} entries for tasks on other nodes")
+                found.append(f"network {id} is missing {missing} VXLAN entries for tasks on other nodes")
         return found
 
     def _open(self, id: NetworkId, tunnel: Tunnel) -> Reach:
-        """What a tunnel knows that an earlier daemon has left; a new one knows nothing."""
+        """Return the entries of a VXLAN device left by a previous daemon, or create the device and return no entries."""
         try:
             return self._kernel.reach(id)
         except OSError:
@@ -111,7 +113,7 @@ class Spans:
             return Reach()
 
     def _refuse(self, id: NetworkId, error: OSError) -> None:
-        """People are told once of each reason."""
+        """Log a VXLAN error, unless it repeats the network's previous error."""
         if self._refused.get(id) != str(error):
             self._refused[id] = str(error)
-            log.warning("network ends at this node: network=%s error=%s", id, error)
+            log.warning("failed to connect the network to other nodes: network=%s error=%s", id, error)

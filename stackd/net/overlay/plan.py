@@ -1,7 +1,7 @@
-"""From the interfaces that there are to be and what the kernel has, to what has to be done. Pure.
+"""Computes the operations that turn the observed overlay interfaces into the desired ones. No I/O.
 
-The invariant: carried out in order, the operations of a plan bring any kernel to what is wanted, and a plan for a kernel that
-is as wanted is empty. Each operation may find its work half done, so a daemon that was killed anywhere goes on from there.
+Invariant: applying a plan in order brings any kernel state to the desired state, and the plan for a converged kernel is empty.
+Each operation tolerates partly finished work, so a daemon that was killed at any point can resume.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ from stackd.engine.state.values import Attachment
 from stackd.net.overlay.tunnel import Tunnel
 
 TUNNEL = "vxlan0"
-"""The port of a network's bridge that leads to other nodes."""
+"""Name of the VXLAN device, the bridge port that connects a network to other nodes."""
 
 Tunnels = Mapping[NetworkId, Tunnel]
 
@@ -26,8 +26,11 @@ NO_TUNNELS: Tunnels = MappingProxyType({})
 
 @dataclass(frozen=True, slots=True)
 class Plug:
-    """An endpoint on a network: `interface` in the endpoint's namespace, with its `addresses` ("10.0.16.5/20"). The other end
-    is a port of the network's bridge and has the endpoint's name."""
+    """The veth pair that connects an endpoint to a network.
+
+    `interface` is the end in the endpoint's namespace, with `addresses` such as "10.0.16.5/20". The other end is a bridge port
+    named after the endpoint.
+    """
 
     endpoint: str
     network: NetworkId
@@ -36,8 +39,10 @@ class Plug:
 
 
 def plugs_of(name: str, attachments: Sequence[Attachment], first: int = 1) -> tuple[Plug, ...]:
-    """A task's interfaces on its networks: eth1, eth2, ... in the order of the attachments; the `first` ones aren't ours. With
-    0 they are called after their networks, so that each may come and go."""
+    """Return a task's veths, one per attachment, named eth<first>, eth<first + 1> and so on. Lower numbers aren't ours.
+
+    With `first=0` they are named after their networks instead, so that each can be added and removed independently.
+    """
     return tuple(
         Plug(
             name,
@@ -51,8 +56,9 @@ def plugs_of(name: str, attachments: Sequence[Attachment], first: int = 1) -> tu
 
 @dataclass(frozen=True, slots=True)
 class Bridge:
-    """What a network's namespace has. `is_up`: there is a bridge, and it is up; `ports` says of each port whether it is in the
-    bridge and up."""
+    """The observed state of a network's namespace. `is_up`: the bridge exists and is up. `ports`: whether each port is attached
+    and up.
+    """
 
     is_up: bool = False
     ports: Mapping[str, bool] = field(default_factory=dict)
@@ -60,7 +66,7 @@ class Bridge:
 
 @dataclass(frozen=True, slots=True)
 class Interface:
-    """An interface inside an endpoint: its addresses, and the subnets that a route leads to through it."""
+    """The observed state of an endpoint's interface: its addresses and the subnets that are routed through it."""
 
     is_up: bool = False
     addresses: frozenset[str] = frozenset()
@@ -69,7 +75,7 @@ class Interface:
 
 @dataclass(frozen=True, slots=True)
 class Found:
-    """What the kernel has: networks, and interfaces by endpoint and name."""
+    """The observed kernel state: the networks, and the interfaces by endpoint and name."""
 
     networks: Mapping[NetworkId, Bridge]
     interfaces: Mapping[tuple[str, str], Interface]
@@ -77,7 +83,7 @@ class Found:
 
 @dataclass(frozen=True, slots=True)
 class AddNetwork:
-    """Namespace and bridge, as far as they are missing."""
+    """Create a network's namespace and bridge, if they are missing."""
 
     network: NetworkId
 
@@ -95,7 +101,7 @@ class RemovePort:
 
 @dataclass(frozen=True, slots=True)
 class Join:
-    """Put a port into the bridge, and up."""
+    """Add a port to the network's bridge and bring it up."""
 
     network: NetworkId
     port: str
@@ -103,7 +109,7 @@ class Join:
 
 @dataclass(frozen=True, slots=True)
 class AddTunnel:
-    """The port that leads to other nodes, in the bridge and up."""
+    """Create the network's VXLAN device, add it to the bridge and bring it up."""
 
     network: NetworkId
     tunnel: Tunnel
@@ -111,14 +117,14 @@ class AddTunnel:
 
 @dataclass(frozen=True, slots=True)
 class Connect:
-    """A new pair of interfaces between bridge and endpoint, in place of what is left of an old one. It has no address yet."""
+    """Create the veth pair between the bridge and an endpoint, without addresses, replacing any remains of an old pair."""
 
     plug: Plug
 
 
 @dataclass(frozen=True, slots=True)
 class Configure:
-    """What an endpoint's interface lacks: up, these addresses, routes to these subnets."""
+    """Bring an endpoint's interface up, and add these addresses and the routes to these subnets."""
 
     plug: Plug
     addresses: tuple[str, ...]
@@ -129,15 +135,14 @@ Operation = AddNetwork | RemoveNetwork | RemovePort | Join | AddTunnel | Connect
 
 
 def plan(plugs: Sequence[Plug], found: Found, tunnels: Tunnels = NO_TUNNELS) -> list[Operation]:
-    """What has to be done so that the kernel has these plugs, the networks that they need, the `tunnels` of those that lead to
-    other nodes, and nothing else."""
+    """Return the operations that leave the kernel with exactly these veths, their networks and those networks' `tunnels`."""
     used = {plug.network for plug in plugs}
     wanted = {network: tunnel for network, tunnel in tunnels.items() if network in used}
     return [*additions(plugs, found), *_tunnels(wanted, found), *_leftovers(plugs, found, wanted)]
 
 
 def additions(plugs: Sequence[Plug], found: Found) -> Iterator[Operation]:
-    """What these plugs lack; all else stays."""
+    """Yield the operations that create the missing parts of these veths, without removing anything."""
     yield from _networks(plugs, found)
     for plug in plugs:
         yield from _connection(plug, found)
@@ -150,7 +155,7 @@ def _networks(plugs: Sequence[Plug], found: Found) -> Iterator[Operation]:
 
 
 def _connection(plug: Plug, found: Found) -> Iterator[Operation]:
-    """What one plug lacks, once its network is there."""
+    """Yield the operations that complete one veth, assuming that its network exists."""
     bridge = found.networks.get(plug.network, Bridge())
     interface = found.interfaces.get((plug.endpoint, plug.interface))
     if interface is None or plug.endpoint not in bridge.ports:
@@ -181,30 +186,30 @@ def _leftovers(plugs: Sequence[Plug], found: Found, tunnels: Tunnels) -> Iterato
 
 
 def network_of(operation: Operation) -> NetworkId:
-    """The network that an operation is about."""
+    """Return the ID of the network that an operation affects."""
     return operation.plug.network if isinstance(operation, Connect | Configure) else operation.network
 
 
 def in_words(operation: Operation, names: Mapping[str, str] = MappingProxyType({})) -> str:
-    """What is wrong if this has to be done. `names` are what people know endpoints by."""
+    """Describe the drift that an operation would repair. `names` maps endpoint names to the names shown to users."""
     match operation:
         case AddNetwork(network=network):
             return f"the bridge of network {network} is missing or down"
         case RemoveNetwork(network=network):
-            return f"network {network} is there, and no task needs it"
+            return f"network {network} exists on the node, but no task uses it"
         case RemovePort(network=network, port=port) if port == TUNNEL:
-            return f"network {network} leads to other nodes, and no task there is on it"
+            return f"network {network} has a VXLAN device, but no tasks on other nodes"
         case AddTunnel(network=network):
-            return f"network {network} doesn't lead to other nodes"
+            return f"the VXLAN device of network {network} is missing or down"
         case RemovePort(network=network, port=port):
-            return f"{port} is on network {network}, and is no task's"
+            return f"interface {port} on network {network} belongs to no task"
         case Join(network=network, port=port):
             return f"{names.get(port, port)} is not connected to network {network}"
         case Connect(plug=plug):
             return f"{names.get(plug.endpoint, plug.endpoint)} has no interface {plug.interface} on network {plug.network}"
         case Configure(plug=plug, addresses=addresses, subnets=subnets):
             lacks = ", ".join(addresses) or ", ".join(f"the route to {subnet}" for subnet in subnets)
-            return f"{plug.interface} of {names.get(plug.endpoint, plug.endpoint)} {f'lacks {lacks}' if lacks else 'is down'}"
+            return f"{plug.interface} of {names.get(plug.endpoint, plug.endpoint)} is {f'missing {lacks}' if lacks else 'down'}"
         case unknown:
             assert_never(unknown)
 

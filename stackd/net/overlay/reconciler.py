@@ -1,8 +1,8 @@
-"""Keeps the networks of a node's tasks as they are to be, from the first moment on and whatever happens to them.
+"""Reconciler for the overlay networks of a node's tasks.
 
-Two things are wanted: that each task has its interfaces, from `attach` to `detach`, and what managers say of the networks.
-A thread compares both with the kernel whenever something has changed, and every few seconds: what was deleted by hand comes
-back and is counted, what a killed daemon left is swept.
+The desired state has two parts: each task's interfaces, from `attach` to `detach`, and the networks that managers send. A
+thread compares both with the kernel after every change and every few seconds. It restores and counts what was deleted by hand,
+and removes what a killed daemon left behind.
 """
 
 from __future__ import annotations
@@ -46,19 +46,26 @@ from stackd.util.reconciler import ReconcilerThread
 log = logging.getLogger(__name__)
 
 LOOK_SECONDS = 2.0
-"""How often the kernel is compared with what is wanted though nothing has changed."""
+"""Interval between drift checks of the overlay networks."""
 
 LOOK_SHARE = 50
-"""A look that takes much work is followed by a pause this many times as long, so that looking takes 2 % of one core at most.
-Waiting, for a core of a busy host above all, is no work."""
+"""Minimum ratio of the pause after a drift check to the check's CPU time, which limits checks to 2 % of a core. Time spent
+waiting, mostly for a core on a busy host, doesn't count.
+"""
 
 
 @dataclass(frozen=True, slots=True)
 class Member:
-    """A task of this node. `name` is that of its interfaces on the host's side, `address` the one it has in the node's own
-    network. One of an earlier version has no `plugs`. `is_alive` says whether it still has its namespace. The `gate` is to that
-    network; None: it is no matter of ours. `hostname` is "" if managers know it. `asks`: it uses the virtual
-    addresses of services."""
+    """A local task, as the overlay reconciler sees it.
+
+    - `name`: the name of its bridge ports.
+    - `veths`: its interfaces. A task started by an earlier version has none.
+    - `address`: its address on the node-local bridge.
+    - `is_alive`: returns True while its network namespace exists.
+    - `isolation`: its filter for the node-local bridge, or None if it needs none.
+    - `hostname`: "" if managers know it.
+    - `uses_vips`: it connects to the virtual IPs of services.
+    """
 
     id: TaskId
     name: str
@@ -72,7 +79,7 @@ class Member:
 
 
 class Wiring:
-    """The networks of one data directory, `owner`. Safe to call from any thread."""
+    """Keeps the overlay networks of the data directory `owner` in their desired state. Thread-safe."""
 
     def __init__(
         self,
@@ -80,10 +87,13 @@ class Wiring:
         changed: Callable[[Known], None] = lambda _known: None,
         mend_others: Callable[[], Iterable[str]] = tuple,
     ) -> None:
-        """`changed` is told of the networks, as tasks find them, whenever that has changed. `mend_others` is called with each
-        look, and says what else it had to put back."""
+        """Create the reconciler.
+
+        `on_change` receives the networks, as tasks see them, after each change. `repair_others` is called with each drift
+        check, and returns descriptions of its own repairs.
+        """
         self.mended = 0
-        """How often something had to be put back that was there before."""
+        """Number of repairs of external changes so far."""
         self._kernel = Kernel(owner)
         self._spans = Spans(self._kernel)
         self._encryption = WireGuard(owner)
@@ -103,21 +113,24 @@ class Wiring:
 
     @property
     def key_words(self) -> tuple[str, ...]:
-        """What managers have to know of this host's keys for encrypted networks; nothing if it can't encrypt."""
+        """Return the feature flags that announce this host's WireGuard keys to managers, or none if it can't encrypt."""
         return self._encryption.words
 
     @property
     def has_tunnels(self) -> bool:
-        """Whether networks can lead to other nodes."""
+        """Return True if the host supports VXLAN, so that networks can span nodes."""
         return self._kernel.has_tunnels
 
     def open(self, members: Iterable[tuple[Member, str]]) -> None:
-        """Take up the living tasks, each with the file of its namespace, and what managers have said last; sweep all else.
-        Raises OSError or NftFailed if this host can't have such networks."""
+        """Adopt the running tasks (each with its namespace path), load the saved desired state, remove leftovers and start the
+        thread.
+
+        Raises OSError or NftFailed if this host doesn't support overlay networks.
+        """
         with self._lock:
             self._kernel.try_out()
             if self._kernel.has_tunnels and (why := self._encryption.open()):
-                log.info("encrypted networks end at this node: reason=%s", why)
+                log.info("encrypted networks cannot reach other nodes from this node: reason=%s", why)
             self._known = self._file.read()
             self._spans.heed(self._known)
             for member, namespace in members:
@@ -131,7 +144,7 @@ class Wiring:
         self._thread.start()
 
     def close(self) -> None:
-        """Let go; everything stays as it is in the kernel."""
+        """Stop the reconciler and leave the kernel state unchanged."""
         self._thread.close()
         with self._lock:
             for endpoint in self._endpoints.values():
@@ -140,11 +153,11 @@ class Wiring:
             self._kernel.close()
 
     def heed(self, message: NodeNetworks) -> None:
-        """A manager says how networks are to be. Returns at once."""
+        """Queue a network update from a manager, without blocking."""
         self._thread.submit(message)
 
     def has_company(self, task_id: TaskId) -> bool:
-        """Whether another task of its service takes connections, on whatever node."""
+        """Return True if another task of the same service accepts connections, on any node."""
         with self._lock:
             self._take_news()
             services = (service for network in self._known.values() for service in network.services)
@@ -154,12 +167,14 @@ class Wiring:
             return any(one.balanced if one.host else one.task_id in serving for one in others)
 
     def settled(self) -> Future[None]:
-        """Done once all that managers have said so far is in the kernel, or can't be."""
+        """Return a future that completes when all updates so far have been applied to the kernel, or have failed."""
         return self._thread.barrier()
 
     def attach(self, member: Member, namespace: str) -> None:
-        """Give a task its interfaces, and the virtual addresses that it reaches. One that is known may have others than before;
-        those that it keeps aren't touched. Raises TaskFault."""
+        """Give a task its overlay interfaces and the rules for its virtual IPs. Raises TaskFault.
+
+        A task that is already attached may change networks; the interfaces that it keeps aren't touched.
+        """
         with self._lock:
             former = self._members.get(member.id)
             self._members[member.id] = member
@@ -175,15 +190,14 @@ class Wiring:
                 self._spans.tell(self._used())
                 self._balance([member])
                 if member.gate and member.gate.bare:
-                    self._balance()  # others have to let it in
+                    self._balance()  # the other tasks' isolation filters must allow this one
             except (OSError, NftFailed) as error:
                 self.detach(member.id)
                 said = error.message if isinstance(error, NftFailed) else error.strerror
-                raise TaskFault("net.attach", f"the task can't be put on its networks: {said}", retry=Retry.LATER) from error
+                raise TaskFault("net.attach", f"cannot attach the task to its networks: {said}", retry=Retry.LATER) from error
 
     def plug(self, member: Member, namespace: str) -> None:
-        """Have a member on just the networks that it has plugs for, whatever it had before; what stays isn't touched. Raises
-        OSError."""
+        """Attach a member to exactly the networks of its veths, leaving unchanged ones untouched. Raises OSError."""
         with self._lock:
             self._take_news()
             if not member.plugs:
@@ -196,8 +210,11 @@ class Wiring:
             self._spans.tell(self._used())
 
     def serve(self, task_id: TaskId, *, serves: bool) -> None:
-        """A task runs and is healthy, or doesn't any more: once this has returned it gets new connections, or none. Who comes
-        first does it for all that wait meanwhile: every task hears of every change."""
+        """Add a task to, or remove it from, load balancing. The change is in effect when this returns.
+
+        Every change updates every task's rules, so the caller that gets the lock applies the changes of all waiting callers at
+        once.
+        """
         self._turns.append((task_id, serves))
         with self._lock:
             has_changed = False
@@ -207,7 +224,7 @@ class Wiring:
                 self._balance()
 
     def _take_turn(self, task_id: TaskId, serves: bool) -> bool:
-        """Whether that changes anything for others."""
+        """Record whether a task is serving. Return True if the load balancer rules need an update."""
         member = self._members.get(task_id)
         if member is None:
             return False
@@ -220,7 +237,7 @@ class Wiring:
         return True
 
     def stand_ins(self, task_id: TaskId) -> set[TaskId]:
-        """The other tasks of the node to which new connections to its service go."""
+        """Return the other local tasks that receive new connections for this task's service."""
         with self._lock:
             groups = [service.members for network in self._found.values() for service in network.services]
             own = self._members.keys() - {task_id}
@@ -229,7 +246,9 @@ class Wiring:
         } & own
 
     def detach(self, task_id: TaskId) -> None:
-        """A task has ended, and its interfaces with it: let go of its namespace, and remove networks with their last task."""
+        """Forget a stopped task, whose interfaces are already gone. Release its namespace and remove the networks that are now
+        unused.
+        """
         with self._lock:
             member = self._members.pop(task_id, None)
             if member is None:
@@ -245,7 +264,7 @@ class Wiring:
                 self._encrypt()
 
     def release(self, task_id: TaskId) -> None:
-        """A container leaves all its networks and goes on: nothing of ours stays in it."""
+        """Detach a running container from all its networks, and remove our interfaces and rules from it."""
         with self._lock:
             if member := self._members.get(task_id):
                 for plug in member.plugs:
@@ -255,12 +274,12 @@ class Wiring:
             self.detach(task_id)
 
     def differences(self) -> list[Operation]:
-        """What would have to be done now for the kernel to be as it is to be; usually nothing."""
+        """Return the operations that would bring the kernel to the desired state. The list is usually empty."""
         with self._lock:
             return plan(self._plugs(), self._kernel.look(self._endpoints), self._spans.wanted(self._used()))
 
     def sights(self) -> tuple[NetworkSight, ...]:
-        """How each network is that has tasks here."""
+        """Return the observed state of each network that has local tasks."""
         with self._lock:
             self._balance()
             used, names = self._used(), {member.name: str(member.id) for member in self._members.values()}
@@ -268,7 +287,7 @@ class Wiring:
             faults += [(id, text) for id in used for text in self._spans.faults([id])]
             for member in self._members.values():
                 if member.plugs and self._mend(member.name):
-                    text = f"somebody had changed the virtual addresses that {member.id} knows"
+                    text = f"the load balancer rules of task {member.id} were changed externally"
                     faults += [(plug.network, text) for plug in member.plugs]
             leads = {id: balance_of(network) for id, network in self._found.items()}
             return tuple(
@@ -281,7 +300,7 @@ class Wiring:
             )
 
     def _used(self) -> set[NetworkId]:
-        """The networks that have tasks here."""
+        """Return the networks that have local tasks."""
         return {plug.network for member in self._members.values() for plug in member.plugs}
 
     def _plugs(self) -> list[Plug]:
@@ -293,10 +312,10 @@ class Wiring:
         try:
             self._endpoints[member.name] = Endpoint(namespace)
         except FileNotFoundError:
-            log.info("task has no namespace that is known: task=%s", member.id)
+            log.info("cannot find the task's network namespace: task=%s", member.id)
 
     def _connect(self, member: Member) -> None:
-        """All that a new task needs. If a network isn't as it was when it was last used, it is looked at."""
+        """Create a new task's interfaces. The kernel's state is read only if a network has changed since it was last used."""
         present = {plug.network: Bridge(is_up=self._kernel.has(plug.network)) for plug in member.plugs}
         try:
             self._add(member, Found(present, {}))
@@ -308,11 +327,11 @@ class Wiring:
             self._kernel.carry_out(step, self._endpoints)
 
     def _replug(self) -> None:
-        """Bring about what differs, at once."""
+        """Apply all planned operations immediately."""
         for operation in self.differences():
             self._kernel.carry_out(operation, self._endpoints)
 
-    # The thread
+    # Reconciler thread
 
     def _reconcile(self, is_requested: bool) -> None:
         """Apply pending updates, and run the drift check when it is due, however often updates arrive."""
@@ -338,7 +357,7 @@ class Wiring:
         return max(0.0, min(self._next_check_at, self._encryption.greet_at) - time.monotonic())
 
     def _look(self, *, counts: bool = True) -> None:
-        """Compare everything with the kernel, and put it right."""
+        """Compare the whole desired state with the kernel, and repair any drift."""
         for member in [one for one in self._members.values() if not one.is_alive()]:
             self.detach(member.id)
         for operation in self.differences():
@@ -364,30 +383,30 @@ class Wiring:
         self._balance()
 
     def _mend(self, name: str) -> bool:
-        """Put back the virtual addresses of an endpoint if somebody has changed them; whether that was so."""
+        """Restore an endpoint's load balancer rules after an external change. Return True if they were repaired."""
         try:
             if name not in self._endpoints or not self._endpoints[name].mend():
                 return False
         except (OSError, NftFailed) as error:
-            log.warning("virtual addresses not compared: endpoint=%s error=%s", name, error)
+            log.warning("failed to check the load balancer rules: endpoint=%s error=%s", name, error)
             return False
-        self._count(f"virtual addresses of {name}")
+        self._count(f"load balancer rules of {name}")
         return True
 
     def _count(self, what: str) -> None:
         self.mended += 1
-        log.warning("network mended, somebody else has changed it: what=%s", what)
+        log.warning("repaired an external change to the network: what=%s", what)
 
     def _carry_out(self, operation: Operation) -> bool:
-        """Whether it worked; if not, the next look finds it again."""
+        """Apply an operation and return True on success. The next drift check retries a failed one."""
         try:
             self._kernel.carry_out(operation, self._endpoints)
         except OSError as error:
-            log.warning("network not changed: operation=%s error=%s", operation, error)
+            log.warning("failed to apply a network operation: operation=%s error=%s", operation, error)
             return False
         return True
 
-    # What managers say
+    # Updates from managers
 
     def _take_news(self) -> None:
         before, peers = self._known, self._peers
@@ -402,32 +421,34 @@ class Wiring:
                 self._resize()
 
     def _resize(self) -> None:
-        """Packets between hosts may be larger or smaller than before, and so those of the tasks."""
+        """Update the MTU of all networks in use after the path MTU between hosts has changed."""
         plugs = self._plugs()
         for network in self._used():
             try:
                 self._kernel.resize(network, self._endpoints, plugs)
             except OSError as error:
-                log.warning("packets of a network have another size than they should: network=%s error=%s", network, error)
+                log.warning("failed to set the MTU of a network: network=%s error=%s", network, error)
 
     def _encrypt(self) -> None:
-        """Have an encrypted way to the nodes that are to have one, as long as a task here needs it."""
+        """Configure the WireGuard peers while a local task is on an encrypted network, and remove them otherwise."""
         if self._peers is not None and self._encryption.key:
             is_needed = any(id in self._known and self._known[id].encrypted for id in self._used())
             try:
                 self._encryption.settle(self._peers if is_needed else (), self._key_round)
             except OSError as error:
-                log.warning("encrypted networks don't lead to other nodes: error=%s", error)
+                log.warning("failed to configure WireGuard, encrypted networks cannot reach other nodes: error=%s", error)
 
     def _greet_again(self) -> None:
         try:
             self._encryption.greet_again()
         except OSError as error:
-            log.warning("other nodes not greeted under the new key: error=%s", error)
+            log.warning("failed to retry WireGuard handshakes after a key rotation: error=%s", error)
 
     def _balance(self, members: Iterable[Member] | None = None) -> None:
-        """Bring the virtual addresses up to date that these tasks know, by default all. Then what fails is left for the next
-        time; else it raises OSError or NftFailed."""
+        """Update the load balancer rules of `members`, by default of all tasks.
+
+        For explicit `members`, errors raise OSError or NftFailed. Otherwise they are logged, and the next pass retries.
+        """
         own = {
             id: Presence(one.serves, frozenset(plug.network for plug in one.plugs), one.address, one.hostname)
             for id, one in self._members.items()
@@ -451,4 +472,4 @@ class Wiring:
                 except (OSError, NftFailed) as error:
                     if members is not None:
                         raise
-                    log.warning("virtual addresses not changed: task=%s error=%s", member.id, error)
+                    log.warning("failed to update the load balancer rules: task=%s error=%s", member.id, error)

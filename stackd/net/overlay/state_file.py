@@ -1,4 +1,4 @@
-"""What managers have said last of a node's networks, on file: for the time after a restart, before one is there again."""
+"""The last desired state of a node's networks on disk. It is used after a restart, until a manager is reachable."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ _decode = decoder(NodeNetworks).decode
 
 
 class KnownFile:
-    """That of one data directory, `owner`."""
+    """The saved network state of the data directory `owner`."""
 
     def __init__(self, owner: Path) -> None:
         self._path = owner / _FILE
@@ -27,7 +27,7 @@ class KnownFile:
         self._has_failed = False
 
     def read(self) -> Known:
-        """None if that can't be read."""
+        """Return the saved networks, or an empty mapping if the file can't be read."""
         try:
             message: NodeNetworks = _decode(self._path.read_bytes())
         except (OSError, msgspec.DecodeError):
@@ -36,13 +36,13 @@ class KnownFile:
         return self._kept
 
     def keep(self, known: Known) -> None:
-        """Write it down, unless it is there. What a full disk refuses is there after a later call."""
+        """Save the networks if they have changed. After an error such as a full disk, the next call retries."""
         if known is self._kept:
             return
         try:
             write_atomic(self._path, encode(NodeNetworks(generation=0, complete=True, networks=tuple(known.values()))))
             self._kept, self._has_failed = known, False
         except OSError as error:
-            if not self._has_failed:  # it is tried every few seconds
-                log.warning("networks not on file: error=%s", error)
+            if not self._has_failed:  # log only once, since this is retried every few seconds
+                log.warning("failed to save the network state to disk: error=%s", error)
             self._has_failed = True

@@ -1,6 +1,6 @@
-"""What carries a network's packets between nodes, and what it has to know of the tasks there. Pure.
+"""Computes a network's VXLAN parameters and its forwarding entries for remote tasks. No I/O.
 
-The hardware address of a task follows from its IPv4 address, so a node needs to be told no more than that, and the host.
+A task's MAC address is derived from its IPv4 address, so a node needs only that address and the task's host.
 """
 
 from __future__ import annotations
@@ -14,33 +14,33 @@ from stackd.net.desired_state import Member, NetworkIntent
 from stackd.net.kernel.vxlan import Reach, in_short
 
 PORT = 2377
-"""The UDP port of the hosts. Not VXLAN's own: Docker Swarm has that, with the same network ids, and both may be on one host."""
+"""UDP port for VXLAN. The standard port isn't used: Docker Swarm may run on the same host with that port and the same IDs."""
 
 OVERHEAD = {4: 50, 6: 70}
-"""Bytes that a tunnel adds to each packet, by the IP version of the hosts."""
+"""Bytes that VXLAN adds to each packet, by the IP version of the hosts."""
 
 USUAL_MTU = 1500
 
 _LEAST_MTU = 1280
-"""IPv6 doesn't go below that (RFC 8200, 5)."""
+"""Minimum MTU of IPv6 (RFC 8200, section 5)."""
 
 
 @dataclass(frozen=True, slots=True)
 class Tunnel:
-    """The id that packets carry, and the IP version of the hosts between which they go."""
+    """The VXLAN ID of a network, and the IP version used between the hosts."""
 
     vni: int
     version: int = 4
 
 
 def tunnel_of(network: NetworkIntent) -> Tunnel | None:
-    """None if the network ends at this node: nobody elsewhere is on it."""
+    """Return a network's VXLAN parameters, or None if it has no VXLAN ID or no tasks on other nodes."""
     hosts = hosts_of(network)
     return Tunnel(network.vni, version_of(hosts)) if network.vni and hosts else None
 
 
 def reach_of(network: NetworkIntent, version: int) -> Reach:
-    """The endpoints on other hosts whose addresses are of this IP version; one tunnel can't have both."""
+    """Return the forwarding entries for remote tasks whose hosts use this IP version. One VXLAN device can't use both."""
     hosts: dict[bytes, str] = {}
     neighbours: dict[str, bytes] = {}
     for member in _elsewhere(network):
@@ -55,22 +55,22 @@ def reach_of(network: NetworkIntent, version: int) -> Reach:
 
 
 def hosts_of(network: NetworkIntent) -> frozenset[str]:
-    """The other hosts that a network leads to."""
+    """Return the addresses of the other hosts that have tasks on a network."""
     return frozenset(member.host for member in _elsewhere(network))
 
 
 def version_of(hosts: Collection[str]) -> int:
-    """The IP version of the tunnels between these hosts."""
+    """Return the IP version for VXLAN between these hosts: 6 only if all of them have IPv6 addresses."""
     return 6 if hosts and all(":" in host for host in hosts) else 4
 
 
 def inner_mtu(outer: int, version: int) -> int:
-    """The largest packet that tasks may send where the way between the hosts takes those of `outer` bytes."""
+    """Return the MTU for tasks when the path MTU between the hosts is `outer`."""
     return max(_LEAST_MTU, outer - OVERHEAD[version])
 
 
 def hardware_address(seed: bytes) -> bytes:
-    """A locally administered address. That of a task tells its IPv4 address, as Docker makes them."""
+    """Derive a locally administered MAC address from `seed`. An IPv4 address is embedded unchanged, as Docker does."""
     return b"\x02\x42" + (seed if len(seed) == 4 else hashlib.sha256(seed).digest()[:4])
 
 

@@ -1,10 +1,10 @@
-"""Encrypted ways between hosts: WireGuard, by the kernel or, where that has none, by the program `wireguard-go`.
+"""Encryption between hosts with WireGuard: the kernel module, or `wireguard-go` where that is missing.
 
-The `wg` command speaks to both. Device and program outlive the daemon, as the tasks do. A host's address on the encrypted way
-follows from its usual one, so nobody has to give them out.
+The `wg` command configures both. The device and the process outlive the daemon, as tasks do. A host's tunnel address is derived
+from its normal address, so none has to be allocated.
 
-A host changes its key when it is old, or when people ask for that: it makes the next one, managers tell all others, and once
-these are ready they say that it counts (`engine.state.nodekeys`). Then this host changes over, and so do the others.
+A host rotates its key when the key is old or a user requests it. The host generates the next key, and managers distribute it.
+Once all other hosts are ready, managers activate it (`engine.state.nodekeys`), and every host switches over.
 """
 
 from __future__ import annotations
@@ -32,46 +32,49 @@ from stackd.util.files import write_atomic
 log = logging.getLogger(__name__)
 
 PORT = 2378
-"""The UDP port of the hosts."""
+"""UDP port for WireGuard."""
 
 KEY_SECONDS = 7 * 24 * 3600.0
-"""How old a key gets. What is sent is encrypted with others that follow from it, and change every two minutes."""
+"""Maximum age of a host's static key. Traffic is encrypted with session keys that derive from it and change every two
+minutes.
+"""
 
 OVERHEAD = 80
-"""Bytes that are added to each packet between hosts with IPv6 addresses; with IPv4 they are 20 fewer."""
+"""Bytes that WireGuard adds to each packet over IPv6. Over IPv4 it adds 20 fewer."""
 
 MTU = 1420
-"""What WireGuard leaves of 1500 bytes, whatever the IP version."""
+"""MTU of the WireGuard device on a 1500-byte path, for either IP version."""
 
 _PREFIX = int(IPv6Address("fd53:7461:636b:6400::"))
-"""A local prefix of our own (RFC 4193)."""
+"""stackd's unique local IPv6 prefix for tunnel addresses (RFC 4193)."""
 
 _TUNNEL_DEVICE = Path("/dev/net/tun")
 _APPEAR_SECONDS = 3.0
 
 _UNUSED = "unused"
-"""In place of a round: nobody has seen the key yet."""
+"""Stored instead of a rotation number while a new key hasn't been published yet."""
 
 _DISCARD = 9
-"""The port where nobody listens (RFC 863)."""
+"""UDP port of the discard protocol (RFC 863)."""
 
 _GREETINGS = 8
-"""How often a host that doesn't answer under a new key is greeted again. That covers the five seconds after which WireGuard
-repeats a handshake by itself."""
+"""Maximum number of handshake retries after a key rotation. They cover the five seconds until WireGuard retries by itself."""
 
 _GREETING_SECONDS = (0.4, 0.8)
-"""The pause between two greetings: longer than a round trip, and by chance, so that two hosts don't keep in step."""
+"""Range of the delay between handshake retries. It exceeds a round trip, and is random so that two hosts don't collide
+again.
+"""
 
 
 def inner_address(host: str) -> str:
-    """Where a host is on the encrypted way."""
+    """Return a host's IPv6 address inside the WireGuard tunnel."""
     address = ip_address(host)
     number = int(address) if address.version == 4 else int.from_bytes(hashlib.sha256(address.packed).digest()[:8])
     return str(IPv6Address(_PREFIX | number))
 
 
 class WireGuard:
-    """The encrypted way of one data directory, `owner`. Not for use by two threads at once."""
+    """The WireGuard device and keys of the data directory `owner`. Not thread-safe."""
 
     def __init__(self, owner: Path) -> None:
         self.device = f"sdwg{hashlib.sha256(os.fsencode(owner)).hexdigest()[:8]}"
@@ -80,25 +83,25 @@ class WireGuard:
         self._round_file = owner / "wireguard-round"
         self._peers: Sequence[Peer] = ()
         self.key = ""
-        """This host's public key; "" if it can't encrypt."""
+        """This host's public key, or "" if WireGuard is unavailable."""
         self._next = ""
-        """The one that it is about to use."""
+        """The next public key, during a rotation."""
         self.greet_at = math.inf
-        """When `greet_again` is due, by `time.monotonic`."""
+        """The `time.monotonic` time at which `retry_handshakes` is due."""
         self._others: Sequence[Peer] = ()
         self._greetings_left = 0
 
     def open(self) -> str:
-        """Find out whether this host can encrypt; why not, "" if it can."""
+        """Check that WireGuard is available, and load or generate the key. Return the reason for a failure, or ""."""
         if _program("wg") is None:
-            return "the command wg isn't installed (wireguard-tools)"
+            return "the wg command is not installed (package wireguard-tools)"
         with Netlink() as netlink:
             there = any(link.name == self.device for link in netlink.links())
             in_kernel = there or _make(netlink, self.device)
             if in_kernel and not there:
                 netlink.delete(self.device)
         if not in_kernel and (_program("wireguard-go") is None or not _TUNNEL_DEVICE.exists()):
-            return "the kernel has no WireGuard, and wireguard-go isn't installed"
+            return "the kernel does not support WireGuard, and wireguard-go is not installed"
         try:
             if not self._file.exists():
                 _make_key(self._file)
@@ -106,12 +109,12 @@ class WireGuard:
             self.key = _public(self._file)
             self._next = _public(self._next_file) if self._next_file.exists() else ""
         except OSError as error:
-            return f"no key can be made: {error}"
+            return f"cannot create a WireGuard key: {error}"
         return ""
 
     @property
     def words(self) -> tuple[str, ...]:
-        """What managers have to know of the keys."""
+        """Return the feature flags that report this host's keys and rotation state to managers."""
         if not self.key:
             return ()
         coming = (f"{nodekeys.NEXT}{self._next}",) if self._next else ()
@@ -121,8 +124,10 @@ class WireGuard:
         return (f"{nodekeys.KEY}{self.key}", *coming, *((ready,) if ready else ()), *done)
 
     def settle(self, peers: Sequence[Peer], key_round: int = 0) -> None:
-        """Have a way to each of these hosts; this one is among them. Without any there is none. Hosts were asked for new keys
-        `key_round` times. Raises OSError."""
+        """Configure the device for `peers`, which include this host, or delete it if there are no other peers.
+
+        `key_round` is the number of key rotations requested so far. Raises OSError.
+        """
         here = next((peer for peer in peers if peer.key in (self.key, self._next)), None)
         others = [peer for peer in peers if peer is not here]
         if has_turned := here is not None and here.key == self._next:
@@ -131,14 +136,14 @@ class WireGuard:
             self._grow_old(key_round)
         with Netlink() as netlink:
             if here is None or not others:
-                netlink.delete(self.device)  # the program ends with it
+                netlink.delete(self.device)  # wireguard-go exits when its device is deleted
                 self._peers = self._others = ()
                 return
             if not any(link.name == self.device for link in netlink.links()):
                 self._start(netlink, here)
             elif self._peers == peers:
                 return
-        # `setconf` forgets all handshakes, so `greet_again` sees only those under the new key.
+        # `setconf` resets all handshakes, so `retry_handshakes` sees only those with the new key.
         _run("wg", "setconf" if has_turned else "syncconf", self.device, "/dev/stdin", said=self._configuration(others))
         self._peers, self._others = tuple(peers), others
         if has_turned:
@@ -146,10 +151,11 @@ class WireGuard:
             self._greet(others)
 
     def greet_again(self) -> None:
-        """Begin a new handshake with each host that hasn't answered under our new key. Raises OSError.
+        """Restart the handshake with each peer that hasn't completed one since our key rotation. Raises OSError.
 
-        All hosts hear of new keys at the same moment, so two of them often begin a handshake at once. Then both fail, and
-        WireGuard begins no other for five seconds, unless the peer is removed and added again."""
+        All hosts learn of new keys at the same moment, so two often start a handshake simultaneously. Both then fail, and
+        WireGuard waits five seconds before the next unless the peer is removed and added again.
+        """
         self.greet_at = math.inf
         if not self._others:
             return
@@ -159,14 +165,15 @@ class WireGuard:
             try:
                 _run("wg", "addconf", self.device, "/dev/stdin", said="".join(map(_section, silent)))
             except OSError:
-                self._peers = ()  # the next look puts them back
+                self._peers = ()  # the next drift check adds the peers again
                 raise
             self._greetings_left -= 1
             self._greet(silent)
 
     def _greet(self, peers: Sequence[Peer]) -> None:
-        """Have the first packet under a new key go out at once: a host that only answers would wait until others have given
-        up the old one."""
+        """Send each peer an empty packet to trigger a handshake now. Otherwise a host that only responds waits until the old
+        key expires.
+        """
         with socket.socket(socket.AF_INET6, socket.SOCK_DGRAM) as greeting:
             for peer in peers:
                 with suppress(OSError):
@@ -179,14 +186,14 @@ class WireGuard:
         return own + "".join(map(_section, others))
 
     def _turn(self, key_round: int) -> None:
-        """The next key counts from now on."""
+        """Make the next key the current one."""
         os.replace(self._next_file, self._file)
         self.key, self._next = self._next, ""
         self._round_file.write_text(str(key_round))
-        log.info("another key for encrypted networks: key=%s", self.key)
+        log.info("rotated the WireGuard key for encrypted networks: key=%s", self.key)
 
     def _grow_old(self, key_round: int) -> None:
-        """Make the next key if this one has to go."""
+        """Generate the next key if the current one is too old or a rotation was requested."""
         if self._next:
             return
         if self._round_file.exists() and self._round_file.read_text() == _UNUSED:
@@ -196,11 +203,11 @@ class WireGuard:
             self._next = _public(self._next_file)
 
     def _round(self) -> int:
-        """For which time of asking the key was made."""
+        """Return the number of the rotation for which the current key was generated."""
         try:
             text = self._round_file.read_text()
         except FileNotFoundError:
-            return 0  # it is of an earlier version
+            return 0  # the key was created by an earlier version
         return int(text) if text.isdecimal() else 0
 
     def _start(self, netlink: Netlink, here: Peer) -> None:
@@ -212,7 +219,7 @@ class WireGuard:
         deadline = time.monotonic() + _APPEAR_SECONDS
         while not any(link.name == self.device for link in netlink.links()):
             if time.monotonic() > deadline:
-                raise OSError(errno.ENODEV, "wireguard-go makes no device")
+                raise OSError(errno.ENODEV, "wireguard-go did not create its device")
             time.sleep(0.01)
         index = netlink.index(self.device)
         netlink.add_address(index, IPv6Interface(f"{inner_address(here.host)}/64"))
@@ -228,14 +235,14 @@ def _public(path: Path) -> str:
 
 
 def _section(peer: Peer) -> str:
-    """Another host in the words of `wg`. Its next key may shake hands already, but nothing is sent under it."""
+    """Return the `wg` configuration for a peer. Its next key may already complete handshakes, but carries no traffic."""
     host = f"[{peer.host}]" if ":" in peer.host else peer.host
     text = f"[Peer]\nPublicKey = {peer.key}\nEndpoint = {host}:{PORT}\nAllowedIPs = {inner_address(peer.host)}/128\n"
     return text + (f"[Peer]\nPublicKey = {peer.next}\nEndpoint = {host}:{PORT}\n" if peer.next else "")
 
 
 def _make(netlink: Netlink, name: str) -> bool:
-    """Whether the kernel makes such a device."""
+    """Create a kernel WireGuard device. Return False if the kernel doesn't support or permit it."""
     try:
         netlink.add_link(name, "wireguard")
     except OSError as error:
@@ -250,7 +257,7 @@ def _program(name: str) -> str | None:
 
 
 def _run(name: str, *arguments: str, said: str = "") -> str:
-    """What a program answers. Raises OSError with its words."""
+    """Run a program and return its output. Raises OSError with its stderr if it fails."""
     done = subprocess.run([_program(name) or name, *arguments], input=said, capture_output=True, text=True, check=False)
     if done.returncode != 0:
         raise OSError(errno.EIO, done.stderr.strip() or f"{name} failed")

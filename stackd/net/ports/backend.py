@@ -1,4 +1,4 @@
-"""Which way published ports take on this host: through rules of the kernel, or through a relay where it can't have them."""
+"""Chooses how this host publishes ports: with nftables rules, or with a userspace relay if nftables is unavailable."""
 
 from __future__ import annotations
 
@@ -11,12 +11,15 @@ from stackd.net.ports import rules as ports
 
 _TRIAL = "stackd-trial"
 _TRIAL_SUBNET = IPv4Network("192.0.2.0/24")
-"""An example's addresses (RFC 5737)."""
+"""Documentation subnet (RFC 5737), used to probe nftables support."""
 
 
 @dataclass(frozen=True, slots=True)
 class Publishing:
-    """`nft` loads the rules; None: there is a relay, and `reason` says why. `way_out`: tasks reach other machines."""
+    """The mechanism for publishing ports on this host.
+
+    `nft` loads the rules. If it is None, the relay is used and `reason` says why. `has_egress`: tasks can reach other machines.
+    """
 
     nft: Nft | None
     reason: str = ""
@@ -24,26 +27,28 @@ class Publishing:
 
     @property
     def cost(self) -> str:
-        """What tasks have to do without, as a sentence; "" if nothing."""
+        """Describe the limitations of this mechanism for tasks, or return "" if there are none."""
         if self.nft is not None:
             return ""
-        lost = "" if self.way_out else ", and they reach no other machines, as the kernel translates no addresses"
-        return f"tasks see this host's address in place of their clients'{lost}"
+        lost = "" if self.way_out else ", and cannot reach other machines because the kernel does not support NAT"
+        return f"tasks see this host's address instead of the client's address{lost}"
 
     def relays(self, host_ip: str) -> bool:
-        """Whether a port published on `host_ip` takes the relay. Rules are for IPv4, as tasks have no other addresses."""
+        """Return True if a port published on `host_ip` needs the relay. The rules are IPv4-only, because tasks have only IPv4
+        addresses.
+        """
         return self.nft is None or ":" in host_ip
 
 
 def find_publishing() -> Publishing:
-    """Look for nftables, and try on the kernel all that our rules need: it may lack parts, or deny them in a container."""
+    """Detect nftables and probe every feature that our rules need. The kernel may lack some, or deny them in a container."""
     nft = open_nft()
     if nft is None:
         return _relay("neither libnftables nor the nft command is installed")
     try:
-        nft.run(ports.table(_TRIAL, _TRIAL_SUBNET) + ports.drop_table(_TRIAL))  # one transaction, so nobody ever sees it
+        nft.run(ports.table(_TRIAL, _TRIAL_SUBNET) + ports.drop_table(_TRIAL))  # one transaction, so the table is never visible
     except NftFailed as error:
-        return _relay(f"the kernel refuses rules: {error.message}")
+        return _relay(f"the kernel rejected the rules: {error.message}")
     return Publishing(nft)
 
 

@@ -1,8 +1,8 @@
-"""Ports of this host that rules lead to containers on others' bridges, for clients on other machines.
+"""DNAT of host ports to containers on Docker's bridges, for clients on other machines.
 
-A table of our own, replaced as a whole in one transaction; its rules come before those of an engine, which may lead a port
-elsewhere still (`detours`). Nothing else is touched: whoever has the bridge lets the packets pass, and brings the answers back.
-Clients on this host, and in other containers, take the relay that has the port.
+The rules are in our own table, which is replaced atomically. They run before Docker Engine's rules and before `swarm_redirect`.
+Nothing else is changed: Docker accepts the forwarded packets and routes the replies. Clients on this host or in other
+containers use the relay that holds the port.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ log = logging.getLogger(__name__)
 
 @dataclass(frozen=True, slots=True)
 class Forward:
-    """One target of a port; `inside` is the subnet that it is in."""
+    """One container that a host port is forwarded to. `subnet` is the container's subnet."""
 
     place: Place
     address: str
@@ -29,23 +29,25 @@ class Forward:
 
 
 class Forwards:
-    """One table. Safe to call from any thread."""
+    """The nftables table that forwards host ports to Docker containers. Thread-safe."""
 
     def __init__(self, table: str) -> None:
         self._name = table
         self._table = OwnedTable(f"ip {table}")
 
     def load(self, forwards: Sequence[Forward]) -> None:
-        """Have exactly these. Without rules clients come through the relay, so a kernel that refuses them is no fault."""
+        """Replace all DNAT rules with `forwards`. A failure is only logged, because clients then use the relay."""
         try:
             if self._table.is_available:
                 self._table.replace(table(self._name, forwards) if forwards else "")
         except NftFailed as error:
-            log.warning("containers see this host's address in place of their clients': error=%s", error)
+            log.warning(
+                "failed to load DNAT rules, containers see this host's address instead of the client's: error=%s", error
+            )
 
 
 def table(name: str, forwards: Sequence[Forward]) -> str:
-    """The whole table; replaces one that exists."""
+    """Return the nftables definition of the DNAT table."""
     rules = f"""\
 table ip {name} {{
 {ports.MAPS}\

@@ -1,7 +1,7 @@
-"""Published ports that take relays in user space: one process for the tasks that share a port, told who takes new clients.
+"""Manages the userspace relays for published ports: one process per group of tasks that share ports.
 
-A relay outlives the daemon, which finds it again by the socket in its directory, and ends when its last port is given back.
-One that ends by itself is started again. All operations may be repeated and are safe to call from any thread.
+A relay outlives the daemon, which finds it again by its control socket. It exits when its last port is released, and is
+restarted if it dies. All operations are idempotent and thread-safe.
 """
 
 from __future__ import annotations
@@ -32,7 +32,7 @@ _ANSWER_BYTES = 256
 
 
 class PortUnusable(Exception):
-    """A port of the host can't be had; `number` is the kernel's errno."""
+    """A host port couldn't be bound. `number` is the errno."""
 
     def __init__(self, place: str, number: int) -> None:
         self.place = place
@@ -43,7 +43,7 @@ class PortUnusable(Exception):
 
 
 class Relays:
-    """The relays below one directory, which is made when there is the first."""
+    """The relay processes under one directory, which is created for the first relay."""
 
     def __init__(self, directory: Path) -> None:
         self._directory = directory
@@ -53,8 +53,10 @@ class Relays:
         self._is_closed = False
 
     def reserve(self, name: str, address: str, published: Sequence[PublishedPort]) -> None:
-        """Take these ports for a task, or have it share them; until `publish` it gets no clients. A task that had others before
-        keeps those where these can't be had. Raises PortUnusable and TaskFault."""
+        """Bind these ports for a task, or share them with other tasks. The task gets no clients until `publish`.
+
+        On failure, the task keeps the ports that it had before. Raises PortUnusable or TaskFault.
+        """
         with self._lock:
             before = self._sharing.published(name)
             self._sharing.hold(name, address, published)
@@ -69,48 +71,48 @@ class Relays:
                 raise
 
     def move(self, name: str, address: str) -> None:
-        """Where the task is, if that wasn't known when its ports were taken; the relay is told with the next change."""
+        """Set a task's address if it wasn't known when its ports were reserved. The relay receives it with the next change."""
         with self._lock:
             self._sharing.move(name, address)
 
     def publish(self, name: str) -> None:
-        """Let the task have new clients. Raises TaskFault."""
+        """Start sending new clients to a task. Raises TaskFault."""
         with self._lock:
             self._sharing.open(name)
             self._tell_of(name)
 
     def has_company(self, name: str) -> bool:
-        """Whether another task has one of its ports too."""
+        """Return True if another task holds one of this task's ports."""
         with self._lock:
             return self._sharing.has_company(name)
 
     def withdraw(self, name: str) -> None:
-        """Let it have no new ones; it keeps those that it has."""
+        """Stop sending new clients to a task. Existing connections continue."""
         with self._lock:
             if self._sharing.close(name):
                 self._let_know(self._groups(self._sharing.published(name), name))
 
     def vacate(self, name: str) -> None:
-        """The task is over: it has its ports no longer."""
+        """Release the ports of a task that has stopped."""
         with self._lock:
             self._drop(name)
 
     def restore(self, name: str, address: str, published: Sequence[PublishedPort], *, is_open: bool) -> None:
-        """After a restart, before `reopen`: what a living task has."""
+        """Record the ports of a running task after a daemon restart. Call this before `reopen`."""
         with self._lock:
             self._sharing.hold(name, address, published)
             if is_open:
                 self._sharing.open(name)
 
     def reopen(self) -> None:
-        """Find the relays of an earlier daemon and tell them what is true now; those that nobody needs end."""
+        """Reconnect to the relays of a previous daemon and send them the current state. Relays that aren't needed exit."""
         with self._lock:
             found = {entry.name for entry in self._directory.iterdir()} if self._directory.is_dir() else set()
             for group in found | {group for group, *_ in self._members()}:
                 self._let_know([group])
 
     def close(self) -> None:
-        """Let go; the relays go on."""
+        """Stop restarting the relays, and leave them running."""
         self._is_closed = True
 
     def _drop(self, name: str) -> None:
@@ -119,29 +121,30 @@ class Relays:
         self._let_know(groups)
 
     def _let_know(self, groups: Iterable[str]) -> None:
-        """Tell relays what nobody waits for."""
+        """Send these relays their current state, and only log failures."""
         for group in groups:
             try:
                 self._tell(group)
             except (PortUnusable, TaskFault) as error:
-                log.warning("published ports are away: of=%s error=%s", group, error)
+                log.warning("failed to update a port relay, its ports are unavailable: group=%s error=%s", group, error)
 
     def _tell_of(self, name: str) -> None:
         try:
             for group in self._groups(self._sharing.published(name), name):
                 self._tell(group)
-        except PortUnusable as error:  # its relay had ended, and somebody was faster
-            raise TaskFault("net.port.publish", f"the ports can't be published: {error}", retry=Retry.LATER) from error
+        except PortUnusable as error:  # the relay had died, and another process bound the port first
+            raise TaskFault("net.port.publish", f"cannot publish ports: {error}", retry=Retry.LATER) from error
 
     @staticmethod
     def _groups(published: Sequence[PublishedPort], name: str) -> frozenset[str]:
-        """Whose relays these ports take."""
+        """Return the names of the relay groups that serve these ports."""
         return frozenset(port.sharers or name for port in published)
 
     def _members(self) -> Iterator[tuple[str, Place, str]]:
-        """For each port of each task: whose relay it takes, and the target as the relay is told it ("" before it has one)."""
+        """Yield the relay group, host port and target of each task's ports. The target is "" until the task has an address."""
         for name, port, target, is_open in self._sharing.members():
-            place = Place(port.protocol, port.published, port.host_ip)  # unlike rules, a relay knows all from all of IPv4
+            # unlike nftables, the relay distinguishes "" from 0.0.0.0
+            place = Place(port.protocol, port.published, port.host_ip)
             yield (
                 port.sharers or name,
                 place,
@@ -149,7 +152,7 @@ class Relays:
             )
 
     def _state(self, group: str) -> str:
-        """All that one relay is to do, in its words."""
+        """Return the complete configuration of one relay, in the format of its control protocol."""
         leads: dict[Place, list[str]] = {}
         for one, place, target in self._members():
             if one == group:
@@ -160,7 +163,7 @@ class Relays:
         return "".join(lines)
 
     def _tell(self, group: str) -> None:
-        """Have the relay do what is wanted now. It is started if there is none, and ends if nothing is."""
+        """Send a relay its configuration. Start it if it isn't running; it exits if it has no ports left."""
         directory, state = self._directory / group, self._state(group)
         answer = _ask(directory, state or "\n")
         if answer is None and state:
@@ -172,47 +175,47 @@ class Relays:
         word, *rest = (answer or "").split()
         if word == "unusable":
             if group not in self._watched:
-                _ask(directory, "\n")  # it was started for this alone
+                _ask(directory, "\n")  # the relay was started only for this request
                 shutil.rmtree(directory, ignore_errors=True)
             raise PortUnusable(rest[0], int(rest[1]))
         self._watch(group, int(rest[0]))
 
     def _start(self, group: str, directory: Path, state: str) -> str:
         process = _spawn(directory)
-        threading.Thread(target=process.wait, name=f"relay {group}", daemon=True).start()  # it is our child: reap it
+        threading.Thread(target=process.wait, name=f"relay {group}", daemon=True).start()  # reap our child process
         answer = _ask(directory, state)
         if answer is None:
             complaint = (directory / "faults").read_text(errors="replace").strip().splitlines()[-1:]
-            text = f"the relay of published ports has ended: {''.join(complaint) or 'no reason given'}"
+            text = f"the relay for published ports exited: {''.join(complaint) or 'no error output'}"
             raise TaskFault("net.port.relay", text, retry=Retry.LATER)
         return answer
 
     def _watch(self, group: str, pid: int) -> None:
-        """Start the relay again if it ends while it is needed."""
+        """Restart the relay if it exits while it is still needed."""
         if self._watched.get(group) == pid:
             return
         self._watched[group] = pid
         try:
             process = os.pidfd_open(pid)
         except ProcessLookupError:
-            return  # the next who has something to tell finds out
+            return  # the next update restarts the relay
 
         def wait() -> None:
-            ended = select.poll()  # select() knows no descriptor above 1,023
+            ended = select.poll()  # select() can't handle descriptors above 1023
             ended.register(process, select.POLLIN)
             ended.poll()
             os.close(process)
             with self._lock:
                 if self._is_closed or self._watched.get(group) != pid:
                     return
-                log.warning("the relay of published ports has ended, and is started again: of=%s", group)
+                log.warning("the relay for published ports exited, restarting it: group=%s", group)
                 self._let_know([group])
 
         threading.Thread(target=wait, name=f"relay {group}", daemon=True).start()
 
 
 def _spawn(directory: Path) -> subprocess.Popen[bytes]:
-    """A relay that can be asked at once: the socket is there before it is."""
+    """Start a relay process. Its control socket is bound first, so it can be contacted immediately."""
     directory.mkdir(mode=0o700, parents=True, exist_ok=True)
     with control_address(directory) as address, socket.socket(socket.AF_UNIX, socket.SOCK_STREAM) as control:
         (directory / CONTROL).unlink(missing_ok=True)
@@ -231,7 +234,7 @@ def _spawn(directory: Path) -> subprocess.Popen[bytes]:
 
 
 def _ask(directory: Path, text: str) -> str | None:
-    """The answer of the relay that has this directory; None if there is none."""
+    """Send a request to the relay in `directory`. Return its response, or None if there is none."""
     try:
         with control_address(directory) as address, socket.socket(socket.AF_UNIX, socket.SOCK_STREAM) as client:
             client.settimeout(_ANSWER_SECONDS)
@@ -241,5 +244,5 @@ def _ask(directory: Path, text: str) -> str | None:
             return client.recv(_ANSWER_BYTES).decode() or None
     except OSError as error:
         if error.errno not in (errno.ENOENT, errno.ECONNREFUSED, errno.ECONNRESET, errno.EPIPE):
-            log.warning("a relay of published ports doesn't answer: of=%s error=%s", directory.name, error)
+            log.warning("the relay for published ports did not respond: group=%s error=%s", directory.name, error)
         return None

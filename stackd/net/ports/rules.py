@@ -1,9 +1,9 @@
-"""Published ports and the way out as nftables text. Pure: what is written here is what the kernel gets.
+"""nftables rules for published ports and outbound NAT, as text. No I/O.
 
-One table per bridge, named as the bridge. Each port has a chain that leads each new connection to one of its endpoints, at
-random; connections keep the endpoint that they have. A map finds the chain, so a change of one port touches no other.
-Clients on other machines keep their address; clients on this host (also on 127.0.0.1) and endpoints of the same bridge
-are masqueraded, or the answers would not come back the way they went.
+Each bridge has a table with the same name. Each port has a chain that sends a new connection to a random endpoint; existing
+connections keep theirs. A map finds the chain, so changing one port doesn't affect others. Remote clients keep their source
+address. Clients on this host (including 127.0.0.1) or on the same bridge are masqueraded, so that replies take the same path
+back.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ ANY_ADDRESS = ("", "0.0.0.0")
 
 
 class Place(NamedTuple):
-    """A port of the host; `host_ip` "" is all its addresses."""
+    """A port of the host. An empty `host_ip` means all addresses."""
 
     protocol: str
     number: int
@@ -29,8 +29,10 @@ class Place(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class PublishedPort:
-    """`published` on the host (on `host_ip`, or on all its addresses) leads to `target` of an endpoint. Endpoints that name the
-    same `sharers` have a port together; "" is for one alone."""
+    """A mapping from the host port `published` (on `host_ip`, or all addresses) to the port `target` of an endpoint.
+
+    Endpoints with the same `group` share the host port. An empty group makes it exclusive.
+    """
 
     published: int
     target: int
@@ -45,7 +47,7 @@ class PublishedPort:
 
 @dataclass(frozen=True, slots=True)
 class Target:
-    """Where a port leads: the address and port of an endpoint."""
+    """The address and port of an endpoint that a host port is forwarded to."""
 
     address: str
     port: int
@@ -59,7 +61,7 @@ MAPS = """\
         type ipv4_addr . inet_proto . inet_service : verdict
     }
 """
-"""Where a table finds the chain of a port: of all addresses of the host, and of one."""
+"""nftables maps from a host port to its chain: one for ports on all addresses, one for ports on a single address."""
 
 LOOKUPS = """\
         fib daddr type local meta l4proto { tcp, udp } ip daddr . meta l4proto . th dport vmap @published_at
@@ -68,7 +70,7 @@ LOOKUPS = """\
 
 
 def table(bridge: str, subnet: IPv4Network) -> str:
-    """The whole table without a single port; replaces one that exists."""
+    """Return the ruleset that replaces a bridge's table with one that has no published ports."""
     return f"""\
 {drop_table(bridge)}\
 table ip {bridge} {{
@@ -96,11 +98,11 @@ table ip {bridge} {{
 
 
 def lead(bridge: str, place: Place, targets: Sequence[Target], but_from: Sequence[str] = ()) -> str:
-    """Lead new connections at a port to `targets`, in place of those it has led to; with none the port is forwarded no more.
-    Those from the subnets in `but_from` are left alone.
+    """Return the ruleset that forwards new connections on a host port to `targets`, or stops forwarding if there are none.
 
-    The last rule is for packets that are in the chain at the moment when it is replaced. They go on with the old rules, but the
-    kernel has emptied the map of those already. Without that rule their clients would be refused."""
+    Clients in `excluded_subnets` aren't forwarded. The last rule catches packets that are in the chain while it is replaced.
+    They continue with the old rules, whose map the kernel has already emptied, and would otherwise be refused.
+    """
     chain = f"ip {bridge} {_chain(place)}"
     if not targets:
         return f"delete element ip {bridge} {_map(place)} {{ {_key(place)} }}\nflush chain {chain}\ndelete chain {chain}\n"
@@ -115,7 +117,7 @@ def lead(bridge: str, place: Place, targets: Sequence[Target], but_from: Sequenc
 
 
 def drop_table(bridge: str) -> str:
-    """Remove everything, also if there is nothing."""
+    """Return the ruleset that deletes a bridge's table, whether or not it exists."""
     return f"add table ip {bridge}\ndelete table ip {bridge}\n"
 
 

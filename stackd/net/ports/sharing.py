@@ -1,7 +1,7 @@
-"""Who has the ports of this host, and who of them takes new connections.
+"""Tracks which endpoints hold each host port, and which of them accept new connections. No I/O.
 
-Endpoints that name the same sharers have a port together. One that is to stop is closed first: it keeps the port and the
-connections that it has, and gets no new ones. Pure: what is known here is brought to the kernel, or to a relay, by others.
+Endpoints in the same group share a port. An endpoint is closed before it stops: it keeps its ports and connections, but gets no
+new connections. Callers apply this state to nftables or to a relay.
 """
 
 from __future__ import annotations
@@ -20,33 +20,35 @@ class _Holder:
 
 
 class Sharing:
-    """Endpoints by name, in the order in which they came."""
+    """The published ports of each endpoint, in order of registration."""
 
     def __init__(self) -> None:
         self._holders: dict[str, _Holder] = {}
 
     def hold(self, name: str, address: str, published: Sequence[PublishedPort]) -> tuple[PublishedPort, ...]:
-        """Note that an endpoint is to have these ports; it begins closed. Returns those that it doesn't share with another one
-        here: whether they are to be had is for others to find out."""
+        """Register an endpoint's ports. A new endpoint starts closed.
+
+        Return the ports that it doesn't share with another endpoint; the caller must check that those are free.
+        """
         before = self._holders.get(name)
         self._holders[name] = _Holder(address, tuple(published), is_open=before is not None and before.is_open)
         return tuple(port for port in published if not self._is_shared(name, port))
 
     def move(self, name: str, address: str) -> None:
-        """It is at this address from now on."""
+        """Change the address of an endpoint."""
         if name in self._holders:
             self._holders[name].address = address
 
     def open(self, name: str) -> tuple[Place, ...]:
-        """Let it take new connections; the ports that lead elsewhere now."""
+        """Let an endpoint accept new connections. Return the host ports whose targets changed."""
         return self._turn(name, is_open=True)
 
     def close(self, name: str) -> tuple[Place, ...]:
-        """Let it take no more of them; the ports that lead elsewhere now."""
+        """Stop new connections to an endpoint. Return the host ports whose targets changed."""
         return self._turn(name, is_open=False)
 
     def drop(self, name: str) -> tuple[Place, ...]:
-        """It has its ports no longer; those that lead elsewhere now."""
+        """Remove an endpoint. Return the host ports whose targets changed."""
         changed = self.close(name)
         self._holders.pop(name, None)
         return changed
@@ -55,12 +57,12 @@ class Sharing:
         self._holders.clear()
 
     def published(self, name: str) -> tuple[PublishedPort, ...]:
-        """What an endpoint has."""
+        """Return the ports that an endpoint holds."""
         holder = self._holders.get(name)
         return holder.published if holder is not None else ()
 
     def targets(self, place: Place) -> tuple[Target, ...]:
-        """Where new connections at a port go."""
+        """Return the targets for new connections to a host port."""
         return tuple(
             Target(holder.address, port.target)
             for holder in self._holders.values()
@@ -70,19 +72,19 @@ class Sharing:
         )
 
     def has_company(self, name: str) -> bool:
-        """Whether another endpoint has one of its ports too."""
+        """Return True if another endpoint holds one of this endpoint's ports."""
         places = {port.place for port in self.published(name)}
         others = (holder for other, holder in self._holders.items() if other != name)
         return any(port.place in places for holder in others for port in holder.published)
 
     def members(self) -> Iterator[tuple[str, PublishedPort, Target, bool]]:
-        """Each port of each endpoint: whose it is, where it leads, and whether to new connections as well."""
+        """Yield the endpoint name, port, target and open state for every port of every endpoint."""
         for name, holder in self._holders.items():
             for port in holder.published:
                 yield name, port, Target(holder.address, port.target), holder.is_open
 
     def places(self) -> Iterator[Place]:
-        """The ports that lead somewhere, each once."""
+        """Return the distinct host ports that have at least one open endpoint."""
         open_ports = (port.place for holder in self._holders.values() if holder.is_open for port in holder.published)
         return iter(dict.fromkeys(open_ports))
 

@@ -1,7 +1,7 @@
-"""Ports of this host that somebody else has, and whose new clients go to another port of it all the same.
+"""Redirects new connections from a host port that Docker Swarm still holds to another local port, during a migration.
 
-A table of our own, replaced as a whole in one transaction, with chains that come before those of a Docker engine. Connections
-that are there already stay where they are.
+The rules are in our own table, which is replaced atomically, and run before Docker Engine's. Existing connections aren't
+affected.
 """
 
 from __future__ import annotations
@@ -15,14 +15,14 @@ from stackd.net.ports.rules import ANY_ADDRESS, Place
 
 @dataclass(frozen=True, slots=True)
 class Detour:
-    """From a port to the one at which we listen."""
+    """A redirect from a host port to the local `port` on which stackd listens."""
 
     place: Place
     port: int
 
 
 class Detours:
-    """One table. Safe to call from any thread."""
+    """The nftables table of port redirects. Thread-safe."""
 
     def __init__(self, table: str) -> None:
         self._name = table
@@ -30,17 +30,17 @@ class Detours:
 
     @property
     def is_possible(self) -> bool:
-        """Whether this host can have rules."""
+        """Return True if nftables is installed on this host."""
         return self._table.is_available
 
     def load(self, detours: Iterable[Detour]) -> None:
-        """Have exactly these. Raises NftFailed."""
+        """Replace all redirects with the given ones. Raises NftFailed."""
         wanted = tuple(dict.fromkeys(detours))
         self._table.replace(table(self._name, wanted) if wanted else "")
 
 
 def table(name: str, detours: Iterable[Detour]) -> str:
-    """The whole table; replaces one that exists."""
+    """Return the nftables definition of the redirect table."""
     rules = "".join(f"        {_rule(one)}\n" for one in detours)
     return f"""\
 table inet {name} {{

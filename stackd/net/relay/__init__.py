@@ -1,11 +1,13 @@
-"""Published ports in user space, for hosts whose kernel has no rules to forward them: what comes in is carried to the task.
+"""A userspace TCP and UDP proxy for published ports, used where nftables can't forward them.
 
-relay       the ports, and the thread that serves them
-streams     one TCP connection
-datagrams   the clients of one UDP port
-loop        the sockets that are waited for, and what all of them may hold
+  server        the process and its control protocol
+  shared_port   one published port
+  targets       the tasks behind a port
+  streams       one TCP connection
+  datagrams     the clients of one UDP port
+  sockets       binding and accepting
+  loop          the epoll loop and its resource limits
 
-It runs in the process that holds the task (its monitor): so it lives exactly as long, leaves nothing to clean up, and a new
-daemon has nothing to find. The task sees the host's address in place of the client's. A monitor is small, so nothing here
-imports what costs memory.
+Tasks see the host's address instead of the client's. A host may run many relays, so these modules avoid imports that cost
+memory.
 """

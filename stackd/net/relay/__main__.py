@@ -1,4 +1,4 @@
-"""Entry: `python -I -S .../relay/__main__.py DIRECTORY`, in that directory, with the socket for its orders as input."""
+"""Entry point of a relay: `python -I -S .../relay/__main__.py DIRECTORY`, run in DIRECTORY with the control socket as stdin."""
 
 import socket
 import sys

@@ -1,7 +1,6 @@
-"""The clients of one UDP port. Each has a socket of its own towards the task, so that answers find their way back.
+"""UDP forwarding for one port. Each client gets its own socket to the task, so that replies can be routed back.
 
-A client that has been silent for a while is forgotten, as the kernel's own connection tracking does; where there is no room,
-the one that has been silent longest.
+Idle clients expire, as in conntrack. At the descriptor limit, the least recently active client is evicted.
 """
 
 from __future__ import annotations
@@ -17,24 +16,26 @@ if TYPE_CHECKING:
     from stackd.net.relay.targets import Targets
 
     Client = tuple[tuple[str, int], tuple[tuple[int, int, bytes], ...]]
-    """Its address, and which of ours it has sent to."""
+    """A UDP client: its address, and the local address that it sent to."""
 
 SILENT_SECONDS = 120.0
 
 _DATAGRAM_BYTES = 65535
 _AT_ONCE = 64
 _IP_PKTINFO = 8
-"""ip(7); Python doesn't know it."""
+"""The IP_PKTINFO option of ip(7), which Python doesn't define."""
 
 
 class Datagrams:
-    """Carries what comes to `listener` to a task, and its answers back. A client keeps its task as long as that is there."""
+    """Forwards datagrams between the clients of `listener` and the tasks. A client keeps its task as long as the task
+    exists.
+    """
 
     def __init__(self, loop: Loop, listener: socket.socket, targets: Targets) -> None:
         self._loop = loop
         self._listener = listener
         self._targets = targets
-        self._clients: dict[Client, tuple[socket.socket, float]] = {}  # the one that was silent longest first
+        self._clients: dict[Client, tuple[socket.socket, float]] = {}  # least recently active first
         if listener.family == socket.AF_INET:
             listener.setsockopt(socket.IPPROTO_IP, _IP_PKTINFO, 1)
         else:
@@ -42,7 +43,7 @@ class Datagrams:
         loop.watch(listener.fileno(), select.EPOLLIN, self._from_clients)
 
     def expire(self, now: float) -> None:
-        """Forget those who have been silent for too long."""
+        """Remove the clients that have been idle for too long."""
         while self._clients:
             client, (_, used) = next(iter(self._clients.items()))
             if now - used < SILENT_SECONDS:
@@ -50,13 +51,13 @@ class Datagrams:
             self._forget(client)
 
     def led_anew(self) -> None:
-        """Forget those whose task is gone: their next datagram goes to another one."""
+        """Remove the clients whose task is gone, so that their next datagram goes to another task."""
         for client, (task, _) in list(self._clients.items()):
             if task.getpeername() not in self._targets:
                 self._forget(client)
 
     def close(self) -> None:
-        """Take no more, and forget everybody."""
+        """Remove all clients and close the listening socket."""
         for client in list(self._clients):
             self._forget(client)
         self._loop.forget(self._listener.fileno())
@@ -67,19 +68,19 @@ class Datagrams:
             try:
                 data, ancillary, _, address = self._listener.recvmsg(_DATAGRAM_BYTES, 64)
             except OSError:
-                return  # nothing more, or the report of an answer that didn't arrive
+                return  # no more datagrams, or an ICMP error for an earlier reply
             self._carry(data, (address, tuple(_own_address(*one) for one in ancillary)))
 
     def _carry(self, data: bytes, client: Client) -> None:
         known = self._clients.pop(client, None)
         task = known[0] if known else self._connect(client)
         if task is None:
-            return  # nobody is there
+            return  # the port has no target
         self._clients[client] = (task, time.monotonic())
         try:
             task.send(data)
         except OSError:
-            pass  # nobody listens there, or it is slow: datagrams may be lost
+            pass  # the task isn't listening or is slow; UDP may drop datagrams
 
     def _connect(self, client: Client) -> socket.socket | None:
         target = self._targets.choose()
@@ -102,7 +103,7 @@ class Datagrams:
             except BlockingIOError:
                 break
             except OSError:
-                continue  # the report that nobody listens there
+                continue  # an ICMP error: the task isn't listening
             try:
                 self._listener.sendmsg([data], ancillary, 0, address)
             except OSError:
@@ -118,6 +119,8 @@ class Datagrams:
 
 
 def _own_address(level: int, kind: int, data: bytes) -> tuple[int, int, bytes]:
-    """Of what the kernel says of a datagram's way in: that answers shall come from the address it was sent to, but by
-    whatever interface leads back (ip(7), struct in_pktinfo; ipv6(7), struct in6_pktinfo)."""
+    """Turn a received pktinfo into one for replies: keep the local address as their source, but allow any interface.
+
+    See struct in_pktinfo in ip(7) and struct in6_pktinfo in ipv6(7).
+    """
     return level, kind, bytes(4) + data[4:] if level == socket.IPPROTO_IP else data[:16] + bytes(4)

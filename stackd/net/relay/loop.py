@@ -1,4 +1,4 @@
-"""What a relay waits for, and what it may hold: a limit on open files, and one on bytes that somebody hasn't taken yet."""
+"""The relay's epoll loop, with its limits on open files and on buffered bytes."""
 
 from __future__ import annotations
 
@@ -10,18 +10,20 @@ if TYPE_CHECKING:
 
     Handler = Callable[[int], object]
     Target = tuple[str, int]
-    """Where a port leads: the address and port of a task."""
+    """The address and port of a task that the relay forwards to."""
 
 HELD_BYTES = 64 << 20
-"""How much may wait in memory for those who are slow to take it, about."""
+"""Approximate limit on the total bytes buffered for slow receivers."""
 
 _PIECE_BYTES, _SMALLEST_PIECE_BYTES = 256 << 10, 4 << 10
-"""How much is carried at once. The more connections there are, the less each may hold."""
+"""Largest and smallest read size. The size shrinks as the number of connections grows."""
 
 
 class Loop:
-    """Calls the handler of each socket that something has happened to, with epoll's events. `files_left` is counted down by
-    those who open sockets and up by those who close them."""
+    """An epoll loop that calls each ready socket's handler with its events.
+
+    Callers decrement `files_left` when they open a socket, and increment it when they close one.
+    """
 
     def __init__(self, files: int) -> None:
         self.files_left = files
@@ -31,7 +33,7 @@ class Loop:
 
     @property
     def piece(self) -> memoryview:
-        """Room for what is carried next, shared by all."""
+        """Return the buffer for the next read, which all connections share."""
         fair = HELD_BYTES // (len(self._handlers) or 1)
         return self._buffer[: max(fair, _SMALLEST_PIECE_BYTES)]
 
@@ -47,10 +49,10 @@ class Loop:
             self._epoll.unregister(descriptor)
 
     def turn(self, seconds: float) -> None:
-        """Wait for something to happen, at most `seconds`, and see to it."""
+        """Wait up to `seconds` for events, and call their handlers."""
         for descriptor, events in self._epoll.poll(seconds):
             handler = self._handlers.get(descriptor)
-            if handler is not None:  # else it was closed by one of those before it
+            if handler is not None:  # an earlier handler may have closed the socket
                 handler(events)
 
     def close(self) -> None:

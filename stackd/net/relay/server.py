@@ -1,8 +1,8 @@
-"""A relay as a process of its own, for the tasks that share ports: it outlives the daemon, and ends with the last of them.
+"""The relay process for a group of tasks that share ports. It outlives the daemon, and exits after the last task.
 
-The daemon says over a unix socket what all its ports lead to, as lines `PROTOCOL PORT ADDRESS TARGET...` up to the end of
-the message: ADDRESS is `-` for all of the host, a TARGET is `ADDRESS:PORT`, with `!` before it if it takes no new clients.
-The answer is `ok PID`, or `unusable PORT/PROTOCOL ERRNO`, and then nothing has changed.
+The daemon sends the complete configuration over a Unix socket, as lines `PROTOCOL PORT ADDRESS TARGET...`. ADDRESS is `-` for
+all host addresses. A TARGET is `ADDRESS:PORT`, prefixed with `!` if it gets no new clients. The response is `ok PID`, or
+`unusable PORT/PROTOCOL ERRNO`, in which case nothing has changed.
 """
 
 from __future__ import annotations
@@ -26,17 +26,17 @@ if TYPE_CHECKING:
     Wanted = dict[Key, tuple[list[Target], list[Target]]]
 
 LAST_WORDS_SECONDS = 2.0
-"""How long clients may take to hear what the last task said before it ended."""
+"""Time allowed for delivering the last task's remaining data to its clients before the relay exits."""
 
 _LOOK_SECONDS = 10.0
 _LISTEN_SECONDS = 1.0
-"""The daemon says all that it has to say at once."""
+"""Timeout for reading a control request. The daemon sends each request in one piece."""
 
 _RECEIVE_BYTES = 1 << 16
 
 
 def main(control: socket.socket) -> None:
-    """Serve until there is nothing more to serve. `control` is where the daemon asks."""
+    """Run the relay until it has no ports left. `control` is the listening socket for the daemon's requests."""
     for number in (signal.SIGHUP, signal.SIGINT):
         signal.signal(number, signal.SIG_IGN)
     server = Server(control)
@@ -45,7 +45,7 @@ def main(control: socket.socket) -> None:
 
 
 class Server:
-    """The doors of one relay."""
+    """The published ports and the control socket of one relay process."""
 
     def __init__(self, control: socket.socket) -> None:
         self._loop = Loop(allowed_files())
@@ -60,14 +60,14 @@ class Server:
 
     @property
     def is_needed(self) -> bool:
-        """With no port left it ends, as soon as its clients have heard all."""
+        """Return True while the relay has ports, or is still delivering data to its last clients."""
         if self._doors:
-            return os.stat(".").st_nlink > 0  # else its data directory was removed, and nobody will ever tell
+            return os.stat(".").st_nlink > 0  # exit if the data directory was deleted, since no daemon will stop us
         patient = time.monotonic() - self._idle_since < LAST_WORDS_SECONDS
         return patient and (any(stream.task_speaks for stream in self._streams) or not self._has_served)
 
     def turn(self) -> None:
-        """Wait for something to happen, and see to it."""
+        """Run one iteration of the event loop, and expire idle UDP clients."""
         self._loop.turn(_LOOK_SECONDS if self._doors else 0.1)
         now = time.monotonic()
         if now - self._looked >= _LOOK_SECONDS:
@@ -85,7 +85,7 @@ class Server:
             try:
                 daemon.sendall(self._lead(_wanted(_all_of(daemon))).encode())
             except (OSError, ValueError):
-                pass  # it has gone in the middle, and will come again
+                pass  # the daemon disconnected mid-request, and will retry
 
     def _lead(self, wanted: Wanted) -> str:
         fresh: dict[Key, Door] = {}
@@ -116,7 +116,7 @@ def _all_of(daemon: socket.socket) -> str:
 def _wanted(text: str) -> Wanted:
     wanted: Wanted = {}
     if not text.endswith("\n"):
-        raise ValueError("the message has no end")
+        raise ValueError("incomplete relay control request")
     for line in text.splitlines():
         if not line:
             continue

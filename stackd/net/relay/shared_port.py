@@ -1,4 +1,4 @@
-"""One published port of a relay that several tasks share: its sockets, and the clients behind them."""
+"""One published port of a relay, shared by several tasks: its listening sockets and its clients."""
 
 from __future__ import annotations
 
@@ -19,10 +19,10 @@ if TYPE_CHECKING:
 
 
 class Door:
-    """Has its port from the beginning to `close`, and lets clients in while there is a task that takes them."""
+    """A host port that stays bound until `close`, and accepts clients while at least one task is open."""
 
     def __init__(self, loop: Loop, streams: set[Stream], protocol: str, port: int, host_ip: str) -> None:
-        """Its TCP connections are added to `streams`, as they may outlive it. Raises OSError."""
+        """Bind the port. TCP connections are added to `streams`, because they can outlive it. Raises OSError."""
         self._loop = loop
         self._streams = streams
         self._targets = Targets()
@@ -44,7 +44,7 @@ class Door:
             raise
 
     def lead(self, open: Sequence[Target], closing: Sequence[Target]) -> None:
-        """Lead new clients to the `open` tasks. The `closing` ones keep those that they have."""
+        """Send new clients to the `open` tasks. The `closing` tasks keep their existing clients."""
         self._targets.lead(open, closing)
         for datagrams in self._datagrams:
             datagrams.led_anew()
@@ -58,7 +58,7 @@ class Door:
             datagrams.expire(now)
 
     def close(self) -> None:
-        """Give the port back. Connections go on."""
+        """Release the port. Established TCP connections continue."""
         self._loop.files_left += len(self._listeners) + len(self._datagrams)
         for datagrams in self._datagrams:
             datagrams.close()
@@ -73,12 +73,12 @@ class Door:
 
     def _keep_out(self, listener: socket.socket) -> None:
         while self._accept(listener):
-            pass  # those who have come in time
+            pass  # accept the clients that are already queued
         self._loop.forget(listener.fileno())
         closed(listener)
 
     def _accept(self, listener: socket.socket, events: int = 0) -> bool:
-        """Whether anybody was there."""
+        """Accept queued clients and connect them to tasks. Return True if there were any."""
         was_there = False
         for client in accepted(listener, self._loop):
             was_there = True

@@ -1,4 +1,4 @@
-"""The sockets on which relays listen: how they are bound, opened, closed and accepted from."""
+"""The relay's listening sockets: binding, starting and stopping to listen, and accepting clients."""
 
 from __future__ import annotations
 
@@ -16,27 +16,29 @@ if TYPE_CHECKING:
     from stackd.net.relay.loop import Loop
 
 FILES = 20_000
-"""How many sockets a relay opens at most: two for a connection, one for each client of a UDP port."""
+"""Maximum number of sockets in a relay. A TCP connection uses two, and a UDP client one."""
 
 _SPARE_FILES = 64
-"""What the rest of the process may need."""
+"""File descriptors reserved for the rest of the relay process."""
 
 _BACKLOG = 4096
 _ACCEPT_AT_ONCE = 64
 
 _KEEPALIVE = ((socket.TCP_KEEPIDLE, 60), (socket.TCP_KEEPINTVL, 15), (socket.TCP_KEEPCNT, 5))
-"""In seconds, and how often. Clients that have vanished are the relay's to notice, as it answers in their place."""
+"""TCP keepalive settings: idle seconds, interval and probe count. The relay must detect dead clients, because tasks only see
+the relay.
+"""
 
 
 def addresses(host_ip: str) -> tuple[tuple[int, str], ...]:
-    """Where to listen for `host_ip`: "" is every address of the host, of both kinds."""
+    """Return the (family, address) pairs to bind for `host_ip`. "" means all IPv4 and IPv6 addresses."""
     if not host_ip:
         return ((socket.AF_INET, "0.0.0.0"), (socket.AF_INET6, "::"))
     return ((socket.AF_INET6 if ":" in host_ip else socket.AF_INET, host_ip),)
 
 
 def bound(family: int, protocol: str, address: str, port: int, *, optional: bool) -> socket.socket | None:
-    """A socket that has the port, for itself. Raises OSError; None where it is `optional` and the host has no IPv6."""
+    """Bind a socket exclusively to a port. Return None if it is `optional` and the host has no IPv6. Raises OSError."""
     try:
         listener = socket.socket(family, socket.SOCK_STREAM if protocol == "tcp" else socket.SOCK_DGRAM)
     except OSError as error:
@@ -49,12 +51,12 @@ def bound(family: int, protocol: str, address: str, port: int, *, optional: bool
             listener.setsockopt(socket.IPPROTO_IPV6, socket.IPV6_V6ONLY, 1)
         if protocol == "tcp":
             _tolerate(listener, True)
-            listener.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)  # its connections inherit this
+            listener.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)  # accepted connections inherit this
             for option, value in _KEEPALIVE:
                 listener.setsockopt(socket.IPPROTO_TCP, option, value)
         listener.bind((address, port))
         if protocol == "tcp":
-            listener.listen(0)  # one that has listened keeps its port
+            listener.listen(0)  # a socket that has listened keeps its port after shutdown
             closed(listener)
     except OSError as error:
         listener.close()
@@ -65,24 +67,24 @@ def bound(family: int, protocol: str, address: str, port: int, *, optional: bool
 
 
 def opened(listener: socket.socket) -> None:
-    """Let clients in."""
+    """Start listening for TCP clients."""
     _tolerate(listener, True)
     listener.listen(_BACKLOG)
 
 
 def closed(listener: socket.socket) -> None:
-    """Refuse clients, and keep the port, also from those who tolerate others."""
+    """Refuse TCP clients but keep the port, even against sockets with SO_REUSEADDR."""
     _tolerate(listener, False)
     listener.shutdown(socket.SHUT_RDWR)
 
 
 def _tolerate(listener: socket.socket, others: bool) -> None:
-    """Whether to share the port with sockets that don't listen, such as those of connections which have just ended."""
+    """Set SO_REUSEADDR, which shares the port with non-listening sockets such as those in TIME_WAIT."""
     listener.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, int(others))
 
 
 def accepted(listener: socket.socket, loop: Loop) -> Iterator[socket.socket]:
-    """Those who wait at the door, as far as there is room; two files are taken for each."""
+    """Yield queued clients, counting two descriptors for each. Clients beyond the descriptor limit are reset."""
     for _ in range(_ACCEPT_AT_ONCE):
         try:
             client, _ = listener.accept()
@@ -91,7 +93,7 @@ def accepted(listener: socket.socket, loop: Loop) -> Iterator[socket.socket]:
         except ConnectionAbortedError:
             continue
         except OSError:
-            time.sleep(0.01)  # the system is out of files or memory; the client waits in the queue
+            time.sleep(0.01)  # the system is out of descriptors or memory; the client stays queued
             return
         if loop.files_left < 2:
             client.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, RESET)
@@ -102,7 +104,7 @@ def accepted(listener: socket.socket, loop: Loop) -> Iterator[socket.socket]:
 
 
 def allowed_files() -> int:
-    """Raise the limit on open files as far as it is needed and allowed; how many sockets that leaves."""
+    """Raise the open file limit as far as needed and allowed. Return the number of sockets that the relay may open."""
     soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
     wanted = FILES + _SPARE_FILES
     if soft != resource.RLIM_INFINITY and soft < wanted:

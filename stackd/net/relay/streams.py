@@ -1,7 +1,7 @@
-"""One TCP connection through the relay: two sockets, and what one side says is carried to the other.
+"""One TCP connection through the relay: data is copied between the client's socket and the task's socket.
 
-Each direction ends by itself, as programs may close one and go on with the other. Nothing more is heard from a side while the
-other hasn't taken what it said before, so a slow reader slows the writer down instead of filling memory.
+Each direction closes independently, to support half-closed connections. A side isn't read until the other has accepted its
+previous data, so a slow reader applies backpressure instead of filling memory.
 """
 
 from __future__ import annotations
@@ -22,23 +22,24 @@ _UNWATCHED = -1
 _CLIENT, _TASK = 0, 1
 
 RESET = b"\1\0\0\0\0\0\0\0"
-"""SO_LINGER that ends a connection with a reset."""
+"""SO_LINGER value that makes close() reset the connection."""
 
 
 class Stream:
-    """A client's connection; `ended` is called once, when it is over."""
+    """A relayed TCP connection. `on_close` is called once when it ends."""
 
     def __init__(self, loop: Loop, client: socket.socket, ended: Callable[[Stream], None]) -> None:
         self._loop = loop
         self._ended = ended
         self._sides = (client, socket.socket(socket.AF_INET, socket.SOCK_STREAM))
-        self._held = [b"", b""]  # what each side has yet to take
+        self._held = [b"", b""]  # data waiting to be sent to each side
         self._speaks = [True, True]
         self._watched = [_UNWATCHED, _UNWATCHED]
 
     def connect(self, target: Target, others: Sequence[Target] = ()) -> None:
-        """Begin: as soon as the task takes something, both sides are listened to. If it refuses, one of the `others` gets the
-        client, from whom nothing has been heard yet."""
+        """Connect to a task and start copying. If it refuses, try the `others`; that is safe because the client hasn't been
+        read yet.
+        """
         self._others = list(others)
         client = self._sides[_CLIENT]
         client.setblocking(False)
@@ -56,7 +57,7 @@ class Stream:
         self._loop.watch(task.fileno(), _OUT, self._react_to_answer)
 
     def _react_to_answer(self, events: int) -> None:
-        """The task has taken the connection, or refused it."""
+        """Handle the result of the connection attempt to the task."""
         task = self._sides[_TASK]
         if task.getsockopt(socket.SOL_SOCKET, socket.SO_ERROR):
             self._try_another()
@@ -77,7 +78,7 @@ class Stream:
 
     @property
     def task_speaks(self) -> bool:
-        """Whether the client may still get something."""
+        """Return True if the client may still receive data from the task."""
         return self._speaks[_TASK] or bool(self._held[_CLIENT])
 
     def _react(self, side: int, events: int) -> None:
@@ -91,7 +92,7 @@ class Stream:
             elif events & _BROKEN:
                 raise ConnectionResetError
         except BlockingIOError:
-            pass  # an event from before the last change
+            pass  # a stale event from before the last change
         except OSError:
             self._close(reset=True)
             return
@@ -117,7 +118,7 @@ class Stream:
         self._held[side] = bytes(data[sent:])
 
     def _wait(self) -> None:
-        """Tell the loop what each side is waited for, if that has changed."""
+        """Update the epoll registration of each side whose events of interest have changed."""
         for side, one in enumerate(self._sides):
             events = self._events(side)
             before = self._watched[side]
@@ -132,13 +133,17 @@ class Stream:
                 self._loop.change(one.fileno(), events)
 
     def _events(self, side: int) -> int:
-        """Nothing (0) still tells of a reset. Where that is known already, or can wait, the kernel would tell it for ever."""
+        """Return the epoll events to watch on one side.
+
+        A mask of 0 still reports resets. If a hangup is already known or can wait, the socket is unregistered, because epoll
+        would report it forever.
+        """
         other = 1 - side
         events = (_IN if self._speaks[side] and not self._held[other] else 0) | (_OUT if self._held[side] else 0)
         return events if events or (self._speaks[other] and not self._speaks[side]) else _UNWATCHED
 
     def _close(self, *, reset: bool = False) -> None:
-        """End both sides; with a reset if one of them broke, so that nobody takes it for a regular end."""
+        """Close both sockets. After an error, reset them so that neither peer mistakes it for a clean close."""
         for one in self._sides:
             self._loop.forget(one.fileno())
             if reset:

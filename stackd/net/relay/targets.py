@@ -1,4 +1,4 @@
-"""The tasks that one port leads to."""
+"""The tasks that a relayed port forwards to."""
 
 from __future__ import annotations
 
@@ -10,22 +10,24 @@ if TYPE_CHECKING:
 
 
 class Targets:
-    """New clients go to the `open` ones in turn. Those that are `closing` keep the clients that they have, and get only such
-    new ones as had come before nobody was open."""
+    """Round-robin selection among the `open` tasks of a port.
+
+    `closing` tasks keep their clients. They get new ones only if those were already queued when the last open task closed.
+    """
 
     def __init__(self, open: Sequence[Target] = (), closing: Sequence[Target] = ()) -> None:
         self._next = 0
         self.lead(open, closing)
 
     def lead(self, open: Sequence[Target], closing: Sequence[Target]) -> None:
-        """Lead to these from now on."""
+        """Replace the open and closing targets."""
         self.open, self._closing = tuple(open), tuple(closing)
 
     def __contains__(self, target: object) -> bool:
         return target in self.open or target in self._closing
 
     def choose(self) -> Target | None:
-        """Where the next client goes; None if there is nobody."""
+        """Return the target for the next client, or None if there is none."""
         among = self.open or self._closing
         if not among:
             return None

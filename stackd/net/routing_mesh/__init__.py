@@ -1,6 +1,7 @@
-"""The way of published ports to tasks on other nodes.
+"""The routing mesh, which forwards published ports to tasks on other nodes.
 
-rules    who gets a connection, and how its answers find back, as nftables text; pure
-routes   the device between the hosts, and the routes that lead through it
-mesh     holds what is wanted, and keeps the kernel to it
+desired_state   the mesh ports, and the hosts that have their tasks
+rules           nftables rules that pick a host and mark the connection
+routes          the VXLAN device and the policy routes through it
+reconciler      keeps the kernel in sync with the desired state
 """

@@ -1,6 +1,6 @@
-"""Which published ports every node of a cluster answers, and on which hosts the tasks behind them are.
+"""Desired state of the routing mesh: the ports that every node serves, and the hosts that run their tasks.
 
-Managers make it from the replicated state. A node leads what comes in to its own tasks or on to another host.
+Managers derive it from the replicated state. A node forwards each connection to a local task or to another host.
 """
 
 from __future__ import annotations
@@ -11,14 +11,14 @@ from stackd.base.records import Record
 
 
 class Share(Record):
-    """How many tasks of a host take connections at a port."""
+    """The number of tasks on one host that accept connections for a mesh port."""
 
     host: str
     tasks: int
 
 
 class Entrance(Record):
-    """A port ("tcp", 8080) that a service publishes in the whole cluster. Without shares nobody answers there any more."""
+    """A port, such as 8080/tcp, that a service publishes on every node. Empty `shares` delete the port."""
 
     protocol: str
     number: int
@@ -30,8 +30,11 @@ class Entrance(Record):
 
 
 class NodeEntrances(Record, tag="node-entrances"):
-    """What a node is to lead on. `here` is its own address as the others know it, `hosts` are theirs. `complete`: these are all
-    ports; else those that have changed."""
+    """The routing mesh state for one node, or an update to it.
+
+    `here` is the node's own advertised address, and `hosts` are the addresses of the mesh's nodes. With `complete`, all ports
+    are listed; otherwise only the changed ones.
+    """
 
     here: str
     hosts: tuple[str, ...]
@@ -43,7 +46,7 @@ NOWHERE = NodeEntrances(here="", hosts=(), complete=True)
 
 
 def entrances_after(known: NodeEntrances, message: NodeEntrances) -> NodeEntrances:
-    """What a node knows once it has heard `message`; complete, and in the order of the ports."""
+    """Merge `message` into the node's mesh state. The result is complete and sorted by port."""
     before = {} if message.complete else {str(one): one for one in known.entrances}
     after = {name: one for name, one in (before | {str(one): one for one in message.entrances}).items() if one.shares}
     ordered = tuple(sorted(after.values(), key=lambda one: (one.number, one.protocol)))

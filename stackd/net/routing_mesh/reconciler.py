@@ -1,7 +1,7 @@
-"""Keeps the way of published ports to tasks on other nodes as managers say, whatever happens to it.
+"""Reconciler for the routing mesh, which forwards published ports to tasks on other nodes.
 
-A port on which the host itself listens stays the host's, as long as no task of the service is here: that one was there first.
-Rules and routes outlive the daemon, as the tasks do.
+If a process on the host already listens on a port, it keeps the port unless the service has a task on this node. Rules and
+routes outlive the daemon, as tasks do.
 """
 
 from __future__ import annotations
@@ -24,26 +24,28 @@ from stackd.util.reconciler import ReconcilerThread
 log = logging.getLogger(__name__)
 
 LOOK_SECONDS = 2.0
-"""How often the kernel is compared with what is wanted though nothing has changed."""
+"""Interval between drift checks of the routing mesh."""
 
 _ALIAS = "stackd "
 _ALIAS_BYTES = 240
 _TRIAL = ("192.0.2.1", "192.0.2.2")
-"""Examples (RFC 5737)."""
+"""Documentation addresses (RFC 5737), used to probe nftables support."""
 
 Holders = Callable[[Collection[tuple[str, int]]], Mapping[tuple[str, int], str]]
-"""Who of the host itself listens at some of these ports. stackd, which listens for its tasks, isn't meant."""
+"""Returns the host processes that listen on any of the given ports, excluding stackd's own listeners for tasks."""
 
 
 class Mesh:
-    """That of one data directory, `owner`. Safe to call from any thread."""
+    """Keeps the routing mesh of the data directory `owner` in its desired state. Thread-safe."""
 
     def __init__(self, owner: Path, holders: Holders, leads_past: Callable[[str], bool] = lambda _service: False) -> None:
-        """`leads_past`: of these services the ports are theirs, whoever listens there."""
+        """Create the reconciler. `overrides_host` returns True for services whose ports are forwarded even if a host process
+        listens.
+        """
         self.mended = 0
-        """How often something had to be put back that was there before."""
+        """Number of repairs of external changes so far."""
         self.clashes: dict[str, str] = {}
-        """The ports that stay the host's, with who has them."""
+        """A description of each port conflict with a host process, by port."""
         self._alias = (_ALIAS + str(owner.resolve()))[-_ALIAS_BYTES:]
         self._holders = holders
         self._leads_past = leads_past
@@ -55,48 +57,51 @@ class Mesh:
         self._has_zones = True
         self._loaded = self._listing = ""
         self._entrances: Sequence[Entrance] = ()
-        """Those of the loaded table."""
+        """The mesh ports in the loaded nftables table."""
         self._generation = -1
         self._said = ""
         self._thread = ReconcilerThread[NodeEntrances]("mesh", self._reconcile, lambda: LOOK_SECONDS)
 
     def open(self) -> str:
-        """Begin, if this host can have it; else why it can't."""
+        """Start the reconciler. Return the reason why this host can't join the routing mesh, or "" on success."""
         self._nft = open_nft()
         if self._nft is None:
             return "neither libnftables nor the nft command is installed"
         device = self._routes.device()
         if device is not None and device.alias != self._alias and Path(device.alias.removeprefix(_ALIAS)).is_dir():
-            return f"another daemon of this host has {rules.DEVICE}"
+            return f"another daemon on this host owns the device {rules.DEVICE}"
         try:
             self._nft.run(rules.zone_trial())
         except NftFailed as error:
             self._has_zones = False
-            log.info("clients that ask several nodes from one port may be mistaken for each other: reason=%s", error)
+            log.info(
+                "conntrack zones are unavailable, connections from one client port to several nodes may collide: reason=%s",
+                error,
+            )
         try:
             trial = rules.table(_TRIAL[:1], (), _TRIAL[1], has_zones=self._has_zones) + rules.drop_table()
             self._nft.run(trial if device is None else "list tables")
             self._watcher.generation()
         except (NftFailed, OSError) as error:
-            return f"the kernel refuses: {error}"
+            return f"the kernel rejected the routing mesh rules: {error}"
         self._thread.start()
         return ""
 
     def heed(self, message: NodeEntrances) -> None:
-        """A manager says which ports there are. Returns at once."""
+        """Queue an update of the mesh ports from a manager, without blocking."""
         self._thread.submit(message)
 
     def expect(self) -> None:
-        """Be ready for clients from other hosts before there is a port: some ask already, as a swarm answers them still."""
+        """Set up the mesh device even without ports. During a Swarm migration, other hosts may already forward clients here."""
         self._is_expecting = True
         self._thread.wake()
 
     def settled(self) -> Future[None]:
-        """Done once all that managers have said so far is in the kernel, or can't be."""
+        """Return a future that completes when all updates so far have been applied to the kernel, or have failed."""
         return self._thread.barrier()
 
     def close(self) -> None:
-        """Let go; everything stays as it is in the kernel."""
+        """Stop the reconciler and leave the kernel state unchanged."""
         self._thread.close()
         if self._nft is not None:
             self._nft.close()
@@ -105,7 +110,7 @@ class Mesh:
         self._routes.close()
 
     def remove(self) -> None:
-        """End, and leave nothing behind."""
+        """Stop the reconciler and remove the mesh's device, routes and rules."""
         self._thread.close()
         self._clear()
 
@@ -120,25 +125,25 @@ class Mesh:
         except (OSError, NftFailed) as error:
             if self._said != str(error):
                 self._said = str(error)
-                log.warning("published ports lead to this node's tasks alone: error=%s", error)
+                log.warning("failed to configure the routing mesh, published ports reach only local tasks: error=%s", error)
 
     def _settle(self, *, counts: bool) -> None:
-        """Bring the kernel to what is wanted."""
+        """Apply the desired mesh state to the kernel."""
         known = self._known
         hosts = tuple(host for host in known.hosts if host != known.here)
         is_there = self._routes.has(rules.DEVICE)
         if not known.here or not hosts or not (known.entrances or is_there or self._is_expecting):
             self._clear()
-            return  # without a port left it stays: tasks that are stopping still answer
+            return  # an existing device stays after the last port is gone, because stopping tasks still reply
         if not is_there:
             was_there = bool(self._loaded)
-            if not was_there:  # others may send clients as soon as there is a device: these need their marks and zones
+            if not was_there:  # other hosts may send clients as soon as the device exists, so marks and zones must be ready
                 self._load(hosts, (), known.here, counts=False)
             self._routes.clear()
             self._routes.add_device(known.here, inner_mtu(Paths().largest(hosts), 4), self._alias)
-            counts = self._count("the device", counts and was_there)
+            counts = self._count("routing mesh device", counts and was_there)
         if self._routes.settle(hosts):
-            self._count("a way to another host", counts)
+            self._count("routing mesh route to another host", counts)
         self._load(hosts, self._without_clashes(known), known.here, counts=counts)
 
     def _load(self, hosts: Sequence[str], entrances: Sequence[Entrance], here: str, *, counts: bool) -> None:
@@ -152,7 +157,7 @@ class Mesh:
             self._nft.run(rules.change(hosts, self._entrances, entrances, here) if has_same_hosts else text)
             passage.grant(self._nft, rules.DEVICE)
             if text == self._loaded:
-                self._count("rules of published ports", counts)
+                self._count("routing mesh rules", counts)
             self._loaded, self._listing, self._entrances = text, self._list(), entrances
             self._forget_flows(entrances, here)
         self._generation = self._watcher.generation()
@@ -162,7 +167,7 @@ class Mesh:
         try:
             return self._nft.run(f"list table {rules.TABLE}")
         except NftFailed:
-            return ""  # it is gone
+            return ""  # the table has been deleted
 
     def _clear(self) -> None:
         if self._nft is not None and (self._loaded or self._routes.has(rules.DEVICE)):
@@ -173,7 +178,7 @@ class Mesh:
         self.clashes = {}
 
     def _without_clashes(self, known: NodeEntrances) -> list[Entrance]:
-        """The ports that aren't the host's own."""
+        """Return the mesh ports that don't conflict with a host process, and record the conflicts."""
         elsewhere = [
             one
             for one in known.entrances
@@ -181,17 +186,17 @@ class Mesh:
         ]
         holders = self._holders([(one.protocol, one.number) for one in elsewhere])
         clashes = {
-            str(one): f"port {one} of {one.service} is taken here by {holder}"
+            str(one): f"port {one} of {one.service} is already in use on this node by {holder}"
             for one in elsewhere
             if (holder := holders.get((one.protocol, one.number)))
         }
         for port in clashes.keys() - self.clashes.keys():
-            log.warning("%s: it leads to no task from this node", clashes[port])
+            log.warning("%s: the routing mesh does not forward it from this node", clashes[port])
         self.clashes = clashes
         return [one for one in known.entrances if str(one) not in clashes]
 
     def _forget_flows(self, entrances: Sequence[Entrance], here: str) -> None:
-        """UDP clients would go on sending to hosts that have no task any more."""
+        """Delete the UDP conntrack entries that point to hosts that no longer have a task for the port."""
         led = {one.number: {share.host for share in one.shares} for one in entrances if one.protocol == "udp"}
         if not led:
             return
@@ -199,10 +204,12 @@ class Mesh:
         try:
             forget_flows(lambda flow: flow.port in led and flow.answered_by in others - led[flow.port])
         except OSError as error:
-            log.info("UDP clients may go on to where nobody answers, until they pause: error=%s", error)
+            log.info(
+                "failed to delete stale conntrack entries, UDP clients may keep sending to a stopped task: error=%s", error
+            )
 
     def _count(self, what: str, counts: bool) -> bool:
         if counts:
             self.mended += 1
-            log.warning("network mended, somebody else has changed it: what=%s", what)
+            log.warning("repaired an external change to the network: what=%s", what)
         return False

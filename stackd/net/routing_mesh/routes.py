@@ -1,7 +1,4 @@
-"""The device between the hosts, and a route through it to each of them: marked packets take it, all others don't see it.
-
-Formats: linux/fib_rules.h, linux/rtnetlink.h; attributes have the numbers that they have there.
-"""
+"""The routing mesh's VXLAN device, with a policy route to each other host. Only packets with that host's mark use the route."""
 
 from __future__ import annotations
 
@@ -17,24 +14,28 @@ from stackd.net.overlay.tunnel import PORT, hardware_address
 from stackd.net.routing_mesh.rules import DEVICE, mark_of
 
 _VNI = 0
-"""Networks have ids from 4096 on."""
+"""VXLAN ID of the routing mesh. Overlay networks use IDs from 4096 up."""
 
 _PRIORITY = 2000
-"""After the host's own addresses, before its usual routes (0 and 32766)."""
+"""Priority of the policy rules: after the local table (0) and before the main table (32766)."""
 
 _SETTINGS = {"ip_forward": "1", f"conf/{DEVICE}/rp_filter": "2", f"conf/{DEVICE}/route_localnet": "1"}
-"""Clients that other hosts have let in come from anywhere; answers to those on 127.0.0.1 come in here."""
+"""Required sysctls. Forwarded clients have arbitrary source addresses, and replies to clients on 127.0.0.1 arrive on this
+device.
+"""
 
 
 class Routes(Forwarding):
-    """A routing socket on this host."""
+    """An rtnetlink socket with the operations on the routing mesh's device and routes."""
 
     def device(self) -> Link | None:
         return next((link for link in self.links() if link.name == DEVICE), None)
 
     def add_device(self, here: str, mtu: int, alias: str) -> None:
-        """Make it, up. It has this host's own address too, so that what is sent through it has a sender. Raises
-        FileExistsError if another daemon of this host has one."""
+        """Create the mesh device and bring it up. It gets this host's address, so that packets sent through it have a source.
+
+        Raises FileExistsError if another daemon on this host has the device.
+        """
         namespace = os.open("/proc/thread-self/ns/net", os.O_RDONLY)
         try:
             self.add_tunnel(DEVICE, _VNI, PORT, namespace, mtu=mtu)
@@ -47,7 +48,7 @@ class Routes(Forwarding):
         self.set_up(index)
 
     def settle(self, hosts: Collection[str]) -> int:
-        """Have a way to each of these hosts, and to no others; how many were missing."""
+        """Set up forwarding entries, routes and policy rules for exactly these hosts. Return the number that were missing."""
         index = self.index(DEVICE)
         for name, value in _SETTINGS.items():
             path = Path("/proc/sys/net/ipv4", name)
@@ -69,14 +70,14 @@ class Routes(Forwarding):
         return missing
 
     def clear(self) -> None:
-        """Remove the device and all that leads to it."""
+        """Delete the mesh device and its policy rules."""
         for mark in self._marks():
             with suppress(FileNotFoundError):
                 self.delete_mark_rule(mark, _PRIORITY)
         self.delete(DEVICE)
 
     def _marks(self) -> set[int]:
-        """Those for which there is a rule of ours."""
+        """Return the firewall marks of our policy rules."""
         return {mark for mark in self.mark_rules() if mark >> 24 == mark_of("0.0.0.0") >> 24}
 
 

@@ -1,8 +1,8 @@
-"""Who gets a connection that comes in at a published port, and how its answers find back, as nftables text. Pure.
+"""nftables rules of the routing mesh, as text. No I/O.
 
-A connection is led on once at most: what comes from another host goes to a task of this one. Its mark names the other host, so
-its answers leave by the way that it came, and the task sees the client itself. Only clients whose address means something
-else to the other host, or is its own, get this host's.
+A connection is forwarded at most once: traffic from another host always goes to a local task. The connection's mark records the
+other host, so replies return the same way and the task sees the client's address. A client is masqueraded only if its address
+is local to this host or belongs to the target host.
 """
 
 from __future__ import annotations
@@ -18,26 +18,28 @@ DEVICE = "stackd-mesh"
 TABLE = "ip stackd_mesh"
 
 MOST_CHOICES = 128
-"""Among how many a connection is drawn; with more tasks than that each host gets its part of them."""
+"""Maximum number of entries for the random choice of a host. With more tasks, each host gets a proportional share."""
 
 _MARKS = 0x53000000
-"""The marks that are ours: these eight bits, and the last three bytes of the other host's address."""
+"""Prefix of our firewall marks. The low three bytes are taken from the other host's address."""
 
 _Port = tuple[str, int]
 
 
 def mark_of(host: str) -> int:
-    """What marks the connections between this host and another one. It is also the number of the route there."""
+    """Return the firewall mark for connections to and from another host. It is also the ID of the routing table for that
+    host.
+    """
     return _MARKS | int(IPv4Address(host)) & 0xFFFFFF
 
 
 def zone_of(host: str) -> int:
-    """The zone of connections that come from another host."""
+    """Return the conntrack zone for connections that arrive from another host."""
     return int(IPv4Address(host)) & 0xFFFF
 
 
 def zone_trial() -> str:
-    """What a kernel without zones refuses. It changes nothing."""
+    """Return a ruleset that changes nothing, but fails if the kernel lacks conntrack zones."""
     trial = f"{TABLE}_trial"
     return f"""\
 table {trial} {{
@@ -51,7 +53,7 @@ delete table {trial}
 
 
 def table(hosts: Collection[str], entrances: Sequence[Entrance], here: str, *, has_zones: bool = True) -> str:
-    """The whole table; replaces one that exists."""
+    """Return the ruleset that replaces the whole routing mesh table."""
     led_on = _doors(hosts, entrances, here)
     ways = "".join(_way(host) for host in hosts)
     doors = "".join(led_on.values())
@@ -105,7 +107,10 @@ table {TABLE} {{
 
 
 def change(hosts: Collection[str], before: Sequence[Entrance], after: Sequence[Entrance], here: str) -> str:
-    """From one loaded table to another with the same hosts. While a whole table is replaced, a packet can slip past both."""
+    """Return the ruleset that changes the ports of a loaded table with the same hosts.
+
+    Replacing the whole table could let a packet miss both the old and the new rules.
+    """
     old, new = _doors(hosts, before, here), _doors(hosts, after, here)
     text = ""
     for port in old:
@@ -121,7 +126,7 @@ def change(hosts: Collection[str], before: Sequence[Entrance], after: Sequence[E
 
 
 def drop_table() -> str:
-    """Remove everything, also if there is nothing."""
+    """Return the ruleset that deletes the routing mesh table, whether or not it exists."""
     return f"add table {TABLE}\ndelete table {TABLE}\n"
 
 
@@ -131,13 +136,13 @@ def _way(host: str) -> str:
 
 
 def _doors(hosts: Collection[str], entrances: Sequence[Entrance], here: str) -> dict[_Port, str]:
-    """The chains of the ports that lead to other hosts, too."""
+    """Return the chains of the ports that have tasks on other hosts."""
     led_on = (one for one in entrances if any(share.host != here for share in one.shares))
     return {(one.protocol, one.number): _door(one, here, hosts) for one in led_on}
 
 
 def _door(entrance: Entrance, here: str, hosts: Collection[str]) -> str:
-    """The rule without a map takes packets that meet a change of the chain, as in `ports.lead`."""
+    """Return the chain of a mesh port. Its last rule catches packets that are in the chain while it is replaced."""
     verdicts = [
         "accept" if share.host == here else f"goto {_to(share.host)}"
         for share in _scaled([one for one in entrance.shares if one.host == here or one.host in hosts])

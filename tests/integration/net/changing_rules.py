@@ -1,7 +1,7 @@
-"""A program for a network namespace of its own: packets are sent all the time while the rules that balance them change.
+"""Sends packets continuously while load balancing rules change. Runs in its own network namespace.
 
-Each packet is counted and dropped before it leaves, so the next one is the first of a connection again. Prints for each kind of
-rules how many packets were led to a task and how many were not.
+Each packet is counted and dropped before it leaves, so the next one starts a new connection. For each kind of rule, prints how
+many packets were forwarded to a task and how many were missed.
 """
 
 from __future__ import annotations
@@ -41,7 +41,7 @@ table ip counting {
 """
 
 Change = Callable[[tuple[str, ...], tuple[str, ...]], object]
-"""From some tasks to others."""
+"""A function that switches the rules from one set of backends to another."""
 
 
 @contextlib.contextmanager
@@ -78,7 +78,7 @@ def port_of_the_mesh(nft: Nft) -> Iterator[tuple[str, Change]]:
 def send(address: str, over: threading.Event) -> None:
     with socket.socket(type=socket.SOCK_DGRAM) as client:
         while not over.is_set():
-            with contextlib.suppress(PermissionError):  # it was dropped
+            with contextlib.suppress(PermissionError):  # the counting rule dropped the packet
                 client.sendto(b"", (address, PORT))
 
 

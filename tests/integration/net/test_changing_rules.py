@@ -1,4 +1,4 @@
-"""Rules that balance connections change while packets pass them."""
+"""Updates of nftables load balancing rules while packets pass through them."""
 
 from __future__ import annotations
 
@@ -21,21 +21,21 @@ def alone(*command: str | Path, said: str = "") -> str:
     return done.stdout
 
 
-def test_no_packet_slips_past_rules_at_the_moment_when_they_change() -> None:
-    """With a map as a chain's only rule, up to twenty packets slip past in this time."""
+def test_no_packet_misses_the_load_balancing_rules_while_they_are_updated() -> None:
+    """If a map lookup were a chain's only rule, up to twenty packets would be missed in this time."""
     found = json.loads(alone(sys.executable, Path(__file__).with_name("changing_rules.py"), "3"))
     assert {kind: counts["missed"] for kind, counts in found.items()} == dict.fromkeys(found, 0)
     assert [counts["led"] > 0 for counts in found.values()] == [True] * 3
 
 
-def test_a_changed_table_of_the_mesh_is_the_same_as_a_new_one() -> None:
+def test_incremental_routing_mesh_update_gives_the_same_table_as_a_full_reload() -> None:
     here, other, third = "192.0.2.1", "192.0.2.2", "192.0.2.3"
 
     def port(number: int, *hosts: str) -> Entrance:
         return Entrance(protocol="tcp", number=number, service="web", shares=tuple(Share(host=one, tasks=1) for one in hosts))
 
     def listed(*texts: str) -> list[str]:
-        """Chains are listed in the order in which they were made."""
+        """Load the rulesets and return the table's chains, sorted because nft lists them in creation order."""
         script = "".join(f"nft -f - <<'END'\n{text}END\n" for text in texts) + f"nft list table {rules.TABLE}\n"
         return sorted(part.strip() for part in alone("sh", "-e", said=script).removesuffix("}\n").split("\n\n"))
 

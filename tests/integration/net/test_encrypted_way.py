@@ -1,4 +1,4 @@
-"""Nobody between two hosts reads what an encrypted network carries, and connections outlive the hosts' keys."""
+"""Encrypted overlay networks: no plaintext crosses the wire, and connections survive a WireGuard key rotation."""
 
 from __future__ import annotations
 
@@ -59,7 +59,7 @@ print(read, *ports)
 """
 
 LOSE_A_HANDSHAKE = "add rule inet cut input udp dport 2378 @th,64,8 1 quota until 200 bytes counter drop"
-"""The next packet that begins one, of 176 bytes. If both hosts lose one, it is as if the two had crossed."""
+"""Drops the next handshake initiation (176 bytes). Dropping one on each host simulates two handshakes that collide."""
 
 
 @pytest.fixture
@@ -72,7 +72,9 @@ def key_in(words: list[str], prefix: str) -> str:
     return next((word.removeprefix(prefix) for word in words if word.startswith(prefix)), "")
 
 
-def test_tasks_reach_each_other_and_nothing_is_to_be_read_on_the_wire(hosts: list[Host], tmp_path: Path) -> None:
+def test_encrypted_network_sends_no_plaintext_and_keeps_connections_through_a_key_rotation(
+    hosts: list[Host], tmp_path: Path
+) -> None:
     running: list[subprocess.Popen[str]] = []
 
     def run(*command: str) -> subprocess.Popen[str]:
@@ -84,7 +86,7 @@ def test_tasks_reach_each_other_and_nothing_is_to_be_read_on_the_wire(hosts: lis
         return process.stdout.readline()
 
     def tell(keys: list[str], coming: list[str], key_round: int) -> list[list[str]]:
-        """All hosts hear of these keys; what they say then."""
+        """Send these keys to all hosts, and return the feature flags that each host then reports."""
         peers = [(host.address, *both) for host, *both in zip(hosts, keys, coming, strict=True)]
         for process in wired:
             assert process.stdin is not None
@@ -108,7 +110,7 @@ def test_tasks_reach_each_other_and_nothing_is_to_be_read_on_the_wire(hosts: lis
         client = run(*inside[0], CLIENT)
         assert said(client) == "connected\n"
 
-        # New keys are asked for: each host makes one, is ready for that of the other, and changes over.
+        # Request a rotation: each host generates a key, reports that it is ready for the other's, and switches over.
         coming = [key_in(words, NEXT) for words in tell(keys, ["", ""], 1)]
         assert all(coming)
         assert not {*coming} & {*keys}
@@ -120,7 +122,7 @@ def test_tasks_reach_each_other_and_nothing_is_to_be_read_on_the_wire(hosts: lis
         assert [key_in(words, KEY) for words in changed] == coming
         assert [key_in(words, ROUND) for words in changed] == ["1", "1"]
         assert not any(key_in(words, NEXT) or key_in(words, READY) for words in changed)
-        # The connection goes on, under the new keys: it ends when so much more has come.
+        # The connection continues with the new keys. The client exits after receiving another 100 kB.
         total, longest = client.communicate("\n", timeout=60)[0].split()
         print(f"{total} bytes, longest silence {float(longest):.3f} s")
         assert float(longest) < 4.8, "WireGuard alone takes five seconds for another handshake"
@@ -131,7 +133,7 @@ def test_tasks_reach_each_other_and_nothing_is_to_be_read_on_the_wire(hosts: lis
     finally:
         for process in running[: len(hosts)]:
             with contextlib.suppress(subprocess.TimeoutExpired):
-                process.communicate(timeout=20)  # a host ends wireguard-go when its input ends
+                process.communicate(timeout=20)  # a host stops wireguard-go when its stdin closes
         for process in running:
             process.kill()
             process.wait()

@@ -1,4 +1,4 @@
-"""libnftables works in a process that has thousands of files open."""
+"""libnftables in a process with thousands of open files."""
 
 from __future__ import annotations
 
@@ -32,8 +32,8 @@ while type(open_nft()).__name__ != "_Library":  # it is closed in the background
 """
 
 
-def test_rules_are_changed_in_a_process_with_thousands_of_descriptors() -> None:
-    """Without the room that is kept for it, the library ends the process."""
+def test_libnftables_works_in_a_process_with_over_1024_open_descriptors() -> None:
+    """Without reserved low descriptors, libnftables aborts the process."""
     command = ["unshare", "--net", sys.executable, "-c", SCRIPT]
     done = subprocess.run(command, capture_output=True, text=True, check=False, env={**os.environ, "KEPT": str(KEPT)})
     assert (done.returncode, done.stdout) == (0, "_Library _Command a b inet inet table table\n"), done.stderr

@@ -1,4 +1,4 @@
-"""A published port answers on every host, whichever has the tasks; namespaces are the hosts."""
+"""The routing mesh: a published port works on every host, wherever its tasks run. Network namespaces act as hosts."""
 
 from __future__ import annotations
 
@@ -74,7 +74,7 @@ print(client.recv(99).decode(), end="", flush=True)
 
 
 class Ground:
-    """Four hosts, of which the last isn't in the cluster."""
+    """Four test hosts. The last one is an external client outside the cluster."""
 
     def __init__(self, network: Network, directory: Path) -> None:
         self.hosts = network.hosts
@@ -83,7 +83,7 @@ class Ground:
         self.meshes: list[subprocess.Popen[str]] = []
 
     def spawn(self, host: Host, *command: str) -> subprocess.Popen[str]:
-        """A program on a host that has said its first word."""
+        """Start a program on a host and wait for its first line of output."""
         process = subprocess.Popen([*host.enter, *command], stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True)
         self._processes.append(process)
         assert process.stdout is not None
@@ -94,7 +94,7 @@ class Ground:
         self.spawn(host, "python3", "-c", SERVER, name, str(port))
 
     def mesh(self, tasks: dict[int, int]) -> None:
-        """Have the first three lead port 8080 to this many tasks of each."""
+        """Start the routing mesh for port 8080 on the first three hosts. `tasks` gives the task count by host number."""
         for host in self.hosts[:3]:
             message = self.message(host, tasks)
             self.meshes.append(
@@ -119,7 +119,7 @@ class Ground:
         return mesh.stdout.readline().strip()
 
     def answers(self, client: int, address: str, times: int = 1) -> Counter[str]:
-        """Who answers there, and whom he sees."""
+        """Connect repeatedly, and count the responses. Each names the server and the client address that it saw."""
         return Counter(self.hosts[client].run("python3", "-c", CLIENT, address, str(times)).splitlines())
 
     def end(self) -> None:
@@ -143,39 +143,39 @@ def until(true: Callable[[], object], what: str, seconds: float = 60.0) -> None:
         time.sleep(0.05)
 
 
-def test_a_port_answers_on_every_host_and_the_task_sees_the_client(ground: Ground) -> None:
+def test_routing_mesh_serves_a_port_on_every_host_and_preserves_the_client_address(ground: Ground) -> None:
     one, two, three, outside = (host.address for host in ground.hosts)
     ground.serve(ground.hosts[1], "b")
     ground.serve(ground.hosts[2], "c")
     ground.mesh({1: 1, 2: 2})
     for entrance in (one, two, three):
-        found = ground.answers(3, entrance, 200)  # who answers is chosen at random
+        found = ground.answers(3, entrance, 200)  # the backend is chosen at random
         assert found.keys() == {f"b {outside}", f"c {outside}"}, found
         assert found[f"c {outside}"] > found[f"b {outside}"], found
 
-    # One that asks at several hosts from the same port, and keeps its connections.
+    # A client connects to several hosts from the same source port, and keeps the connections open.
     found = Counter(ground.hosts[3].run("python3", "-c", FROM_ONE_PORT, one, two, three).splitlines())
     assert found.keys() == {f"b {outside}", f"c {outside}"}, found
 
-    # Clients on the hosts themselves, also by way of another one.
+    # Clients on the cluster's hosts connect locally and through another host.
     for client, entrance in ((0, "127.0.0.1"), (0, one), (1, one), (2, one), (1, "127.0.0.1")):
         seen = ground.answers(client, entrance, 60)
         assert {text.split()[0] for text in seen} == {"b", "c"}, (client, entrance, seen)
 
-    # What somebody removes is back, and counted.
+    # Deleted rules are restored, and the repairs are counted.
     ground.hosts[0].run("nft", "delete", "table", "ip", "stackd_mesh")
     ground.hosts[0].run("ip", "rule", "delete", "priority", "2000")
-    until(lambda: ground.ask(0, "mended") == "2", "both are mended")
+    until(lambda: ground.ask(0, "mended") == "2", "both changes are repaired")
     assert ground.answers(3, one, 60).keys() == {f"b {outside}", f"c {outside}"}
 
-    # A task that has left gets nothing; without any the port is closed.
+    # A removed task gets no connections. Without any task, the port is closed.
     ground.tell(0, ground.message(ground.hosts[0], {2: 1}))
     until(lambda: ground.answers(3, one, 10).keys() == {f"c {outside}"}, "only c answers")
     ground.tell(0, ground.message(ground.hosts[0], {}))
-    until(lambda: ground.answers(3, one).keys() == {"ConnectionRefusedError"}, "nobody answers")
+    until(lambda: ground.answers(3, one).keys() == {"ConnectionRefusedError"}, "the port is closed")
 
 
-def test_a_port_on_which_the_host_itself_listens_stays_the_hosts(ground: Ground) -> None:
+def test_routing_mesh_does_not_take_over_a_port_that_a_host_process_listens_on(ground: Ground) -> None:
     outside = ground.hosts[3].address
     ground.serve(ground.hosts[0], "own")
     ground.serve(ground.hosts[1], "task")
@@ -183,15 +183,15 @@ def test_a_port_on_which_the_host_itself_listens_stays_the_hosts(ground: Ground)
     assert ground.answers(3, ground.hosts[0].address, 5).keys() == {f"own {outside}"}
     assert ground.answers(3, ground.hosts[2].address, 5).keys() == {f"task {outside}"}
     (told,) = json.loads(ground.ask(0, "clashes")).values()
-    assert told.startswith("port 8080/tcp of shop_web is taken here by python3, process ")
+    assert told.startswith("port 8080/tcp of shop_web is already in use on this node by python3, process ")
 
 
-def test_a_connection_goes_on_when_its_port_leads_nowhere_any_more(ground: Ground) -> None:
+def test_routing_mesh_keeps_an_open_connection_after_its_port_is_removed(ground: Ground) -> None:
     entrance = ground.hosts[0].address
     ground.spawn(ground.hosts[1], "python3", "-c", SLOW_SERVER)
     ground.mesh({1: 1})
     client = ground.spawn(ground.hosts[3], "python3", "-c", SLOW_CLIENT, entrance)
     for host in ground.hosts[:3]:
         ground.tell(host.number, ground.message(host, {}))
-    until(lambda: "tcp . 8080" not in ground.hosts[0].run("nft", "list", "ruleset"), "it leads nowhere")
+    until(lambda: "tcp . 8080" not in ground.hosts[0].run("nft", "list", "ruleset"), "the port is removed")
     assert client.communicate("last words\n", timeout=30)[0] == "last words\n"

@@ -1,4 +1,4 @@
-"""Names answered inside a network namespace, and questions for others passed on to resolvers of the test's own."""
+"""The embedded DNS server inside a network namespace, with forwarding to fake upstream resolvers."""
 
 from __future__ import annotations
 
@@ -51,7 +51,7 @@ def a_namespace() -> Iterator[str]:
 
 
 class Resolver(asyncio.DatagramProtocol):
-    """A resolver who knows 192.0.2.7 under every name, and over UDP says that there is more if he `cuts`."""
+    """A fake upstream that resolves every name to 192.0.2.7. With `truncates`, its UDP responses are truncated."""
 
     def __init__(self, *, cuts: bool = False, code: int = 0) -> None:
         self.cuts, self.code, self.asked = cuts, code, 0
@@ -97,7 +97,7 @@ Ask = Callable[..., Awaitable[dns.message.Message]]
 
 
 def serving(script: Callable[[Ask], Awaitable[None]], *servers: Server, alone: bool = False) -> None:
-    """Run `script` beside a name server for one namespace; it asks as the task there does."""
+    """Run `script` with a DNS server for a new namespace. The script gets a function that sends queries as the task would."""
 
     async def main() -> None:
         with a_namespace() as namespace:
@@ -122,7 +122,7 @@ def addresses(message: dns.message.Message) -> list[str]:
     return [str(item) for group in message.answer for item in group]
 
 
-def test_a_task_is_answered_over_udp_and_tcp() -> None:
+def test_dns_server_responds_over_udp_and_tcp() -> None:
     async def script(ask: Ask) -> None:
         assert addresses(await ask("web")) == addresses(await ask("web", tcp=True)) == ["10.0.0.9"]
         assert (await ask("tasks.web")).flags & dns.flags.TC
@@ -131,7 +131,7 @@ def test_a_task_is_answered_over_udp_and_tcp() -> None:
     serving(script)
 
 
-def test_new_sockets_take_the_place_of_older_ones() -> None:
+def test_dns_server_replaces_the_sockets_when_a_task_is_served_again() -> None:
     async def main() -> None:
         with a_namespace() as namespace:
             names = NameServer(lambda: ())
@@ -145,7 +145,7 @@ def test_new_sockets_take_the_place_of_older_ones() -> None:
     asyncio.run(main())
 
 
-def test_a_task_may_listen_on_port_53_itself() -> None:
+def test_dns_server_still_works_when_the_task_listens_on_port_53() -> None:
     async def script(ask: Ask) -> None:
         with inside(ask.namespace, lambda: socket.create_server(("0.0.0.0", 53))):
             assert addresses(await ask("web", tcp=True)) == ["10.0.0.9"]
@@ -153,7 +153,7 @@ def test_a_task_may_listen_on_port_53_itself() -> None:
     serving(script)
 
 
-def test_other_names_are_asked_for_elsewhere_each_time_from_another_port_with_another_id() -> None:
+def test_dns_server_forwards_each_query_with_a_new_source_port_and_id() -> None:
     async def main() -> None:
         resolver = Resolver()
 
@@ -164,12 +164,12 @@ def test_other_names_are_asked_for_elsewhere_each_time_from_another_port_with_an
 
         async with resolving(resolver) as server:
             await asyncio.to_thread(serving, script, server)
-        assert resolver.asked == len(resolver.clients) == len(resolver.ids) >= 5  # more if one was given up on a busy machine
+        assert resolver.asked == len(resolver.clients) == len(resolver.ids) >= 5  # a busy machine may cause retries
 
     asyncio.run(main())
 
 
-def test_what_is_too_long_for_udp_is_fetched_over_tcp_for_who_asks_so() -> None:
+def test_dns_server_retries_a_truncated_upstream_response_over_tcp_for_tcp_clients() -> None:
     async def main() -> None:
         async def script(ask: Ask) -> None:
             assert (await ask("a.example")).flags & dns.flags.TC
@@ -181,7 +181,7 @@ def test_what_is_too_long_for_udp_is_fetched_over_tcp_for_who_asks_so() -> None:
     asyncio.run(main())
 
 
-def test_the_next_resolver_is_asked_if_one_is_away_or_refuses() -> None:
+def test_dns_server_tries_the_next_upstream_when_one_is_down_or_refuses() -> None:
     async def main() -> None:
         async def script(ask: Ask) -> None:
             assert addresses(await ask("a.example")) == ["192.0.2.7"]
@@ -192,7 +192,7 @@ def test_the_next_resolver_is_asked_if_one_is_away_or_refuses() -> None:
     asyncio.run(main())
 
 
-def test_a_task_hears_soon_that_nobody_answers(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_dns_server_returns_servfail_when_the_upstream_times_out(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(upstream_module, "TRY_SECONDS", 0.2)
     with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as silent:
         silent.bind(("127.0.0.1", 0))
@@ -204,7 +204,7 @@ def test_a_task_hears_soon_that_nobody_answers(monkeypatch: pytest.MonkeyPatch) 
         serving(script, silent.getsockname())
 
 
-def test_a_task_without_a_way_out_gets_no_names_of_others() -> None:
+def test_dns_server_returns_servfail_for_external_names_when_forwarding_is_disabled() -> None:
     async def script(ask: Ask) -> None:
         assert (await ask("a.example")).rcode() == dns.rcode.SERVFAIL
         assert (await ask("a.example", tcp=True)).rcode() == dns.rcode.SERVFAIL

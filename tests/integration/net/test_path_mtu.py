@@ -1,4 +1,4 @@
-"""Large answers arrive where the way between hosts takes smaller packets than its ends, and nobody says so."""
+"""Path MTU discovery on a path between hosts that silently drops large packets."""
 
 from __future__ import annotations
 
@@ -40,7 +40,7 @@ def network() -> Iterator[Network]:
         yield network
 
 
-def test_large_answers_arrive_over_a_narrow_way_and_follow_its_changes(network: Network, tmp_path: Path) -> None:
+def test_overlay_mtu_adapts_to_a_smaller_path_mtu_and_to_later_changes(network: Network, tmp_path: Path) -> None:
     running: list[subprocess.Popen[str]] = []
 
     def run(*command: str) -> subprocess.Popen[str]:
@@ -52,13 +52,13 @@ def test_large_answers_arrive_over_a_narrow_way_and_follow_its_changes(network: 
         return process.stdout.readline()
 
     def sizes() -> list[int]:
-        """The largest packets that the tasks send."""
+        """Return the MTU of each task's overlay interface."""
         link = [subprocess.check_output([*task, "ip", "-o", "link", "show", "eth1"], text=True) for task in inside]
         return [int(text.split(" mtu ")[1].split()[0]) for text in link]
 
     network.narrow(network.hosts[1], 1400)
     for host in network.hosts:
-        host.run("ip", "link", "set", "eth0", "gso_max_segs", "1")  # as on a wire: no packet is many
+        host.run("ip", "link", "set", "eth0", "gso_max_segs", "1")  # disable segmentation offload, as on a physical link
     try:
         wired = [
             run(*host.enter, sys.executable, wired_host.__file__, str(tmp_path / host.namespace), str(host.number + 1))
@@ -91,12 +91,12 @@ def test_large_answers_arrive_over_a_narrow_way_and_follow_its_changes(network: 
             process.wait()
 
 
-def test_hosts_of_either_ip_version_answer() -> None:
+def test_path_mtu_probe_works_over_ipv4_and_ipv6() -> None:
     assert tried({"127.0.0.1": 1500, "::1": 1400}) == {"127.0.0.1": 1500, "::1": 1400}
 
 
-def test_an_answer_counts_that_has_come_while_the_host_was_busy() -> None:
-    """Else a narrow way is taken for a wide one until the kernel thinks otherwise of it."""
+def test_path_mtu_probe_counts_a_queued_reply_after_its_deadline() -> None:
+    """Otherwise a busy host would overestimate the path MTU until the kernel's own value changes."""
     echo = _Echo("127.0.0.1", 1500)
     echo.send([1400])
     deadline = time.monotonic() + 10

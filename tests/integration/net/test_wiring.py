@@ -1,4 +1,4 @@
-"""Networks of the cluster in the kernel: namespaces stand for tasks, and talk to each other."""
+"""The overlay reconciler against the real kernel. Network namespaces act as tasks and connect to each other."""
 
 from __future__ import annotations
 
@@ -48,7 +48,7 @@ for _ in range(int(sys.argv[2])):
 
 
 class Ground:
-    """Wirings on directories of their own, and processes in network namespaces of their own for tasks."""
+    """Creates overlay reconcilers in separate data directories, and processes in new network namespaces as tasks."""
 
     def __init__(self, directory: Path) -> None:
         self._directory = directory
@@ -64,7 +64,7 @@ class Ground:
         return made
 
     def place(self, name: str = "one") -> Path:
-        """Where the namespaces of a wiring's networks are."""
+        """Return the directory that holds a reconciler's network namespaces."""
         return kernel.Kernel(self._directory / name).place
 
     def spawn(self, *command: str) -> subprocess.Popen[str]:
@@ -73,7 +73,7 @@ class Ground:
         return process
 
     def member(self, name: str, **addresses: str) -> tuple[Member, str]:
-        """A task with an address on each of these networks, and the file of its namespace."""
+        """Start a task with the given address on each network. Return it with the path of its namespace."""
         process = self.spawn("unshare", "--net", "sh", "-c", "ip link set lo up; echo ready; exec sleep 600")
         assert process.stdout is not None
         process.stdout.readline()
@@ -87,7 +87,7 @@ class Ground:
         return subprocess.run(entered, capture_output=True, text=True, check=True).stdout
 
     def run(self, task: str, script: str, *arguments: str, wait: bool = True) -> subprocess.Popen[str]:
-        """A Python script inside of a task; with `wait` its first word has been said."""
+        """Run a Python script in a task's namespace. With `wait`, wait for its first line of output."""
         pid = str(self.tasks[TaskId(task)].pid)
         process = self.spawn("nsenter", "--net", "--target", pid, "python3", "-c", script, *arguments)
         assert process.stdout is not None
@@ -99,7 +99,7 @@ class Ground:
         self.run(task, SERVER, address, task)
 
     def ask(self, task: str, address: str, times: int = 1) -> list[str]:
-        """Who answers there."""
+        """Connect from a task to `address`, and return the name of the server, or the error, for each attempt."""
         return self.inside(task, "python3", "-c", CLIENT, address, str(times)).split()
 
     def end(self) -> None:
@@ -126,7 +126,7 @@ def v6_of(v4: str) -> str:
 
 
 def a_service(virtual: str, **members: str) -> NodeNetworks:
-    """The service "web" on the network "front"."""
+    """Return an update with the service "web" on the network "front"."""
     tasks = tuple(
         intent.Member(task_id=TaskId(name), node_id=NodeId("node"), slot=1, v4=v4, v6=v6_of(v4)) for name, v4 in members.items()
     )
@@ -141,7 +141,7 @@ def until(true: Callable[[], object], what: str, seconds: float = 60.0) -> None:
         time.sleep(0.02)
 
 
-def test_tasks_of_a_network_reach_each_other_and_nobody_else(ground: Ground) -> None:
+def test_overlay_connects_only_tasks_that_share_a_network(ground: Ground) -> None:
     wiring = ground.wiring()
     wiring.open([])
     wiring.attach(*ground.member("a", front="10.9.0.2"))
@@ -155,7 +155,7 @@ def test_tasks_of_a_network_reach_each_other_and_nobody_else(ground: Ground) -> 
     assert ground.ask("a", "10.8.0.4") == ["OSError"]  # no route
 
 
-def test_the_same_subnet_may_be_there_twice(ground: Ground) -> None:
+def test_overlay_networks_of_two_daemons_can_use_the_same_subnet(ground: Ground) -> None:
     for name in ("one", "two"):
         wiring = ground.wiring(name)
         wiring.open([])
@@ -166,7 +166,7 @@ def test_the_same_subnet_may_be_there_twice(ground: Ground) -> None:
     assert ground.ask("two1", "10.9.0.3") == ["two2"]
 
 
-def test_a_virtual_address_leads_to_the_tasks_that_serve(ground: Ground) -> None:
+def test_virtual_ip_balances_connections_evenly_across_serving_tasks(ground: Ground) -> None:
     wiring = ground.wiring()
     wiring.open([])
     wiring.heed(a_service("10.9.0.100", a="10.9.0.2", b="10.9.0.3", c="10.9.0.5"))
@@ -184,13 +184,13 @@ def test_a_virtual_address_leads_to_the_tasks_that_serve(ground: Ground) -> None
     assert sum(counts) == 300
     assert sum((count - 100) ** 2 / 100 for count in counts) < 27.6, (
         counts
-    )  # chi-square: one in a million is as uneven by chance
-    assert set(ground.ask("a", "10.9.0.100", 40)) == {"a", "b", "c"}  # also itself
+    )  # chi-square test with a one-in-a-million chance of a false failure
+    assert set(ground.ask("a", "10.9.0.100", 40)) == {"a", "b", "c"}  # a task can also reach itself
     wiring.serve(TaskId("a"), serves=False)
     assert set(ground.ask("client", "10.9.0.100", 40)) == {"b", "c"}
 
 
-def test_messages_make_the_same_rules_as_text(ground: Ground) -> None:
+def test_load_balancer_netlink_batch_creates_the_same_rules_as_the_text_form(ground: Ground) -> None:
     _, namespace = ground.member("a")
     endpoint, vigil = Endpoint(namespace), namespaces.inside(namespace, Vigil)
 
@@ -215,7 +215,7 @@ def test_messages_make_the_same_rules_as_text(ground: Ground) -> None:
     endpoint.balance({})
     with pytest.raises(FileNotFoundError):
         vigil.load(moves(behind(3), behind(2)))
-    vigil.settle()  # reads the next answer: nothing is left of those before
+    vigil.settle()  # reads the next response, which shows that no earlier one is left
     vigil.close()
     endpoint.close()
 
@@ -241,7 +241,7 @@ for _ in sys.stdin:
 """
 
 
-def test_a_udp_client_is_led_to_another_task_when_its_own_is_gone(ground: Ground) -> None:
+def test_virtual_ip_moves_a_udp_client_to_another_task_when_its_backend_is_removed(ground: Ground) -> None:
     wiring = ground.wiring()
     wiring.open([])
     wiring.heed(a_service("10.9.0.100", a="10.9.0.2", b="10.9.0.3"))
@@ -261,7 +261,7 @@ def test_a_udp_client_is_led_to_another_task_when_its_own_is_gone(ground: Ground
     assert sorted(answers) == ["a", "b"]
 
 
-def test_what_somebody_deletes_comes_back_and_is_counted(ground: Ground) -> None:
+def test_overlay_reconciler_repairs_and_counts_external_changes(ground: Ground) -> None:
     wiring = ground.wiring()
     wiring.heed(a_service("10.9.0.100", b="10.9.0.3"))
     wiring.open([])
@@ -287,11 +287,11 @@ def test_what_somebody_deletes_comes_back_and_is_counted(ground: Ground) -> None
         before = wiring.mended
         ground.inside("a", *harm)
         until(lambda: wiring.mended > before, f"{' '.join(harm)} is noticed")  # noqa: B023
-        until(lambda: ground.ask("a", "10.9.0.100") == ["b"], f"{' '.join(harm)} is mended")
+        until(lambda: ground.ask("a", "10.9.0.100") == ["b"], f"{' '.join(harm)} is repaired")
         assert wiring.mended > number
 
 
-def test_it_comes_back_also_while_managers_say_something_new_all_the_time(ground: Ground) -> None:
+def test_overlay_reconciler_repairs_drift_while_updates_keep_arriving(ground: Ground) -> None:
     wiring, news = ground.wiring(), a_service("10.9.0.100", b="10.9.0.3")
     wiring.open([])
     wiring.attach(*ground.member("a", front="10.9.0.2"))
@@ -304,7 +304,7 @@ def test_it_comes_back_also_while_managers_say_something_new_all_the_time(ground
     speaker = threading.Thread(target=say)
     speaker.start()
     try:
-        with wiring._lock:  # or it may be back at once
+        with wiring._lock:  # keeps the reconciler from repairing it before the assertion
             ground.inside("a", "ip", "link", "delete", "eth1")
             assert wiring.differences() != []
         until(lambda: wiring.differences() == [], "the interface is back")
@@ -313,7 +313,9 @@ def test_it_comes_back_also_while_managers_say_something_new_all_the_time(ground
         speaker.join()
 
 
-def test_two_daemons_may_sweep_the_same_at_once(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_two_daemons_can_remove_the_same_orphaned_networks_concurrently(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setattr(kernel, "NAMESPACES", tmp_path)
     for network in ("front", "back"):
         namespaces.make(tmp_path / "one" / network)
@@ -322,7 +324,7 @@ def test_two_daemons_may_sweep_the_same_at_once(tmp_path: Path, monkeypatch: pyt
 
     def remove_late(path: Path) -> None:
         monkeypatch.setattr(namespaces, "remove", remove)
-        kernel.remove_orphans()  # the other one is quicker
+        kernel.remove_orphans()  # the other daemon finishes first
         remove(path)
 
     monkeypatch.setattr(namespaces, "remove", remove_late)
@@ -330,8 +332,8 @@ def test_two_daemons_may_sweep_the_same_at_once(tmp_path: Path, monkeypatch: pyt
     assert not list(tmp_path.iterdir())
 
 
-def test_a_look_that_had_to_wait_is_followed_by_the_next_one_soon(tmp_path: Path) -> None:
-    """As on a busy host, where it would be slow and rare."""
+def test_overlay_drift_check_interval_ignores_time_spent_waiting(tmp_path: Path) -> None:
+    """Otherwise drift checks would become rare on a busy host."""
     looks: list[float] = []
 
     def wait() -> tuple[str, ...]:
@@ -342,12 +344,12 @@ def test_a_look_that_had_to_wait_is_followed_by_the_next_one_soon(tmp_path: Path
     wiring = Wiring(tmp_path, mend_others=wait)
     wiring.open([])
     try:
-        until(lambda: len(looks) == 3, "it looks again", 30)
+        until(lambda: len(looks) == 3, "the next drift check runs", 30)
     finally:
         wiring.close()
 
 
-def test_a_new_daemon_takes_up_what_lives_and_sweeps_the_rest(ground: Ground) -> None:
+def test_restarted_overlay_reconciler_adopts_running_tasks_and_removes_unused_networks(ground: Ground) -> None:
     first = ground.wiring()
     first.heed(a_service("10.9.0.100", b="10.9.0.3"))
     first.open([])
@@ -356,7 +358,7 @@ def test_a_new_daemon_takes_up_what_lives_and_sweeps_the_rest(ground: Ground) ->
         first.attach(member, namespace)
     ground.serve("b", "0.0.0.0")
     first.serve(TaskId("b"), serves=True)
-    first.close()  # as a killed one leaves it
+    first.close()  # leaves the kernel state as a killed daemon would
     ground.tasks[TaskId("c")].kill()
     ground.tasks[TaskId("c")].wait()
     second = ground.wiring()

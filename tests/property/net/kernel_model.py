@@ -1,5 +1,6 @@
-"""Interfaces as the kernel keeps them, as far as plans are about them. Each operation is a row of steps, and a daemon
-may be killed after any of them."""
+"""A model of the kernel state that overlay plans act on. Each operation is a series of steps, and a daemon may die after any
+step.
+"""
 
 from __future__ import annotations
 
@@ -24,7 +25,7 @@ from stackd.net.overlay.plan import (
 
 @dataclass
 class Pair:
-    """Two interfaces that come and go together: a port of a network, and one inside of an endpoint."""
+    """A veth pair: a bridge port of a network, and an interface inside an endpoint."""
 
     network: NetworkId
     endpoint: str
@@ -37,7 +38,7 @@ class Pair:
 
 class KernelModel:
     def __init__(self) -> None:
-        self.bridges: dict[NetworkId, str] = {}  # "": a namespace without a bridge, "down", "up"
+        self.bridges: dict[NetworkId, str] = {}  # "" (namespace without a bridge), "down" or "up"
         self.pairs: list[Pair] = []
 
     def found(self) -> Found:

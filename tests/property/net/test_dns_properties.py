@@ -1,4 +1,6 @@
-"""Whatever arrives, the answer is one or there is none; dnspython is the judge. And a table doesn't depend on its history."""
+"""Properties of the DNS resolver, checked with dnspython: responses are always valid, and tables don't depend on update
+order.
+"""
 
 from __future__ import annotations
 
@@ -41,7 +43,7 @@ SERVICES = ("web", "db", "api")
 
 @st.composite
 def damaged(draw: st.DrawFn) -> bytes:
-    """A question that somebody has cut, lengthened or changed."""
+    """Generate a DNS query that is truncated, extended or corrupted."""
     edns = draw(st.sampled_from((-1, 0)))
     query = dns.message.make_query(draw(st.sampled_from(NAMES)), draw(st.integers(0, 300)), use_edns=edns)
     data = bytearray(query.to_wire())
@@ -55,7 +57,7 @@ def damaged(draw: st.DrawFn) -> bytes:
 @example(a_question("web")[:12], False)
 @example(a_question("web").replace(b"\x03web", b"\xc0\x0c\x03w"), False)
 @example(a_question("_x._tcp"), False)
-def test_whatever_arrives_is_answered_well_or_not_at_all(data: bytes, stream: bool) -> None:
+def test_dns_resolver_returns_a_valid_response_or_none_for_any_input(data: bytes, stream: bool) -> None:
     said = answer(data, VIEW, stream=stream)
     if said is None:
         said = failure(data)
@@ -76,7 +78,7 @@ def _room(data: bytes) -> int:
 
 
 @given(damaged())
-def test_a_question_that_others_understand_is_understood_alike(data: bytes) -> None:
+def test_dns_query_parser_agrees_with_dnspython(data: bytes) -> None:
     try:
         theirs = dns.message.from_wire(data)
     except (dns.exception.DNSException, ValueError):
@@ -96,7 +98,7 @@ def test_a_question_that_others_understand_is_understood_alike(data: bytes) -> N
         )
     )
 )
-def test_a_table_is_the_same_however_it_came_about(history: list[tuple[str, list[int], str]]) -> None:
+def test_dns_table_after_incremental_updates_equals_a_freshly_built_one(history: list[tuple[str, list[int], str]]) -> None:
     table, now = NetworkTable(), {}
     table.apply(a_network())
     for name, members, v4 in history:

@@ -1,4 +1,4 @@
-"""Tasks let each other in from the node's own network if, and only if, they have no other way on a network that they share."""
+"""Tasks may reach each other over the node-local bridge exactly if one of them has no address on a network that they share."""
 
 from __future__ import annotations
 
@@ -14,7 +14,9 @@ NETWORKS = st.frozensets(st.sampled_from(("back", "front", "third")))
 
 
 @given(st.lists(st.tuples(NETWORKS, NETWORKS), max_size=5))
-def test_tasks_let_each_other_in_where_there_is_no_other_way(tasks: list[tuple[frozenset[str], frozenset[str]]]) -> None:
+def test_isolation_filter_allows_a_peer_only_if_their_shared_network_lacks_an_address(
+    tasks: list[tuple[frozenset[str], frozenset[str]]],
+) -> None:
     gates = {
         number: Gate(f"10.213.0.{number}", OWN, addressed | bare, bare)
         for number, (addressed, bare) in enumerate(tasks, start=2)

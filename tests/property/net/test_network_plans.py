@@ -1,4 +1,4 @@
-"""Plans bring any kernel to what is wanted: whatever was there, whoever changed it, wherever a daemon was killed."""
+"""Overlay plans converge from any kernel state, including after external changes and after a crash at any step."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ ENDPOINTS, NETWORKS = ("one", "two", "three"), tuple(map(NetworkId, ("back", "fr
 
 @st.composite
 def wishes(draw: st.DrawFn) -> list[Plug]:
-    """Each endpoint on some networks, with one address or two, always the same: what a task was given doesn't change."""
+    """Generate veths for each endpoint on a random set of networks. Addresses are fixed, as they are for a real task."""
     plugs = []
     for number, endpoint in enumerate(ENDPOINTS, start=2):
         for at in sorted(draw(st.sets(st.sampled_from(range(len(NETWORKS)))))):
@@ -28,7 +28,7 @@ def wishes(draw: st.DrawFn) -> list[Plug]:
 
 
 def carry_out(kernel: KernelModel, plugs: list[Plug], steps: int = 1_000) -> None:
-    """Follow a plan for so many steps."""
+    """Apply the plan to the kernel model, stopping after `steps` steps."""
     for operation in plan(plugs, kernel.found()):
         for step in kernel.steps(operation):
             if not steps:
@@ -38,7 +38,7 @@ def carry_out(kernel: KernelModel, plugs: list[Plug], steps: int = 1_000) -> Non
 
 
 def damage(kernel: KernelModel, dice: random.Random) -> None:
-    """What somebody may do by hand."""
+    """Make random changes to the kernel model, as an administrator might by hand."""
     for pair in kernel.pairs:
         match dice.randrange(8):
             case 0:
@@ -61,7 +61,7 @@ def damage(kernel: KernelModel, dice: random.Random) -> None:
 
 
 @given(st.lists(wishes(), min_size=1, max_size=3), st.integers(0, 30), st.integers(0, 1 << 32))
-def test_a_plan_mends_whatever_there_is_also_after_a_crash(wanted: list[list[Plug]], steps: int, seed: int) -> None:
+def test_overlay_plan_converges_after_crashes_and_external_changes(wanted: list[list[Plug]], steps: int, seed: int) -> None:
     kernel = KernelModel()
     for plugs in wanted:
         carry_out(kernel, plugs, steps)
@@ -76,14 +76,14 @@ def test_a_plan_mends_whatever_there_is_also_after_a_crash(wanted: list[list[Plu
 
 
 @given(wishes(), st.integers(0, 1 << 32))
-def test_a_plan_has_nothing_that_could_be_left_out(plugs: list[Plug], seed: int) -> None:
+def test_overlay_plan_contains_no_unnecessary_operation(plugs: list[Plug], seed: int) -> None:
     kernel = KernelModel()
     carry_out(kernel, plugs)
     damage(kernel, random.Random(seed))
     operations = plan(plugs, kernel.found())
     for left_out in operations:
         other = copy.deepcopy(kernel)
-        with suppress(LookupError):  # what builds on it
+        with suppress(LookupError):  # later operations may depend on the omitted one
             for operation in operations:
                 for step in other.steps(operation) if operation is not left_out else ():
                     step()
@@ -91,7 +91,7 @@ def test_a_plan_has_nothing_that_could_be_left_out(plugs: list[Plug], seed: int)
 
 
 @given(wishes().filter(bool), st.data())
-def test_what_is_whole_is_left_alone(plugs: list[Plug], data: st.DataObject) -> None:
+def test_overlay_plan_touches_only_the_damaged_interface(plugs: list[Plug], data: st.DataObject) -> None:
     kernel = KernelModel()
     carry_out(kernel, plugs)
     hurt = data.draw(st.sampled_from(kernel.pairs))

@@ -1,4 +1,4 @@
-"""Networks with services, and questions about them, for the tests of names."""
+"""Builders of networks, services and queries for DNS tests."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ def a_member(service: str, slot: int, v4: str = "", *, v6: str = "", balanced: b
 def a_service(
     stack: str, name: str, *members: Member | str, v4: str = "", v6: str = "", aliases: tuple[str, ...] = ()
 ) -> NetworkService:
-    """`web` of `shop` is `shop_web`. Members may be given by their addresses alone."""
+    """Build the service `<stack>_<name>`. A member may be given as just its address."""
     given = enumerate(members, start=1)
     return NetworkService(
         id=ServiceId(f"{stack}-{name}"),

@@ -1,5 +1,7 @@
-"""A host's part in the mesh of published ports, without a daemon: `mesh_host.py DIRECTORY MESSAGE`, the message as JSON. Says a
-line when the kernel is as wanted, and lets go when its input ends."""
+"""Runs the routing mesh of one host without a daemon: `mesh_host.py DIRECTORY MESSAGE`, where MESSAGE is JSON.
+
+Prints a line once the rules are loaded, and exits when stdin closes.
+"""
 
 from __future__ import annotations
 
@@ -15,7 +17,7 @@ from stackd.net.routing_mesh.reconciler import Mesh
 
 
 def entrances_of(text: str) -> NodeEntrances:
-    """`{"here": HOST, "hosts": [...], "ports": {"8080": {HOST: TASKS}}}`."""
+    """Parse a mesh update of the form `{"here": HOST, "hosts": [...], "ports": {"8080": {HOST: TASKS}}}`."""
     said = msgspec.json.decode(text)
     return NodeEntrances(
         here=said["here"],

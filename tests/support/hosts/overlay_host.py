@@ -1,8 +1,8 @@
-"""A host with one task on a network, without a daemon: `wired_host.py DIRECTORY NUMBER`.
+"""Runs one host with one task on an overlay network, without a daemon: `overlay_host.py DIRECTORY NUMBER`.
 
-Says the task's process, and what managers have to know of its keys. Each line that it reads are all hosts, as JSON: address,
-key, next key, and how often they were asked for new ones; without keys the network isn't encrypted. It says its words again
-once the kernel is as wanted, and ends with its input.
+Prints the task's PID and the host's WireGuard feature flags. Each input line is JSON: the address, key and next key of every
+host, and the rotation number. Without keys, the network isn't encrypted. Prints the flags again after applying each line, and
+exits when stdin closes.
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ FRONT = NetworkId("front")
 
 
 def told(number: int, hosts: list[tuple[str, str, str]], key_round: int) -> NodeNetworks:
-    """Task N is on the Nth host."""
+    """Build the network update for host `number`. Task N runs on host N."""
     members = tuple(
         Member(
             task_id=TaskId(f"t{at}"),
@@ -55,7 +55,7 @@ def main(directory: Path, number: int) -> None:
 
 
 def wire(directory: Path, number: int, task: int) -> None:
-    """Until our input ends. `task` is a process in the task's network namespace."""
+    """Apply updates from stdin until it closes. `task` is the PID of a process in the task's network namespace."""
     networks = Wiring(directory)
     networks.open([])
     print(task, *networks.key_words, flush=True)

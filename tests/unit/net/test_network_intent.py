@@ -1,4 +1,4 @@
-"""What a node knows of its networks after message upon message."""
+"""Merging of network updates into a node's desired state."""
 
 from __future__ import annotations
 
@@ -17,13 +17,13 @@ def a_service(name: str, v4: str = "") -> NetworkService:
     return NetworkService(id=ServiceId(name), name=name, stack="shop", v4=v4)
 
 
-def test_a_complete_message_replaces_all_that_was_known() -> None:
+def test_complete_network_update_replaces_the_known_state() -> None:
     known = {BACK: a_network(BACK)}
     after = known_after(known, NodeNetworks(generation=2, complete=True, networks=(a_network(FRONT),)))
     assert after == {FRONT: a_network(FRONT)}
 
 
-def test_a_change_touches_the_services_that_it_names() -> None:
+def test_partial_network_update_changes_only_the_listed_services() -> None:
     known = {FRONT: a_network(FRONT, a_service("api"), a_service("db"), a_service("web")), BACK: a_network(BACK)}
     news = a_network(FRONT, a_service("web", "10.0.0.9"), a_service("cache"), complete=False, gone="db")
     after = known_after(known, NodeNetworks(generation=2, complete=False, networks=(news,), dropped=(BACK,)))

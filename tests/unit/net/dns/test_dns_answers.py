@@ -1,4 +1,4 @@
-"""What a task hears when it asks for a name. dnspython reads the answers."""
+"""The DNS resolver's responses to a task's queries, parsed with dnspython."""
 
 from __future__ import annotations
 
@@ -18,78 +18,78 @@ DB = a_service("shop", "db", "10.0.1.2", "10.0.1.3", "10.0.1.4", aliases=("Postg
 
 
 def asked(name: str, kind: int = A, *networks: NetworkTable, stack: str = "shop") -> dns.message.Message | None:
-    """The answer that a task of `stack` gets; None if others are to be asked."""
+    """Return the response that a task of `stack` gets, or None if the query would be forwarded."""
     said = answer(a_question(name, kind), TaskView(stack, networks or (a_table(WEB, DB),)))
     return None if said is None else dns.message.from_wire(said)
 
 
 def found(name: str, kind: int = A, *networks: NetworkTable, stack: str = "shop") -> list[str] | None:
-    """The data of all answers, sorted; None if others are to be asked."""
+    """Return the sorted data of the answer records, or None if the query would be forwarded."""
     message = asked(name, kind, *networks, stack=stack)
     return None if message is None else sorted(str(item) for group in message.answer for item in group)
 
 
 @pytest.mark.parametrize("name", ["web", "shop_web", "WEB", "web.front", "shop_web.front"])
-def test_a_service_is_its_virtual_address(name: str) -> None:
+def test_service_name_resolves_to_its_virtual_ip(name: str) -> None:
     assert found(name) == ["10.0.0.9"]
 
 
 @pytest.mark.parametrize("name", ["tasks.web", "tasks.shop_web", "tasks.web.front"])
-def test_tasks_are_all_of_them(name: str) -> None:
+def test_name_with_tasks_prefix_resolves_to_all_task_addresses(name: str) -> None:
     assert found(name) == ["10.0.0.2", "10.0.0.3"]
 
 
 @pytest.mark.parametrize("name", ["db", "shop_db", "postgres", "tasks.db", "tasks.postgres"])
-def test_a_service_without_virtual_address_is_its_tasks(name: str) -> None:
+def test_service_without_a_virtual_ip_resolves_to_its_task_addresses(name: str) -> None:
     assert found(name) == ["10.0.1.2", "10.0.1.3", "10.0.1.4"]
 
 
-def test_a_task_has_a_name_of_its_own_and_a_host_name() -> None:
+def test_task_resolves_by_its_task_name_and_by_its_hostname() -> None:
     named = a_table(a_service("shop", "db", a_member("db", 1, "10.0.0.2", hostname="primary"), "10.0.0.3"))
     assert found(f"shop_db.1.{'db1'.ljust(25, '0')}", A, named) == ["10.0.0.2"]
     assert found("primary", A, named) == ["10.0.0.2"]
-    assert found("db2000000000", A, named) == ["10.0.0.3"]  # the beginning of its id, as Docker names hosts
+    assert found("db2000000000", A, named) == ["10.0.0.3"]  # the default hostname is the ID's prefix, as in Docker
 
 
-def test_tasks_that_share_a_host_name_are_all_found() -> None:
+def test_hostname_shared_by_several_tasks_resolves_to_all_of_them() -> None:
     members = [a_member("db", slot, f"10.0.0.{slot}", hostname="db-host") for slot in (2, 3)]
     assert found("db-host", A, a_table(a_service("shop", "db", *members))) == ["10.0.0.2", "10.0.0.3"]
 
 
-def test_a_task_that_takes_no_connections_is_found_by_its_own_name_only() -> None:
+def test_task_outside_load_balancing_resolves_only_by_its_own_name() -> None:
     table = a_table(a_service("shop", "db", a_member("db", 1, "10.0.0.2", balanced=False, hostname="new"), "10.0.0.3"))
     assert found("db", A, table) == found("tasks.db", A, table) == ["10.0.0.3"]
     assert found("new", A, table) == ["10.0.0.2"]
 
 
-def test_names_of_others_are_not_answered_here() -> None:
+def test_unknown_names_are_left_to_the_upstream_resolver() -> None:
     assert asked("example.org") is None
     assert asked("web.elsewhere") is None
     assert asked("ebserver.front") is None
 
 
 @pytest.mark.parametrize("kind", [AAAA, TXT, SRV, 65])
-def test_a_name_without_such_a_record_exists_nevertheless(kind: int) -> None:
+def test_known_name_without_the_requested_record_type_returns_an_empty_noerror_response(kind: int) -> None:
     message = asked("web", kind)
     assert message is not None
     assert (message.rcode(), message.answer) == (dns.rcode.NOERROR, [])
 
 
-def test_addresses_of_both_families() -> None:
+def test_aaaa_and_any_queries_return_ipv6_addresses() -> None:
     table = a_table(a_service("shop", "web", a_member("web", 1, "10.0.0.2", v6="fd00::2"), v4="10.0.0.9", v6="fd00::9"))
     assert found("web", AAAA, table) == ["fd00::9"]
     assert found("tasks.web", AAAA, table) == ["fd00::2"]
     assert found("web", ANY, table) == ["10.0.0.9", "fd00::9"]
 
 
-def test_a_service_none_of_whose_tasks_is_ready_has_no_address() -> None:
+def test_service_without_ready_tasks_resolves_to_no_address() -> None:
     assert found("db", A, a_table(a_service("shop", "db"))) == []
 
 
 # Stacks that share a network
 
 
-def test_a_name_of_the_own_stack_comes_before_that_of_another() -> None:
+def test_dns_prefers_the_service_of_the_querying_tasks_own_stack() -> None:
     shared = a_table(a_service("blog", "db", "10.0.0.2"), a_service("shop", "db", "10.0.0.3"))
     assert found("db", A, shared, stack="shop") == ["10.0.0.3"]
     assert found("db", A, shared, stack="blog") == ["10.0.0.2"]
@@ -97,24 +97,24 @@ def test_a_name_of_the_own_stack_comes_before_that_of_another() -> None:
     assert found("blog_db", A, shared, stack="shop") == ["10.0.0.2"]
 
 
-def test_the_own_stacks_name_counts_also_on_another_network_and_without_tasks() -> None:
+def test_dns_prefers_the_own_stacks_service_even_on_another_network_and_without_tasks() -> None:
     shared, own = a_table(a_service("blog", "db", "10.0.0.2")), a_table(a_service("shop", "db"), name="back")
     assert found("db", A, shared, own) == []
     assert found("db.front", A, shared, own) == ["10.0.0.2"]
 
 
-# Addresses
+# Reverse lookups
 
 
 @pytest.mark.parametrize(
     ("address", "name"),
     [("2.0.0.10", f"shop_web.1.{'web1'.ljust(25, '0')}.front."), ("9.0.0.10", "shop_web.front.")],
 )
-def test_an_address_has_its_owners_name(address: str, name: str) -> None:
+def test_ptr_query_returns_the_name_of_the_task_or_service(address: str, name: str) -> None:
     assert found(f"{address}.in-addr.arpa", PTR) == [name]
 
 
-def test_an_address_that_nobody_has_is_not_asked_for_elsewhere() -> None:
+def test_ptr_query_for_an_unassigned_overlay_address_returns_nxdomain() -> None:
     message = asked("77.0.0.10.in-addr.arpa", PTR)
     assert message is not None
     assert message.rcode() == dns.rcode.NXDOMAIN
@@ -122,16 +122,16 @@ def test_an_address_that_nobody_has_is_not_asked_for_elsewhere() -> None:
     assert asked("nonsense.in-addr.arpa", PTR) is None
 
 
-def test_an_ipv6_address_has_its_owners_name() -> None:
+def test_ptr_query_resolves_an_ipv6_address() -> None:
     table = a_table(a_service("shop", "web", a_member("web", 1, v6="fd00::2")))
     name = "2." + "0." * 29 + "d.f.ip6.arpa"
     assert found(name, PTR, table) == [f"shop_web.1.{'web1'.ljust(25, '0')}.front."]
 
 
-# Places
+# SRV records
 
 
-def test_a_place_is_the_port_that_was_asked_for_at_each_task() -> None:
+def test_srv_query_for_tasks_returns_the_requested_port_on_each_task() -> None:
     message = asked("_8080._tcp.tasks.web", SRV)
     assert message is not None
     places = sorted(str(item) for item in message.answer[0])
@@ -139,12 +139,12 @@ def test_a_place_is_the_port_that_was_asked_for_at_each_task() -> None:
     assert sorted(str(group[0]) for group in message.additional) == ["10.0.0.2", "10.0.0.3"]
 
 
-def test_a_place_of_a_service_is_its_virtual_address() -> None:
+def test_srv_query_for_a_service_points_to_its_virtual_ip() -> None:
     assert found("_8080._tcp.web", SRV) == ["0 0 8080 shop_web."]
     assert asked("_8080._tcp.example.org", SRV) is None
 
 
-def test_there_is_no_port_of_an_unknown_service() -> None:
+def test_srv_query_with_an_invalid_port_label_returns_nxdomain() -> None:
     for name in ("_nobody-knows-this._tcp.web", "_99999._tcp.web"):
         message = asked(name, SRV)
         assert message is not None
@@ -154,14 +154,14 @@ def test_there_is_no_port_of_an_unknown_service() -> None:
 # Order and size
 
 
-def test_tasks_come_first_equally_often() -> None:
+def test_dns_response_puts_each_task_first_equally_often() -> None:
     view = TaskView("shop", (a_table(DB),))
     firsts = Counter(answer(a_question("db"), view)[-33] for _ in range(3000))  # the last byte of the first address
     assert len(firsts) == 3
     assert min(firsts.values()) > 800
 
 
-def test_an_answer_that_is_too_long_says_so_and_is_whole_over_tcp() -> None:
+def test_large_dns_response_is_truncated_over_udp_and_complete_over_tcp() -> None:
     many = TaskView("shop", (a_table(a_service("shop", "db", *(f"10.0.1.{number}" for number in range(200)))),))
     said = answer(a_question("db"), many)
     short = dns.message.from_wire(said)
@@ -172,7 +172,7 @@ def test_an_answer_that_is_too_long_says_so_and_is_whole_over_tcp() -> None:
     assert len(whole.answer[0]) == 200
 
 
-def test_who_takes_longer_answers_gets_them() -> None:
+def test_edns_client_gets_a_udp_response_larger_than_512_bytes() -> None:
     many = TaskView("shop", (a_table(a_service("shop", "db", *(f"10.0.1.{number}" for number in range(70)))),))
     query = dns.message.make_query("db", "A", use_edns=0, payload=1232)
     said = dns.message.from_wire(answer(query.to_wire(), many))
@@ -180,7 +180,7 @@ def test_who_takes_longer_answers_gets_them() -> None:
     assert len(said.answer[0]) == 70
 
 
-def test_lifetimes_are_short() -> None:
+def test_dns_ttl_is_30_seconds_for_virtual_ips_and_1_second_for_tasks() -> None:
     lifetimes = {name: asked(name).answer[0].ttl for name in ("web", "tasks.web", "db")}
     assert lifetimes == {"web": 30, "tasks.web": 1, "db": 1}
 
@@ -188,7 +188,7 @@ def test_lifetimes_are_short() -> None:
 # Changes
 
 
-def test_a_changed_service_is_found_as_it_is_now() -> None:
+def test_dns_table_reflects_an_updated_or_removed_service() -> None:
     table = a_table(WEB, DB)
     table.put(a_service("shop", "db", "10.0.1.7"))
     assert found("db", A, table) == ["10.0.1.7"]
@@ -199,7 +199,7 @@ def test_a_changed_service_is_found_as_it_is_now() -> None:
     assert asked("db", A, table) is None
 
 
-def test_an_address_may_go_from_one_service_to_another() -> None:
+def test_ptr_record_follows_an_address_that_moves_between_services() -> None:
     table = a_table(a_service("shop", "a", "10.0.0.2"), a_service("shop", "b", "10.0.0.3"))
     table.apply(a_network(a_service("shop", "a", "10.0.0.3"), a_service("shop", "b", "10.0.0.2")))
     assert found("2.0.0.10.in-addr.arpa", PTR, table) == [f"shop_b.1.{'b1'.ljust(25, '0')}.front."]

@@ -1,4 +1,4 @@
-"""Who answers a task while there is no daemon. dnspython reads the answers."""
+"""The fallback DNS server, which serves a task while the daemon is down. dnspython parses the responses."""
 
 from __future__ import annotations
 
@@ -34,7 +34,7 @@ def client() -> Iterator[socket.socket]:
 
 @pytest.fixture
 def stand_in(tmp_path: Path, client: socket.socket) -> Iterator[StandIn]:
-    """For a task of the stack `shop`, without a way out."""
+    """Yield a fallback DNS server for a task of the stack `shop`, without upstream resolvers."""
     notes = Notes(tmp_path / "notes")
     for name, services in NETWORKS.items():
         notes.take(NetworkId(name), a_table(*services, name=name))
@@ -57,13 +57,13 @@ def asked(stand_in: StandIn, client: socket.socket, question: bytes) -> dns.mess
     [
         ("web", ["10.0.0.9"]),
         ("TASKS.web", ["10.0.0.2", "10.0.0.3"]),
-        ("db", ["10.0.1.2"]),  # the own stack's
+        ("db", ["10.0.1.2"]),  # the task's own stack takes precedence
         ("blog_db", ["10.0.0.4"]),
         ("away", []),
         (f"shop_web.2.{'web2'.ljust(25, '0')}", ["10.0.0.3"]),
     ],
 )
-def test_names_are_those_that_the_daemon_knew_last(
+def test_dns_fallback_resolves_the_names_that_the_daemon_last_saved(
     stand_in: StandIn, client: socket.socket, name: str, addresses: list[str]
 ) -> None:
     answer = asked(stand_in, client, a_question(name, A))
@@ -71,23 +71,27 @@ def test_names_are_those_that_the_daemon_knew_last(
     assert sorted(str(item) for group in answer.answer for item in group) == addresses
 
 
-def test_a_known_name_has_no_other_records(stand_in: StandIn, client: socket.socket) -> None:
+def test_dns_fallback_returns_an_empty_response_to_aaaa_queries_for_known_names(
+    stand_in: StandIn, client: socket.socket
+) -> None:
     answer = asked(stand_in, client, a_question("web", AAAA))
     assert (answer.rcode(), answer.answer) == (dns.rcode.NOERROR, [])
 
 
-def test_without_a_way_out_other_names_fail(stand_in: StandIn, client: socket.socket) -> None:
+def test_dns_fallback_returns_servfail_for_external_names_without_an_upstream(stand_in: StandIn, client: socket.socket) -> None:
     assert asked(stand_in, client, a_question("a.example")).rcode() == dns.rcode.SERVFAIL
 
 
 @pytest.mark.parametrize("garbage", [b"", b"x", bytes(12), a_question("web")[:-5], b"\0\0\x80" + a_question("web")[3:]])
-def test_what_is_no_question_is_passed_over(stand_in: StandIn, client: socket.socket, garbage: bytes) -> None:
+def test_dns_fallback_ignores_malformed_queries(stand_in: StandIn, client: socket.socket, garbage: bytes) -> None:
     client.send(garbage)
     stand_in.hear()
     assert asked(stand_in, client, a_question("db", id=9)).id == 9
 
 
-def test_a_damaged_file_costs_an_answer_and_no_more(stand_in: StandIn, client: socket.socket, tmp_path: Path) -> None:
+def test_dns_fallback_keeps_running_after_reading_a_corrupt_table_file(
+    stand_in: StandIn, client: socket.socket, tmp_path: Path
+) -> None:
     whole = (tmp_path / "names").read_text()
     (tmp_path / "damaged").write_text(".shop x web\n.shop\n")
     (tmp_path / "names").write_text(f".shop\n{tmp_path}/damaged\n")
@@ -97,8 +101,8 @@ def test_a_damaged_file_costs_an_answer_and_no_more(stand_in: StandIn, client: s
     assert asked(stand_in, client, a_question("db", id=9)).id == 9
 
 
-def test_it_imports_nothing_that_costs_memory() -> None:
-    """It runs in each task's monitor."""
+def test_dns_fallback_imports_no_additional_modules() -> None:
+    """The fallback runs in every task's monitor, so its memory use matters."""
     root = str(Path(stackd.__file__).parents[1])
     program = f"import __future__, sys, socket; sys.path.insert(0, {root!r}); known = set(sys.modules)\n"
     program += "import stackd.net.dns.fallback; print(*sorted(set(sys.modules) - known))"
@@ -106,7 +110,7 @@ def test_it_imports_nothing_that_costs_memory() -> None:
     assert done.stdout.split() == ["stackd", "stackd.net", "stackd.net.dns", "stackd.net.dns.fallback"]
 
 
-def test_a_network_is_written_when_a_service_has_changed_and_goes_with_the_last_one(tmp_path: Path) -> None:
+def test_dns_table_file_is_rewritten_only_on_changes_and_deleted_with_the_last_service(tmp_path: Path) -> None:
     notes, front, table = Notes(tmp_path / "notes"), NetworkId("../front"), a_table(a_service("shop", "web", "10.0.0.2"))
     notes.take(front, table)
     (file,) = (tmp_path / "notes").iterdir()

@@ -1,4 +1,4 @@
-"""Who is behind a virtual address, and the rules that say so."""
+"""The backends of virtual IPs, and their nftables rules."""
 
 from __future__ import annotations
 
@@ -24,24 +24,24 @@ def a_network(*members: Member) -> NetworkIntent:
     return NetworkIntent(id=FRONT, name="shop_front", services=(web, direct))
 
 
-def test_tasks_that_run_and_are_not_about_to_stop_are_behind_the_address() -> None:
+def test_virtual_ip_backends_exclude_stopping_and_unhealthy_tasks() -> None:
     members = a_member(2), a_member(3, balanced=False), a_member(4), a_member(5)
     own = {TaskId("t2"): ON_IT, TaskId("t3"): ON_IT, TaskId("t4"): Presence(serves=False, networks=frozenset({FRONT}))}
     assert balance_of(as_found(a_network(*members), own)) == {"10.0.0.100": ("10.0.0.2",), "fd00::100": ("fd00::2",)}
 
 
-def test_a_task_of_an_earlier_version_is_reached_through_the_nodes_own_network() -> None:
+def test_virtual_ip_uses_the_bridge_address_of_a_task_without_an_overlay_interface() -> None:
     own = {TaskId("t2"): ON_IT, TaskId("t3"): Presence(serves=True, networks=frozenset(), address="10.213.0.3")}
     balance = balance_of(as_found(a_network(a_member(2), a_member(3)), own))
     assert balance == {"10.0.0.100": ("10.0.0.2", "10.213.0.3"), "fd00::100": ("fd00::2",)}
 
 
-def test_the_rules_are_as_reviewed() -> None:
+def test_load_balancer_rules_match_the_golden_file() -> None:
     balance = {"10.0.0.100": ("10.0.0.2", "10.0.0.3"), "10.0.0.101": (), "fd00::100": ("fd00::2",)}
     assert load(balance, "eth0") == Path(__file__).with_name("balance.nft").read_text()
 
 
-def test_a_change_names_only_what_has_changed() -> None:
+def test_load_balancer_update_touches_only_the_changed_virtual_ips() -> None:
     before = {"10.0.0.100": ("10.0.0.2",), "10.0.0.101": ("10.0.0.3",), "10.0.0.102": ("10.0.0.4",)}
     after = {"10.0.0.100": ("10.0.0.2",), "10.0.0.101": (), "10.0.0.103": ("10.0.0.5",)}
     text = change(before, after)
@@ -57,7 +57,7 @@ def test_a_change_names_only_what_has_changed() -> None:
     assert change(after, after) == ""
 
 
-def test_messages_are_for_other_tasks_behind_the_same_addresses() -> None:
+def test_load_balancer_fast_path_applies_only_to_backend_changes_of_existing_virtual_ips() -> None:
     before = {"10.0.0.100": ("10.0.0.2",), "10.0.0.101": ()}
     assert moves(before, before | {"10.0.0.101": ("10.0.0.3",)})
     assert not moves(before, before)
@@ -67,7 +67,7 @@ def test_messages_are_for_other_tasks_behind_the_same_addresses() -> None:
     assert moves(before, before | {"10.0.0.101": ("fd00::3",) * MOST_TASKS})
 
 
-def test_a_gate_is_a_chain_of_the_same_table() -> None:
+def test_isolation_chain_is_part_of_the_load_balancer_table() -> None:
     gate = "    chain gate {\n        drop\n    }\n"
     assert load({}, "eth0", gate) == f"add table inet stackd\ndelete table inet stackd\ntable inet stackd {{\n{gate}}}\n"
     assert gate in load({"10.0.0.100": ()}, "eth0", gate)

@@ -1,4 +1,4 @@
-"""Whom tasks let in from the node's own network."""
+"""The filter that isolates tasks from each other on the node-local bridge."""
 
 from __future__ import annotations
 
@@ -13,11 +13,11 @@ def a_gate(number: int, *networks: str, bare: tuple[str, ...] = ()) -> Gate:
     return Gate(f"10.213.0.{number}", OWN, frozenset((*networks, *bare)), frozenset(bare))
 
 
-def test_tasks_with_addresses_on_their_networks_let_nobody_in() -> None:
+def test_isolation_filter_allows_no_peers_when_all_tasks_have_overlay_addresses() -> None:
     assert let_in({"a": a_gate(2, "front"), "b": a_gate(3, "front", "back"), "c": a_gate(4)}) == {"a": (), "b": (), "c": ()}
 
 
-def test_who_has_no_address_on_a_network_and_the_others_there_let_each_other_in() -> None:
+def test_isolation_filter_connects_a_task_without_an_overlay_address_to_its_network_peers() -> None:
     old, both, front, back = a_gate(2, bare=("front",)), a_gate(3, "front", "back"), a_gate(4, "front"), a_gate(5, "back")
     assert let_in({"old": old, "both": both, "front": front, "back": back}) == {
         "old": ("10.213.0.3", "10.213.0.4"),
@@ -27,7 +27,7 @@ def test_who_has_no_address_on_a_network_and_the_others_there_let_each_other_in(
     }
 
 
-def test_the_rules_are_about_the_nodes_own_network_alone() -> None:
+def test_isolation_rules_filter_only_traffic_from_the_node_local_bridge() -> None:
     assert (
         chain(a_gate(3), "eth0", ("10.213.0.2",))
         == """\
@@ -42,7 +42,7 @@ def test_the_rules_are_about_the_nodes_own_network_alone() -> None:
     assert "accept" not in chain(a_gate(3), "eth0", ())
 
 
-def test_in_an_engines_network_the_host_is_where_the_engine_says() -> None:
+def test_isolation_rules_on_a_docker_network_allow_its_gateway_and_skip_ipv6() -> None:
     rules = chain(Gate("172.17.0.5", IPv4Network("172.17.0.0/16"), gateway="172.17.255.254"), "eth0", ())
     assert "ip saddr 172.17.0.0/16 ip saddr != 172.17.255.254 drop" in rules
     assert "ipv6" not in rules

@@ -1,4 +1,4 @@
-"""What the tunnel of a network has to know of tasks on other nodes."""
+"""VXLAN parameters and forwarding entries for tasks on other nodes."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ AS_WANTED = {("sdt1", "eth1"): Interface(True, frozenset({"10.0.0.2/24"}), froze
 
 
 def a_network(*members: tuple[int, str], vni: int = 4096) -> NetworkIntent:
-    """Tasks by the last number of their address, each with its host."""
+    """Build a network from (last address byte, host) pairs, one per task."""
     tasks = tuple(
         Member(task_id=TaskId(f"t{at}"), node_id=NodeId("n"), slot=at, v4=f"10.0.0.{at}", v6=f"fd00::0:{at}", host=host)
         for at, host in members
@@ -25,14 +25,14 @@ def a_network(*members: tuple[int, str], vni: int = 4096) -> NetworkIntent:
     return NetworkIntent(id=FRONT, name="shop_front", services=(web,), vni=vni)
 
 
-def test_a_tunnel_knows_the_tasks_on_other_hosts_alone() -> None:
+def test_vxlan_entries_cover_only_tasks_on_other_hosts() -> None:
     network = a_network((2, ""), (3, "192.0.2.3"))
     hardware = bytes([2, 0x42, 10, 0, 0, 3])
     assert reach_of(network, 4) == Reach({hardware: "192.0.2.3"}, {"10.0.0.3": hardware, "fd00::3": hardware})
     assert tunnel_of(network) == Tunnel(4096, 4)
 
 
-def test_hosts_with_ipv6_addresses_have_a_tunnel_of_their_own_kind() -> None:
+def test_vxlan_uses_ipv6_only_when_all_remote_hosts_have_ipv6_addresses() -> None:
     assert tunnel_of(a_network((3, "2001:db8::3"))) == Tunnel(4096, 6)
     mixed = a_network((3, "2001:db8::3"), (4, "192.0.2.4"))
     assert tunnel_of(mixed) == Tunnel(4096, 4)
@@ -40,16 +40,16 @@ def test_hosts_with_ipv6_addresses_have_a_tunnel_of_their_own_kind() -> None:
 
 
 @pytest.mark.parametrize("network", [a_network((2, "")), a_network((3, "192.0.2.3"), vni=0)])
-def test_a_network_with_nobody_elsewhere_or_without_an_id_ends_at_the_node(network: NetworkIntent) -> None:
+def test_network_without_remote_tasks_or_a_vni_needs_no_vxlan_device(network: NetworkIntent) -> None:
     assert tunnel_of(network) is None
 
 
 @pytest.mark.parametrize(("outer", "version", "inner"), [(1500, 4, 1450), (9000, 6, 8930), (1300, 4, 1280)])
-def test_there_is_room_for_the_way_between_the_hosts(outer: int, version: int, inner: int) -> None:
+def test_inner_mtu_subtracts_the_vxlan_overhead_but_stays_at_least_1280(outer: int, version: int, inner: int) -> None:
     assert inner_mtu(outer, version) == inner
 
 
-def test_a_tunnel_is_made_where_it_is_wanted_and_removed_where_not() -> None:
+def test_overlay_plan_adds_a_needed_vxlan_device_and_removes_an_unneeded_one() -> None:
     tunnels = {FRONT: Tunnel(4096), NetworkId("unused"): Tunnel(4097)}
     for ports, wanted, steps in (
         ({}, tunnels, [AddTunnel(FRONT, Tunnel(4096))]),

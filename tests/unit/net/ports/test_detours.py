@@ -1,4 +1,4 @@
-"""Rules that lead clients past whoever has a port."""
+"""nftables rules that redirect a port that Docker Swarm holds."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ from stackd.net.ports.rules import Place
 from stackd.net.ports.swarm_redirect import Detour, table
 
 
-def test_new_clients_of_a_port_go_to_another_one_ahead_of_an_engine() -> None:
+def test_swarm_redirect_rules_send_new_connections_to_another_port_before_dockers_rules() -> None:
     text = table(
         "moves",
         [

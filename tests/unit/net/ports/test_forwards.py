@@ -1,4 +1,4 @@
-"""The table that leads other machines' clients to containers, as text."""
+"""nftables rules that forward remote clients to Docker containers."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ from stackd.net.ports.docker_dnat import Forward, table
 from stackd.net.ports.rules import Place
 
 
-def test_a_port_leads_to_its_containers_but_not_from_their_own_network() -> None:
+def test_docker_dnat_forwards_a_port_to_containers_except_from_their_own_subnet() -> None:
     forwards = [Forward(Place("tcp", 8080), f"172.17.0.{number}", 80, "172.17.0.0/16") for number in (2, 3)]
     text = table("stackd-docker-1", forwards)
     assert text.startswith("table ip stackd-docker-1 {\n")

@@ -1,4 +1,4 @@
-"""Relays as processes of their own, between real sockets on this machine's loopback."""
+"""Relay processes and their manager, with real sockets on loopback."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ PATIENCE = 10.0
 
 
 class Greeter:
-    """A task on an address of its own that says its name to each client."""
+    """A fake task on its own loopback address that sends its name to each client."""
 
     def __init__(self, number: int, port: int = 0, kind: int = socket.SOCK_STREAM) -> None:
         self.name = f"t{number}"
@@ -63,12 +63,12 @@ def relays(tmp_path: Path) -> Iterator[Relays]:
     made = Relays(tmp_path / "relays")
     yield made
     made.close()
-    Relays(tmp_path / "relays").reopen()  # of one that needs none
+    Relays(tmp_path / "relays").reopen()  # a manager without tasks stops all relays
     until(lambda: not running(tmp_path), "the relays have ended")
 
 
 def running(directory: Path) -> list[int]:
-    """The relays below a directory."""
+    """Return the PIDs of the relay processes under a directory."""
     found = []
     for path in Path("/proc").glob("[0-9]*"):
         try:
@@ -103,7 +103,9 @@ def greeting(port: int) -> str:
         return client.recv(99).decode()
 
 
-def test_clients_are_led_to_all_open_tasks_in_turn(relays: Relays, greeters: list[Greeter], tmp_path: Path) -> None:
+def test_relay_distributes_clients_round_robin_across_open_tasks(
+    relays: Relays, greeters: list[Greeter], tmp_path: Path
+) -> None:
     port = a_free_port()
     for greeter in greeters:
         join(relays, greeter, port)
@@ -113,10 +115,10 @@ def test_clients_are_led_to_all_open_tasks_in_turn(relays: Relays, greeters: lis
     assert len(running(tmp_path)) == 1
 
 
-def test_a_port_without_open_tasks_is_kept_and_refuses(relays: Relays, greeters: list[Greeter]) -> None:
+def test_relay_keeps_its_port_but_refuses_clients_when_no_task_is_open(relays: Relays, greeters: list[Greeter]) -> None:
     port = a_free_port()
     join(relays, greeters[0], port)
-    assert greeting(port) == "t1"  # and the ended connection lingers
+    assert greeting(port) == "t1"  # leaves a connection in TIME_WAIT
     relays.withdraw("t1")
     with pytest.raises(ConnectionRefusedError):
         greeting(port)
@@ -128,7 +130,7 @@ def test_a_port_without_open_tasks_is_kept_and_refuses(relays: Relays, greeters:
     assert greeting(port) == "t1"
 
 
-def test_a_client_whom_a_task_refuses_gets_another_one(relays: Relays, greeters: list[Greeter]) -> None:
+def test_relay_tries_another_task_when_one_refuses_the_connection(relays: Relays, greeters: list[Greeter]) -> None:
     port = a_free_port()
     for greeter in greeters:
         join(relays, greeter, port)
@@ -137,7 +139,7 @@ def test_a_client_whom_a_task_refuses_gets_another_one(relays: Relays, greeters:
     assert {greeting(port) for _ in range(6)} == {"t3"}
 
 
-def test_no_client_is_lost_while_tasks_come_and_go(relays: Relays, greeters: list[Greeter]) -> None:
+def test_relay_drops_no_client_while_tasks_are_added_and_removed(relays: Relays, greeters: list[Greeter]) -> None:
     port = a_free_port()
     join(relays, greeters[0], port)
     over, heard = threading.Event(), []
@@ -161,7 +163,7 @@ def test_no_client_is_lost_while_tasks_come_and_go(relays: Relays, greeters: lis
     assert set(heard) <= {"t1", "t2"}
 
 
-def test_a_task_keeps_its_port_where_further_ones_are_taken(relays: Relays, greeters: list[Greeter]) -> None:
+def test_relay_keeps_a_tasks_existing_port_when_an_additional_port_is_in_use(relays: Relays, greeters: list[Greeter]) -> None:
     port, further = a_free_port(), socket.create_server(("", 0))
     join(relays, greeters[0], port)
     both = [PublishedPort(number, greeters[0].port, sharers="shop_web") for number in (port, further.getsockname()[1])]
@@ -176,7 +178,7 @@ def test_a_task_keeps_its_port_where_further_ones_are_taken(relays: Relays, gree
         greeting(port)
 
 
-def test_a_port_that_is_taken_is_said_and_others_go_on(relays: Relays, greeters: list[Greeter]) -> None:
+def test_relay_reports_a_port_in_use_and_keeps_serving_other_tasks(relays: Relays, greeters: list[Greeter]) -> None:
     port = a_free_port()
     join(relays, greeters[0], port)
     with socket.create_server(("", 0)) as other:
@@ -187,7 +189,7 @@ def test_a_port_that_is_taken_is_said_and_others_go_on(relays: Relays, greeters:
     assert {greeting(port) for _ in range(4)} == {"t1"}
 
 
-def test_a_later_daemon_finds_the_relay_and_says_what_is_true_now(
+def test_restarted_daemon_adopts_a_running_relay_and_updates_its_targets(
     relays: Relays, greeters: list[Greeter], tmp_path: Path
 ) -> None:
     port = a_free_port()
@@ -203,12 +205,12 @@ def test_a_later_daemon_finds_the_relay_and_says_what_is_true_now(
     later.close()
 
 
-def test_a_relay_that_is_killed_is_started_again(relays: Relays, greeters: list[Greeter], tmp_path: Path) -> None:
+def test_relay_is_restarted_after_it_is_killed(relays: Relays, greeters: list[Greeter], tmp_path: Path) -> None:
     port = a_free_port()
     join(relays, greeters[0], port)
     (process,) = running(tmp_path)
     os.kill(process, signal.SIGKILL)
-    until(lambda: running(tmp_path) not in ([], [process]), "there is another one")
+    until(lambda: running(tmp_path) not in ([], [process]), "a new relay is running")
     until(lambda: _answers(port), "it answers")
 
 
@@ -219,7 +221,7 @@ def _answers(port: int) -> bool:
         return False
 
 
-def test_a_udp_client_keeps_its_task_until_that_is_gone(relays: Relays) -> None:
+def test_relay_keeps_a_udp_client_on_the_same_task_until_the_task_is_removed(relays: Relays) -> None:
     first = Greeter(1, kind=socket.SOCK_DGRAM)
     tasks = [first, Greeter(2, first.port, socket.SOCK_DGRAM)]
     port = a_free_port(socket.SOCK_DGRAM)
@@ -242,7 +244,7 @@ def test_a_udp_client_keeps_its_task_until_that_is_gone(relays: Relays) -> None:
         task.socket.close()
 
 
-def test_a_relay_ends_when_its_directory_is_removed(relays: Relays, greeters: list[Greeter], tmp_path: Path) -> None:
+def test_relay_exits_when_its_directory_is_deleted(relays: Relays, greeters: list[Greeter], tmp_path: Path) -> None:
     join(relays, greeters[0], a_free_port())
     relays.close()
     (tmp_path / "relays").rename(tmp_path / "gone")

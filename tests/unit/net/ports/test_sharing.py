@@ -1,4 +1,4 @@
-"""Which endpoints a port leads to."""
+"""Sharing of host ports between endpoints."""
 
 from __future__ import annotations
 
@@ -20,11 +20,11 @@ def two() -> Sharing:
     return sharing
 
 
-def test_a_port_leads_to_every_open_endpoint_that_has_it() -> None:
+def test_shared_port_targets_all_open_endpoints_that_hold_it() -> None:
     assert two().targets(PLACE) == (Target("10.0.0.1", 80), Target("10.0.0.2", 80))
 
 
-def test_an_endpoint_gets_no_connections_before_it_is_open_nor_after_it_was_closed() -> None:
+def test_shared_port_skips_endpoints_that_are_not_yet_open_or_already_closed() -> None:
     sharing = two()
     sharing.hold("e3", "10.0.0.3", [a_port()])
     assert sharing.close("e1") == (PLACE,)
@@ -33,7 +33,7 @@ def test_an_endpoint_gets_no_connections_before_it_is_open_nor_after_it_was_clos
     assert sharing.targets(PLACE) == (Target("10.0.0.2", 80), Target("10.0.0.3", 80))
 
 
-def test_what_changes_nothing_names_no_port() -> None:
+def test_port_registry_reports_no_changed_ports_for_a_repeated_operation() -> None:
     sharing = two()
     assert sharing.open("e1") == ()
     assert sharing.close("e1") == (PLACE,)
@@ -42,13 +42,13 @@ def test_what_changes_nothing_names_no_port() -> None:
     assert sharing.drop("nobody") == ()
 
 
-def test_holding_the_same_ports_again_leaves_an_endpoint_open() -> None:
+def test_registering_the_same_ports_again_keeps_an_endpoint_open() -> None:
     sharing = two()
     sharing.hold("e1", "10.0.0.1", [a_port()])
     assert len(sharing.targets(PLACE)) == 2
 
 
-def test_only_endpoints_with_the_same_sharers_have_a_port_together() -> None:
+def test_only_endpoints_in_the_same_group_share_a_host_port() -> None:
     sharing = two()
     assert sharing.hold("e3", "10.0.0.3", [a_port(), a_port(published=81)]) == (a_port(published=81),)
     assert sharing.hold("e4", "10.0.0.4", [a_port("shop_api")]) == (a_port("shop_api"),)
@@ -57,7 +57,7 @@ def test_only_endpoints_with_the_same_sharers_have_a_port_together() -> None:
     assert sharing.hold("e7", "10.0.0.7", [a_port("", published=82)]) == (a_port("", published=82),)
 
 
-def test_a_port_is_free_when_the_last_that_had_it_is_gone() -> None:
+def test_host_port_is_free_after_its_last_endpoint_is_removed() -> None:
     sharing = two()
     sharing.drop("e1")
     assert list(sharing.places()) == [PLACE]
@@ -66,7 +66,7 @@ def test_a_port_is_free_when_the_last_that_had_it_is_gone() -> None:
     assert sharing.hold("e3", "10.0.0.3", [a_port("shop_api")]) == (a_port("shop_api"),)
 
 
-def test_company_is_another_endpoint_that_has_the_same_port() -> None:
+def test_port_counts_as_shared_while_another_endpoint_holds_it_even_if_closed() -> None:
     sharing = two()
     sharing.close("e2")
     assert sharing.has_company("e1")

@@ -1,4 +1,4 @@
-"""The relay of published ports, between real sockets on this machine's loopback."""
+"""TCP and UDP forwarding by the relay server, with real sockets on loopback."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ MEGABYTES = 20
 
 
 class Task:
-    """A server with a port that a relay leads to; `serve` handles each connection in a thread of its own."""
+    """A fake task: a TCP server that calls `serve` in a new thread for each connection."""
 
     def __init__(self, serve: Callable[[socket.socket], None]) -> None:
         self.listener = socket.create_server(("127.0.0.1", 0))
@@ -42,7 +42,7 @@ class Task:
 
 
 def count(client: socket.socket) -> None:
-    """Read to the end, then say how much that was."""
+    """Read until EOF, then reply with the number of bytes received."""
     with client:
         total = 0
         while data := client.recv(1 << 20):
@@ -116,7 +116,7 @@ def everything(client: socket.socket) -> bytes:
 
 
 @pytest.mark.parametrize("host", ["127.0.0.1", "::1"])
-def test_a_client_that_ends_its_side_still_gets_the_answer(host: str) -> None:
+def test_relay_delivers_the_response_after_the_client_half_closes(host: str) -> None:
     with relayed(Task(count).address) as (_, port):
         client = connect(port, host)
         client.sendall(b"x" * (MEGABYTES << 20))
@@ -124,7 +124,7 @@ def test_a_client_that_ends_its_side_still_gets_the_answer(host: str) -> None:
         assert everything(client) == str(MEGABYTES << 20).encode()
 
 
-def test_a_client_that_says_nothing_hears_the_greeting() -> None:
+def test_relay_delivers_a_server_greeting_to_a_client_that_sends_nothing() -> None:
     def greet(client: socket.socket) -> None:
         with client:
             time.sleep(0.05)
@@ -136,7 +136,7 @@ def test_a_client_that_says_nothing_hears_the_greeting() -> None:
         assert everything(client) == b"220 ready"
 
 
-def test_a_client_that_reads_slowly_gets_everything() -> None:
+def test_relay_delivers_all_data_to_a_slow_reader() -> None:
     text = os.urandom(1 << 20) * MEGABYTES
 
     def tell(client: socket.socket) -> None:
@@ -145,16 +145,16 @@ def test_a_client_that_reads_slowly_gets_everything() -> None:
 
     with relayed(Task(tell).address) as (_, port):
         client = connect(port)
-        time.sleep(0.3)  # until all buffers on the way are full
+        time.sleep(0.3)  # let all buffers on the path fill up
         assert everything(client) == text
 
 
-def test_a_port_that_the_task_does_not_listen_on_resets_the_client() -> None:
+def test_relay_resets_the_client_when_the_task_is_not_listening() -> None:
     with relayed(("127.0.0.1", a_free_port())) as (_, port), pytest.raises(ConnectionResetError):
         connect(port).recv(1)
 
 
-def test_a_task_that_breaks_off_is_no_regular_end() -> None:
+def test_relay_passes_a_connection_reset_from_the_task_to_the_client() -> None:
     def break_off(client: socket.socket) -> None:
         client.recv(1)
         client.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, b"\1\0\0\0\0\0\0\0")
@@ -167,8 +167,8 @@ def test_a_task_that_breaks_off_is_no_regular_end() -> None:
             client.recv(1)
 
 
-def test_a_client_above_the_limit_is_refused_and_one_that_goes_makes_room(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(sockets, "FILES", 2 + 2 * 3)  # its listeners, and three connections
+def test_relay_resets_clients_above_its_descriptor_limit_until_a_connection_closes(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(sockets, "FILES", 2 + 2 * 3)  # two listeners and three connections
     with relayed(Task(count).address) as (_, port):
         clients = [connect(port) for _ in range(3)]
         with pytest.raises(ConnectionResetError):
@@ -186,8 +186,8 @@ def test_a_client_above_the_limit_is_refused_and_one_that_goes_makes_room(monkey
                 assert time.monotonic() < deadline
 
 
-def test_clients_hear_the_last_words_of_a_task_that_has_ended() -> None:
-    """The task is a process that answers and ends at once, after which nobody else may come."""
+def test_relay_delivers_remaining_data_after_the_task_exits() -> None:
+    """The task sends its response and exits at once. New clients are then refused."""
     program = """
 import socket, sys
 listener = socket.create_server(("127.0.0.1", 0))
@@ -208,14 +208,14 @@ client.sendall(b"x" * int(sys.argv[1]))
                 connect(port)
 
 
-def test_an_address_of_the_host_is_the_only_one_that_answers() -> None:
+def test_relay_bound_to_one_host_address_refuses_other_addresses() -> None:
     with relayed(Task(count).address, host_ip="::1") as (_, port):
         connect(port, "::1").close()
         with pytest.raises(ConnectionRefusedError):
             connect(port)
 
 
-def test_a_port_that_is_taken_is_refused() -> None:
+def test_relay_server_responds_unusable_when_the_port_is_in_use() -> None:
     with socket.create_server(("::1", 0), family=socket.AF_INET6) as taken:
         relay, port = Relay(), taken.getsockname()[1]
         assert relay.configure(f"tcp {port} - 127.0.0.1:9") == f"unusable {port}/tcp {errno.EADDRINUSE}"
@@ -224,7 +224,7 @@ def test_a_port_that_is_taken_is_refused() -> None:
 
 @contextmanager
 def an_echo() -> Iterator[tuple[str, int]]:
-    """A server that answers each datagram with the port it came from, and what it said."""
+    """Run a UDP server that replies to each datagram with its source port and its payload."""
 
     def answer() -> None:
         while True:
@@ -246,7 +246,7 @@ def an_echo() -> Iterator[tuple[str, int]]:
 
 
 def ask(client: socket.socket, text: bytes, to: tuple[str, int]) -> tuple[bytes, bytes]:
-    """The port that the task has seen, and its answer; it comes from the address that was asked."""
+    """Send a datagram, and check that the reply comes from `to`. Return the source port that the task saw, and the payload."""
     client.settimeout(PATIENCE)
     client.sendto(text, to)
     answer, address = client.recvfrom(65535)
@@ -255,7 +255,7 @@ def ask(client: socket.socket, text: bytes, to: tuple[str, int]) -> tuple[bytes,
     return seen, said
 
 
-def test_each_client_of_a_udp_port_gets_its_own_answers() -> None:
+def test_relay_routes_udp_replies_to_the_right_client() -> None:
     with an_echo() as target, relayed(target, "udp") as (_, port):
         with socket.socket(type=socket.SOCK_DGRAM) as one, socket.socket(type=socket.SOCK_DGRAM) as two:
             first, said = ask(one, b"one", ("127.0.0.1", port))
@@ -268,7 +268,7 @@ def test_each_client_of_a_udp_port_gets_its_own_answers() -> None:
             assert ask(six, b"six", ("::1", port))[1] == b"six"
 
 
-def test_a_udp_client_that_was_silent_for_long_is_forgotten() -> None:
+def test_relay_expires_an_idle_udp_client() -> None:
     relay, port = Relay(), a_free_port(socket.SOCK_DGRAM)
     relay.configure(f"udp {port} 127.0.0.1 127.0.0.1:9")
     with socket.socket(type=socket.SOCK_DGRAM) as client:
@@ -282,7 +282,7 @@ def test_a_udp_client_that_was_silent_for_long_is_forgotten() -> None:
     relay.stop()
 
 
-def test_where_there_is_no_room_the_udp_client_that_was_silent_longest_goes(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_relay_evicts_the_oldest_udp_client_at_its_descriptor_limit(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(sockets, "FILES", 2 + 1)
     with an_echo() as target, relayed(target, "udp") as (relay, port):
         for number in range(5):

@@ -1,4 +1,4 @@
-"""Published ports of the whole cluster as nftables text."""
+"""The text of the routing mesh's nftables rules."""
 
 from __future__ import annotations
 
@@ -16,16 +16,16 @@ def a_port(number: int, **tasks: int) -> Entrance:
     return Entrance(protocol="tcp", number=number, service="shop_web", shares=shares)
 
 
-def test_the_table_is_as_reviewed() -> None:
+def test_routing_mesh_table_matches_the_golden_file() -> None:
     ports = [a_port(80, here=1), a_port(8080, here=1, other=2), a_port(8081, third=1)]
     assert table((OTHER, THIRD), ports, HERE) == Path(__file__).with_name("mesh.nft").read_text()
 
 
-def test_many_tasks_are_drawn_from_in_the_proportion_of_their_hosts() -> None:
+def test_routing_mesh_weights_hosts_proportionally_when_there_are_many_tasks() -> None:
     text = table((OTHER,), [a_port(80, here=3000, other=1000)], HERE)
     assert text.count(": accept") == MOST_CHOICES * 3 // 4
     assert text.count(": goto to_c0000202") == MOST_CHOICES // 4
 
 
-def test_hosts_have_marks_of_their_own() -> None:
+def test_routing_mesh_mark_is_derived_from_the_host_address() -> None:
     assert [f"{mark_of(host):#x}" for host in (OTHER, "10.1.2.3")] == ["0x53000202", "0x53010203"]
