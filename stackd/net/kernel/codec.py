@@ -45,7 +45,7 @@ def decode(kind: str, data: bytes) -> Any:
 
 
 def raw_message(kind: int, flags: int, body: bytes) -> bytes:
-    """Put a netlink header before an encoded body. For large batches, where `encode` is too slow."""
+    """Put a netlink header before an encoded body. For hot paths, where `encode` is too slow."""
     return struct.pack("=IHHII", HEADER_BYTES + len(body), kind, flags, 1, 0) + body
 
 

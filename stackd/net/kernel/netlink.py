@@ -16,7 +16,7 @@ import sys
 from collections.abc import Container, Iterator, Mapping
 from contextlib import suppress
 from dataclasses import dataclass, field
-from functools import cache
+from functools import cache, lru_cache
 from ipaddress import IPv4Address, IPv4Interface, IPv4Network, IPv6Interface, IPv6Network
 from typing import Self
 
@@ -27,19 +27,24 @@ from stackd.net.kernel.codec import (
     CREATE_OR_REPLACE,
     DUMP,
     HEADER_BYTES,
+    NESTED,
     decode,
     encode,
     nested,
+    raw_attribute,
+    raw_message,
     split_attributes,
     split_messages,
 )
 
 NETLINK_NETFILTER = 12
 
-_NLMSG_ERROR, _NLMSG_DONE = 2, 3
+_NLMSG_ERROR, _NLMSG_DONE, _RTM_NEWLINK = 2, 3, 16
 _SIOCGIFINDEX = 0x8933
 _IFF_UP, _IFA_F_NODAD, _RTNH_F_ONLINK, _RTEXT_FILTER_SKIP_STATS = 1, 2, 4, 8
-_IFLA_IFNAME, _IFLA_MASTER, _IFLA_IFALIAS = 3, 10, 20
+_IFLA_ADDRESS, _IFLA_IFNAME, _IFLA_MTU, _IFLA_MASTER, _IFLA_LINKINFO, _IFLA_IFALIAS = 1, 3, 4, 10, 18, 20
+_IFLA_NET_NS_FD, _IFLA_NUM_TX_QUEUES, _IFLA_NUM_RX_QUEUES = 28, 31, 32
+_IFLA_INFO_KIND, _IFLA_INFO_DATA, _VETH_INFO_PEER = 1, 2, 1
 _IFA_ADDRESS, _IFA_LOCAL = 1, 2
 _RTA_DST, _RTA_OIF, _RTA_GATEWAY, _RTA_TABLE = 1, 4, 5, 15
 _RT_TABLE_MAIN, _RTPROT_KERNEL, _RTPROT_STATIC, _RTN_UNICAST, _FR_ACT_TO_TBL = 254, 2, 4, 1, 1
@@ -170,10 +175,10 @@ class Netlink(NetlinkSocket):
         except OSError:
             return False
 
-    def add_link(self, name: str, kind: str, data: object = None, *, up: bool = False, **attributes: object) -> None:
+    def add_link(self, name: str, kind: str, data: object = None, **attributes: object) -> None:
         """Create an interface of a kind such as "vxlan". `data` holds the attributes that are specific to the kind."""
         info = nested(IFLA_INFO_KIND=kind, IFLA_INFO_DATA=data)
-        self.request("RTM_NEWLINK", CREATE_NEW, _UP if up else {}, IFLA_IFNAME=name, IFLA_LINKINFO=info, **attributes)
+        self.request("RTM_NEWLINK", CREATE_NEW, {}, IFLA_IFNAME=name, IFLA_LINKINFO=info, **attributes)
 
     def add_bridge(self, name: str, hardware_address: bytes) -> int:
         """Create a bridge and return its index. The MAC address is fixed: the default one changes with the bridge's ports."""
@@ -183,10 +188,14 @@ class Netlink(NetlinkSocket):
     def add_veth(self, name: str, bridge: int, peer: str, namespace: int, hardware_address: bytes, *, mtu: int = 1500) -> None:
         """Create a veth pair: `name` is up and in the bridge, `peer` is down, in the namespace of the descriptor `namespace`.
 
-        Each end gets one queue, which is all that a veth uses; by default the kernel allocates one per CPU."""
-        sizes = {"IFLA_MTU": mtu, "IFLA_NUM_TX_QUEUES": 1, "IFLA_NUM_RX_QUEUES": 1}
-        other = nested(IFLA_IFNAME=peer, IFLA_ADDRESS=hardware_address.hex(":"), IFLA_NET_NS_FD=namespace, **sizes)
-        self.add_link(name, "veth", nested(VETH_INFO_PEER=other), up=True, IFLA_MASTER=bridge, **sizes)
+        Each end gets one queue, which is all that a veth uses; by default the kernel allocates one per CPU. The message is
+        hand-written, because pyroute2 would make attaching a task miss its latency target."""
+        sizes = _uint32(_IFLA_MTU, mtu) + _uint32(_IFLA_NUM_TX_QUEUES, 1) + _uint32(_IFLA_NUM_RX_QUEUES, 1)
+        other = _link(peer, 0) + sizes + raw_attribute(_IFLA_ADDRESS, hardware_address) + _uint32(_IFLA_NET_NS_FD, namespace)
+        data = raw_attribute(_IFLA_INFO_DATA | NESTED, raw_attribute(_VETH_INFO_PEER, other))
+        info = raw_attribute(_IFLA_LINKINFO, raw_attribute(_IFLA_INFO_KIND, b"veth\0") + data)
+        body = _link(name, _IFF_UP) + sizes + _uint32(_IFLA_MASTER, bridge) + info
+        self.send_batch(raw_message(_RTM_NEWLINK, CREATE_NEW, body))
 
     def delete(self, name: str) -> bool:
         """Delete an interface, and its peer if it is a veth. Return False if it doesn't exist."""
@@ -208,7 +217,7 @@ class Netlink(NetlinkSocket):
         self.request("RTM_NEWLINK", ACK, {"index": index}, IFLA_MTU=mtu)
 
     def set_up(self, index: int) -> None:
-        self.request("RTM_NEWLINK", ACK, {"index": index, **_UP})
+        self.send_batch(_set_up_request(index))
 
     def join(self, index: int, bridge: int) -> None:
         """Add an interface to a bridge and bring it up."""
@@ -258,6 +267,21 @@ class Netlink(NetlinkSocket):
 def dump_request(kind: str, family: int = socket.AF_UNSPEC, **attributes: int) -> bytes:
     """Return the rtnetlink request for all objects of one type and address family."""
     return encode(kind, DUMP, {"family": family}, **attributes)
+
+
+@lru_cache(16)
+def _set_up_request(index: int) -> bytes:
+    """Return the request that brings an interface up. Most tasks have the same few indexes."""
+    return encode("RTM_NEWLINK", ACK, {"index": index, **_UP})
+
+
+def _link(name: str, flags: int) -> bytes:
+    """Encode the header and the name of a new link."""
+    return struct.pack("=8xII", flags, flags) + raw_attribute(_IFLA_IFNAME, name.encode() + b"\0")
+
+
+def _uint32(kind: int, value: int) -> bytes:
+    return raw_attribute(kind, struct.pack("=I", value))
 
 
 def _errno(message: bytes) -> int:

@@ -17,13 +17,13 @@ from typing import Protocol
 
 from stackd.base.errors import StackdError
 from stackd.net.kernel import namespaces
-from stackd.net.kernel.codec import REQUEST, decode, encode
+from stackd.net.kernel.codec import HEADER_BYTES, REQUEST, encode, split_attributes, split_messages
 from stackd.net.kernel.low_fds import LowDescriptors
 from stackd.net.kernel.netlink import NETLINK_NETFILTER, NetlinkSocket
 
 _LIBRARY = "libnftables.so.1"
 
-_NFT_MSG_NEWGEN = 0xA0F
+_NFT_MSG_NEWGEN, _NFTA_GEN_ID = 0xA0F, 1
 _SOL_NETLINK, _NETLINK_CAP_ACK = 270, 10
 _NEVER = -1
 """Placeholder for the ruleset generation before our first change."""
@@ -101,10 +101,10 @@ class Vigil(NetlinkSocket):
     def generation(self) -> int:
         """Return the ruleset generation, which changes with every nftables transaction in the namespace."""
         self._socket.send(_generation_request())
-        response = decode("NFT_MSG_GETGEN", self._socket.recv(4096))
-        if response["header"]["type"] != _NFT_MSG_NEWGEN:
+        kind, message = next(split_messages(self._socket.recv(4096)))
+        if kind != _NFT_MSG_NEWGEN:
             raise OSError(errno.EPROTO, "cannot read the nftables ruleset generation")
-        return int(response.get_attr("NFTA_GEN_ID"))
+        return int.from_bytes(split_attributes(message, HEADER_BYTES + 4)[_NFTA_GEN_ID])
 
     def load(self, batch: bytes) -> None:
         """Apply a batch of nftables netlink messages atomically. Raises OSError.

@@ -61,7 +61,7 @@ class Kernel:
         self.encrypted: frozenset[NetworkId] = frozenset()
         """The encrypted networks, whose MTU must also leave room for WireGuard."""
         self.has_tunnels = False
-        """True if the kernel supports VXLAN, so that networks can span nodes. Set by `probe`."""
+        """True if the kernel supports VXLAN, so that networks can span nodes. Set by `check_support`."""
         self._sockets: dict[NetworkId, Forwarding] = {}
 
     def close(self) -> None:
