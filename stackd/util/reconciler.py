@@ -31,7 +31,7 @@ class ReconcilerThread(Generic[T]):
         self._updates: deque[T] = deque()
         self._barriers: deque[Future[None]] = deque()
         self._wakeup = threading.Event()
-        self._is_closed = False
+        self._closed = threading.Event()
         self._thread = threading.Thread(target=self._run, name=name, daemon=True)
 
     def start(self) -> None:
@@ -61,16 +61,16 @@ class ReconcilerThread(Generic[T]):
 
     def close(self) -> None:
         """Stop the thread, and wait for a running pass to finish."""
-        self._is_closed = True
+        self._closed.set()
         self.wake()
         if self._thread.is_alive():
             self._thread.join()
 
     def _run(self) -> None:
-        while not self._is_closed:
+        while not self._closed.is_set():
             is_requested = self._wakeup.wait(self._next_delay())
             self._wakeup.clear()
-            if self._is_closed:
+            if self._closed.is_set():
                 return
             barriers = [self._barriers.popleft() for _ in range(len(self._barriers))]
             try:
