@@ -226,7 +226,7 @@ class Claims:
                 while await self._off_loop(self._shows, name, text) is False:
                     await asyncio.sleep(_ASK_AGAIN_SECONDS)
         except TimeoutError:
-            raise reach.Elsewhere(f"waits for DNS: the new TXT record of {name} has not reached all name servers") from None
+            raise reach.Elsewhere(f"waiting for DNS: the new TXT record of {name} has not reached all name servers") from None
 
     async def _finish(self, client: AcmeClient, order: NameOrder, kind: str) -> Certificate:
         """Validate and finalize a placed order, and download its certificate. Raises AcmeError."""

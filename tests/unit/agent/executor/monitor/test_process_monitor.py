@@ -54,7 +54,7 @@ def test_monitor_imports_no_memory_heavy_modules() -> None:
 
 def test_port_relay_imports_no_memory_heavy_modules() -> None:
     """The relay runs inside the monitor process."""
-    assert not set(HEAVY) & set(loaded_with("stackd.net.relay.relay"))
+    assert not set(HEAVY) & set(loaded_with("stackd.net.relay.server"))
 
 
 @pytest.fixture
